@@ -9,7 +9,7 @@ use actix_web::HttpRequest;
 use bytes::Bytes;
 use std::time::Duration;
 use troupe_types::command::RawRow;
-use troupe_types::{Code, Key, UnixMillis};
+use troupe_types::{Code, Key, UnixMillis, to_millis};
 
 /// The maximum TTL: 100 years.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -66,7 +66,7 @@ pub fn imported(
             return Err(Problem::bad_parameter("ttl", detail));
         }
     };
-    let latest = after(u64::try_from(TTL_MAX.as_millis()).unwrap_or(u64::MAX));
+    let latest = after(to_millis(TTL_MAX));
     if expires_at.is_some_and(|end| end > latest) {
         return Err(Problem::bad_parameter(
             "expires_at_ms",
@@ -155,7 +155,7 @@ pub fn ttl_ms(text: &str) -> Result<u64, Problem> {
     if ttl > TTL_MAX {
         return Err(Problem::bad_parameter("ttl", "`ttl` must be at most 100 years"));
     }
-    Ok(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1))
+    Ok(to_millis(ttl).max(1))
 }
 
 /// Parses a replacement TTL as milliseconds. `none`, meaning no expiry, yields `None`.

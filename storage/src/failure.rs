@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
-use troupe_types::UnixMillis;
+use troupe_types::{UnixMillis, to_millis};
 
 mod hook;
 mod mark;
@@ -74,7 +74,7 @@ pub fn abort_process(reason: &str) -> ! {
 #[expect(clippy::disallowed_methods, reason = "no clock can be injected on the abort path")]
 fn wall_clock() -> UnixMillis {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    UnixMillis(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX))
+    UnixMillis(to_millis(since_1970))
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ pub use ids::{
     SYSTEM_REGION, StoreId, Term, Timestamp, UnixMillis,
 };
 pub use key::{Key, KeyRange};
-pub use moment::Moment;
+pub use moment::{Moment, to_millis};
 pub use range_change::Merge;
 pub use region::{Peer, PeerRole, Region, RegionEpoch};
 pub use trace::TraceTags;

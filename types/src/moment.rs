@@ -28,5 +28,11 @@ impl Moment {
     }
 }
 
+/// Converts `duration` to whole milliseconds, saturating at `u64::MAX`.
+#[must_use]
+pub fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests;

@@ -51,7 +51,7 @@ use std::sync::Arc;
 use traceparent::TraceParent;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
-use troupe_types::Moment;
+use troupe_types::{Moment, to_millis};
 
 /// Set on every response.
 static REQUEST_ID: HeaderName = HeaderName::from_static("kv-request-id");
@@ -217,10 +217,7 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
         headers.insert(SERVER_TIMING.clone(), timing);
     }
     if let Some(age) = context.staleness.get() {
-        headers.insert(
-            HeaderName::from_static("kv-staleness-ms"),
-            u64::try_from(age.as_millis()).unwrap_or(u64::MAX).into(),
-        );
+        headers.insert(HeaderName::from_static("kv-staleness-ms"), to_millis(age).into());
     }
     // Dropping the span ends it.
     let trace = context.trace.take().map(|(trace, open)| (trace, open.span.id));

@@ -15,7 +15,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest};
-use troupe_types::{Code, StoreId};
+use troupe_types::{Code, StoreId, to_millis};
 
 const STORE: Param = path("id", ParamType::Number, "Id of the Store.");
 
@@ -119,8 +119,7 @@ pub(super) async fn cluster(call: Call) -> HandlerResult {
 
 /// Returns how long a Store may go without reporting and still count as alive.
 fn silence_ms(call: &Call) -> u64 {
-    let silence = call.state.parts.config.pd.store_silent_after;
-    u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)
+    to_millis(call.state.parts.config.pd.store_silent_after)
 }
 
 async fn all_stores(call: &Call) -> Result<Vec<StoreOut>, Problem> {

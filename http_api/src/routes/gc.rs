@@ -13,7 +13,7 @@ use crate::txn::moment;
 use actix_web::{HttpRequest, web};
 use troupe_types::pd::PdRequest;
 use troupe_types::txn::gc::GcBarrier;
-use troupe_types::{Code, UnixMillis};
+use troupe_types::{Code, UnixMillis, to_millis};
 
 const SERVICE: Param = path(
     "service",
@@ -115,10 +115,7 @@ async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let ts = moment::resolve(&call, "at", when, &call.options()).await?;
     // PD expires barriers by the oracle's clock, which may be far from this node's.
     let now = call.service().timestamp(&call.options()).await?.physical_ms();
-    let expires_at = ttl.map(|ttl| {
-        let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        UnixMillis(now.saturating_add(ms))
-    });
+    let expires_at = ttl.map(|ttl| UnixMillis(now.saturating_add(to_millis(ttl))));
     let barrier = GcBarrier { service, ts, expires_at };
     let set = pd::gc(&call, PdRequest::SetGcBarrier(barrier)).await;
     // The safe point never moves back, so the same request can never succeed.

@@ -7,8 +7,7 @@ use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, VersionOut};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use troupe_types::Code;
+use troupe_types::{Code, to_millis};
 
 /// The media type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -135,10 +134,6 @@ async fn metrics(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, PROMETHEUS)).body(text))
 }
 
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 async fn limits(call: Call) -> HandlerResult {
     let limits = &call.state.parts.config.limits;
     ok(&LimitsOut {
@@ -153,17 +148,17 @@ async fn limits(call: Call) -> HandlerResult {
         txn_ops: limits.txn_ops,
         txn_bytes: limits.txn_bytes.bytes(),
         txn_session_bytes: limits.txn_session_bytes.bytes(),
-        txn_idle_ms: ms(limits.txn_idle),
-        txn_idle_max_ms: ms(limits.txn_idle_max),
+        txn_idle_ms: to_millis(limits.txn_idle),
+        txn_idle_max_ms: to_millis(limits.txn_idle_max),
         txn_open: limits.txn_open,
         txn_open_bytes: limits.txn_open_bytes.bytes(),
         body_bytes: limits.body.bytes(),
         import_line_bytes: limits.import_line.bytes(),
-        deadline_default_ms: ms(limits.deadline_default),
-        deadline_max_ms: ms(limits.deadline_max),
-        body_base_ms: ms(limits.body_base),
+        deadline_default_ms: to_millis(limits.deadline_default),
+        deadline_max_ms: to_millis(limits.deadline_max),
+        body_base_ms: to_millis(limits.body_base),
         body_min_rate: limits.body_min_rate.bytes(),
-        export_pause_ms: ms(limits.export_pause),
+        export_pause_ms: to_millis(limits.export_pause),
         in_flight_requests: limits.in_flight_requests,
         in_flight_bytes: limits.in_flight_bytes.bytes(),
     })

@@ -18,7 +18,7 @@ use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_config::units::duration;
 use troupe_types::txn::session::{SessionReply, SessionRequest, SessionState, TxnId};
-use troupe_types::{Code, Timestamp};
+use troupe_types::{Code, Timestamp, to_millis};
 
 const ID: Param =
     path("id", ParamType::Like("^tx_[0-9]+-[0-9]+-[0-9a-z]+$"), "Id of the transaction.");
@@ -216,7 +216,7 @@ async fn begin(call: Call, body: Body) -> HandlerResult {
         let detail = format!("`ttl` must be at most {max}");
         return Err(Problem::bad_parameter("ttl", detail).with("max", max));
     }
-    let idle_ms = u64::try_from(idle.as_millis()).unwrap_or(u64::MAX).max(1);
+    let idle_ms = to_millis(idle).max(1);
     let state = ask(&call, SessionRequest::Begin { settings, idle_ms }).await?;
     let mut reply = HttpResponse::Created();
     reply.insert_header((header::LOCATION, format!("/v1/txns/{}", id::format(&state.id))));

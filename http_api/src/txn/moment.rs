@@ -3,7 +3,7 @@ use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::txn::when::When;
 use troupe_actors::client::kv_service::CallOptions;
-use troupe_types::{Timestamp, UnixMillis};
+use troupe_types::{Timestamp, UnixMillis, to_millis};
 
 /// Returns whether `ts` matches `when`. An age always does, as it resolves differently each time.
 #[must_use]
@@ -36,8 +36,7 @@ pub async fn resolve(
         When::Wall(at) => at_time(at, now().await?),
         When::Ago(ago) => {
             let now = now().await?.physical_ms();
-            let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-            Some(Timestamp::compose(now.saturating_sub(ago), 0))
+            Some(Timestamp::compose(now.saturating_sub(to_millis(ago)), 0))
         }
     };
     let ts = ts.filter(|ts| *ts != Timestamp::ZERO);

@@ -3,6 +3,7 @@ use crate::error::Problem;
 use crate::gate::call::read_wait;
 use crate::json::strict::not_one_of;
 use std::time::Duration;
+use troupe_types::to_millis;
 use troupe_types::txn::session::{CommitProtocol, TxnIsolation, TxnMode, TxnSettings};
 
 /// Maximum lock wait, which is longer than any request may last.
@@ -55,5 +56,5 @@ pub fn wait_ms(name: &str, text: &str) -> Result<u64, Problem> {
     if wait > WAIT_MAX {
         return Err(Problem::bad_parameter(name, format!("`{name}` must be at most 1h")));
     }
-    Ok(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX))
+    Ok(to_millis(wait))
 }

@@ -20,7 +20,9 @@ use troupe_types::pd::{
 };
 use troupe_types::range_change::SplitCause;
 use troupe_types::request::AdminCommand;
-use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId};
+use troupe_types::{
+    Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId, to_millis,
+};
 
 /// The purpose of a manual operator.
 pub(super) const REQUESTED: &str = "a user asked for it";
@@ -196,7 +198,7 @@ impl Operator {
             request,
             state: self.state,
             steps: steps.map(|(i, step)| (step.text(), i < self.done)).collect(),
-            age_ms: u64::try_from(now.since(self.made).as_millis()).unwrap_or(u64::MAX),
+            age_ms: to_millis(now.since(self.made)),
             reason: self.reason.clone(),
         }
     }

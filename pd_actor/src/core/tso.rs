@@ -26,7 +26,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply};
-use troupe_types::{Code, Moment, Term, UnixMillis};
+use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
 
 /// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
@@ -61,10 +61,6 @@ pub struct Tso {
     last_tick: Option<(Moment, u64)>,
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl Tso {
     /// Starts a leadership term at the durable bound.
     #[must_use]
@@ -81,7 +77,7 @@ impl Tso {
         let position = oracle.position();
         Self {
             oracle,
-            window_ms: millis(options.tso_window).max(1),
+            window_ms: to_millis(options.tso_window).max(1),
             opens_at: now.after(options.tick * wait),
             in_step_at: now.after(lead.min(options.tso_window).min(options.tick * CATCH_UP_TICKS)),
             term,
@@ -171,7 +167,7 @@ impl Tso {
     /// Advances the oracle by the monotonic clock while the wall clock lags.
     fn advance_time(&mut self, turn: &Turn<'_>, is_used: bool) {
         if let Some((moment, ms)) = self.last_tick {
-            let ms = ms + millis(turn.now.since(moment)) * 7 / 8;
+            let ms = ms + to_millis(turn.now.since(moment)) * 7 / 8;
             if turn.unix.get() < ms {
                 self.oracle.pass(ms);
             }
@@ -186,7 +182,7 @@ impl Tso {
 
     fn watch_clocks(&mut self, turn: &mut Turn<'_>) {
         if let Some((moment, unix)) = self.clocks.replace((turn.now, turn.unix)) {
-            let expected = unix.get() + millis(turn.now.since(moment));
+            let expected = unix.get() + to_millis(turn.now.since(moment));
             let off = turn.unix.get().abs_diff(expected);
             if off > CLOCK_JUMP_THRESHOLD_MS {
                 let way = if turn.unix.get() > expected { "forward" } else { "back" };

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::Consistency;
-use troupe_types::{Code, Moment, Timestamp, UnixMillis};
+use troupe_types::{Code, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Timeout for querying the oracle to decide whether a value has expired.
 const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -144,5 +144,5 @@ impl Newest {
 }
 
 fn ms_between(start: Moment, end: Moment) -> u64 {
-    u64::try_from(end.since(start).as_millis()).unwrap_or(u64::MAX)
+    to_millis(end.since(start))
 }

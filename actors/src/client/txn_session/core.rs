@@ -16,7 +16,7 @@ use troupe_types::txn::session::{
     CommittedBy, SessionError, SessionPhase, SessionReply, SessionRequest, SessionResult,
     SessionState, TxnId, TxnOpResult, TxnSettings,
 };
-use troupe_types::{Code, Moment, Timestamp, UnixMillis};
+use troupe_types::{Code, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Identifies a request within a transaction.
 pub type Ticket = u64;
@@ -154,7 +154,7 @@ impl SessionCore {
             settings: Some(self.settings),
             phase,
             keys: self.figures.keys,
-            expires_in_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+            expires_in_ms: to_millis(left),
             began_at: self.began_at,
         }
     }

@@ -7,7 +7,7 @@ use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::settings::Settings;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::txn::gc::{GcPhase, GcRound, GcState};
-use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis};
+use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Garbage collection settings.
 #[derive(Clone, Copy, Debug)]
@@ -209,7 +209,7 @@ impl GcCore {
             began_at: clock.1,
             ..self.round.clone()
         };
-        let life_ms = u64::try_from(life_time.as_millis()).unwrap_or(u64::MAX);
+        let life_ms = to_millis(life_time);
         let target = Timestamp::compose(now.physical_ms().saturating_sub(life_ms), 0);
         self.enter(State::Moving, GcPhase::Moving, out);
         out.push(Output::Ask(PdRequest::AdvanceTxnSafePoint { target }));

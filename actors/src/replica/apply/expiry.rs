@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use troupe_types::{RegionId, UnixMillis};
+use troupe_types::{RegionId, UnixMillis, to_millis};
 
 /// How long an expired value is kept, so that a node with a slow clock can still read it.
 pub const GRACE: Duration = Duration::from_secs(60);
@@ -146,7 +146,7 @@ impl Known {
 
 /// Returns `time + by`, saturating on overflow.
 pub(crate) fn later(time: UnixMillis, by: Duration) -> UnixMillis {
-    UnixMillis(time.get().saturating_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)))
+    UnixMillis(time.get().saturating_add(to_millis(by)))
 }
 
 #[cfg(test)]

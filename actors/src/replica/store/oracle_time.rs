@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
-use troupe_types::{Moment, Timestamp};
+use troupe_types::{Moment, Timestamp, to_millis};
 
 /// Clock drift that is tolerated without querying PD. Also allows for commit timestamps, which may
 /// be slightly above the last one that PD issued.
@@ -38,10 +38,6 @@ pub struct OracleTime {
     ahead_ms: AtomicU64,
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl OracleTime {
     /// Starts without an estimate, so the first check queries PD.
     #[must_use]
@@ -56,7 +52,7 @@ impl OracleTime {
         let answer = self.pd.call(request, asked.after(PD_TIMEOUT)).await;
         let Ok(PdReply::Timestamps { last, .. }) = answer else { return None };
         let reached = last.physical_ms();
-        let ahead = reached.saturating_sub(millis(asked.since(Moment(0))));
+        let ahead = reached.saturating_sub(to_millis(asked.since(Moment(0))));
         self.ahead_ms.store(ahead, Ordering::Relaxed);
         Some(reached)
     }
@@ -64,7 +60,7 @@ impl OracleTime {
     /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.
     pub async fn judge(&self, ts: Timestamp) -> Issued {
         let ahead = self.ahead_ms.load(Ordering::Relaxed);
-        let here = millis(self.env.now().since(Moment(0)));
+        let here = to_millis(self.env.now().since(Moment(0)));
         let is_within = |reached: u64| ts.physical_ms() <= reached.saturating_add(SLACK_MS);
         if ahead != UNKNOWN && is_within(ahead.saturating_add(here)) {
             return Issued::Possibly;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest, LockWait, WaitChange, WaitReport};
-use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term};
+use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term, to_millis};
 
 const WAKE: u64 = 1;
 const DOUBTS: u64 = 2;
@@ -207,7 +207,7 @@ impl TxnScheduler {
 
     fn waits(&self, now: Moment) -> Vec<LockWait> {
         let store = self.parts.store;
-        let millis = |since| u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
+        let millis = |since| to_millis(now.since(since));
         let all = self.core.waits().iter();
         all.map(|(waiting, edge)| LockWait { store, edge, waited_ms: millis(waiting.since) })
             .collect()

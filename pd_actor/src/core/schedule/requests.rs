@@ -1,11 +1,11 @@
 //! Dispatches the requests about scheduling.
 use crate::core::Turn;
 use crate::core::serving::{MAX_PAGE, Serving, check_limit};
-use troupe_types::UnixMillis;
 use troupe_types::pd::PdError;
 use troupe_types::pd::schedule::{
     ScheduleReply as Reply, ScheduleRequest as Request, StoreTuning, Switch,
 };
+use troupe_types::{UnixMillis, to_millis};
 
 impl Serving {
     pub(in crate::core) fn on_schedule_request(
@@ -31,7 +31,7 @@ impl Serving {
                 Ok(Reply::Schedulers(self.schedulers(turn)))
             }
             Request::PauseScheduler { scheduler, length } => {
-                let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+                let millis = to_millis(length);
                 // The end of a pause must not switch on what was off.
                 if self.state.switches.get(&scheduler) != Some(&Switch::Off) {
                     self.set_switch(

@@ -4,7 +4,7 @@ use crate::client::kv_service::region_client::keep_memory;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::time::Duration;
 use troupe_types::request::Consistency;
-use troupe_types::{Code, Timestamp};
+use troupe_types::{Code, Timestamp, to_millis};
 
 /// Each attempt finds only one Region that lags. After this many, a read steps back further than it
 /// has to: by this many milliseconds, then by twice as many, and so on.
@@ -75,7 +75,7 @@ impl KvService {
     ) -> Result<(Timestamp, Timestamp), ServiceError> {
         let bound = match staleness {
             Staleness::Exactly(at) => return Ok((at, at)),
-            Staleness::AtMost(bound) => u64::try_from(bound.as_millis()).unwrap_or(u64::MAX),
+            Staleness::AtMost(bound) => to_millis(bound),
         };
         let now = match self.oracle.latest_time() {
             Some(now) => now.get(),

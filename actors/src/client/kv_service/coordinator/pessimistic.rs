@@ -11,7 +11,7 @@ use std::time::Duration;
 use troupe_types::key::is_lease_binding;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, PessimisticLock, TxnCommand, TxnError, TxnReply};
-use troupe_types::{Code, Key, Moment, Timestamp};
+use troupe_types::{Code, Key, Moment, Timestamp, to_millis};
 
 /// If the copies of the first key would take more than this, a shorter key becomes the primary.
 const MAX_PRIMARY_COPIES_BYTES: usize = 256 << 10;
@@ -243,7 +243,6 @@ pub(super) fn reserve_for_locks(
 /// Returns how many milliseconds a lock request may wait in the Region. Leaves time to report the
 /// blocking lock before the deadline.
 fn region_wait_ms(budget: &LockWaitBudget, deadline: Moment, now: Moment) -> u64 {
-    let millis = |wait: Duration| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    let (wanted, left) = (millis(budget.until.since(now)), millis(deadline.since(now)));
-    wanted.min(left - left / 8).min(millis(budget.max_request_wait()))
+    let (wanted, left) = (to_millis(budget.until.since(now)), to_millis(deadline.since(now)));
+    wanted.min(left - left / 8).min(to_millis(budget.max_request_wait()))
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{TxnIsolation, TxnMode, TxnSettings};
-use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis};
+use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
 /// limit on writes.
@@ -212,6 +212,5 @@ impl Transaction {
 
 /// Converts a TTL counted from `now` to a lock TTL, which counts from the transaction's start.
 pub(super) fn ttl_from(began: Moment, now: Moment, ttl_ms: u64) -> u64 {
-    let age = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
-    age.saturating_add(ttl_ms)
+    to_millis(now.since(began)).saturating_add(ttl_ms)
 }

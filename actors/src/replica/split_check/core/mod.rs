@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_storage::engine::{RangeSize, Survey};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, RegionLoad, SplitCause};
-use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION};
+use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION, to_millis};
 
 /// Ticks between the surveys of a Region that is written continuously but is not near a limit.
 pub const BUSY_TICKS: u32 = 60;
@@ -472,7 +472,7 @@ impl SplitCore {
         out: &mut Vec<Output>,
     ) {
         let Some(led) = self.regions.get_mut(&region) else { return };
-        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
+        let millis = to_millis(elapsed).max(1);
         let rate = |count: u64| count.saturating_mul(1000).div_ceil(millis);
         let Activity { reads, read_bytes, writes, written, samples } = activity;
         let bytes = rate(read_bytes + written.bytes);
