@@ -7,10 +7,9 @@ use crate::key::{Key, KeyRange};
 use crate::range_change::Child;
 use crate::region::{Peer, Region, RegionEpoch};
 use crate::resolved::{ResolvedRequest, ResolvedUpdate};
-use crate::txn::command::BoxedTxnResult;
 use crate::txn::deadlock::{DetectReply, DetectRequest};
 use crate::txn::session::{SessionRequest, SessionResult};
-use crate::txn::{LockInfo, ReadView, TxnCommand};
+use crate::txn::{LockInfo, ReadView, TxnCommand, TxnResult};
 use serde::{Deserialize, Serialize};
 
 /// How fresh a read must be.
@@ -199,7 +198,7 @@ pub enum RegionReply {
         applied: LogIndex,
     },
     /// The result of a [`RegionBody::Txn`] command.
-    Txn(BoxedTxnResult),
+    Txn(Box<TxnResult>),
     /// Reply to [`RegionBody::SnapshotReadIndex`]: a lock that is not yet stored blocks the read.
     ReadBlocked(Box<LockInfo>),
     /// Reply to [`RegionBody::Detect`].

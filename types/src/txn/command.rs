@@ -1,5 +1,4 @@
 //! Transaction commands and their replies.
-use super::error::TxnResult;
 use super::{LockInfo, Mutation, MutationOp};
 use crate::ids::{Term, Timestamp, UnixMillis};
 use crate::key::{COORDINATOR_KEYSPACE, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key};
@@ -538,9 +537,6 @@ impl MutationOp {
         }
     }
 }
-
-/// A command's result, boxed for sending in a reply.
-pub type BoxedTxnResult = Box<TxnResult>;
 
 #[cfg(test)]
 mod tests;
