@@ -212,8 +212,8 @@ impl Store {
     }
 
     /// Runs a chore that touches the disk on the worker. Any result comes back as a message.
-    fn on_disk(&self, name: &'static str, work: impl FnOnce() + Send + 'static) {
-        self.parts.chores.run(essential(name, work));
+    fn on_disk(&self, work: impl FnOnce() + Send + 'static) {
+        self.parts.chores.run(essential("the Store's chores", work));
     }
 
     fn measure(&mut self) {
@@ -239,7 +239,7 @@ impl Store {
         self.reporting = true;
         self.has_new_reports = !self.reports.is_empty() || self.reported_through.is_some();
         let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
-        self.on_disk("the Store's chores", move || {
+        self.on_disk(move || {
             reports.iter_mut().for_each(|report| split_check.measure(report));
             tell(&me, StoreMessage::RegionsMeasured { reports });
         });
@@ -257,7 +257,7 @@ impl Store {
         let all = std::mem::take(&mut self.absorbed).into_iter();
         let (stopping, absorbed) = all.partition(|id| self.children.contains_key(id));
         self.absorbed = stopping;
-        self.on_disk("the Store's chores", move || {
+        self.on_disk(move || {
             let indexes = chores::durable_indexes(engine.as_ref(), &regions);
             tell(&me, StoreMessage::LogsDurable { indexes, absorbed });
         });
@@ -266,7 +266,7 @@ impl Store {
     fn purge_log(&self) {
         let (log, router) = (self.parts.log.clone(), self.parts.router.clone());
         let mut places = self.parts.options.max_waking;
-        self.on_disk("the Store's chores", move || {
+        self.on_disk(move || {
             let large = chores::unless_full(log.purge()).unwrap_or_default();
             // The message wakes a sleeper. Those over the limit are listed again by the next purge.
             for handle in large.into_iter().filter_map(|(region, _)| router.get(region)) {
@@ -286,7 +286,7 @@ impl Store {
             space.look(chores::or_fatal(engine.adapt_to_disk()));
         }));
         let (engine, health) = (self.parts.engine.clone(), self.parts.health.clone());
-        self.on_disk("the Store's chores", move || {
+        self.on_disk(move || {
             health.store(Arc::new(chores::or_fatal(engine.health())));
         });
     }
@@ -298,7 +298,7 @@ impl Store {
             folders::discard(cx.env(), folder);
             return;
         };
-        // Apply has the last word, but refusing the snapshot there costs the replica a restart.
+        // Apply checks this again, but refusing the snapshot there costs the replica a restart.
         if let Err(why) = self.parts.ranges.lock().displaced_by(&manifest.region) {
             tracing::info!(region = %envelope.region, why, "refusing a snapshot");
             folders::discard(cx.env(), folder);
@@ -428,7 +428,7 @@ impl Store {
         }
         if let Some(reply) = self.stopping.as_mut().and_then(|stopping| stopping.reply.take()) {
             let engine = self.parts.engine.clone();
-            self.on_disk("the Store's chores", move || {
+            self.on_disk(move || {
                 // If the disk is full, the unflushed data is replayed from the log after a restart.
                 let _ = chores::unless_full(engine.make_durable());
                 reply.send(());
