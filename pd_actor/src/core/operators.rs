@@ -70,7 +70,7 @@ pub struct Operator {
     members: Members,
     made: Moment,
     deadline: Moment,
-    /// Where the Region was led from when the operator began.
+    /// The Store of the Region's leader when the operator began.
     pub first_leader: StoreId,
     figures: Figures,
     pub influence: Influence,

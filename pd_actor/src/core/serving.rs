@@ -218,7 +218,7 @@ impl Serving {
             }
             PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
                 .map(|limit| PdReply::Routes(self.look_up(&range, limit, standby))),
-            // It comes from an earlier leader, and is late.
+            // A late message from an earlier leader.
             PdRequest::CopyRoutes { .. } => Ok(PdReply::Done),
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
@@ -301,7 +301,7 @@ impl Serving {
             nodes,
             stores: stores.map(|store| self.heard.view(store, now)).collect(),
             regions: self.routes.len() as u64,
-            // Three survive a failure. A dead node could keep the cluster from ever having more.
+            // Three voters survive a failure. A dead node could keep the cluster from ever having more.
             pd_replicas: cluster.pd_replicas.min(u32::try_from(pd_voters).unwrap_or(3)).min(3),
         })))
     }

@@ -145,9 +145,9 @@ impl TxnActor {
         cx: &mut Cx<'_, Self>,
     ) {
         self.cut = None;
-        let figures = stats_of(&txn);
+        let stats = stats_of(&txn);
         self.txn = Some(txn);
-        self.step(Input::StepsDone(ran, figures), cx);
+        self.step(Input::StepsDone(ran, stats), cx);
     }
 
     /// Commits in a separate task, so that the commit completes even if this actor crashes.

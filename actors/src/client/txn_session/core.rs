@@ -101,7 +101,7 @@ pub struct SessionCore {
     began_at: UnixMillis,
     idle: Duration,
     phase: Phase,
-    figures: SessionStats,
+    stats: SessionStats,
     /// The request whose steps are running.
     running: Option<Ticket>,
     heartbeat_in_flight: bool,
@@ -126,7 +126,7 @@ impl SessionCore {
             began_at,
             idle,
             phase: Phase::Open,
-            figures: SessionStats::default(),
+            stats: SessionStats::default(),
             running: None,
             heartbeat_in_flight: false,
             queue: VecDeque::new(),
@@ -153,7 +153,7 @@ impl SessionCore {
             id: self.id,
             settings: Some(self.settings),
             phase,
-            keys: self.figures.keys,
+            keys: self.stats.keys,
             expires_in_ms: to_millis(left),
             began_at: self.began_at,
         }
@@ -169,7 +169,7 @@ impl SessionCore {
     pub fn step(&mut self, now: Moment, input: Input<'_>, out: &mut Vec<Output>) {
         match input {
             Input::Call(ticket, request) => self.call(now, ticket, request, out),
-            Input::StepsDone(answer, figures) => self.steps_done(now, answer, figures, out),
+            Input::StepsDone(answer, stats) => self.steps_done(now, answer, stats, out),
             Input::CommitDone(end) => self.commit_done(now, end, out),
             Input::HeartbeatDone(is_alive) => self.on_heartbeat_result(now, is_alive, out),
             Input::GiveWay(idle) => self.give_way(now, idle, out),
@@ -277,10 +277,10 @@ impl SessionCore {
         &mut self,
         now: Moment,
         answer: Result<Vec<TxnOpResult>, SessionError>,
-        figures: SessionStats,
+        stats: SessionStats,
         out: &mut Vec<Output>,
     ) {
-        self.figures = figures;
+        self.stats = stats;
         self.idle_until = now.after(self.idle);
         let Some(ticket) = self.running.take() else { return };
         if let Phase::Over(ended) = &self.phase {
@@ -382,7 +382,7 @@ impl SessionCore {
             self.give_up(SessionError { code: Code::TxnExpired, detail, txn: None }, out);
         } else if now >= self.beat_at {
             self.beat_at = now.after(HEARTBEAT_INTERVAL);
-            if self.figures.holds_locks {
+            if self.stats.holds_locks {
                 self.heartbeat_in_flight = true;
                 out.push(Output::Beat);
             }
@@ -417,7 +417,7 @@ impl SessionCore {
         if self.phase != Phase::Open || self.running.is_some() || self.heartbeat_in_flight {
             return;
         }
-        let next = if self.figures.holds_locks {
+        let next = if self.stats.holds_locks {
             self.idle_until.min(self.beat_at)
         } else {
             self.idle_until

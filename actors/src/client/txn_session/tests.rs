@@ -50,8 +50,8 @@ impl Bench {
         self.step(Input::Call(ticket, request))
     }
 
-    fn steps_done(&mut self, figures: SessionStats) -> Vec<Output> {
-        self.step(Input::StepsDone(Ok(Vec::new()), figures))
+    fn steps_done(&mut self, stats: SessionStats) -> Vec<Output> {
+        self.step(Input::StepsDone(Ok(Vec::new()), stats))
     }
 
     fn pass(&mut self, time: Duration) -> Vec<Output> {

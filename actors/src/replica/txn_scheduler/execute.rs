@@ -9,7 +9,7 @@
 //! lease that covers the snapshot, or by a subsequent ReadIndex in *T*.
 //!
 //! The same goes for the Region's version. The engine can be ahead of the replica's view, so the
-//! snapshot may already lie behind a split. A proposal then has no effect, because it names the old
+//! snapshot may already include a split. A proposal then has no effect, because it names the old
 //! version; there is no lease; and after a ReadIndex the view shows the new version.
 use super::concurrency::ConcurrencyManager;
 use super::core::max_ts::may_choose_commit_ts;
@@ -330,7 +330,7 @@ impl Executor {
         let effects = effects_of(&task, place.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         task.wait_until = None;
-        let landing = PendingCompletion {
+        let completion = PendingCompletion {
             executor: self.clone(),
             id,
             waiter: task.waiter,
@@ -339,18 +339,18 @@ impl Executor {
             _flight: flight,
         };
         if executed.changes.is_empty() {
-            landing.without_changes(place, answer, task.deadline);
+            completion.without_changes(place, answer, task.deadline);
             return;
         }
         let stores_values = task.command.stores_values();
         if self.space.refuses(stores_values) {
             place.handle.leave_full_disk();
-            landing.without_effect(RegionError::DiskFull { store: self.store });
+            completion.without_effect(RegionError::DiskFull { store: self.store });
             return;
         }
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
         let (epoch, term) = (task.target.epoch, Some(place.tenure.term));
-        let waiter = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
+        let waiter = ReplyTo::calling(move |outcome| completion.on_outcome(outcome, answer));
         let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
         if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
             proposal.reject(self.refused(refused, task.target.region));

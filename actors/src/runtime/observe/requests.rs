@@ -17,9 +17,9 @@ pub const RECORDS_KEPT: usize = 100;
 /// Total number of spans kept for slow requests, about 3 MB.
 const SPANS_KEPT: usize = 10_000;
 const ALERT_FOR: Duration = Duration::from_secs(60);
-const TRACE_EVERY: Duration = Duration::from_millis(250);
+const TRACE_INTERVAL: Duration = Duration::from_millis(250);
 /// Under overload every request is slow, and untraced ones would evict those with a trace.
-const UNTRACED_EVERY: Duration = Duration::from_millis(250);
+const UNTRACED_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A list of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,14 +80,14 @@ fn push(list: &mut VecDeque<RequestRecord>, record: RequestRecord) {
 impl RequestLog {
     /// Returns whether to trace a request that arrives `now`, because others were slow.
     pub fn wants_trace(&self, now: Moment) -> bool {
-        now.0 < self.alert_until.load(Relaxed) && self.tracing.allows(now, TRACE_EVERY)
+        now.0 < self.alert_until.load(Relaxed) && self.tracing.allows(now, TRACE_INTERVAL)
     }
 
     /// Counts a slow or failed request. Of those without a trace, only a few a second are recorded.
     pub fn add_slow(&self, record: RequestRecord, now: Moment) {
         self.slow_total.fetch_add(1, Relaxed);
         self.alert_until.store(now.after(ALERT_FOR).0, Relaxed);
-        if record.trace.is_some() || self.untraced.allows(now, UNTRACED_EVERY) {
+        if record.trace.is_some() || self.untraced.allows(now, UNTRACED_INTERVAL) {
             push(&mut self.lists.lock().slow, record);
         }
     }

@@ -158,7 +158,7 @@ pub struct Executor {
     log: Arc<dyn RaftLog>,
     faults: Arc<dyn Faults>,
     store: StoreId,
-    figures: Arc<ApplyStats>,
+    stats: Arc<ApplyStats>,
     regions: BTreeMap<RegionId, Replica>,
     ranges: Ranges,
 }
@@ -174,7 +174,7 @@ struct Round {
     applied: LogIndex,
     applied_term: Term,
     /// The earliest expiry time among the raw values written.
-    first_end: Option<UnixMillis>,
+    earliest_expiry: Option<UnixMillis>,
 }
 
 /// The result of applying one entry.
@@ -193,9 +193,9 @@ impl Executor {
         ranges: Ranges,
         faults: Arc<dyn Faults>,
         store: StoreId,
-        figures: Arc<ApplyStats>,
+        stats: Arc<ApplyStats>,
     ) -> Self {
-        Self { engine, log, faults, store, figures, regions: BTreeMap::new(), ranges }
+        Self { engine, log, faults, store, stats, regions: BTreeMap::new(), ranges }
     }
 
     /// Runs `tasks` in order. Consecutive entries share a write batch.
@@ -204,7 +204,7 @@ impl Executor {
         let mut together = Vec::new();
         for task in tasks {
             if !matches!(task, Task::ApplyCommitted { .. }) {
-                self.entries(std::mem::take(&mut together), &mut done);
+                self.apply_in_batches(std::mem::take(&mut together), &mut done);
             }
             match task {
                 Task::ApplyCommitted { region, generation, entries } => {
@@ -222,7 +222,7 @@ impl Executor {
                 }
             }
         }
-        self.entries(together, &mut done);
+        self.apply_in_batches(together, &mut done);
         done
     }
 
@@ -244,14 +244,14 @@ impl Executor {
             if is_check(&entries[at].entry) {
                 let index = LogIndex(entries[at].entry.index);
                 together.push((region, generation, entries.drain(..=at).collect()));
-                self.entries(std::mem::take(together), done);
-                self.figures.pinned.pin(region, index, self.engine.snapshot());
+                self.apply_in_batches(std::mem::take(together), done);
+                self.stats.pinned.pin(region, index, self.engine.snapshot());
                 continue;
             }
             if at > 0 {
                 together.push((region, generation, entries.drain(..at).collect()));
             }
-            self.entries(std::mem::take(together), done);
+            self.apply_in_batches(std::mem::take(together), done);
             self.apply_step((region, generation), &entries.remove(0).entry, done);
         }
         if !entries.is_empty() {
@@ -259,14 +259,14 @@ impl Executor {
         }
     }
 
-    fn entries(&mut self, mut work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
+    fn apply_in_batches(&mut self, mut work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
         while !work.is_empty() {
             let touched = work.iter().filter_map(|(region, ..)| self.regions.get(region).cloned());
             let before: Vec<Replica> = touched.collect();
             let attempt = catch_unwind(AssertUnwindSafe(|| self.attempt(&work)));
             let Ok((batch, applied, count)) = attempt else {
                 self.regions.extend(before.into_iter().map(|state| (state.region.id, state)));
-                return self.one_by_one(work, done);
+                return self.apply_one_by_one(work, done);
             };
             let later = split_off(&mut work, count);
             self.write(batch);
@@ -283,7 +283,7 @@ impl Executor {
         let mut batch = ApplyBatch::new(&base);
         // Must precede the entries, since any of them may store an expiring value.
         for (region, ..) in work {
-            if self.figures.expiry.take_none_expire(*region) {
+            if self.stats.expiry.take_none_expire(*region) {
                 batch.push(may_expire_row(*region, false));
             }
         }
@@ -313,17 +313,17 @@ impl Executor {
             count += round.len();
             batch.push(state.apply_row());
             let (applied, applied_term) = (state.applied, state.applied_term);
-            let first_end = batch.take_earliest_expiry();
-            if first_end.is_some() {
+            let earliest_expiry = batch.take_earliest_expiry();
+            if earliest_expiry.is_some() {
                 batch.push(may_expire_row(*region, true));
             }
-            all.push(Some(Round { entries: round, applied, applied_term, first_end }));
+            all.push(Some(Round { entries: round, applied, applied_term, earliest_expiry }));
         }
         (batch.finish(), all, count)
     }
 
     fn write(&self, batch: WriteBatch) {
-        self.figures.batches.fetch_add(1, Ordering::Relaxed);
+        self.stats.batches.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.engine.write(batch, Durability::Buffered) {
             failure::fatal(&error);
         }
@@ -339,13 +339,13 @@ impl Executor {
         for ((region, generation, entries), round) in work.into_iter().zip(rounds) {
             let Some(state) = self.regions.get(&region) else { continue };
             let Some(round) = round else { continue };
-            if let Some(end) = round.first_end {
-                self.figures.expiry.note(region, end);
+            if let Some(end) = round.earliest_expiry {
+                self.stats.expiry.note(region, end);
             }
             let mut conf_changes = Vec::new();
-            self.figures.entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
+            self.stats.entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
             for (committed, one) in entries.into_iter().zip(round.entries) {
-                self.figures.commands.fetch_add(one.commands as u64, Ordering::Relaxed);
+                self.stats.commands.fetch_add(one.commands as u64, Ordering::Relaxed);
                 conf_changes.extend(one.conf_change);
                 // A halted Region has no results. Dropping a waiter signals an unknown outcome.
                 for (waiter, result) in committed.waiters.into_iter().zip(one.results) {
@@ -368,7 +368,7 @@ impl Executor {
     }
 
     /// Isolates the entry that panics.
-    fn one_by_one(&mut self, work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
+    fn apply_one_by_one(&mut self, work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
         for (region, generation, entries) in work {
             for committed in entries {
                 let before = self.regions.get(&region).cloned();
@@ -467,7 +467,7 @@ fn apply_entry(
     let applied = match entry.get_entry_type() {
         EntryType::EntryNormal => {
             let (mut commands, mut results) = (0, Vec::with_capacity(waiters.len()));
-            normal(state, &entry.data, batch, |result| {
+            apply_normal(state, &entry.data, batch, |result| {
                 commands += 1;
                 // Keep results only if there are waiters.
                 results.extend((!waiters.is_empty()).then_some(result));
@@ -475,7 +475,7 @@ fn apply_entry(
             Applied { commands, results, conf_change: None }
         }
         EntryType::EntryConfChangeV2 | EntryType::EntryConfChange => {
-            let conf_change = Some(members(state, entry, batch));
+            let conf_change = Some(apply_conf_change(state, entry, batch));
             Applied { commands: 0, results: Vec::new(), conf_change }
         }
     };
@@ -484,7 +484,7 @@ fn apply_entry(
     applied
 }
 
-fn normal(
+fn apply_normal(
     state: &Replica,
     data: &Bytes,
     batch: &mut ApplyBatch<'_>,
@@ -522,7 +522,11 @@ fn normal(
     commands.iter().map(one).for_each(result);
 }
 
-fn members(state: &mut Replica, entry: &Entry, batch: &mut ApplyBatch<'_>) -> AppliedConfChange {
+fn apply_conf_change(
+    state: &mut Replica,
+    entry: &Entry,
+    batch: &mut ApplyBatch<'_>,
+) -> AppliedConfChange {
     let mut change = ConfChangeV2::default();
     if !entry.data.is_empty() {
         let merged = change.merge_from_bytes(&entry.data);

@@ -115,7 +115,7 @@ impl Executor {
         changes.extend(tombstone_rows(id, state.peer, true));
         if let Some(handover) = source.merge.handover().filter(|_| self.may_expire(id)) {
             changes.push(Modify::Delete(Cf::Raft, may_expire_key(handover.target)));
-            self.figures.expiry.note_unknown(handover.target);
+            self.stats.expiry.note_unknown(handover.target);
         }
         Ok(id)
     }
@@ -145,7 +145,7 @@ impl Executor {
             let entries = entries.map(|entry| CommittedEntry { entry, waiters: Vec::new() });
             let mut work = Vec::new();
             self.queue((id, state.generation, entries.collect()), &mut work, done);
-            self.entries(work, done);
+            self.apply_in_batches(work, done);
         }
     }
 

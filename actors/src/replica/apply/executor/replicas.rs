@@ -21,7 +21,7 @@ impl Executor {
         let phase = if state.replay_to.is_some() { Phase::Replaying } else { Phase::Settled };
         self.ranges.lock().set_phase(region, phase);
         if self.may_expire(region) {
-            self.figures.expiry.note_unknown(region);
+            self.stats.expiry.note_unknown(region);
         }
         self.regions.insert(region, state);
     }
@@ -47,7 +47,7 @@ impl Executor {
     /// Ignores the Region's entries from now on.
     pub(super) fn forget(&mut self, region: RegionId) {
         self.regions.remove(&region);
-        self.figures.expiry.forget(region);
+        self.stats.expiry.forget(region);
     }
 
     /// Durably creates the cluster's first replicas, along with the `rows`. A Store that starts late

@@ -65,7 +65,7 @@ impl Executor {
     fn lend(&mut self, tasks: &[Task]) -> Self {
         let disks = (self.engine.clone(), self.log.clone());
         let (ranges, faults) = (self.ranges.clone(), self.faults.clone());
-        let mut part = Self::new(disks, ranges, faults, self.store, self.figures.clone());
+        let mut part = Self::new(disks, ranges, faults, self.store, self.stats.clone());
         part.regions.extend(tasks.iter().filter_map(|it| self.regions.remove_entry(&it.region())));
         part
     }

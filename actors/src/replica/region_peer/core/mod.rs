@@ -414,7 +414,7 @@ impl<W> RegionCore<W> {
     }
 
     fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
-        // PD helps a merge along in its replies.
+        // PD's replies drive the steps of a merge.
         let is_merging = self.region().merge != Merge::None;
         if is_merging || self.now.since(self.last_report) >= self.options.report_interval {
             self.report_due = true;
