@@ -75,7 +75,7 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
         let options = match world {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
             World::Reshaped(plan) => {
-                RunOptions { rage: Duration::ZERO, reshaping: Some(plan), ..usual }
+                RunOptions { fault_phase: Duration::ZERO, reshaping: Some(plan), ..usual }
             }
             World::Script(script) => {
                 script();

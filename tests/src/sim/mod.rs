@@ -24,7 +24,7 @@
 //! | [`clients`], [`txn`] | single-key and transactional workloads |
 //! | [`faults`] | fault kinds, generated from the seed |
 //! | [`hand_over`] | forced leader changes |
-//! | [`rage`] | injecting, recording and healing faults |
+//! | [`injector`] | injecting, recording and healing faults |
 //! | [`admin`], [`reshape`] | splits and merges: on request; at random, with faults aimed at them |
 //! | `schedule` | random rules and weights; checking that the schedulers come to rest |
 //! | [`rows`], [`settled`] | observing replica rows; the state in which a run must end |
@@ -46,13 +46,13 @@ pub mod filters;
 pub mod gate;
 pub mod hand_over;
 pub mod holds;
+pub mod injector;
 pub mod log;
 pub mod net;
 pub mod node;
 mod panics;
 pub mod plan;
 pub mod planted;
-pub mod rage;
 pub mod reshape;
 pub mod rows;
 pub mod run;

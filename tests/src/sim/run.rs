@@ -7,12 +7,12 @@ use super::checkers::state::{differences, have_converged};
 use super::checkers::txn::book::{Counts, Verdict};
 use super::clients::{Clients, KEYS};
 use super::faults::Kind;
+use super::injector::FaultInjector;
 use super::log::Place;
 use super::net::millis;
 pub use super::panics::quiet_panics;
 use super::panics::{OWN_PANIC, RECORDING, check_replays, verdict_of};
 use super::plan::Plan;
-use super::rage::FaultInjector;
 use super::reshape::{Reshaper, Reshaping};
 use super::schedule;
 use super::txn::TxnClients;
@@ -34,7 +34,7 @@ use troupe_types::{NodeId, RegionId, SYSTEM_REGION};
 pub struct RunOptions {
     pub seed: u64,
     /// Duration of the fault phase, in virtual time.
-    pub rage: Duration,
+    pub fault_phase: Duration,
     /// Number of single-key clients.
     pub clients: u32,
     /// Fault kinds to favour.
@@ -57,7 +57,7 @@ impl RunOptions {
     pub fn of_seed(seed: u64) -> Self {
         Self {
             seed,
-            rage: Duration::from_secs(30),
+            fault_phase: Duration::from_secs(30),
             clients: 5,
             likes: &[],
             reshaping: None,
@@ -205,15 +205,15 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
         plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
         let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
         let world = Rc::new(World::new(plan, options.is_printing));
-        let rage = FaultInjector::new(&world);
-        let result = AssertUnwindSafe(inside(&world, &rage, options)).catch_unwind().await;
+        let injector = FaultInjector::new(&world);
+        let result = AssertUnwindSafe(inside(&world, &injector, options)).catch_unwind().await;
         let result = result.map_err(|panic| verdict_of(panic.as_ref()));
         if result.is_err() && !world.up().is_empty() {
-            rage.note_plans().await;
+            injector.note_plans().await;
         }
         world.end().await;
         result.map_err(|verdict| {
-            let ledger = rage.ledger();
+            let ledger = injector.ledger();
             let line =
                 |(ms, what): &(u64, String)| format!("{:>5}.{:03} s  {what}", ms / 1000, ms % 1000);
             Box::new(Violation {
@@ -228,30 +228,30 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     })
 }
 
-async fn inside(world: &Rc<World>, rage: &Rc<FaultInjector>, options: RunOptions) -> Report {
+async fn inside(world: &Rc<World>, injector: &Rc<FaultInjector>, options: RunOptions) -> Report {
     world.found().await;
     world.log.note(Place::World, format_args!("the cluster is ready"));
     let watch = RefCell::new(Watch::default());
     tokio::select! {
         biased;
-        report = under_load(world, rage, options, &watch) => report,
+        report = under_load(world, injector, options, &watch) => report,
         () = watch_invariants(world, &watch, options.checks_replays) => unreachable!("the watcher never returns"),
     }
 }
 
 async fn under_load(
     world: &Rc<World>,
-    rage: &Rc<FaultInjector>,
+    injector: &Rc<FaultInjector>,
     options: RunOptions,
     watch: &RefCell<Watch>,
 ) -> Report {
     let txns = TxnClients::start(world, None).await;
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
-    let reshaper = Reshaper::start(world, rage);
+    let reshaper = Reshaper::start(world, injector);
     let faults_and_heal = async {
         tokio::time::sleep(world.plan.reshaping.prelude).await;
-        rage.run(options.rage, options.likes).await;
+        injector.run(options.fault_phase, options.likes).await;
     };
     tokio::select! {
         biased;
@@ -259,12 +259,12 @@ async fn under_load(
         () = schedule::meddle(world) => unreachable!("it never returns"),
     }
     let percent_asleep = watch.borrow().percent_asleep();
-    check_liveness(world, rage, &clients).await;
+    check_liveness(world, injector, &clients).await;
     schedule::restore(world).await;
     reshaper.stop();
     clients.stop();
     txns.stop().await;
-    rage.finish_leaving(PLACEMENT).await;
+    injector.finish_leaving(PLACEMENT).await;
     // No client waits longer than this for a reply.
     tokio::time::sleep(Duration::from_secs(7)).await;
     check_claims(world, &clients);
@@ -289,7 +289,7 @@ async fn under_load(
         terms,
         percent_asleep,
         replayed_steps: watch.borrow().replayed_steps,
-        faults: faults(world, rage),
+        faults: faults(world, injector),
         virtual_ms: world.log.now_ms(),
     }
 }
@@ -363,9 +363,9 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>, checks_replays:
 
 /// Checks that every key can be written and read through every node soon after the last fault.
 /// Waits for stale leaders to step down first, because writes that they accept may be lost.
-async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Clients>) {
+async fn check_liveness(world: &Rc<World>, injector: &FaultInjector, clients: &Rc<Clients>) {
     check_leaders(world).await;
-    check_catching_up(world, rage).await;
+    check_catching_up(world, injector).await;
     let mut value = 900_000_000;
     for node in world.ids() {
         for key in 0..KEYS {
@@ -379,9 +379,9 @@ async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Cl
 }
 
 /// Checks that every replica catches up with its leader while clients keep writing.
-async fn check_catching_up(world: &World, rage: &FaultInjector) {
+async fn check_catching_up(world: &World, injector: &FaultInjector) {
     let (start, mut limit) = (Instant::now(), CATCHING_UP);
-    let manual = rage.ledger().added_on_ailing_node.clone();
+    let manual = injector.ledger().added_on_ailing_node.clone();
     let mut since: BTreeMap<_, Instant> = BTreeMap::new();
     loop {
         let behind = world.left_behind();
@@ -483,8 +483,8 @@ async fn check_replicas(world: &World) {
 }
 
 /// Counts the injected faults and their effects, by kind.
-fn faults(world: &World, rage: &FaultInjector) -> BTreeMap<String, u64> {
-    let ledger = rage.ledger();
+fn faults(world: &World, injector: &FaultInjector) -> BTreeMap<String, u64> {
+    let ledger = injector.ledger();
     let mut counts: BTreeMap<String, u64> =
         ledger.counts.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
     for node in world.ids() {

@@ -69,7 +69,7 @@ fn member(region: &Region, rng: &mut dyn Rng) -> NodeId {
 impl Reshaper {
     fn is_blow_due(&self) -> bool {
         !self.plan.blows.is_empty()
-            && !self.rage.is_over()
+            && !self.injector.is_over()
             && Instant::now() >= self.next_blow.get()
     }
 
@@ -128,14 +128,14 @@ impl Reshaper {
             Blow::Pause => {
                 lasts = leases(rng, 1, 5);
                 world.hold(node, true);
-                self.rage.later(lasts, move |world| world.hold(node, false));
+                self.injector.later(lasts, move |world| world.hold(node, false));
                 format!("node {node} is paused for {lasts:?}")
             }
             Blow::Strand => {
                 let node = member(region, rng);
                 lasts = leases(rng, 2, 10);
                 world.set_isolated(node, true);
-                self.rage.later(lasts, move |world| world.set_isolated(node, false));
+                self.injector.later(lasts, move |world| world.set_isolated(node, false));
                 format!("node {node} is isolated for {lasts:?}")
             }
             Blow::SlowApply => {
@@ -143,7 +143,7 @@ impl Reshaper {
                 let holds = world.with_node(node, |node| node.holds.clone());
                 let thread = one_of(rng, &["apply", "apply", "apply", "install"]);
                 holds.hold(thread);
-                self.rage.later(lasts, move |_| holds.release(thread));
+                self.injector.later(lasts, move |_| holds.release(thread));
                 format!("the {thread} thread of node {node} hangs for {lasts:?}")
             }
             Blow::Transfer => {
@@ -162,7 +162,7 @@ impl Reshaper {
                     None => OperatorRequest::RemovePeer { store: from },
                 };
                 let what = format!("PD is asked for {request:?}");
-                self.rage.ask_pd(PdRequest::AddOperator { region: region.id, request });
+                self.injector.ask_pd(PdRequest::AddOperator { region: region.id, request });
                 what
             }
             Blow::Panic if world.plan.ailing.is_some() => return,
@@ -173,7 +173,7 @@ impl Reshaper {
             }
         };
         self.next_blow.set(Instant::now() + lasts + millis(rng.between(0, self.plan.rest_ms)));
-        self.rage.record(blow.kind(), format!("{when} of region {}, {what}", region.id));
+        self.injector.record(blow.kind(), format!("{when} of region {}, {what}", region.id));
     }
 
     /// Crashes `node` if it is up, and returns how long it stays down.

@@ -13,9 +13,9 @@ pub use moves::Move;
 
 use super::clients::{CROWDED_KEYS, KEYS, crowded_key};
 use super::faults::pick;
+use super::injector::FaultInjector;
 use super::net::millis;
 use super::plan::one_of;
-use super::rage::FaultInjector;
 use super::txn;
 use super::world::World;
 use std::cell::Cell;
@@ -87,20 +87,20 @@ impl Reshaping {
 /// Runs the splits and merges of one world.
 pub struct Reshaper {
     world: Rc<World>,
-    rage: Rc<FaultInjector>,
+    injector: Rc<FaultInjector>,
     plan: Reshaping,
     next_blow: Cell<Instant>,
     is_over: Cell<bool>,
 }
 
 impl Reshaper {
-    /// Starts to split and merge as the world's plan says. Blows end when `rage` heals all faults.
+    /// Starts to split and merge as the world's plan says. Blows end when `injector` heals all faults.
     #[must_use]
-    pub fn start(world: &Rc<World>, rage: &Rc<FaultInjector>) -> Rc<Self> {
+    pub fn start(world: &Rc<World>, injector: &Rc<FaultInjector>) -> Rc<Self> {
         let plan = world.plan.reshaping;
         let this = Rc::new(Self {
             world: world.clone(),
-            rage: rage.clone(),
+            injector: injector.clone(),
             plan,
             next_blow: Cell::new(Instant::now()),
             is_over: Cell::new(false),

@@ -167,7 +167,7 @@ impl Reshaper {
 
     fn add_operator(&self, region: &Region, request: OperatorRequest) -> bool {
         !self.is_over.get()
-            && self.rage.ask_pd(PdRequest::AddOperator { region: region.id, request })
+            && self.injector.ask_pd(PdRequest::AddOperator { region: region.id, request })
     }
 
     fn note(&self, what: &str) {

@@ -46,7 +46,7 @@ impl FaultInjector {
     /// Creates an injector and spawns a task that restarts any node that aborts.
     #[must_use]
     pub fn new(world: &Rc<World>) -> Rc<Self> {
-        let rage = Rc::new(Self {
+        let injector = Rc::new(Self {
             world: world.clone(),
             ledger: RefCell::default(),
             is_over: Cell::new(false),
@@ -54,8 +54,8 @@ impl FaultInjector {
             leaving: Cell::new(None),
             frozen: RefCell::default(),
         });
-        actix_rt::spawn(rage.clone().restart_aborted());
-        rage
+        actix_rt::spawn(injector.clone().restart_aborted());
+        injector
     }
 
     /// Returns the faults injected so far.
@@ -258,10 +258,10 @@ impl FaultInjector {
 
     fn flap(self: &Rc<Self>, (one, other): (NodeId, NodeId), time: Duration, draw: &mut Draw) {
         let (pause, end) = (millis(draw.between(20, 600)), Instant::now() + time);
-        let rage = self.clone();
+        let injector = self.clone();
         actix_rt::spawn(async move {
-            let net = &rage.world.net;
-            while Instant::now() < end && !rage.is_over.get() {
+            let net = &injector.world.net;
+            while Instant::now() < end && !injector.is_over.get() {
                 net.cut((one, other));
                 net.cut((other, one));
                 tokio::time::sleep(pause).await;
