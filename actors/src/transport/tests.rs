@@ -164,6 +164,8 @@ struct Net {
     counters_there: Arc<NetCounters>,
     server: Option<ServerHandle>,
     address: String,
+    /// The client's directory.
+    directory: SharedDirectory,
     _folder: tempfile::TempDir,
 }
 
@@ -213,14 +215,24 @@ impl Net {
             env: env.clone(),
             runtime,
             identity: Identity::of(ours, NodeId(1)),
-            directory,
+            directory: directory.clone(),
             inbox: here.clone(),
             options: client,
             counters: Arc::default(),
         };
         let transport = GrpcTransport::start(parts, ActorId(0));
         let server = Some(server);
-        Self { env, transport, here, there, counters_there, server, address, _folder: folder }
+        Self {
+            env,
+            transport,
+            here,
+            there,
+            counters_there,
+            server,
+            address,
+            directory,
+            _folder: folder,
+        }
     }
 
     fn deadline(&self, ms: u64) -> Moment {
@@ -308,6 +320,19 @@ async fn raft_messages_arrive_intact_and_in_order() {
     assert!(expected.eq(net.there.raft.lock().unwrap().iter().cloned()));
     let frames = net.counter("raft_frames_received");
     assert!(frames < 200, "messages were not batched: {frames} frames");
+}
+
+/// Regression test: a link stayed with whichever node had taken over its peer's old address.
+#[actix::test]
+async fn a_link_follows_its_node_to_a_new_address() {
+    let (net, moved) = (Net::start(), Net::start());
+    net.connect().await;
+    net.directory.update(&moved.directory.load().to_list());
+    until("a message at the new address", || {
+        net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
+        !moved.there.raft.lock().unwrap().is_empty()
+    })
+    .await;
 }
 
 #[actix::test]

@@ -74,8 +74,8 @@ impl Connection {
     }
 
     /// Returns when the connection became eligible for eviction, or `None` if it is not eligible.
-    pub(super) fn waits_since(&self, now: Moment) -> Option<Moment> {
-        let since = match *self.phase() {
+    fn waits_since(&self, phase: Phase, now: Moment) -> Option<Moment> {
+        let since = match phase {
             Phase::Idle(since) => since,
             Phase::Working => Moment(self.body_late.load(Ordering::Relaxed)),
             Phase::Sending { late, .. } => late,
@@ -100,12 +100,24 @@ impl Connection {
         self.place().is_none()
     }
 
-    /// Evicts this connection to free its slot.
-    pub(super) fn evict(&self) {
+    /// Evicts this connection if it has kept the node waiting since `then`. Otherwise returns since
+    /// when it has, if it does.
+    pub(super) fn evict_if_waiting(&self, then: Moment, now: Moment) -> Result<(), Option<Moment>> {
+        // Held throughout, so that a request that begins meanwhile sees the eviction.
+        let phase = self.phase();
+        match self.waits_since(*phase, now) {
+            Some(since) if since <= then => {}
+            later => return Err(later),
+        }
+        self.evict_in(*phase);
+        Ok(())
+    }
+
+    fn evict_in(&self, phase: Phase) {
         drop(self.place().take());
-        let how = match *self.phase() {
+        let how = match phase {
             Phase::Sending { .. } => Shutdown::Both,
-            // A request that has just arrived is still served; one with an incomplete body fails.
+            // A request that has just arrived is answered as busy; one with an incomplete body fails.
             Phase::Idle(_) | Phase::Working => Shutdown::Read,
         };
         let _ = self.socket.shutdown(how);
@@ -157,13 +169,7 @@ impl RequestGuard {
         Some(turn)
     }
 
-    /// Returns whether the connection serves only probes.
-    #[must_use]
-    pub fn is_extra(&self) -> bool {
-        self.0.is_extra
-    }
-
-    /// Returns whether the connection must close after this request, because it has no regular slot.
+    /// Returns whether the connection has no regular slot. It then serves only a probe, and closes.
     pub(super) fn is_last(&self) -> bool {
         self.0.is_extra || self.0.is_evicted()
     }

@@ -96,9 +96,8 @@ pub async fn gate<B: MessageBody + 'static>(
     let state = state.expect("invariant: the app has its state");
     let (id, started) = (state.next_request(), state.parts.env.now());
     let turn = RequestGuard::begin(&request);
-    let is_extra = turn.as_ref().is_some_and(RequestGuard::is_extra);
     let is_last = turn.as_ref().is_some_and(RequestGuard::is_last);
-    let memory = match pass(&request, &state, is_extra) {
+    let memory = match pass(&request, &state, is_last) {
         Ok(memory) => memory,
         Err(problem) => {
             let effect = effect_of(request.request());
@@ -137,13 +136,13 @@ pub async fn gate<B: MessageBody + 'static>(
 fn pass(
     request: &ServiceRequest,
     state: &HttpState,
-    is_extra: bool,
+    lacks_slot: bool,
 ) -> Result<Arc<MemoryShare>, Problem> {
     state.hosts.check(request.head())?;
     if is_probe(request.path()) {
         return Ok(state.admission.memory.share());
     }
-    if is_extra {
+    if lacks_slot {
         return Err(state.admission.refuse("connections", state.connections.max as u64));
     }
     state.admission.admit()

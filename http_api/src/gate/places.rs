@@ -73,13 +73,10 @@ impl Slots {
         while let Some(first) = open.first_entry().filter(|first| first.key().0 <= now) {
             let ((noted, address), weak) = first.remove_entry();
             let Some(connection) = weak.upgrade() else { continue };
-            let waits_since = connection.waits_since(now);
-            let is_longest = waits_since.is_some_and(|since| since <= noted);
-            if is_longest {
-                connection.evict();
+            let Err(waits_since) = connection.evict_if_waiting(noted, now) else {
                 open.insert((Moment::NEVER, address), weak);
                 return true;
-            }
+            };
             let at_work_until = waits_since.unwrap_or_else(|| now.after(RECHECK_DELAY));
             open.insert((at_work_until, address), weak);
         }

@@ -32,7 +32,7 @@ use troupe_types::txn::session::SessionReply;
 use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{
     ClusterId, Code, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, Region,
-    RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
+    RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp,
 };
 
 mod pd;

@@ -56,6 +56,28 @@ async fn one_busy_client_cannot_lock_out_others_or_probes() {
     server.stop(false).await;
 }
 
+/// Regression test: a connection that was evicted before its request was read was served without a
+/// slot. After 64 of them, the node accepted no connections, not even for probes.
+#[actix_web::test]
+async fn a_burst_of_connections_gets_no_more_than_its_slots() {
+    const BURST: usize = 30;
+    let (server, fake) = server_over_fake(|_| {});
+    let memory = &server.state().admission.memory;
+    // Block the only worker, so that it finds the whole burst at once.
+    let (block, mut blocked) = (fake.gc.lock().unwrap(), Client::connect(&server));
+    blocked.send("GET /v1/gc HTTP/1.1\r\n");
+    while memory.requests() == 0 {
+        std::thread::yield_now();
+    }
+    let burst: Vec<Client> = (0..BURST).map(|_| wait_for_lock(&server, &fake, 0)).collect();
+    drop(block);
+    blocked.read_until("}\n");
+    burst.iter().for_each(|client| client.0.set_nonblocking(true).unwrap());
+    let unanswered = || burst.iter().filter(|client| client.0.peek(&mut [0]).is_err()).count();
+    until("the surplus is rejected", || unanswered() <= MAX_PER_CLIENT).await;
+    server.stop(false).await;
+}
+
 /// Each uses little memory, so only the request limit bounds their total.
 #[actix_web::test]
 async fn lock_waiters_count_towards_the_request_limit() {

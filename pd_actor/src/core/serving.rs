@@ -21,7 +21,7 @@ use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
 use troupe_types::txn::gc::GcRound;
-use troupe_types::{Code, KeyRange, Moment, NodeId, PeerRole, StoreId};
+use troupe_types::{Code, KeyRange, Moment, NodeId, PeerRole, RegionId, StoreId};
 
 /// Maximum number of Regions or pins per reply.
 pub(super) const MAX_PAGE: usize = 1000;
@@ -213,9 +213,7 @@ impl Serving {
             PdRequest::RegionByKey { key } => {
                 Ok(PdReply::Routes(self.routes.by_key(&key).cloned().into_iter().collect()))
             }
-            PdRequest::RegionById { region } => {
-                Ok(PdReply::Routes(self.routes.get(region).cloned().into_iter().collect()))
-            }
+            PdRequest::RegionById { region } => self.on_region_by_id(region),
             PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
                 .map(|limit| PdReply::Routes(self.look_up(&range, limit, standby))),
             // A late message from an earlier leader.
@@ -283,6 +281,16 @@ impl Serving {
             self.writer.stage(row);
         }
         first
+    }
+
+    /// A Region that has not reported to this leader yet must not be declared missing.
+    fn on_region_by_id(&self, region: RegionId) -> PdResult {
+        let route = self.routes.get(region).cloned();
+        if route.is_none() && self.cluster()?.bootstrapped && !self.routes.cover_all_keys() {
+            let why = format!("Region {region} is unknown, but not all Regions have reported yet");
+            return Err(PdError::Unavailable { why });
+        }
+        Ok(PdReply::Routes(route.into_iter().collect()))
     }
 
     fn on_cluster(&self, now: Moment) -> PdResult {

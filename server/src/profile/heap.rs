@@ -19,6 +19,15 @@ const SLOTS: usize = 1 << 14;
 const GROUP: usize = 8;
 const MAX_DEPTH: usize = 47;
 
+/// A thread takes back the blocks that others have freed after allocating this much in large ones.
+const COLLECT_INTERVAL: usize = 16 << 20;
+const LARGE_BLOCK: usize = 256 << 10;
+
+unsafe extern "C" {
+    /// Part of mimalloc, whose crate does not export it.
+    safe fn mi_collect(force: bool);
+}
+
 struct Sample {
     /// The memory that it stands for.
     bytes: AtomicUsize,
@@ -36,6 +45,8 @@ static SAMPLES: [Sample; SLOTS] = [const {
 thread_local! {
     /// The bytes allocated since the last sample.
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+    /// The bytes allocated in large blocks since the last collection.
+    static UNCOLLECTED: Cell<usize> = const { Cell::new(0) };
 }
 
 /// mimalloc, with the sampling behind heap profiles. Requests are allocated on one thread and freed
@@ -67,6 +78,9 @@ unsafe impl GlobalAlloc for SampledAllocator {
 
 #[inline]
 fn allocated(block: *mut u8, size: usize) -> *mut u8 {
+    if size >= LARGE_BLOCK {
+        collect_after(size);
+    }
     if IS_SAMPLING.load(Relaxed) {
         sample(block.addr(), size);
     }
@@ -79,6 +93,17 @@ fn freed(block: *mut u8) -> *mut u8 {
         replace(block.addr(), (block.addr(), 0));
     }
     block
+}
+
+/// By itself, mimalloc takes back what other threads have freed only once in a hundred large
+/// allocations. With values of several megabytes, that is gigabytes.
+#[cold]
+fn collect_after(size: usize) {
+    let total = UNCOLLECTED.get().saturating_add(size);
+    UNCOLLECTED.set(if total < COLLECT_INTERVAL { total } else { 0 });
+    if total >= COLLECT_INTERVAL {
+        mi_collect(false);
+    }
 }
 
 /// Changes one slot in the group of `address` from `old` to `new`, and returns it.
@@ -128,3 +153,6 @@ pub(super) fn profile(wait: impl FnOnce()) -> Profile {
     }
     profile
 }
+
+#[cfg(test)]
+mod tests;

@@ -172,7 +172,7 @@ pub trait KvSnapshot: Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Returns a view for threads that must not block on I/O: reads that need the disk fail with
+    /// Returns a view for threads that must not block on I/O: reads that need the disk, and long scans, fail with
     /// [`StorageError::NotInMemory`]. Returns `None` if all data is in memory anyway.
     fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         None

@@ -52,6 +52,9 @@ pub use options::RocksOptions;
 /// space prefix or a tag, all of which are below `0xff`.
 const AFTER_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 
+/// A scan of more rows than this is too slow for a thread that must not block, even in memory.
+const MAX_ROWS_IN_MEMORY: usize = 256;
+
 /// A [`KvEngine`] backed by RocksDB, with the write-ahead log disabled.
 pub struct RocksEngine {
     db: Arc<DB>,
@@ -422,13 +425,15 @@ impl KvSnapshot for View<'_> {
             options.set_iterate_upper_bound(range.end.as_ref());
         }
         let rows = self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options);
-        walk(rows, reverse, visit)
+        let max_rows = if self.tier == ReadTier::All { usize::MAX } else { MAX_ROWS_IN_MEMORY };
+        walk(rows, reverse, max_rows, visit)
     }
 }
 
 fn walk(
     mut rows: DBRawIteratorWithThreadMode<'_, DB>,
     reverse: bool,
+    mut rows_left: usize,
     visit: &mut Visit<'_>,
 ) -> Result<(), StorageError> {
     if reverse {
@@ -437,6 +442,7 @@ fn walk(
         rows.seek_to_first()
     }
     while let Some((key, value)) = rows.item() {
+        rows_left = rows_left.checked_sub(1).ok_or(StorageError::NotInMemory)?;
         if visit(key, value).is_break() {
             return Ok(());
         }

@@ -206,7 +206,7 @@ impl FaultInjector {
             Fault::Operator(region, request) => {
                 if let OperatorRequest::AddPeer { store: to } | OperatorRequest::MovePeer { to, .. } =
                     request
-                    && world.plan.ailing.is_some_and(|node| world.net.home(to) == Some(node))
+                    && world.plan.ailing.is_some_and(|node| to.get() == node.get())
                 {
                     self.ledger.borrow_mut().added_on_ailing_node.push((region, to));
                 }

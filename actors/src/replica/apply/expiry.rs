@@ -41,6 +41,8 @@ pub struct ExpirySchedule(Mutex<Known>);
 struct Known {
     regions: BTreeMap<RegionId, Due>,
     by_time: BTreeSet<(UnixMillis, RegionId)>,
+    /// The time of the last call to [`ExpirySchedule::take_due`].
+    last_asked: UnixMillis,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,6 +82,7 @@ impl ExpirySchedule {
     /// later, and report what remains.
     pub fn take_due(&self, now: UnixMillis) -> Option<RegionId> {
         let mut known = self.known();
+        known.follow_clock(now);
         let (at, region) = known.by_time.first().copied()?;
         if at > now {
             return None;
@@ -123,6 +126,15 @@ impl ExpirySchedule {
 }
 
 impl Known {
+    /// Ends all pauses between scans if the clock has been set back. They might last for years.
+    fn follow_clock(&mut self, now: UnixMillis) {
+        if later(now, MIN_SCAN_INTERVAL) < std::mem::replace(&mut self.last_asked, now) {
+            for region in self.regions.keys().copied().collect::<Vec<_>>() {
+                self.update(region, |due| due.not_before = now);
+            }
+        }
+    }
+
     fn schedule(&mut self, region: RegionId, at: UnixMillis) {
         self.update(region, |due| {
             due.first = Some(due.first.map_or(at, |first| first.min(at)));

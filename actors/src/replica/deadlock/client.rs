@@ -74,6 +74,10 @@ impl Inner {
                 continue;
             }
             if self.env.now() >= deadline {
+                // The last Store may be hung, so the next search starts with another.
+                if !asked.is_empty() {
+                    self.remember(Some(store));
+                }
                 return None;
             }
             asked.push(store);

@@ -13,6 +13,9 @@ use troupe_types::{Moment, Timestamp};
 /// Maximum number of ranks to keep.
 const MAX_RANKS: usize = 100_000;
 
+/// Under contention, heights can double with every wait. All are forgotten before they overflow.
+const MAX_HEIGHT: i64 = 1 << 60;
+
 #[derive(Debug)]
 struct Rank {
     height: i64,
@@ -55,6 +58,9 @@ impl Ranks {
         for txn in all {
             if let Some(rank) = self.0.get_mut(txn) {
                 rank.height += low + 1 - high;
+                if rank.height > MAX_HEIGHT {
+                    return self.0.clear();
+                }
             }
         }
     }

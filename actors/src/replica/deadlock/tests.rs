@@ -273,3 +273,50 @@ fn a_new_term_starts_with_an_empty_graph() {
     let again = tell(7, wait_of(1, 2));
     assert_eq!(again, DetectReply::Deadlocks(vec![edges(&[(1, 2), (2, 1)])]));
 }
+
+/// Regression test: a chain of waits doubled a rank each time, until it overflowed.
+#[test]
+fn ranks_do_not_overflow() {
+    let (mut ranks, top) = (super::ranks::Ranks::default(), Timestamp(1));
+    for round in 1..100 {
+        let [waiter, holder, bottom] = [0, 1, 2].map(|i| Timestamp(3 * round + i));
+        // The waiter ranks just below `top`, and the holder near zero.
+        ranks.ranks_below(at(0), waiter, top);
+        ranks.ranks_below(at(0), bottom, holder);
+        if !ranks.ranks_below(at(0), waiter, holder) {
+            ranks.raise(waiter, holder, &[holder, top].into());
+        }
+        assert!(ranks.ranks_below(at(0), waiter, holder));
+    }
+}
+
+/// Regression test: every report went to PD's hung former leader, until the link to it failed.
+#[test]
+fn a_hung_store_is_not_asked_first_again() {
+    use super::client::{DetectorCaller, DetectorClient};
+    use crate::transport::TransportError;
+    use troupe_types::request::RegionReply;
+    crate::testing::run(|env| async move {
+        let transport = crate::testing::FakeTransport::to_regions(|request, _| {
+            Box::pin(async move {
+                if request.store == StoreId(1) {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    return Err(TransportError::Broken { why: "timed out".to_owned() });
+                }
+                Ok(Ok(RegionReply::Detected(no_deadlock())))
+            })
+        });
+        let directory = crate::node::SharedDirectory::default();
+        let (id, grpc_address, http_address, version) = Default::default();
+        let node = troupe_types::pd::NodeInfo { id, grpc_address, http_address, version };
+        directory.update(&[(node, vec![StoreId(1), StoreId(2)])]);
+        let client = DetectorClient::new(
+            env.clone(),
+            std::sync::Arc::new(transport),
+            directory,
+            Default::default(),
+        );
+        let detect = || client.detect(wait_of(1, 2), env.now().after(Duration::from_secs(1)));
+        assert_eq!((detect().await, detect().await), (None, Some(no_deadlock())));
+    });
+}

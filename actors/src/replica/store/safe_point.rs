@@ -15,7 +15,7 @@
 //! A read is checked *after* it reads the engine, since garbage collection may run concurrently. A
 //! write is also checked after it reads the engine, and before it is proposed.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_types::txn::TxnError;
 use troupe_types::{Moment, Timestamp};
@@ -42,6 +42,7 @@ struct Shared {
     asked: AtomicU64,
     /// Never decreases.
     gc_safe_point: AtomicU64,
+    has_gc_safe_point: AtomicBool,
 }
 
 impl TxnSafePoint {
@@ -53,6 +54,7 @@ impl TxnSafePoint {
             safe_point: AtomicU64::new(0),
             asked: AtomicU64::new(0),
             gc_safe_point: AtomicU64::new(0),
+            has_gc_safe_point: AtomicBool::new(false),
         }))
     }
 
@@ -67,6 +69,14 @@ impl TxnSafePoint {
     /// recording the transaction safe point from the same reply, which is at least as high.
     pub fn record_gc_safe_point(&self, gc_safe_point: Timestamp) {
         self.0.gc_safe_point.fetch_max(gc_safe_point.get(), Ordering::SeqCst);
+        self.0.has_gc_safe_point.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether PD has replied since the Store started. Until then, the Store does not know
+    /// what it had collected before.
+    #[must_use]
+    pub fn knows_gc(&self) -> bool {
+        self.0.has_gc_safe_point.load(Ordering::SeqCst)
     }
 
     /// Returns the highest GC safe point received; 0 if none. Local GC never goes beyond it.

@@ -194,7 +194,7 @@ impl Executor {
         // This must come after publishing; see `concurrency.rs`.
         let max_ts = self.concurrency.max_ts();
         let place = self.snapshot(handle, tenure)?;
-        let nothing = BTreeMap::new();
+        let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
         let context = TxnContext {
             snapshot: &*place.snapshot,
@@ -213,6 +213,10 @@ impl Executor {
         };
         // Check after reading the engine, since GC may have removed versions in the meantime.
         self.check_safe_point(job)?;
+        if !knows_gc && relies_on_absence(command, &executed) {
+            let (region, why) = (target.region, NotReadyReason::SafePointUnknown);
+            return Err(RegionError::NotReady { region, why }.into());
+        }
         self.check_absence(command, &executed)?;
         let locks = std::mem::take(&mut executed.published);
         let publication = self.publish_final(publication, locks);
@@ -524,4 +528,18 @@ fn given_up(command: &TxnCommand, result: &Result<TxnReply, TxnError>) -> LockRe
         }
         _ => LockRelease::default(),
     }
+}
+
+/// Returns whether the command may have drawn conclusions from a missing record, which GC may have
+/// removed. A rollback would then overwrite that record on replicas that still have it.
+fn relies_on_absence(command: &TxnCommand, executed: &Executed) -> bool {
+    let may_roll_back = matches!(
+        command,
+        TxnCommand::Rollback { .. }
+            | TxnCommand::Cleanup { .. }
+            | TxnCommand::CheckTxnStatus(_)
+            | TxnCommand::CheckSecondaryLocks { .. }
+            | TxnCommand::ResolveKeys { commit_ts: Timestamp::ZERO, .. }
+    );
+    may_roll_back || matches!(executed.result, Some(Err(TxnError::LockNotFound { .. })))
 }

@@ -97,6 +97,18 @@ impl PeerLink {
         self.connection = Some(Connection::open(&self.parts.runtime, plan, attempt, events));
     }
 
+    /// Another node may have taken over the old address, in which case the connection never fails.
+    fn disconnect_if_moved(&mut self, cx: &mut Cx<'_, Self>) {
+        let directory = self.parts.directory.load();
+        if let Some((connection, node)) =
+            self.connection.as_ref().zip(directory.nodes.get(&self.node))
+            && connection.address != node.grpc_address
+        {
+            let why = "the node has a new address".to_owned();
+            self.on_event(connection.attempt, LinkEvent::Lost { why }, cx);
+        }
+    }
+
     fn trace_header(&self, tags: TraceTags) -> TraceHeader {
         TraceHeader::new(&self.parts.env, self.parts.identity.node(), tags)
     }
@@ -192,6 +204,7 @@ impl ActorBehavior for PeerLink {
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.disconnect_if_moved(cx);
         let (raft_room, call_room) = self.connection.as_ref().map_or((0, 0), Connection::room);
         self.step(Input::Flush { raft_room, call_room }, cx);
     }

@@ -101,6 +101,7 @@ impl<T> Lane<T> {
 /// A connection and its streams; dropping it closes them.
 pub(super) struct Connection {
     pub(super) attempt: Attempt,
+    pub(super) address: String,
     raft: Lane<proto::RaftFrame>,
     calls: Lane<proto::RegionCalls>,
     task: tokio::task::JoinHandle<()>,
@@ -125,14 +126,14 @@ impl Connection {
             let events = events.clone();
             Arc::new(move || events(LinkEvent::Room))
         };
-        let limit = plan.options.link.frames_ahead;
+        let (address, limit) = (plan.address.clone(), plan.options.link.frames_ahead);
         let (raft, raft_frames) = lane(limit, &on_room);
         let (calls, call_frames) = lane(limit, &on_room);
         let task = runtime.handle().spawn(async move {
             let why = run(plan, raft_frames, call_frames, events.as_ref()).await;
             events(LinkEvent::Lost { why });
         });
-        Self { attempt, raft, calls, task }
+        Self { attempt, address, raft, calls, task }
     }
 
     /// Returns the free capacity of the Raft and Regions streams, in frames.

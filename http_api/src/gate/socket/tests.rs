@@ -6,6 +6,7 @@ use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use troupe_config::Config;
+use troupe_types::Moment;
 
 const REQUEST: &str = "GET / HTTP/1.1\r\n\r\n";
 
@@ -51,7 +52,7 @@ async fn an_evicted_connection_stops_before_the_next_request() {
     assert_eq!(socket.read(&mut buffer).await.unwrap(), REQUEST.len());
     client.write_all(format!("end of body {REQUEST}").as_bytes()).await.unwrap();
     socket.stream.peek(&mut buffer).await.unwrap();
-    socket.connection.evict();
+    socket.connection.evict_if_waiting(Moment::NEVER, Moment::NEVER).unwrap();
     socket.write_all(b"response").await.unwrap();
     socket.flush().await.unwrap();
     let length = socket.read(&mut buffer).await.unwrap();

@@ -149,3 +149,15 @@ fn a_new_leader_checks_no_rules_until_the_regions_have_reported() {
         "a Region without a leader must not block it for ever"
     );
 }
+
+/// Regression test: a new leader denied that a Region existed until it had reported.
+#[test]
+fn a_region_is_missing_only_once_all_have_reported() {
+    let mut old = World::new().pd;
+    let ask = |pd: &mut Bench| pd.ask(PdRequest::RegionById { region: RegionId(999) });
+    assert_eq!(ask(&mut old), Ok(PdReply::Routes(Vec::new())));
+    let mut new = Bench::new(2, &old.rows, None);
+    (new.now, new.unix) = (old.now, old.unix);
+    new.lead();
+    assert!(matches!(ask(&mut new), Err(PdError::Unavailable { .. })));
+}

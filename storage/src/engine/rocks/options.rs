@@ -16,6 +16,12 @@ pub(super) const TARGET_FILE_BYTES: u64 = 32 * MIB;
 pub(super) const LEVEL_BASE_BYTES: u64 = 256 * MIB;
 /// Maximum number of memtables per column family.
 const MAX_WRITE_BUFFERS: u8 = 4;
+/// A memtable is flushed once it has this many range deletions. After each one, the next read sorts
+/// all of them again, which for nested ranges takes quadratic time and memory.
+pub(super) const MAX_RANGE_DELETIONS: u32 = 256;
+/// A file is compacted if half of this many consecutive rows are tombstones, because scans step over
+/// each of them.
+const DELETION_WINDOW: usize = 10_000;
 /// Size at which RocksDB rotates its info log.
 const INFO_LOG_BYTES: u64 = 8 * MIB;
 const INFO_LOG_FILES: usize = 4;
@@ -98,7 +104,15 @@ impl RocksOptions {
     }
 
     fn column_family(&self, cache: &Cache) -> Options {
-        let mut options = Options::default();
+        // The binding has no setter for this option.
+        let limit = format!("memtable_max_range_deletions={MAX_RANGE_DELETIONS}");
+        let options = Options::default().get_options_from_string(limit);
+        let mut options = options.expect("invariant: RocksDB knows the option");
+        options.add_compact_on_deletion_collector_factory(
+            DELETION_WINDOW,
+            DELETION_WINDOW / 2,
+            0.0,
+        );
         options.set_block_based_table_factory(&table(cache));
         options.set_write_buffer_size(usize_of(self.write_buffer_bytes));
         options.set_max_write_buffer_number(MAX_WRITE_BUFFERS.into());

@@ -376,3 +376,43 @@ fn an_uncached_view_does_not_fill_the_cache() {
     assert_eq!(rows(&*snapshot), 2);
     assert!(is_cached());
 }
+
+/// Regression test: a point read stepped over any number of rollback records on the caller's thread.
+#[test]
+fn an_in_memory_view_gives_up_on_a_long_scan() {
+    let (engine, _dir) = open();
+    buffered(&engine, (0..300).map(|i| put(Cf::Write, &format!("k{i:03}"), "")).collect());
+    let snapshot = engine.snapshot();
+    assert_eq!(scan(&*snapshot, Cf::Write, &range("k", "l"), false).len(), 300);
+    let memory = snapshot.in_memory().unwrap();
+    assert_eq!(scan(&*memory, Cf::Write, &range("k", "k1"), false).len(), 100);
+    let all = memory
+        .scan(Cf::Write, &range("k", "l"), false, &mut |_, _| std::ops::ControlFlow::Continue(()));
+    assert!(matches!(all, Err(StorageError::NotInMemory)), "{all:?}");
+}
+
+/// Regression test: trimming a queue with a few thousand range deletions stalled every read.
+#[test]
+fn range_deletions_do_not_pile_up_in_the_memtable() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    for i in 0..2000 {
+        buffered(&engine, vec![Modify::DeleteRange(Cf::Default, range("q", &format!("q{i:06}")))]);
+    }
+    let in_memtable = engine.property_sum(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE).unwrap();
+    assert!(in_memtable <= options::MAX_RANGE_DELETIONS.into(), "{in_memtable}");
+}
+
+/// Regression test: every scan stepped over the tombstones of a drained queue, until its level had grown.
+#[test]
+fn dense_tombstones_are_compacted_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let keys = || (0..20_000).map(|i| format!("k{i:06}"));
+    buffered(&engine, keys().map(|key| put(Cf::Default, &key, "")).collect());
+    engine.make_durable().unwrap();
+    buffered(&engine, keys().map(|key| Modify::Delete(Cf::Default, key.into())).collect());
+    engine.make_durable().unwrap();
+    settle(&engine);
+    assert_eq!(engine.list_files().unwrap().iter().map(|it| it.num_deletions).sum::<u64>(), 0);
+}

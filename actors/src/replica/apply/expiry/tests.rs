@@ -77,3 +77,17 @@ fn the_absence_of_expiring_values_is_reported_once() {
     finish(&schedule, 0, 0);
     assert!(!schedule.take_none_expire(REGION));
 }
+
+/// Regression: a Region that was scanned while the clock was far ahead was never scanned again.
+#[test]
+fn scans_resume_once_the_clock_is_corrected() {
+    let schedule = ExpirySchedule::default();
+    schedule.note(REGION, seconds(100));
+    assert_eq!(schedule.take_due(seconds(1_000_000)), Some(REGION));
+    finish(&schedule, 1_000_000, 0);
+    schedule.note(REGION, seconds(200));
+    assert_eq!(
+        (schedule.take_due(seconds(259)), schedule.take_due(seconds(260))),
+        (None, Some(REGION))
+    );
+}

@@ -271,6 +271,27 @@ fn a_commit_that_finds_no_lock_below_the_safe_point_reports_snapshot_gone() {
     });
 }
 
+/// Regression test: a restarted Store took its safe points for 0, and so believed that nothing had
+/// been collected.
+#[test]
+fn a_missing_record_proves_nothing_until_the_safe_points_are_known() {
+    run(|env| async {
+        let engine = Arc::new(MemoryEngine::new());
+        crate::testing::create_replicas(&*engine, STORE, &[shape(REGION, KeyRange::txn_space())]);
+        let world = World::on_disks(env, tempfile::tempdir().unwrap(), engine, Arc::default());
+        world.pd.hides_gc.store(true, Ordering::SeqCst);
+        let delegate = || world.store.router.get(REGION)?.view.delegate();
+        until("the Store leads", || delegate().is_some_and(|it| it.may_serve)).await;
+        world.until_scheduled().await;
+        let rollback = TxnCommand::Rollback { keys: keys(&["a"]), start_ts: Timestamp(10) };
+        let why = NotReadyReason::SafePointUnknown;
+        for command in [rollback, commit(&["a"], 10)] {
+            let answer = world.serve(RegionBody::Txn(Box::new(command))).await;
+            assert_eq!(answer, Err(RegionError::NotReady { region: REGION, why }));
+        }
+    });
+}
+
 /// A Store learns the GC safe point through heartbeats and removes old versions on its own, without
 /// affecting any permitted read.
 #[test]

@@ -27,6 +27,8 @@ pub(super) struct FakePd {
     pub(super) clock: AtomicU64,
     pub(super) is_deaf: AtomicBool,
     pub(super) gc: Mutex<GcState>,
+    /// Makes requests for the safe points fail.
+    pub(super) hides_gc: AtomicBool,
     /// The expulsion that PD returns for heartbeats. If `None`, heartbeats fail.
     pub(super) expels: Mutex<Option<Expulsion>>,
     /// The heartbeats that PD responded to.
@@ -44,7 +46,9 @@ impl PdCaller for FakePd {
                 let last = Timestamp(self.clock.fetch_add(1, Ordering::SeqCst) + 1);
                 Ok(PdReply::Timestamps { last, count })
             }
-            PdRequest::GcState => Ok(PdReply::Gc(self.gc.lock().unwrap().clone())),
+            PdRequest::GcState if !self.hides_gc.load(Ordering::SeqCst) => {
+                Ok(PdReply::Gc(self.gc.lock().unwrap().clone()))
+            }
             PdRequest::StoreHeartbeat { stats, orphans, .. }
                 if self.expels.lock().unwrap().is_some() =>
             {
