@@ -82,8 +82,11 @@ async fn a_burst_of_connections_gets_no_more_than_its_slots() {
 #[actix_web::test]
 async fn lock_waiters_count_towards_the_request_limit() {
     let (server, fake) = server_over_fake(|config| config.limits.in_flight_requests = 3);
-    let mut waiting: Vec<Client> = (0..3).map(|_| wait_for_lock(&server, &fake, 0)).collect();
-    wait_until_in_flight(&server, 3).await;
+    let mut waiting = Vec::new();
+    for _ in 0..3 {
+        waiting.push(wait_for_lock(&server, &fake, 0));
+        wait_until_in_flight(&server, waiting.len()).await;
+    }
     until("all three hit the lock", || fake.writes.load(Ordering::Relaxed) >= 3).await;
     let steps = r#"{"then":[{"put":{"key":"free","value":"1"}}]}"#;
     let small = || {

@@ -425,7 +425,8 @@ impl KvSnapshot for View<'_> {
             options.set_iterate_upper_bound(range.end.as_ref());
         }
         let rows = self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options);
-        let max_rows = if self.tier == ReadTier::All { usize::MAX } else { MAX_ROWS_IN_MEMORY };
+        let max_rows =
+            if self.tier == ReadTier::BlockCache { MAX_ROWS_IN_MEMORY } else { usize::MAX };
         walk(rows, reverse, max_rows, visit)
     }
 }
