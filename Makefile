@@ -68,8 +68,8 @@ unit: ## run the unit tests, unoptimised: make unit [ARGS=lease]
 	cargo test --locked --workspace $(UNOPTIMISED) --lib --bins -- $(ARGS)
 	cargo test --locked --workspace $(UNOPTIMISED) --doc -- $(ARGS)
 
-integration: ## run the integration tests, the simulator and the mutants
-	cargo test --locked --workspace $(MUTANTS) --test '*'
+integration: ## run the integration tests, the simulator and the mutants: make integration [ARGS=zone]
+	cargo test --locked --workspace $(MUTANTS) --test '*' -- $(ARGS)
 
 # The driver is installed next to the build output. No browser is downloaded.
 UI_TESTS := $(CARGO_TARGET_DIR)/ui-tests

@@ -205,6 +205,9 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";
     let fits = raft.max_uncommitted_bytes >= raft.max_entry_bytes;
     findings.require(fits, "raft.max-uncommitted-bytes", problem);
+    // raft-rs starts no replica otherwise, and a larger message might not fit in a frame.
+    let message = ByteSize(0)..=raft.max_uncommitted_bytes.min(ByteSize::mib(64));
+    findings.size("raft.max-message-bytes", raft.max_message_bytes, message);
     let problem = "must be at least raft.max-entry-bytes";
     for (key, size) in
         [("raft.log-keep-bytes", raft.log_keep_bytes), ("raft.log-memory", raft.log_memory)]
@@ -241,9 +244,10 @@ fn raft_and_limits(raft: &RaftConfig, limits: &LimitsConfig, findings: &mut Find
 }
 
 fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Findings) {
-    let memory = ByteSize::mib(1)..=ByteSize(1 << 50);
-    findings.size("storage.block-cache", storage.block_cache, memory.clone());
-    findings.size("storage.write-buffer", storage.write_buffer, memory);
+    findings.size("storage.block-cache", storage.block_cache, ByteSize::mib(1)..=ByteSize(1 << 50));
+    // A Store counts its disk as full unless it has space for several of them.
+    let buffer = ByteSize::mib(1)..=ByteSize::mib(4096);
+    findings.size("storage.write-buffer", storage.write_buffer, buffer);
     findings.within("storage.background-jobs", storage.background_jobs, 1..=64);
     findings.size("storage.log-file", storage.log_file, ByteSize::mib(1)..=ByteSize::mib(1024));
     findings.positive("storage.log-purge-interval", storage.log_purge_interval);

@@ -62,6 +62,11 @@ pub fn abort_process(reason: &str) -> ! {
     let marked = MARK_DIR.get().map(|folder| {
         write_mark(folder, &AbortRecord { at: wall_clock(), reason: reason.clone() })
     });
+    // Writing to stderr blocks if nobody reads it.
+    let _ = std::thread::Builder::new().spawn(|| {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        std::process::abort()
+    });
     let mut stderr = std::io::stderr();
     // Ignore errors: the process is about to abort and has nowhere else to report them.
     let _ = writeln!(stderr, "fatal: {reason}; aborting to avoid acknowledging lost writes");

@@ -3,6 +3,7 @@ use crate::runtime::env::{CellOptions, Clock, Env};
 use crate::runtime::real_env::real_env;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_types::{Moment, UnixMillis};
@@ -11,14 +12,19 @@ use troupe_types::{Moment, UnixMillis};
 pub struct PausedClock {
     started: Instant,
     monotonic: Moment,
-    unix: UnixMillis,
+    unix_ms: AtomicU64,
 }
 
 impl PausedClock {
     /// Creates a clock that shows these times now.
     #[must_use]
     pub fn starting_at(monotonic: Moment, unix: UnixMillis) -> Self {
-        Self { started: Instant::now(), monotonic, unix }
+        Self { started: Instant::now(), monotonic, unix_ms: unix.get().into() }
+    }
+
+    /// Sets the wall clock forward.
+    pub fn jump(&self, ms: u64) {
+        self.unix_ms.fetch_add(ms, Ordering::SeqCst);
     }
 }
 
@@ -28,7 +34,10 @@ impl Clock for PausedClock {
     }
 
     fn unix(&self) -> UnixMillis {
-        UnixMillis(self.unix.get() + u64::try_from(self.started.elapsed().as_millis()).unwrap())
+        UnixMillis(
+            self.unix_ms.load(Ordering::SeqCst)
+                + u64::try_from(self.started.elapsed().as_millis()).unwrap(),
+        )
     }
 }
 

@@ -55,6 +55,8 @@ fn dangerous_settings_are_refused() {
         ("limits.value", "18446744073709551615"),
         ("cluster.replicas", "2"),
         ("schedule.cooldown", "400d"),
+        ("raft.max-message-bytes", "128MiB"),
+        ("storage.write-buffer", "1024GiB"),
     ] {
         assert!(check(key, text).is_err(), "{key} = {text}");
     }
@@ -72,6 +74,33 @@ fn no_count_that_a_node_starts_with_is_unbounded() {
     };
     let unbounded: Vec<String> = counts.map(|it| it.key).filter(accepts).collect();
     assert_eq!(unbounded, ["raft.log-keep-entries"], "a mere threshold");
+}
+
+/// Regression: a huge `raft.max-message-bytes` quarantined every replica at the next start.
+#[test]
+fn only_budgets_and_thresholds_may_have_any_size() {
+    let keys = Layers::new().load().unwrap().explain().into_iter();
+    let is_size = |value: &toml::Value| value.as_str().is_some_and(|it| it.ends_with('B'));
+    let sizes = keys.filter(|it| it.value.as_ref().is_some_and(is_size));
+    let accepts = |key: &String| {
+        let huge = settings(&[(key, &format!("{}B", i64::MAX))]);
+        Scope::of(key) == Scope::Restart && Layers::new().check_settings(&huge).is_ok()
+    };
+    let unbounded: Vec<String> = sizes.map(|it| it.key).filter(accepts).collect();
+    let harmless = [
+        "raft.max-uncommitted-bytes",
+        "raft.log-keep-bytes",
+        "raft.log-memory",
+        "storage.reserve",
+        "snapshot.rate-per-second",
+        "limits.scan-bytes",
+        "limits.txn-open-bytes",
+        "limits.import-line",
+        "limits.body-min-rate",
+        "limits.in-flight-bytes",
+        "actors.recorder-bytes",
+    ];
+    assert_eq!(unbounded, harmless);
 }
 
 #[test]

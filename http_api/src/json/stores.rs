@@ -118,7 +118,8 @@ pub fn weight_in(name: &str, weight: f64) -> Result<u32, Problem> {
     let hundredths = (weight * f64::from(DEFAULT_WEIGHT)).round();
     let found = (0..=MAX_WEIGHT).find(|it| f64::from(*it) >= hundredths);
     found.filter(|it| *it > 0 || weight == 0.0).ok_or_else(|| {
-        Problem::bad_parameter(name, format!("`{name}` must be between 0.01 and 100"))
+        let or_zero = if name == "leader_weight" { "0, or " } else { "" };
+        Problem::bad_parameter(name, format!("`{name}` must be {or_zero}between 0.01 and 100"))
     })
 }
 

@@ -66,15 +66,18 @@ async fn a_burst_of_connections_gets_no_more_than_its_slots() {
     // Block the only worker, so that it finds the whole burst at once.
     let (block, mut blocked) = (fake.gc.lock().unwrap(), Client::connect(&server));
     blocked.send("GET /v1/gc HTTP/1.1\r\n");
-    while memory.requests() == 0 {
-        std::thread::yield_now();
-    }
+    let waits = (0..4000).take_while(|_| memory.requests() == 0);
+    waits.for_each(|_| std::thread::sleep(std::time::Duration::from_millis(5)));
     let burst: Vec<Client> = (0..BURST).map(|_| wait_for_lock(&server, &fake, 0)).collect();
     drop(block);
     blocked.read_until("}\n");
     burst.iter().for_each(|client| client.0.set_nonblocking(true).unwrap());
-    let unanswered = || burst.iter().filter(|client| client.0.peek(&mut [0]).is_err()).count();
-    until("the surplus is rejected", || unanswered() <= MAX_PER_CLIENT).await;
+    let is_rejected = |client: &&Client| {
+        let mut start = [0; 12];
+        client.0.peek(&mut start).is_ok() && start == *b"HTTP/1.1 503"
+    };
+    let rejected = || burst.iter().filter(is_rejected).count();
+    until("the surplus is rejected", || rejected() >= BURST - MAX_PER_CLIENT).await;
     server.stop(false).await;
 }
 

@@ -207,7 +207,8 @@ impl Serving {
         let said = self.heard.stats(id).map_or(0, |stats| stats.regions);
         let is_alive = self.heard.is_alive(id, now, self.options.silent_after);
         if held > 0 || (is_alive && said > 0) {
-            let detail = format!("Store {id} still holds {} replicas", said.max(held));
+            let detail =
+                format!("Store {id} still holds {} replicas; drain it first", said.max(held));
             return refuse(Code::StoreNotEmpty, detail);
         }
         if self.operators.influence(id).arriving > 0 {

@@ -81,6 +81,16 @@ impl View<'_> {
         if left.region.peers.len() != right.region.peers.len() {
             return conflict(left.region.id, "its neighbour has a different number of replicas");
         }
+        let voters = |report: &RegionReport| self.members(&report.region, PeerRole::Voter);
+        let (target, source) = (voters(left), voters(right));
+        if target.matched() < source.matched()
+            || target.breaks_isolation() && !source.breaks_isolation()
+        {
+            return conflict(
+                left.region.id,
+                "its neighbour would have to move to Stores that break their rule",
+            );
+        }
         self.next_move(left, right)
     }
 

@@ -19,7 +19,9 @@ use super::{EffectId, Output, PdOptions, RequestId, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
-use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
+use troupe_types::pd::{
+    ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionRoute, StoreState,
+};
 use troupe_types::txn::gc::GcRound;
 use troupe_types::{Code, KeyRange, Moment, NodeId, PeerRole, RegionId, StoreId};
 
@@ -213,7 +215,9 @@ impl Serving {
             PdRequest::RegionByKey { key } => {
                 Ok(PdReply::Routes(self.routes.by_key(&key).cloned().into_iter().collect()))
             }
-            PdRequest::RegionById { region } => self.on_region_by_id(region),
+            PdRequest::RegionById { region } => self
+                .route_of(region)
+                .map(|route| PdReply::Routes(route.cloned().into_iter().collect())),
             PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
                 .map(|limit| PdReply::Routes(self.look_up(&range, limit, standby))),
             // A late message from an earlier leader.
@@ -283,14 +287,16 @@ impl Serving {
         first
     }
 
-    /// A Region that has not reported to this leader yet must not be declared missing.
-    fn on_region_by_id(&self, region: RegionId) -> PdResult {
-        let route = self.routes.get(region).cloned();
+    /// Returns the route of `region`, or `None` if it does not exist. Fails if it is unknown, but may
+    /// merely not have reported to this leader yet.
+    pub(super) fn route_of(&self, region: RegionId) -> Result<Option<&RegionRoute>, PdError> {
+        let route = self.routes.get(region);
         if route.is_none() && self.cluster()?.bootstrapped && !self.routes.cover_all_keys() {
-            let why = format!("Region {region} is unknown, but not all Regions have reported yet");
-            return Err(PdError::Unavailable { why });
+            let detail =
+                format!("PD does not know Region {region}, but not all Regions have reported");
+            return Err(PdError::Refused { code: Code::RegionUnavailable, detail });
         }
-        Ok(PdReply::Routes(route.into_iter().collect()))
+        Ok(route)
     }
 
     fn on_cluster(&self, now: Moment) -> PdResult {

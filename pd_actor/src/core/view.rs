@@ -177,7 +177,7 @@ impl<'a> View<'a> {
             && !self.spans_rules(region)
     }
 
-    /// Returns whether any checker of replicas or leaders could have something to say about `route`.
+    /// Returns whether the checkers of replicas and leaders should examine `route`. They see no others.
     pub(super) fn is_suspect(self, route: &RegionRoute) -> bool {
         let region = &route.region;
         let is_crowded = |role| !self.is_spread(&self.members(region, role));

@@ -19,7 +19,7 @@ pub enum CtlCommand {
     Cluster,
     /// List all Stores
     Stores,
-    /// Show, drain, weight or remove a Store
+    /// Show, drain or remove a Store, or set its weights
     #[command(subcommand)]
     Store(StoreCommand),
     /// List Regions in key order
@@ -222,7 +222,7 @@ pub enum BarrierCommand {
     },
 }
 
-/// Show, drain, weight or remove a Store.
+/// Show, drain or remove a Store, or set its weights.
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Show a Store

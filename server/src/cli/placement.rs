@@ -82,7 +82,7 @@ pub struct RuleArgs {
     /// Interpret keys as hexadecimal
     #[arg(long)]
     pub hex: bool,
-    /// Place voters, e.g. 3 or 2:region=eu,ssd; repeat it for other places
+    /// Place voters, e.g. 3 or 2:region=eu,ssd; may be repeated
     #[arg(long, required = true, value_name = "COUNT[:CONSTRAINTS]", value_parser = replicas)]
     pub voters: Vec<(u32, Vec<String>)>,
     /// Place learners, in the same way

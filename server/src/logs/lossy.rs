@@ -1,11 +1,15 @@
 //! A log writer that drops lines while nobody reads them. A full pipe would otherwise block every
 //! thread that logs, and with them the node.
+use crate::clock::now;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::Write;
 use std::os::fd::AsFd;
+use std::time::Instant;
 
-/// How long a slow reader may delay a line. Once one is dropped, later ones do not wait.
+/// How long a slow reader may delay a line.
 const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+/// After a wait, lines do not wait again for this many times as long.
+const REST_FACTOR: u32 = 20;
 /// A pipe that is ready takes this many bytes without blocking.
 const PIPE_BUF: usize = 4096;
 
@@ -16,19 +20,33 @@ pub(super) struct Lossy<W> {
     dropped: u64,
     /// Whether the last line was cut short.
     is_mid_line: bool,
+    may_wait_from: Instant,
 }
 
 impl<W: Write + AsFd> Lossy<W> {
-    pub(super) const fn new(to: W) -> Self {
-        Self { to, dropped: 0, is_mid_line: false }
+    pub(super) fn new(to: W) -> Self {
+        Self { to, dropped: 0, is_mid_line: false, may_wait_from: now() }
+    }
+
+    fn is_ready_within(&self, timeout: Timespec) -> bool {
+        poll(&mut [PollFd::new(&self.to, PollFlags::OUT)], Some(&timeout)) == Ok(1)
+    }
+
+    fn wait_until_ready(&mut self) -> bool {
+        let began = now();
+        if began < self.may_wait_from {
+            return false;
+        }
+        let is_ready = self.is_ready_within(PATIENCE);
+        self.may_wait_from = began + began.elapsed() * REST_FACTOR;
+        is_ready
     }
 
     /// Returns whether all of `text` was written.
     fn try_write(&mut self, text: &[u8]) -> bool {
-        let patience = if self.dropped == 0 { PATIENCE } else { Timespec::default() };
         text.chunks(PIPE_BUF).all(|chunk| {
-            let ready = poll(&mut [PollFd::new(&self.to, PollFlags::OUT)], Some(&patience));
-            let is_written = ready != Ok(0) && self.to.write_all(chunk).is_ok();
+            let is_ready = self.is_ready_within(Timespec::default()) || self.wait_until_ready();
+            let is_written = is_ready && self.to.write_all(chunk).is_ok();
             if is_written {
                 self.is_mid_line = !chunk.ends_with(b"\n");
             }

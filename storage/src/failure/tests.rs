@@ -90,6 +90,23 @@ fn any_other_panic_unwinds() {
     assert_eq!(read_marks(dir.path()).unwrap(), []);
 }
 
+/// Regression test: the last message blocked, and with it the abort.
+#[test]
+fn a_blocked_stderr_does_not_prevent_the_abort() {
+    use std::os::unix::process::ExitStatusExt;
+    if child_dir().is_some() {
+        // A thread that is stuck in a write holds this lock.
+        let stderr = std::io::stderr().lock();
+        std::thread::spawn(|| abort_process("the disk failed"));
+        std::thread::sleep(std::time::Duration::from_secs(30));
+        std::mem::forget(stderr);
+        std::process::exit(0);
+    }
+    let name = "failure::tests::a_blocked_stderr_does_not_prevent_the_abort";
+    let output = run_as_child(name, tempfile::tempdir().unwrap().path());
+    assert_eq!(output.status.signal(), Some(libc::SIGABRT));
+}
+
 #[test]
 fn a_fatal_error_names_its_causes() {
     const NAME: &str = "failure::tests::a_fatal_error_names_its_causes";

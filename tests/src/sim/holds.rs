@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
-/// A node's blocked threads, by name: `log`, `apply`, `install`, `chores`, `gc`, `get`, `read` or `snap`.
-/// Initially empty, and persists across crashes.
+/// A node's blocked threads, by name: `log`, `apply`, `install`, `chores`, `gc`, `get`, `read`, `wake`
+/// or `snap`. Initially empty, and persists across crashes.
 #[derive(Debug, Default)]
 pub struct Holds {
     held: Mutex<BTreeSet<&'static str>>,

@@ -109,6 +109,7 @@ fn rows_that_are_not_cached_are_read_on_the_pool() {
         cluster.world.with_node(leader, |node| {
             node.disk.cold_views.store(1, Ordering::Relaxed);
             node.holds.hold("get");
+            node.holds.hold("wake");
         });
         // With its rows, the replica would answer at once that it has resolved no timestamp.
         let keys = vec![World::key(KEY)];
@@ -119,7 +120,7 @@ fn rows_that_are_not_cached_are_read_on_the_pool() {
         assert_eq!(stale.await, Err(RegionError::DeadlineExceeded));
         let status = || cluster.serve(leader, (region, RegionBody::Status), SECOND);
         assert_eq!(status().await, Err(RegionError::DeadlineExceeded), "it has not woken yet");
-        cluster.world.with_node(leader, |node| node.holds.release("get"));
+        cluster.world.with_node(leader, |node| node.holds.release("wake"));
         assert!(status().await.is_ok());
     });
 }

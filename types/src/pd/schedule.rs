@@ -20,7 +20,7 @@ pub const MAX_WEIGHT: u32 = 100 * DEFAULT_WEIGHT;
 pub const SLOW_SCORE: u8 = 80;
 
 /// An actor that turns PD's view into operators. A *checker* repairs what breaks a rule, and the
-/// others improve what is uneven.
+/// others compare Stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Scheduler {
     JointChanges,

@@ -157,10 +157,7 @@ impl GcCore {
                 self.unswept = walked.rest.unwrap_or_else(KeyRange::txn_space);
                 self.sweep(if is_complete { 0 } else { steps - 1 }, clock, out);
             }
-            (State::Resolving(_), Input::Walked(Err(why))) => self.fail(clock, why, out),
-            (State::Sweeping(_), Input::Walked(Err(why))) => {
-                // Start over next time, so an unreadable range does not block the rest.
-                self.unswept = KeyRange::txn_space();
+            (State::Resolving(_) | State::Sweeping(_), Input::Walked(Err(why))) => {
                 self.fail(clock, why, out);
             }
             // Spurious wake-up: the state holds the real deadline.

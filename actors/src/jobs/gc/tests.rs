@@ -236,6 +236,12 @@ fn the_sweep_resumes_where_the_last_round_stopped() {
     assert_eq!(world.walked(4, Some(rest_from("m"))), [], "the round has no steps left");
     assert_eq!(world.core.round().values_removed, 7);
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(rest_from("m"))]);
+    assert_eq!(world.step(Input::Walked(Err("busy".to_owned()))), []);
+    assert_eq!(
+        world.run(60 * SECOND),
+        [Output::Sweep(rest_from("m"))],
+        "an error loses no progress"
+    );
     assert_eq!(world.walked(0, None), [], "at most one pass per round");
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(KeyRange::txn_space())]);
     assert_eq!(world.step(Input::Walked(Err("busy".to_owned()))), []);

@@ -278,6 +278,8 @@ fn a_new_term_starts_with_an_empty_graph() {
 #[test]
 fn ranks_do_not_overflow() {
     let (mut ranks, top) = (super::ranks::Ranks::default(), Timestamp(1));
+    assert!(ranks.ranks_below(at(0), Timestamp(0), Timestamp(2)));
+    assert!(ranks.ranks_below(at(0), Timestamp(2), top));
     for round in 1..100 {
         let [waiter, holder, bottom] = [0, 1, 2].map(|i| Timestamp(3 * round + i));
         // The waiter ranks just below `top`, and the holder near zero.

@@ -53,8 +53,8 @@ pub struct PeerParts {
     pub storm: Mutex<CrashRateMeter>,
     pub engine: Arc<dyn KvEngine>,
     pub log: Arc<dyn RaftLog>,
-    /// Runs point reads that may wait for the disk.
-    pub point_reads: Arc<dyn Worker>,
+    /// Reads the rows of waking replicas, which must not queue behind clients' reads.
+    pub wake_reads: Arc<dyn Worker>,
     /// The directory of received snapshots.
     pub snapshot_folder: PathBuf,
     /// The Store-wide memory budget for log entries.
@@ -241,7 +241,7 @@ impl ChildSpec for PeerSpec {
         if rows::cached(&*view, self.region).is_some() {
             return None;
         }
-        let fetched = rows::fetch(view, self.region, &*self.parts.point_reads, ());
+        let fetched = rows::fetch(view, self.region, &*self.parts.wake_reads, ());
         // `build` reports a row that cannot be read.
         Some(Box::pin(async { drop(fetched.await) }))
     }

@@ -448,7 +448,7 @@ fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
         storm: Mutex::new(CrashRateMeter::new(options.storm_min, options.storm_window)),
         engine: parts.engine.clone(),
         log: parts.log.clone(),
-        point_reads: parts.point_reads.clone(),
+        wake_reads: parts.wake_reads.clone(),
         ranges: parts.ranges.clone(),
         snapshot_folder: parts.snapshot_folder.clone(),
         memory: EntryMemory::new(options.core.log_memory),

@@ -178,7 +178,9 @@ impl DiskSpace {
         let reserve = self.reserve.min(capacity / MAX_RESERVE_DIVISOR);
         let file = self.folder.join(RESERVE);
         let before = self.room();
-        let is_held = file.exists();
+        // A reserve that is too small, after a crash or a new setting, is replaced if there is space.
+        let is_held =
+            file.metadata().is_ok_and(|it| it.len() >= reserve || free < 3 * reserve.max(wants));
         let (room, step) = decide((free, wants), reserve, is_held, before);
         if room != before {
             self.report(room, free, wants);

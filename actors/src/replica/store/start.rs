@@ -156,7 +156,7 @@ pub struct StoreParts {
     pub(super) ranges: Ranges,
     pub(super) chores: Arc<dyn Worker>,
     pub(super) gc_worker: Arc<dyn Worker>,
-    pub(super) point_reads: Arc<dyn Worker>,
+    pub(super) wake_reads: Arc<dyn Worker>,
     pub(super) garbage: Arc<GcStats>,
     pub(super) figures: Arc<ApplyStats>,
     pub(super) reads: Arc<AtomicU64>,
@@ -380,7 +380,6 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         shared: support_view.clone(),
         store: store.port(),
     };
-    let point_reads = thread("get", options.read_threads);
     let parts = |apply, support| StoreParts {
         env: env.clone(),
         ident: ident.clone(),
@@ -403,7 +402,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         ranges: ranges.clone(),
         chores: thread("chores", 1),
         gc_worker: thread("gc", 1),
-        point_reads: point_reads.clone(),
+        wake_reads: thread("wake", options.read_threads),
         garbage: garbage.clone(),
         figures: figures.clone(),
         reads: reads.clone(),
@@ -434,7 +433,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log: disks.log.clone(),
         read_pool: thread("read", options.read_threads),
         checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
-        point_reads,
+        point_reads: thread("get", options.read_threads),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         lengths: Arc::default(),

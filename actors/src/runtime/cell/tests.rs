@@ -351,14 +351,16 @@ fn timers_fire_while_the_mailbox_is_never_empty() {
     run(|env| async move {
         let seen = Seen::default();
         let probe = idle(&env, "probe", &seen).await;
-        assert!(probe.tell(Say("five timers")).is_ok());
+        for word in ["many futures", "five timers", "many futures"] {
+            assert!(probe.tell(Say(word)).is_ok());
+        }
         (0..10_000).for_each(|_| assert!(probe.tell(Say("x")).is_ok()));
         assert!(probe.tell(Say("last")).is_ok());
         while !seen.has("last") {
             tokio::task::yield_now().await;
         }
-        let early = seen.take().into_iter().take(1000).filter(|it| it.starts_with("wake"));
-        assert_eq!(early.count(), 5);
+        let early = seen.take().into_iter().filter(|it| it != "polled").take(1000);
+        assert_eq!(early.filter(|it| it.starts_with("wake")).count(), 5);
     });
 }
 

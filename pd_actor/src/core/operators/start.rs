@@ -105,7 +105,7 @@ impl Serving {
 
     /// Returns what PD knows about `region`, in the form of a report.
     pub(in crate::core) fn last_report(&self, region: RegionId) -> Result<RegionReport, PdError> {
-        let Some(route) = self.routes.get(region) else {
+        let Some(route) = self.route_of(region)? else {
             return refuse(Code::RegionNotFound, format!("there is no Region {region}"));
         };
         let Some(report) = as_report(route) else {

@@ -95,6 +95,7 @@ impl<'a> Draft<'a> {
         self.plan.unexamined.extend(regions);
     }
 
+    /// Returns whether the round has made as many proposals as it may.
     pub(super) fn is_full(&self) -> bool {
         self.plan.proposals.len() >= MAX_PROPOSALS
     }

@@ -376,6 +376,19 @@ fn a_merge_replaces_each_replica_within_its_zone() {
     assert_eq!(voters.map(|peer| peer.store.get()).collect::<BTreeSet<_>>(), [1, 3, 4].into());
 }
 
+/// Regression: a merge took data out of the zone that its rule confined it to.
+#[test]
+fn a_merge_moves_no_replica_against_its_rule() {
+    let mut pd = cluster(6);
+    (1..).zip(["a", "a", "a", "b", "b", "b"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
+    send_heartbeats(&mut pd, 1..=6);
+    let mut groups = [data(10, &[4, 5, 6], 4), data(11, &[1, 2, 3], 1)];
+    groups.iter_mut().for_each(|group| drop(group.report(&mut pd)));
+    pd.schedule(ScheduleRequest::SetRule(whole_space(3, "zone=a")));
+    let refusal = pd.ask(merge(RegionId(10), RegionId(11))).unwrap_err().to_string();
+    assert!(refusal.contains("break their rule"), "{refusal}");
+}
+
 /// Regression: merges copied without a limit, and repairs waited behind them.
 #[test]
 fn merges_keep_to_the_limit_on_snapshots() {

@@ -3,6 +3,8 @@ use super::world::{World, key};
 use super::*;
 use crate::core::patrol::GATHER_TICKS;
 use crate::core::standby::{EXPIRY, MANY_ROUTES};
+use troupe_types::Code;
+use troupe_types::pd::OperatorRequest;
 
 const REGIONS: usize = MANY_ROUTES + 100;
 
@@ -159,5 +161,8 @@ fn a_region_is_missing_only_once_all_have_reported() {
     let mut new = Bench::new(2, &old.rows, None);
     (new.now, new.unix) = (old.now, old.unix);
     new.lead();
-    assert!(matches!(ask(&mut new), Err(PdError::Unavailable { .. })));
+    assert!(matches!(ask(&mut new), Err(PdError::Refused { code: Code::RegionUnavailable, .. })));
+    let request = OperatorRequest::TransferLeader { store: StoreId(1) };
+    let transfer = PdRequest::AddOperator { region: RegionId(999), request };
+    assert_eq!(new.code(transfer), "REGION_UNAVAILABLE");
 }

@@ -413,6 +413,8 @@ fn dense_tombstones_are_compacted_away() {
     engine.make_durable().unwrap();
     buffered(&engine, keys().map(|key| Modify::Delete(Cf::Default, key.into())).collect());
     engine.make_durable().unwrap();
-    settle(&engine);
-    assert_eq!(engine.list_files().unwrap().iter().map(|it| it.num_deletions).sum::<u64>(), 0);
+    let has_tombstones = || engine.list_files().unwrap().iter().any(|it| it.num_deletions > 0);
+    let waits = (0..6000).take_while(|_| has_tombstones());
+    waits.for_each(|_| std::thread::sleep(Duration::from_millis(10)));
+    assert!(!has_tombstones(), "the tombstones are still there after a minute");
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::TxnOp;
-use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, codec};
+use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, UnixMillis, codec};
 
 /// Rows per page.
 const ROWS: u32 = 256;
@@ -28,7 +28,7 @@ const TYPICAL_COMMIT_DELAY_MS: u64 = 5_000;
 const LATE_PASS_INTERVAL_MS: u64 = 60_000;
 /// A longer gap between checks counts as an outage, during which keepalives may have failed too.
 const OUTAGE_THRESHOLD_MS: u64 = 3_000;
-/// How much more than the node's clock the oracle's may advance between two checks, besides 10% of drift.
+/// How much the wall clock may gain on the monotonic clock between two checks, besides 10% of drift.
 const MAX_CLOCK_GAIN: Duration = Duration::from_millis(100);
 /// While shorter leases exist, every check also writes. Longer leases survive a 30 s outage anyway.
 const SHORT_MS: u64 = 60_000;
@@ -111,8 +111,8 @@ pub struct LeaseRounds {
     given: Option<(Moment, u64)>,
     /// When leases were last checked; 0 after a failure.
     checked_ms: u64,
-    /// The local time at which the last check began.
-    pub(crate) check_began: Option<Moment>,
+    /// This node's monotonic and wall clocks at the last check.
+    clocks: Option<(Moment, UnixMillis)>,
     /// When the last outage ended.
     since_ms: u64,
     /// When the list last had due rows. Short leases come due frequently.
@@ -131,7 +131,7 @@ impl LeaseRounds {
             next_pass_ms: 0,
             given: None,
             checked_ms: 0,
-            check_began: None,
+            clocks: None,
             since_ms: 0,
             had_rows_ms: 0,
         }
@@ -164,14 +164,15 @@ impl LeaseRounds {
         }
     }
 
-    /// Records a check of the leases that ran from `began` to `ended` on the local clock. Detects an
-    /// outage or a forward jump of the oracle's clock since the previous check.
-    fn record_check(&mut self, now_ms: u64, (began, ended): (Moment, Moment)) {
-        let gap_ms = now_ms.saturating_sub(self.checked_ms);
-        let has_jumped = self.check_began.replace(began).is_some_and(|previous| {
-            Duration::from_millis(gap_ms) > ended.since(previous) * 11 / 10 + MAX_CLOCK_GAIN
+    /// Records a check of the leases, and detects an outage or a forward jump since the previous one.
+    /// The oracle runs on this node and follows its wall clock. The oracle's own time is no measure of a
+    /// jump, because it advances in steps while the wall clock lags.
+    fn record_check(&mut self, now_ms: u64, (moment, unix): (Moment, UnixMillis)) {
+        let has_jumped = self.clocks.replace((moment, unix)).is_some_and(|(then, unix_then)| {
+            let shown = Duration::from_millis(unix.get().saturating_sub(unix_then.get()));
+            shown > moment.since(then) * 11 / 10 + MAX_CLOCK_GAIN
         });
-        if has_jumped || gap_ms > OUTAGE_THRESHOLD_MS {
+        if has_jumped || now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
             self.since_ms = now_ms;
         }
         self.checked_ms = now_ms;
@@ -213,11 +214,11 @@ impl Leases {
         let mut left = Some(list.rows(start_ms, began_ms));
         while let Some(range) = left {
             // New rows are dated from now and must not be written late, so use a single deadline.
-            let began = self.client.now();
-            let deadline = began.after(LISTED_WITHIN);
+            let deadline = self.client.now().after(LISTED_WITHIN);
             let options = &CallOptions { deadline, ..self.client.background_options() };
             let (part, now) = self.first_rows(&range, false, options).await?;
-            rounds.record_check(now.physical_ms(), (began, self.client.now()));
+            rounds
+                .record_check(now.physical_ms(), (self.client.now(), self.client.env.clock.unix()));
             if !part.rows.is_empty() {
                 self.process_rows(rounds, &part.rows, now, &failed, options).await?;
                 rounds.had_rows_ms = now.physical_ms();

@@ -97,3 +97,13 @@ fn a_disk_with_unknown_free_space_accepts_writes() {
     assert_eq!(space.look(0), (0, 0));
     assert!(!space.refuses(true));
 }
+
+/// Regression: a file that a crash had left empty counted as the reserve.
+#[test]
+fn a_reserve_that_is_too_small_is_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(RESERVE);
+    std::fs::write(&file, "").unwrap();
+    DiskSpace::new(folder.path().to_owned(), space_of, 8192).look(0);
+    assert_eq!(std::fs::metadata(&file).unwrap().len(), 8192);
+}

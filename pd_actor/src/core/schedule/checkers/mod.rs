@@ -1,4 +1,5 @@
-//! Checkers: each looks at one Region at a time for one kind of defect.
+//! Checkers: each looks at one Region at a time for one kind of defect. They see only the Regions that
+//! `View::is_suspect` accepts, or `View::may_merge` for merges.
 //!
 //! A Region has at most one operator. If several checkers find something, the most urgent goes
 //! first, and the others see the Region again when its operator has ended.

@@ -4,7 +4,7 @@ use super::session_client::meanwhile;
 use super::world::{Engine, run_until_idle, values};
 use super::*;
 use crate::client::kv_service::{LeaseList, LeaseRounds};
-use crate::testing::run;
+use crate::testing::{PausedClock, run};
 use std::collections::BTreeSet;
 use tokio::task::JoinHandle as Task;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError};
@@ -498,7 +498,7 @@ async fn expire(world: World, service: KvService) {
     let mut expirer = Expirer::new(&service);
     loop {
         service.env().spawner.sleep(Duration::from_secs(1)).await;
-        expirer.look_at_both_clocks().await;
+        expirer.look().await;
     }
 }
 
@@ -509,11 +509,14 @@ fn a_small_clock_jump_does_not_shorten_a_lease() {
         let sleep = |ms| env.spawner.sleep(Duration::from_millis(ms));
         let world = World::new();
         let service = world.service_in(env.clone());
-        actix::spawn(expire(world.clone(), world.of_node(1).service_in(env.clone())));
+        let clock = Arc::new(PausedClock::starting_at(env.now(), env.clock.unix()));
+        let leader = env.clone().with(|it| it.clock = clock.clone());
+        actix::spawn(expire(world.clone(), world.of_node(1).service_in(leader)));
         sleep(3_500).await;
         bind(&service, grant(&service).await, &["a"]).await.unwrap();
         sleep(2_000).await;
         world.pass(1_800);
+        clock.jump(1_800);
         sleep(TTL_MS - 2_100).await;
         assert_eq!(values(&service, &["a"]).await, some(1));
         sleep(6_000).await;

@@ -18,13 +18,8 @@ impl Expirer {
         Self { service: service.clone(), lists: LeaseList::ALL.map(LeaseRounds::new) }
     }
 
-    /// Runs one round on each list. Time that has passed only for the oracle is not seen as a jump.
+    /// Runs one round on each list.
     pub(super) async fn look(&mut self) {
-        self.lists.iter_mut().for_each(|rounds| rounds.check_began = None);
-        self.look_at_both_clocks().await;
-    }
-
-    pub(super) async fn look_at_both_clocks(&mut self) {
         for rounds in &mut self.lists {
             let _out_of_service = self.service.run_lease_round(rounds).await;
         }
