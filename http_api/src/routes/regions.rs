@@ -129,7 +129,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns the Region and the current state of each replica.",
         params: &[REGION, ENC],
         replies: &[Reply::json::<RegionDetail>(200, "The Region.")],
-        errors: &[Code::PdUnavailable, Code::RegionNotFound],
+        errors: &[Code::PdUnavailable, Code::RegionNotFound, Code::RegionUnavailable],
         curl: "curl \"localhost:20180/v1/regions/$REGION\"",
         route: || web::to(one),
         ..READ

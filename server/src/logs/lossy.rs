@@ -34,7 +34,7 @@ impl<W: Write + AsFd> Lossy<W> {
 
     fn wait_until_ready(&mut self) -> bool {
         let began = now();
-        if began < self.may_wait_from {
+        if self.dropped > 0 || began < self.may_wait_from {
             return false;
         }
         let is_ready = self.is_ready_within(PATIENCE);

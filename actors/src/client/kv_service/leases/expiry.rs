@@ -172,7 +172,10 @@ impl LeaseRounds {
             let shown = Duration::from_millis(unix.get().saturating_sub(unix_then.get()));
             shown > moment.since(then) * 11 / 10 + MAX_CLOCK_GAIN
         });
-        if has_jumped || now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
+        if has_jumped {
+            // The jump may have come after `now_ms` was taken.
+            self.since_ms = now_ms.max(unix.get());
+        } else if now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
             self.since_ms = now_ms;
         }
         self.checked_ms = now_ms;
@@ -363,3 +366,6 @@ impl Leases {
         vec![LeaseList::Later.put(now_ms + pause_ms, id, state)]
     }
 }
+
+#[cfg(test)]
+mod tests;
