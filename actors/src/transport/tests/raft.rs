@@ -1,0 +1,48 @@
+//! Tests the delivery of Raft messages.
+use super::*;
+
+#[actix::test]
+async fn raft_messages_arrive_intact_and_in_order() {
+    let net = Net::start();
+    net.connect().await;
+    for batch in 0..50 {
+        let numbers = batch * 100..(batch + 1) * 100;
+        let messages = numbers.map(|n| envelope(CLUSTER, REMOTE, n)).collect();
+        net.transport.send_raft(REMOTE, messages, TraceTags::NONE);
+    }
+    until("5000 messages", || net.there.raft.lock().unwrap().len() == 5000).await;
+    let expected = (0..5000).map(|n| (REMOTE, envelope(CLUSTER, REMOTE, n)));
+    assert!(expected.eq(net.there.raft.lock().unwrap().iter().cloned()));
+    let frames = net.counter("raft_frames_received");
+    assert!(frames < 200, "messages were not batched: {frames} frames");
+}
+
+/// Regression test: a link stayed with whichever node had taken over its peer's old address.
+#[actix::test]
+async fn a_link_follows_its_node_to_a_new_address() {
+    let (net, moved) = (Net::start(), Net::start());
+    net.connect().await;
+    net.directory.update(&moved.directory.load().to_list());
+    until("a message at the new address", || {
+        net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
+        !moved.there.raft.lock().unwrap().is_empty()
+    })
+    .await;
+}
+
+#[actix::test]
+async fn misdirected_raft_messages_are_dropped_and_counted() {
+    let net = Net::start();
+    net.connect().await;
+    let odd = vec![
+        envelope(ClusterId(78), REMOTE, 1),
+        envelope(CLUSTER, StoreId(9), 2),
+        envelope(CLUSTER, REMOTE, 3),
+    ];
+    net.transport.send_raft(REMOTE, odd, TraceTags::NONE);
+    net.transport.send_raft(StoreId(3), vec![envelope(CLUSTER, StoreId(3), 4)], TraceTags::NONE);
+    until("two misdirected messages", || net.counter("wrong_store") == 2).await;
+    assert_eq!(net.counter("wrong_cluster"), 1);
+    let taken = net.there.raft.lock().unwrap().clone();
+    assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
+}
