@@ -18,6 +18,7 @@ mod cluster;
 #[path = "known_bugs/ranges.rs"]
 mod ranges;
 
+use cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use std::time::Duration;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
@@ -27,7 +28,8 @@ use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 17] = [
+const PROMISES: [&str; 18] = [
+    "a failed write has no effect",
     "a deposed leader returned",
     "is not linearizable",
     "logs match",
@@ -54,7 +56,7 @@ enum World {
     Random(&'static [Kind]),
     /// Splits and merges in quick succession, with no faults other than those aimed at them.
     Reshaped(Reshaping),
-    /// One fixed interleaving, for a bug that another safeguard hides in nearly all others.
+    /// One fixed interleaving, for a bug that nearly all others hide.
     Script(fn()),
 }
 
@@ -222,7 +224,41 @@ fn commit_below_min_is_caught() {
 /// overwritten, and commit new entries up to the last old index.
 #[test]
 fn fate_by_index_is_caught() {
-    is_caught(Mutant::FateByIndex, World::Random(&[Kind::Comeback, Kind::Heal]), 100);
+    is_caught(Mutant::FateByIndex, World::Script(a_returning_leader_acknowledges_its_write), 1);
+}
+
+/// Random faults find this sequence in about one seed of a hundred.
+fn a_returning_leader_acknowledges_its_write() {
+    const STRANDED: u64 = 8;
+    in_cluster(plan(1_001), |cluster| async move {
+        let region = cluster.region_of(KEY).await;
+        let old = cluster.wait_for_leader(region).await;
+        let write = |value| {
+            let cluster = cluster.clone();
+            actix_rt::spawn(async move { cluster.write_at(old, region, (KEY, value)).await })
+        };
+        cluster.put(old, KEY, 1).await;
+        cluster.cut_off(old);
+        for value in 0..STRANDED {
+            write(10 + value);
+            sleep(millis(20)).await;
+        }
+        let new = cluster.wait_for_other_leader(region, old).await;
+        cluster.world.net.heal();
+        while cluster.holder(region) != Some(old) {
+            let _ = cluster.transfer(region, new, old).await;
+            sleep(millis(100)).await;
+        }
+
+        let (first, probe) = (write(100), cluster.probe(old, region));
+        cluster.until("the write to apply", SECOND, || probe.applied(KEY) == 100).await;
+        for value in 0..STRANDED {
+            write(200 + value);
+            sleep(millis(20)).await;
+        }
+        let reply = first.await.unwrap();
+        assert!(reply.is_ok(), "a failed write has no effect: {reply:?}");
+    });
 }
 
 /// Needs a snapshot transfer to outlast the log truncation interval under load.
