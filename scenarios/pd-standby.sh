@@ -16,7 +16,7 @@ step "put the prefix far/ on a fourth node alone"
 ctl config set schedule.balance=false
 join_node --label far=yes
 fourth=$!
-ctl rule set test/far --prefix far/ --voters 1:far
+ctl rule set test/far --prefix far/ --voters 1:far --yes
 wait_until 60 "it is there" far_region '[.peers[].store] == [4] and .leader.store == 4'
 
 step "a fifth node brings 29 small Stores, so PD's leader begins to copy its routes"

@@ -50,7 +50,7 @@ wait_until 30 "the leader has moved" region_of eu/anna '.leader.store != 4'
 
 step "remove the rule, and go down to one replica and back"
 ctl rule remove shop/eu
-ctl config set cluster.replicas=1
+ctl config set cluster.replicas=1 --yes
 wait_until 60 "the Region has one replica" region_of zebra '.peers | length == 1'
 ctl config set cluster.replicas=3
 wait_until 60 "the Region has three replicas" region_of zebra '[.peers[].role] == ["voter", "voter", "voter"]'

@@ -6,6 +6,7 @@ use crate::sections::{
     RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
 use crate::units::ByteSize;
+use crate::units::duration::to_text;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -24,6 +25,9 @@ const LINE_OVERHEAD: u64 = 4 << 10;
 /// Limit on counts that have no tighter one. Semaphores and buffers are sized by them, and a node
 /// that cannot start cannot fetch a better setting.
 const MAX_COUNT: usize = 1 << 24;
+
+/// A shorter interval would keep a core busy, and a shorter timeout would always expire.
+const MIN_TIMER: Duration = Duration::from_millis(10);
 
 pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
@@ -53,8 +57,12 @@ impl Findings {
         self.require(holds, key, problem);
     }
 
-    fn positive(&mut self, key: &'static str, value: Duration) {
-        self.require(!value.is_zero(), key, "must be greater than zero");
+    fn at_least(&mut self, key: &'static str, value: Duration, least: Duration) {
+        self.require(value >= least, key, format!("must be at least {}", to_text(least)));
+    }
+
+    fn timer(&mut self, key: &'static str, value: Duration) {
+        self.at_least(key, value, MIN_TIMER);
     }
 
     fn at_most_a_year(&mut self, key: &'static str, value: Duration) {
@@ -171,7 +179,7 @@ fn cluster(cluster: &ClusterConfig, findings: &mut Findings) {
     for (key, count) in counts {
         findings.within(key, count, 1..=7);
         let problem = format!("must be odd, not {count}: an even number adds no fault tolerance");
-        findings.require(count % 2 == 1, key, problem);
+        findings.require(count % 2 == 1 || count == 0, key, problem);
     }
 }
 
@@ -187,7 +195,7 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     let problem = format!(
         "must be at most {} (90% of raft.tick times raft.election-ticks), or a leader with a slow \
          clock could serve stale data after a new one is elected",
-        crate::units::duration::to_text(longest)
+        to_text(longest)
     );
     findings.require(raft.lease <= longest, "raft.lease", problem);
     findings.within(
@@ -200,6 +208,7 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
         raft.resolve_interval,
         Duration::from_millis(100)..=Duration::from_secs(60),
     );
+    findings.timer("raft.sleep-after", raft.sleep_after);
     let entry = ByteSize::kib(64)..=ByteSize::mib(64);
     findings.size("raft.max-entry-bytes", raft.max_entry_bytes, entry);
     let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";
@@ -250,15 +259,15 @@ fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Fi
     findings.size("storage.write-buffer", storage.write_buffer, buffer);
     findings.within("storage.background-jobs", storage.background_jobs, 1..=64);
     findings.size("storage.log-file", storage.log_file, ByteSize::mib(1)..=ByteSize::mib(1024));
-    findings.positive("storage.log-purge-interval", storage.log_purge_interval);
-    findings.positive("storage.flush-interval", storage.flush_interval);
+    findings.timer("storage.log-purge-interval", storage.log_purge_interval);
+    findings.timer("storage.flush-interval", storage.flush_interval);
     findings.size("snapshot.chunk", snapshot.chunk, ByteSize::kib(4)..=ByteSize::mib(8));
     let problem = "must be at least snapshot.chunk, or no chunk could ever be sent";
     let passes = snapshot.rate_per_second >= snapshot.chunk;
     findings.require(passes, "snapshot.rate-per-second", problem);
     findings.count("snapshot.concurrent-send", snapshot.concurrent_send);
     findings.count("snapshot.concurrent-receive", snapshot.concurrent_receive);
-    findings.positive("snapshot.stale-after", snapshot.stale_after);
+    findings.timer("snapshot.stale-after", snapshot.stale_after);
 }
 
 fn limits(limits: &LimitsConfig, findings: &mut Findings) {
@@ -287,7 +296,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
         "limits.txn-session-bytes",
         problem,
     );
-    findings.positive("limits.txn-idle", limits.txn_idle);
+    findings.timer("limits.txn-idle", limits.txn_idle);
     let problem = "must be at least limits.txn-idle";
     findings.require(limits.txn_idle_max >= limits.txn_idle, "limits.txn-idle-max", problem);
     findings.count("limits.txn-open", limits.txn_open);
@@ -300,12 +309,16 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
         "must be at least {least}, that is 2 * (limits.key + limits.value) + 4KiB: an export may need two characters per byte"
     );
     findings.require(limits.import_line >= least, "limits.import-line", problem);
-    findings.positive("limits.deadline-default", limits.deadline_default);
+    findings.at_least(
+        "limits.deadline-default",
+        limits.deadline_default,
+        Duration::from_millis(100),
+    );
     let problem = "must be at least 1s, and at least limits.deadline-default";
     let fits = limits.deadline_max >= limits.deadline_default.max(Duration::from_secs(1));
     findings.require(fits, "limits.deadline-max", problem);
-    findings.positive("limits.body-base", limits.body_base);
-    findings.positive("limits.export-pause", limits.export_pause);
+    findings.timer("limits.body-base", limits.body_base);
+    findings.timer("limits.export-pause", limits.export_pause);
     let some = limits.body_min_rate.bytes() >= 1;
     findings.require(some, "limits.body-min-rate", "must be at least 1");
     findings.count("limits.in-flight-requests", limits.in_flight_requests);
@@ -328,24 +341,25 @@ fn actors(actors: &ActorsConfig, findings: &mut Findings) {
     findings.within("actors.network-threads", actors.network_threads, 0..=64);
     findings.within("actors.recorder-inputs", actors.recorder_inputs, 0..=MAX_COUNT);
     findings.within("actors.trace-spans", actors.trace_spans, 0..=MAX_COUNT);
-    findings.positive("actors.restart-window", actors.restart_window);
-    findings.positive("actors.backoff-min", actors.backoff_min);
+    findings.timer("actors.restart-window", actors.restart_window);
+    findings.timer("actors.backoff-min", actors.backoff_min);
     let problem = "must be at least actors.backoff-min";
     findings.require(actors.backoff_max >= actors.backoff_min, "actors.backoff-max", problem);
     let problem = "must be at least 2: a single crash is not a storm";
     findings.require(actors.storm_min >= 2, "actors.storm-min", problem);
-    findings.positive("actors.storm-window", actors.storm_window);
+    findings.timer("actors.storm-window", actors.storm_window);
 }
 
 fn pd(pd: &PdConfig, findings: &mut Findings) {
-    findings.positive("pd.store-heartbeat", pd.store_heartbeat);
-    findings.positive("pd.region-heartbeat", pd.region_heartbeat);
-    findings.positive("pd.operator-timeout", pd.operator_timeout);
+    findings.timer("pd.store-heartbeat", pd.store_heartbeat);
+    findings.timer("pd.region-heartbeat", pd.region_heartbeat);
+    findings.at_least("pd.operator-timeout", pd.operator_timeout, Duration::from_secs(10));
     findings.at_most_a_year("pd.operator-timeout", pd.operator_timeout);
     let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
-    findings.positive("pd.tso-window", pd.tso_window);
+    // A window that has passed by the time it is durable is of no use, and neither is the next.
+    findings.at_least("pd.tso-window", pd.tso_window, Duration::from_secs(1));
     let problem =
         "must be at most 1m: timestamps may jump ahead by this much when PD's leader changes";
     findings.require(pd.tso_window <= Duration::from_secs(60), "pd.tso-window", problem);
@@ -354,6 +368,9 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
 fn regions(regions: &RegionsConfig, findings: &mut Findings) {
     findings.size("regions.split-size", regions.split_size, ByteSize::kib(4)..=ByteSize(1 << 50));
     findings.require(regions.split_keys >= 10, "regions.split-keys", "must be at least 10");
+    if !regions.check_interval.is_zero() {
+        findings.timer("regions.check-interval", regions.check_interval);
+    }
     let long_enough = regions.split_load_for >= Duration::from_secs(1);
     let problem = "must be at least 1s, to tell steady load from a scan";
     findings.require(long_enough, "regions.split-load-for", problem);
@@ -365,15 +382,18 @@ fn schedule(schedule: &ScheduleConfig, findings: &mut Findings) {
     let distinct: BTreeSet<_> = labels.iter().collect();
     let holds = labels.len() <= 8 && distinct.len() == labels.len();
     findings.require(holds, "schedule.location-labels", "must be at most 8 different labels");
-    let long_enough = schedule.replace_down_after >= Duration::from_secs(1);
-    findings.require(long_enough, "schedule.replace-down-after", "must be at least 1s");
+    findings.at_least(
+        "schedule.replace-down-after",
+        schedule.replace_down_after,
+        Duration::from_secs(1),
+    );
     findings.at_most_a_year("schedule.replace-down-after", schedule.replace_down_after);
     findings.at_most_a_year("schedule.snapshot-interval", schedule.snapshot_interval);
     findings.at_most_a_year("schedule.cooldown", schedule.cooldown);
     findings.at_most_a_year("schedule.slow-recovery", schedule.slow_recovery);
     findings.within("schedule.snapshots-per-store", schedule.snapshots_per_store, 1..=64);
     findings.within("schedule.transfers-per-store", schedule.transfers_per_store, 1..=256);
-    findings.within("schedule.max-operators", schedule.max_operators, 1..=4096);
+    findings.within("schedule.max-operators", schedule.max_operators, 4..=4096);
     findings.within("schedule.tolerance-percent", schedule.tolerance_percent, 1..=100);
     findings.within("schedule.low-space-percent", schedule.low_space_percent, 20..=99);
     findings.require(schedule.hot_requests >= 1, "schedule.hot-requests", "must be at least 1");
@@ -384,19 +404,18 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
                    needs the records of its transaction's outcome";
     let least = limits.deadline_max.max(Duration::from_secs(10));
     findings.require(gc.life_time >= least, "gc.life-time", problem);
-    findings.positive("gc.interval", gc.interval);
+    findings.timer("gc.interval", gc.interval);
     let problem = "must be at least three times pd.store-heartbeat: a Store learns the safe point \
                    through heartbeats and must tolerate losing two";
     let long_enough = gc.safe_point_trust >= pd.store_heartbeat.saturating_mul(3);
     findings.require(long_enough, "gc.safe-point-trust", problem);
-    findings.positive("gc.compact-interval", gc.compact_interval);
+    findings.timer("gc.compact-interval", gc.compact_interval);
 }
 
 fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.within("http.workers", http.workers, 1..=256);
     findings.count("http.max-connections", http.max_connections);
-    let is_enough = http.header_timeout >= Duration::from_millis(100);
-    findings.require(is_enough, "http.header-timeout", "must be at least 100ms");
+    findings.at_least("http.header-timeout", http.header_timeout, Duration::from_millis(100));
     for host in &http.allowed_hosts {
         let bare = !host.is_empty() && !host.contains(['/', ' ']);
         let problem = format!("`{host}` is not a host name");

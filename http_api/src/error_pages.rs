@@ -49,7 +49,7 @@ const fn advice_on(code: Code) -> Advice {
         Code::BadParameter => advice(
             "A value in the path, query, headers or body has the wrong type or is out of range, or \
              the body could not be read.",
-            "The message says what is allowed.",
+            "Correct the value that the message names.",
         ),
         Code::BadHost => advice(
             "The Host header names another server, or the request came from a web page with a different origin \

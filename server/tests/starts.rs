@@ -123,6 +123,24 @@ fn a_node_that_cannot_open_its_disk_says_why() {
     assert!(log.contains(" bytes had been synced: confirmed entries or votes are lost"), "{log}");
 }
 
+/// Regression: a large Store ran out of file descriptors.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_node_raises_its_limit_on_open_files() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    // The node inherits this limit. So do those of other tests, which raise it too.
+    let maximum = getrlimit(Resource::Nofile).maximum.unwrap();
+    setrlimit(Resource::Nofile, Rlimit { current: Some(maximum - 1), maximum: Some(maximum) })
+        .unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
+    let mut node = Node::start(&folder.path().join("data"), &one);
+    node.wait_until_ready();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.child.id())).unwrap();
+    let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    assert_eq!(files.split_whitespace().next().unwrap(), maximum.to_string());
+}
+
 /// Regression: raft-engine warned about "Corruption" on every start.
 #[test]
 fn a_restarted_node_logs_no_warnings() {

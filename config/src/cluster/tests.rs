@@ -1,6 +1,7 @@
 //! Tests for settings that apply to the whole cluster.
 use super::Scope;
 use crate::layers::as_table;
+use crate::units::duration;
 use crate::{Config, Layers, Origin};
 use std::collections::BTreeMap;
 
@@ -11,11 +12,14 @@ fn settings(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 #[test]
 fn a_setting_overrides_the_file_but_not_a_flag() {
     let mut layers = Layers::new();
-    layers.file("f", "[schedule]\nmax-operators = 1\nhot-requests = 1").unwrap();
+    layers.file("f", "[schedule]\nmax-operators = 10\nhot-requests = 1").unwrap();
     layers.flag("--set", "schedule.hot-requests", "2").unwrap();
-    let both = settings(&[("schedule.max-operators", "3"), ("schedule.hot-requests", "3")]);
+    let both = settings(&[("schedule.max-operators", "30"), ("schedule.hot-requests", "3")]);
     let loaded = layers.combine(&both).unwrap().loaded;
-    assert_eq!((loaded.config.schedule.max_operators, loaded.config.schedule.hot_requests), (3, 2));
+    assert_eq!(
+        (loaded.config.schedule.max_operators, loaded.config.schedule.hot_requests),
+        (30, 2)
+    );
     assert_eq!(loaded.origin("schedule.max-operators"), Origin::Cluster);
     assert!(layers.check_settings(&settings(&[("schedule.hot-requests", "0")])).is_err());
 }
@@ -51,6 +55,8 @@ fn dangerous_settings_are_refused() {
         ("log.level", ""),
         ("log.level", "info,=debug"),
         ("pd.tso-window", "30d"),
+        ("pd.tso-window", "50ms"),
+        ("pd.operator-timeout", "1s"),
         ("http.keep-alive", "18446744073709551615s"),
         ("limits.value", "18446744073709551615"),
         ("cluster.replicas", "2"),
@@ -74,6 +80,26 @@ fn no_count_that_a_node_starts_with_is_unbounded() {
     };
     let unbounded: Vec<String> = counts.map(|it| it.key).filter(accepts).collect();
     assert_eq!(unbounded, ["raft.log-keep-entries"], "a mere threshold");
+}
+
+/// Regression: a tiny `pd.tso-window` stopped all timestamps, and other timers kept a core busy.
+#[test]
+fn only_harmless_durations_may_be_tiny() {
+    let keys = Layers::new().load().unwrap().explain().into_iter();
+    let is_duration =
+        |value: &toml::Value| value.as_str().is_some_and(|it| duration::from_text(it).is_ok());
+    let durations = keys.filter(|it| it.value.as_ref().is_some_and(is_duration));
+    let accepts = |key: &String| Layers::new().check_settings(&settings(&[(key, "1ms")])).is_ok();
+    let unbounded: Vec<String> = durations.map(|it| it.key).filter(accepts).collect();
+    let harmless = [
+        "regions.merge-after",
+        "schedule.snapshot-interval",
+        "schedule.cooldown",
+        "schedule.slow-recovery",
+        "http.keep-alive",
+        "http.slow-request",
+    ];
+    assert_eq!(unbounded, harmless);
 }
 
 /// Regression: a huge `raft.max-message-bytes` quarantined every replica at the next start.

@@ -16,6 +16,7 @@ section! {
         store_silent_after: Duration = Duration::from_secs(30),
         /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader waits up to
         /// three ticks for the reserved time to pass. It skips any rest, which shortens TTLs.
+        /// At least 1s, and longer than a write to the system Region takes.
         #[serde(with = "crate::units::duration")]
         tso_window: Duration = Duration::from_secs(2),
         /// Timeout after which a change to a Region is cancelled. Copying a large Region is allowed

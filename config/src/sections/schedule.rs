@@ -23,7 +23,7 @@ section! {
         snapshot_interval: Duration = Duration::from_secs(1),
         /// Maximum number of leaders that balancing moves to or from a Store at a time. 1 to 256.
         transfers_per_store: u32 = 4,
-        /// Maximum number of automatic changes to replicas and leaders at a time. 1 to 4096.
+        /// Maximum number of automatic changes to replicas and leaders at a time. 4 to 4096.
         max_operators: u32 = 2048,
         /// Stores whose scores differ by at most this many percent count as balanced. 1 to 100.
         tolerance_percent: u32 = 5,

@@ -29,13 +29,13 @@ section! {
 section! {
     /// Snapshots: copies of whole Regions, sent from Store to Store.
     SnapshotConfig as "snapshot" {
-        /// Maximum number of bytes per second that a Store sends. At least `chunk`.
+        /// Maximum number of bytes per second that a node sends. At least `chunk`.
         rate_per_second: ByteSize = ByteSize::mib(100),
         /// Size of each snapshot data message. 4KiB to 8MiB.
         chunk: ByteSize = ByteSize::mib(1),
         /// Maximum number of snapshots in flight to a Store; further ones wait. At least 1.
         concurrent_send: usize = 4,
-        /// Maximum number of snapshots that a Store receives concurrently. At least 1.
+        /// Maximum number of snapshots that a node receives concurrently. At least 1.
         concurrent_receive: usize = 4,
         /// A snapshot that has made no progress for this long is deleted.
         #[serde(with = "crate::units::duration")]

@@ -114,11 +114,11 @@ pub struct StorePatch {
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
-pub fn weight_in(name: &str, weight: f64) -> Result<u32, Problem> {
+pub fn weight_in(name: &str, weight: f64, may_be_zero: bool) -> Result<u32, Problem> {
     let hundredths = (weight * f64::from(DEFAULT_WEIGHT)).round();
     let found = (0..=MAX_WEIGHT).find(|it| f64::from(*it) >= hundredths);
-    found.filter(|it| *it > 0 || weight == 0.0).ok_or_else(|| {
-        let or_zero = if name == "leader_weight" { "0, or " } else { "" };
+    found.filter(|it| *it > 0 || (may_be_zero && weight == 0.0)).ok_or_else(|| {
+        let or_zero = if may_be_zero { "0, or " } else { "" };
         Problem::bad_parameter(name, format!("`{name}` must be {or_zero}between 0.01 and 100"))
     })
 }

@@ -158,8 +158,9 @@ async fn patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = store_id(&request)?;
     let StorePatch { state, region_weight, leader_weight, snapshot_limit: snapshots } =
         call.json(body).await?;
-    let region_weight = region_weight.map(|it| weight_in("region_weight", it)).transpose()?;
-    let leader_weight = leader_weight.map(|it| weight_in("leader_weight", it)).transpose()?;
+    let region_weight =
+        region_weight.map(|it| weight_in("region_weight", it, false)).transpose()?;
+    let leader_weight = leader_weight.map(|it| weight_in("leader_weight", it, true)).transpose()?;
     // PD could refuse one of two requests, so a body may ask for only one.
     if state.is_some() == region_weight.or(leader_weight).or(snapshots).is_some() {
         let detail = "specify either `state`, or any of `region_weight`, `leader_weight` and `snapshot_limit`";

@@ -147,7 +147,10 @@ fn name_in_path(request: &HttpRequest) -> Result<RuleName, Problem> {
 }
 
 fn rule_range(call: &Call, space: Option<&str>, bounds: &Bounds) -> Result<KeyRange, Problem> {
-    let has_keys = bounds.prefix.is_some() || bounds.start.is_some() || bounds.end.is_some();
+    let has_keys = [&bounds.prefix, &bounds.start, &bounds.end]
+        .into_iter()
+        .flatten()
+        .any(|key| !key.is_empty());
     match space.unwrap_or("kv") {
         "system" | "all" if has_keys => {
             Err(Problem::new(Code::BadRange, "only `kv` and `raw` take keys"))
@@ -176,7 +179,7 @@ fn rule_in(call: &Call, name: RuleName, body: PlacementBody) -> Result<Placement
     // PD checks this too, but large requests should not travel on its connection.
     match codec::encoded_bytes(&rule) {
         bytes if bytes > MAX_PLACEMENT_RULE_BYTES => {
-            Err(Problem::too_large("rule", MAX_PLACEMENT_RULE_BYTES as u64, bytes as u64))
+            Err(Problem::too_large("rule_bytes", MAX_PLACEMENT_RULE_BYTES as u64, bytes as u64))
         }
         _ => Ok(rule),
     }

@@ -132,7 +132,7 @@ async fn change(call: Call, body: Body) -> HandlerResult {
     let (revision, changes) = (body.revision, body.changes()?);
     let bytes = codec::encoded_bytes(&changes);
     if bytes > MAX_SETTINGS_BYTES {
-        return Err(Problem::too_large("settings", MAX_SETTINGS_BYTES as u64, bytes as u64));
+        return Err(Problem::too_large("change_bytes", MAX_SETTINGS_BYTES as u64, bytes as u64));
     }
     let before = settings_after(&call, ScheduleRequest::Settings).await?;
     if revision.is_some_and(|revision| revision != before.version) {

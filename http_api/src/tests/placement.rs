@@ -28,6 +28,32 @@ async fn a_rule_is_shown_as_it_was_given() {
     assert!(rule.range.end < KeyRange::txn_space().end, "leases and sessions keep their rule");
 }
 
+/// Regression: such a rule was shown like one without keys, but left out the database's own rows.
+#[actix_web::test]
+async fn a_rule_with_an_empty_prefix_covers_the_whole_space() {
+    let (state, fake) = gateway(Config::default());
+    let app = app!(state);
+    let body = json!({"prefix": "", "replicas": [{"count": 5}]});
+    send!(app, request("PUT", "/v1/placement/rules/a/b").set_payload(body.to_string()));
+    let Some(ScheduleRequest::SetRule(rule)) = fake.scheduled.lock().unwrap().pop() else {
+        panic!()
+    };
+    assert_eq!(rule.range, KeyRange::txn_space());
+}
+
+#[actix_web::test]
+async fn a_rule_that_is_too_large_is_measured_in_bytes() {
+    let (state, _) = gateway(Config::default());
+    let app = app!(state);
+    let body = json!({"replicas": [{"count": 1}], "isolation": "x".repeat(5000)});
+    let refused =
+        send!(app, request("PUT", "/v1/placement/rules/a/b").set_payload(body.to_string())).json();
+    assert!(
+        refused["detail"].as_str().unwrap().ends_with(" bytes; the limit is 4096"),
+        "{refused}"
+    );
+}
+
 #[actix_web::test]
 async fn bad_requests_change_nothing() {
     let (state, fake) = gateway(Config::default());

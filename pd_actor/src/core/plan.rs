@@ -156,6 +156,8 @@ pub struct LeaderCost {
     pub lacks_room: bool,
     /// The Region's rule wants its leader elsewhere.
     pub is_second_choice: bool,
+    /// A transfer to the Store has just failed, or balancing has just taken the leader from it.
+    pub is_cooling_down: bool,
     /// How many Regions the Store leads.
     pub leaders: i64,
 }

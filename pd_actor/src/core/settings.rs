@@ -19,10 +19,12 @@ const PD_REPLICAS: &str = "cluster.pd-replicas";
 const MAX_VALUE_BYTES: usize = 512;
 
 fn replicas(settings: &Settings, key: &str) -> Result<u32, PdError> {
-    let count = settings.values.get(key).and_then(|text| text.parse().ok());
-    match count.filter(|count| (1..=MAX_RULE_REPLICAS).contains(count)) {
+    let Some(text) = settings.values.get(key) else {
+        return refuse(Code::BadParameter, format!("{key} cannot be unset"));
+    };
+    match text.parse().ok().filter(|count| (1..=MAX_RULE_REPLICAS).contains(count)) {
         Some(count) => Ok(count),
-        None => refuse(Code::BadParameter, format!("{key} must be set to a number from 1 to 7")),
+        None => refuse(Code::BadParameter, format!("{key} must be a number from 1 to 7")),
     }
 }
 

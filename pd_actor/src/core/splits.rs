@@ -140,20 +140,17 @@ impl Serving {
         if !self.routes.get(id).is_some_and(|route| view.is_suspect(route)) {
             return Ok(());
         }
-        let mut checkers = vec![Scheduler::MissingReplicas, Scheduler::MisplacedReplicas];
-        checkers.retain(|checker| self.is_on(*checker, turn.unix));
-        let Some(Finding::Change(request, purpose)) =
-            first_finding(&Draft::new(view, Scheduler::MissingReplicas), report, &checkers)
+        let can_start = |checker: Scheduler| {
+            let finding = first_finding(&Draft::new(view, checker), report, &[checker])?;
+            let Finding::Change(request, purpose) = finding else { return None };
+            // A repair that has to wait for its turn must not let the Region grow without bound.
+            self.check_limits(report, &request, checker.priority(), turn.now).ok().map(|()| purpose)
+        };
+        let checkers = [Scheduler::MissingReplicas, Scheduler::MisplacedReplicas].into_iter();
+        let Some(purpose) = checkers.filter(|it| self.is_on(*it, turn.unix)).find_map(can_start)
         else {
             return Ok(());
         };
-        // A repair that has to wait for its turn must not let the Region grow without bound.
-        if self
-            .check_limits(report, &request, Scheduler::MissingReplicas.priority(), turn.now)
-            .is_err()
-        {
-            return Ok(());
-        }
         self.examine(id, turn.now);
         refuse(Code::OperatorRunning, format!("Region {id} is repaired first: {purpose}"))
     }

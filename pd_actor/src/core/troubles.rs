@@ -179,9 +179,8 @@ impl Serving {
         troubles.note_down(report, silent_after, now);
         // A sleeping leader reports a dead follower late, but it has been down as long as its Store.
         for peer in &report.region.peers {
-            if let Some(down) = troubles.down.get_mut(&(region, peer.id))
-                && let Some(heard) = self.heard.since(peer.store)
-            {
+            if let Some(down) = troubles.down.get_mut(&(region, peer.id)) {
+                let heard = self.heard.since(peer.store).unwrap_or(self.began);
                 down.since = down.since.min(heard.after(silent_after));
             }
         }

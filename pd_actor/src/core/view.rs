@@ -7,7 +7,7 @@ use super::rows::State;
 use super::rules::fit::Members;
 use super::rules::layout::{Layout, is_spread};
 use super::rules::{Rules, SAFE_VOTERS};
-use super::schedule::Controller;
+use super::schedule::{Bar, Controller};
 use super::serving::Serving;
 use super::stores::StoreReports;
 use super::troubles::Troubles;
@@ -113,6 +113,7 @@ impl<'a> View<'a> {
             is_full: health.is_full || !self.heard.has_room(store, 0),
             lacks_room: !self.heard.has_room(store, report.approximate_bytes),
             is_second_choice: !self.is_preferred(&report.region, store),
+            is_cooling_down: self.controller.cooldowns.has(report.region.id, Bar::LeaderOn(store)),
             leaders,
         }
     }
@@ -193,8 +194,10 @@ impl<'a> View<'a> {
     /// Returns whether too many voters are dead or cannot write for the Region to commit anything.
     pub(super) fn lacks_majority(self, report: &RegionReport) -> bool {
         let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+        // A Region without a leader cannot say who is down. The patrol keeps asking it.
+        let is_outdated = !self.has_fresh_report(report.region.id);
         let is_out = |peer: &&Peer| {
-            (report.down.contains(&peer.id) && self.is_silent(peer.store))
+            ((is_outdated || report.down.contains(&peer.id)) && self.is_silent(peer.store))
                 || self.health(peer.store).is_stalled
         };
         voters.clone().filter(is_out).count() * 2 >= voters.count()

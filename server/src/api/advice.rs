@@ -20,7 +20,9 @@ pub(super) fn advice(code: Code) -> &'static str {
             "To delete an unbounded range, add --all and --confirm with the name that \
              `troupe ctl cluster` shows."
         }
-        Code::KeyNotFound => "Check --hex and --space: the kv and raw spaces share no keys.",
+        Code::KeyNotFound => {
+            "Check --hex and --space: the kv and raw spaces share no keys. A stale read misses recent writes."
+        }
         Code::RegionNotFound => "List Regions with `troupe ctl regions`.",
         Code::StoreNotFound => "List Stores with `troupe ctl stores`.",
         Code::NotFound => "Check the name or id.",

@@ -73,7 +73,7 @@ pub struct RuleArgs {
     /// GROUP/ID, e.g. shop/eu
     #[arg(value_parser = rule_name)]
     pub name: String,
-    /// Key space; system is the Placement Driver's Region
+    /// Key space, all of it unless you give keys; system is the Placement Driver's Region
     #[arg(long, default_value = "kv", value_parser = ["kv", "raw", "system", "all"])]
     pub space: String,
     /// The keys that the rule applies to.
@@ -100,6 +100,14 @@ pub struct RuleArgs {
     /// Preview options.
     #[command(flatten)]
     pub preview: PreviewArgs,
+}
+
+impl RuleArgs {
+    /// Returns the total number of voters.
+    #[must_use]
+    pub fn voter_count(&self) -> u64 {
+        self.voters.iter().map(|(count, _)| u64::from(*count)).sum()
+    }
 }
 
 fn rule_name(text: &str) -> Result<String, String> {

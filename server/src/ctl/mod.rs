@@ -78,8 +78,10 @@ fn is_text(format: OutputFormat, command: &CtlCommand) -> bool {
     )
 }
 
-/// Returns the confirmation prompt for an irreversible command.
+/// Returns the confirmation prompt for an irreversible or dangerous command.
 fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
+    const FEW_VOTERS: &str =
+        "keep fewer than three voters? Regions will not survive the loss of a node.";
     match command {
         CtlCommand::Store(StoreCommand::Remove { .. }) => {
             Some("permanently remove this Store from the cluster?".into())
@@ -90,6 +92,9 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
              new replicas."
                 .into(),
         ),
+        CtlCommand::Rule(RuleCommand::Set(rule)) if !rule.preview.dry_run && rule.voter_count() < 3 => Some(FEW_VOTERS.into()),
+        CtlCommand::Config(ConfigCommand::Set { settings })
+            if settings.iter().any(|(key, value)| key.ends_with("replicas") && value.parse() == Ok(1)) => Some(FEW_VOTERS.into()),
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
                 "move the safe point to {safe_point}? Versions superseded before it may be deleted, and older \
@@ -177,7 +182,7 @@ fn safe_point_note(answer: &Value) -> Option<&'static str> {
 fn next_step(command: &CtlCommand) -> Option<&'static str> {
     match command {
         CtlCommand::Store(StoreCommand::Set { .. }) => {
-            Some("see the result with `troupe ctl store show ID`")
+            Some("see the result with `troupe ctl stores`")
         }
         CtlCommand::Scatter { .. } => {
             Some("watch its progress with `troupe ctl scheduler show scatter-range`")

@@ -58,6 +58,11 @@ fn irreversible_commands_require_confirmation() {
     assert!(question(&parse("region remove-peer 1 --store 4")).is_some());
     assert!(question(&parse("region release 1 --store 4 --force")).is_some());
     assert!(question(&parse("gc advance -10m")).is_some());
+    assert!(question(&parse("rule set a/b --voters 1")).is_some());
+    assert!(question(&parse("rule set a/b --voters 1 --dry-run")).is_none());
+    assert!(question(&parse("rule set a/b --voters 2:ssd --voters 1")).is_none());
+    assert!(question(&parse("config set cluster.pd-replicas=1")).is_some());
+    assert!(question(&parse("config set cluster.replicas=3")).is_none());
     assert!(question(&parse("gc barrier remove backup")).is_none());
     assert!(question(&parse("locks resolve")).is_none());
     assert!(question(&parse("store drain 4")).is_none());

@@ -85,6 +85,8 @@ pub struct Cluster {
     due: BTreeSet<RegionId>,
     /// The sender and receiver of each snapshot, by the time of its arrival.
     snapshots: BTreeMap<(Moment, RegionId, PeerId), (StoreId, StoreId)>,
+    /// The Store whose node runs PD's leader. PD follows the leader of the system Region.
+    pd_host: StoreId,
     steps: u64,
 }
 
@@ -117,6 +119,7 @@ impl Cluster {
             moves: Moves::default(),
             due: BTreeSet::new(),
             snapshots: BTreeMap::new(),
+            pd_host: StoreId(1),
             steps: 0,
         };
         for store in stores {
@@ -231,6 +234,10 @@ impl Cluster {
     pub fn step(&mut self) {
         self.steps += 1;
         self.pd.now = self.pd.now.after(STEP);
+        let host = self.regions[&SYSTEM_REGION].leader;
+        if std::mem::replace(&mut self.pd_host, host) != host {
+            self.pd.fail_over();
+        }
         if self.steps.is_multiple_of(STEPS_PER_TICK) {
             self.pd.step(Input::Tick);
             self.elect();
@@ -370,12 +377,28 @@ impl Cluster {
                 self.moves.transfers += 1;
                 self.lead(id, to.store);
             }
-            AdminCommand::TransferLeader { .. } => {}
-            AdminCommand::ChangePeers { changes } => {
+            AdminCommand::ChangePeers { changes } if self.may_change(id, &changes) => {
                 changes.into_iter().for_each(|change| self.change(id, change))
             }
+            AdminCommand::TransferLeader { .. } | AdminCommand::ChangePeers { .. } => {}
             other => panic!("the model does not split or merge: {other:?}"),
         }
+    }
+
+    /// Like a real leader, refuses to promote a dead learner or to give up a live majority.
+    fn may_change(&self, id: RegionId, changes: &[PeerChange]) -> bool {
+        let voters = self.regions[&id].region.peers.iter().filter(|it| it.role == PeerRole::Voter);
+        let mut voters: BTreeSet<StoreId> = voters.map(|peer| peer.store).collect();
+        for change in changes {
+            match change {
+                PeerChange::AddVoter(peer) if !self.is_alive(peer.store) => return false,
+                PeerChange::AddVoter(peer) => voters.insert(peer.store),
+                PeerChange::AddLearner(peer) | PeerChange::Remove(peer) => {
+                    voters.remove(&peer.store)
+                }
+            };
+        }
+        voters.iter().filter(|store| self.is_alive(**store)).count() * 2 > voters.len()
     }
 
     fn change(&mut self, id: RegionId, change: PeerChange) {

@@ -58,14 +58,17 @@ impl Cluster {
     /// # Panics
     /// Panics if that takes more than ten simulated hours.
     pub fn settle(&mut self, quiet: u64) {
-        for _ in 0..36_000 / quiet {
+        let is_at_rest = self.comes_to_rest(quiet, 36_000);
+        assert!(is_at_rest, "the schedulers never come to rest: {:#?}", self.pd.schedulers());
+    }
+
+    /// Runs until nothing has moved for `quiet` seconds. Returns `false` after `limit` seconds.
+    pub fn comes_to_rest(&mut self, quiet: u64, limit: u64) -> bool {
+        (0..limit / quiet).any(|_| {
             let before = (self.moves.transfers, self.moves.copies);
             self.run(quiet);
             let is_idle = self.pd.schedulers().iter().all(|it| it.totals.running == 0);
-            if is_idle && before == (self.moves.transfers, self.moves.copies) {
-                return;
-            }
-        }
-        panic!("the schedulers never come to rest: {:#?}", self.pd.schedulers());
+            is_idle && before == (self.moves.transfers, self.moves.copies)
+        })
     }
 }

@@ -21,7 +21,7 @@ use troupe_types::pd::rules::{
     Constraint, MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, MAX_RULE_TERMS,
     PlacementRule, ReplicaSet, RuleName,
 };
-use troupe_types::pd::{PdError, StoreInfo};
+use troupe_types::pd::{PdError, StoreInfo, StoreState};
 use troupe_types::{Code, Key, KeyRange, PeerRole, StoreId, codec};
 
 /// The group of the rules that `cluster.replicas` and `cluster.pd-replicas` stand for.
@@ -134,7 +134,8 @@ impl Rules {
         let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
         let keys = spaces.iter().flat_map(|it| self.boundaries_in(it).chain([&it.start]));
         let is_possible = |set: &&ReplicaSet| {
-            stores.values().any(|it| Constraint::all_hold(&set.constraints, &it.labels))
+            let mut present = stores.values().filter(|it| it.state != StoreState::Removed);
+            present.any(|it| Constraint::all_hold(&set.constraints, &it.labels))
         };
         let count = |rule: &PlacementRule| {
             let sets = |role| rule.replicas.iter().filter(move |set| set.role == role);

@@ -12,6 +12,7 @@ use troupe_types::pd::schedule::{
     Origin, Priority, Scheduler, SchedulerTotals, SchedulerView, Switch,
 };
 use troupe_types::pd::{MAX_PIN_BYTES, OperatorRequest, OperatorState, PdError, RegionReport};
+use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key, KeyRange, Moment, RegionId, SYSTEM_REGION, StoreId, UnixMillis};
 
 /// The number of Regions that the checkers examine in one round.
@@ -65,6 +66,8 @@ struct Backlog {
     new: Queue,
     /// Examined, but held up by a limit.
     waiting: Queue,
+    /// The number of full batches so far.
+    full_batches: u64,
 }
 
 impl Backlog {
@@ -75,7 +78,16 @@ impl Backlog {
             waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
         let room = REGIONS_PER_ROUND - regions.len();
         regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
-        regions.into_iter().collect()
+        let mut regions: Vec<RegionId> = regions.into_iter().collect();
+        // A checker may stop early, so the same Regions must not always come last. The system Region
+        // stays first.
+        if regions.len() == REGIONS_PER_ROUND {
+            self.full_batches += 1;
+            let offset = usize::from(value_hash(&self.full_batches.to_le_bytes()).to_le_bytes()[0]);
+            let first = usize::from(regions[0] == SYSTEM_REGION);
+            regions[first..].rotate_left(offset % (REGIONS_PER_ROUND - first));
+        }
+        regions.into()
     }
 }
 
@@ -101,7 +113,7 @@ pub struct Controller {
     has_progress: bool,
     /// A repair was held up by a limit, and balancing copies nothing until then.
     repairs_first_until: Moment,
-    pub(super) cooldowns: Cooldowns,
+    pub(in crate::core) cooldowns: Cooldowns,
     /// When each Store was last given a replica.
     arrivals: BTreeMap<StoreId, Moment>,
     statuses: BTreeMap<Scheduler, Status>,
@@ -427,3 +439,6 @@ impl Serving {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

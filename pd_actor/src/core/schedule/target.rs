@@ -130,10 +130,13 @@ impl<'a> Draft<'a> {
                 store.is_low_on_space(0) || (self.scheduler.is_some() && !store.can_receive());
             // Clients look for PD on the nodes with the lowest ids first.
             let node = if region.id == SYSTEM_REGION { store.place.node } else { NodeId(0) };
+            let displaces_leader = vacancy.others.role == PeerRole::Voter
+                && vacancy.from.is_some_and(|from| !self.keeps_preferred(report, from, store.id));
             let rank = (
                 failed,
                 learner.is_some_and(|peer| !spares.contains(&peer)),
                 crowding,
+                displaces_leader,
                 learner.is_none(),
                 node,
                 is_poor,

@@ -347,3 +347,39 @@ fn a_replica_whose_disk_fills_again_is_not_rebuilt_repeatedly() {
     }
     assert_eq!(replicas.len(), 2, "{replicas:?}");
 }
+
+/// Regression: the full Store handed its leaders over, got them back, and rejected their writes.
+#[test]
+fn no_leader_is_evicted_to_a_full_disk() {
+    let (mut pd, mut groups) = (cluster(3), [data(10, &[1, 2, 3], 1)]);
+    pd.stats.insert(StoreId(2), full_disk());
+    for store in [1, 3] {
+        pd.schedule(ScheduleRequest::TuneStore {
+            store: StoreId(store),
+            region_weight: None,
+            leader_weight: Some(0),
+            snapshots: None,
+        });
+    }
+    settle(&mut pd, &mut groups);
+    assert_eq!(groups[0].leader, StoreId(1));
+    pd.stats.clear();
+    settle_after(1, &mut pd, &mut groups);
+    assert_eq!(groups[0].leader, StoreId(2));
+}
+
+/// Regression: a Store that was alone in its zone was filled to its last gigabyte.
+#[test]
+fn a_store_that_is_low_on_space_gets_no_replica_for_the_sake_of_distance() {
+    let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3], 1)]);
+    (1..)
+        .zip(["a", "a", "b", "c"])
+        .for_each(|(id, zone)| super::schedule::set_zone(&mut pd, id, zone));
+    let small = StoreStats { capacity_bytes: 10 << 30, available_bytes: 10 << 30, ..full_disk() };
+    pd.stats.insert(StoreId(4), small);
+    for (bytes, stores) in [(8500 << 20, [1, 2, 3]), (1 << 30, [1, 3, 4])] {
+        groups[0].bytes = bytes;
+        settle_after(1, &mut pd, &mut groups);
+        assert_eq!(groups[0].stores(), stores);
+    }
+}

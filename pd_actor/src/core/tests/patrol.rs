@@ -54,6 +54,33 @@ fn a_replica_counts_as_down_from_the_time_its_store_fell_silent() {
     assert!(super::operators::send(late, &mut world.pd).is_some(), "the repair starts");
 }
 
+/// Regression: each child of a split waited anew, so a Region that kept splitting was never repaired.
+#[test]
+fn a_store_that_this_leader_has_never_heard_from_counts_as_down_since_it_took_over() {
+    let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
+    world.fail_over();
+    wait(
+        &mut world,
+        ticks_in(options.silent_after + options.schedule.replace_down_after) + 2,
+        &[3],
+    );
+    let mut first = world.group(world.at("a")).to_report();
+    first.down = vec![first.region.peer_on(StoreId(3)).unwrap().id];
+    assert!(super::operators::send(first, &mut world.pd).is_some(), "the repair starts");
+}
+
+#[test]
+fn a_store_that_returns_for_a_moment_is_replaced_without_a_new_report() {
+    let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
+    wait(&mut world, ticks_in(options.silent_after) + 2, &[3]);
+    let mut last = world.group(world.at("a")).to_report();
+    last.down = vec![last.region.peer_on(StoreId(3)).unwrap().id];
+    super::operators::send(last, &mut world.pd);
+    wait(&mut world, 2, &[]);
+    wait(&mut world, ticks_in(options.schedule.replace_down_after) + 2, &[3]);
+    assert!(matches!(world.latest().request, OperatorRequest::MovePeer { .. }));
+}
+
 /// Regression: such repairs took all slots, and held each for ten minutes.
 #[test]
 fn a_region_without_a_majority_is_not_repaired() {
@@ -67,4 +94,16 @@ fn a_region_without_a_majority_is_not_repaired() {
     let mut report = world.group(region).to_report();
     report.down = [2, 3].map(|store| report.region.peer_on(StoreId(store)).unwrap().id).into();
     assert_eq!(super::operators::send(report, &mut world.pd), None);
+}
+
+/// Regression: its repair could never begin, but took a slot from those that could, again and again.
+#[test]
+fn a_region_that_could_not_report_the_loss_of_its_majority_is_not_repaired() {
+    let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
+    wait(&mut world, ticks_in(options.silent_after) + 2, &[3]);
+    let mut last = world.group(world.at("a")).to_report();
+    last.down = vec![last.region.peer_on(StoreId(3)).unwrap().id];
+    super::operators::send(last, &mut world.pd);
+    wait(&mut world, ticks_in(options.schedule.replace_down_after) + 2, &[2, 3]);
+    assert_eq!(super::operators::views(&mut world.pd), []);
 }

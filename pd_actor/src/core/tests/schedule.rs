@@ -7,8 +7,11 @@ use crate::core::rules::Rules;
 use std::cmp::Reverse;
 use troupe_types::PeerRole;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
-use troupe_types::pd::schedule::{OperatorFilter, OperatorRecord, Origin, SchedulerView, Switch};
+use troupe_types::pd::schedule::{
+    OperatorFilter, OperatorRecord, Origin, SchedulerView, StoreHealth, Switch,
+};
 use troupe_types::pd::{OperatorRequest, OperatorState};
+use troupe_types::request::AdminCommand;
 
 fn rule(name: &str, (start, end): (&str, &str), count: u32) -> PlacementRule {
     PlacementRule {
@@ -87,7 +90,7 @@ fn the_rule_for_each_key_is_the_best_of_all_that_cover_it() {
     }
 }
 
-fn set_zone(pd: &mut Bench, id: u64, zone: &str) {
+pub(super) fn set_zone(pd: &mut Bench, id: u64, zone: &str) {
     let stores = vec![(StoreId(id), 1000 + id, vec![("zone".to_owned(), zone.to_owned())])];
     pd.ask(PdRequest::Register { node: node(id), stores }).unwrap();
 }
@@ -282,6 +285,46 @@ fn a_learner_that_no_store_may_hold_does_not_stop_a_drain() {
     assert_eq!(pd.code(PdRequest::DrainStore { store: StoreId(4) }), "ok");
 }
 
+#[test]
+fn a_learner_that_only_a_removed_store_could_hold_does_not_stop_a_drain() {
+    let (mut pd, mut rule) = (cluster(5), whole_space(3, "!ssd"));
+    set_zone(&mut pd, 5, "far");
+    let constraints = vec!["zone=far".parse().unwrap()];
+    rule.replicas.push(ReplicaSet { role: PeerRole::Learner, count: 1, constraints });
+    pd.schedule(ScheduleRequest::SetRule(rule));
+    let spaces = [KeyRange::system(), KeyRange::raw_space(), KeyRange::txn_space()];
+    let reports = (1..).zip(spaces).map(|(id, range)| report(&region(id, range, &[1, 2, 3]), 1));
+    pd.ask(PdRequest::RegionHeartbeat { reports: reports.collect() }).unwrap();
+    pd.ask(PdRequest::RemoveStore { store: StoreId(5) }).unwrap();
+    assert_eq!(pd.code(PdRequest::DrainStore { store: StoreId(4) }), "ok");
+}
+
+/// Regression: the Region lost its only voter in the zone where its rule wanted the leader.
+#[test]
+fn a_drain_keeps_a_voter_where_the_leader_is_wanted() {
+    let (mut pd, mut groups) = (cluster(5), [data(10, &[1, 2, 3], 1)]);
+    (1..).zip(["a", "b", "c", "d", "a"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
+    let leaders = vec!["zone=a".parse().unwrap()];
+    pd.schedule(ScheduleRequest::SetRule(PlacementRule { leaders, ..whole_space(3, "!ssd") }));
+    send_heartbeats(&mut pd, 1..=5);
+    pd.ask(PdRequest::DrainStore { store: StoreId(1) }).unwrap();
+    super::placement::settle(&mut pd, &mut groups);
+    assert_eq!(groups[0].stores(), [2, 3, 5]);
+}
+
+/// Regression: two voters stayed in one zone for as long as no Store could take the learner.
+#[test]
+fn a_missing_learner_does_not_keep_voters_from_meeting_their_isolation() {
+    let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3], 1)]);
+    (1..).zip(["a", "a", "b", "c"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
+    let mut rule = PlacementRule { isolation: Some("zone".to_owned()), ..whole_space(3, "!ssd") };
+    let constraints = vec!["typo".parse().unwrap()];
+    rule.replicas.push(ReplicaSet { role: PeerRole::Learner, count: 1, constraints });
+    pd.schedule(ScheduleRequest::SetRule(rule));
+    super::placement::settle_after(1, &mut pd, &mut groups);
+    assert_eq!(groups[0].stores(), [1, 3, 4]);
+}
+
 /// Regression: after an interrupted rebuild, the Region stayed at two voters.
 #[test]
 fn an_isolation_level_that_no_store_has_does_not_stop_a_repair() {
@@ -359,6 +402,64 @@ fn of_a_dead_voter_and_a_lagging_one_the_dead_one_is_surplus() {
         group.report(&mut pd);
         assert_eq!(views(&mut pd)[0].request, OperatorRequest::RemovePeer { store: StoreId(dead) });
     }
+}
+
+/// Regression: the healthy voter went, and the Region could commit nothing more.
+#[test]
+fn a_voter_that_cannot_write_is_the_first_to_be_surplus() {
+    for store in [2, 3, 4].map(StoreId) {
+        let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3, 4], 1));
+        send_heartbeats(&mut pd, 1..=4);
+        let health = StoreHealth { is_stalled: true, ..StoreHealth::default() };
+        pd.schedule(ScheduleRequest::ReportHealth { store, health });
+        group.report(&mut pd);
+        assert_eq!(views(&mut pd)[0].request, OperatorRequest::RemovePeer { store });
+    }
+}
+
+#[test]
+fn surplus_voters_that_cannot_write_do_not_wait_for_each_other() {
+    let (mut pd, mut groups) = (cluster(5), [data(10, &[1, 2, 3, 4, 5], 1)]);
+    for store in [2, 3].map(StoreId) {
+        let health = StoreHealth { is_stalled: true, ..StoreHealth::default() };
+        pd.schedule(ScheduleRequest::ReportHealth { store, health });
+    }
+    super::placement::settle(&mut pd, &mut groups);
+    assert_eq!(groups[0].stores(), [1, 4, 5]);
+}
+
+/// Regression: a replica that was to stay went, and the drain had to copy it back.
+#[test]
+fn a_voter_on_a_leaving_store_is_the_first_to_be_surplus() {
+    let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3, 4], 1));
+    let (scheduler, store) = (Scheduler::MisplacedReplicas, StoreId(2));
+    pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: false });
+    send_heartbeats(&mut pd, 1..=4);
+    pd.ask(PdRequest::DrainStore { store }).unwrap();
+    group.report(&mut pd);
+    assert_eq!(views(&mut pd)[0].request, OperatorRequest::RemovePeer { store });
+}
+
+/// Regression: the transfer was repeated without a pause, and each attempt held up writes.
+#[test]
+fn an_eviction_that_fails_tries_another_voter() {
+    let (mut pd, mut group) = (cluster(3), data(10, &[1, 2, 3], 1));
+    let (store, leader_weight) = (StoreId(1), Some(0));
+    pd.schedule(ScheduleRequest::TuneStore {
+        store,
+        region_weight: None,
+        leader_weight,
+        snapshots: None,
+    });
+    for _ in 0..200 {
+        send_heartbeats(&mut pd, 1..=3);
+        pd.tick(true);
+        let order = super::operators::send(group.to_report(), &mut pd);
+        let is_to_3 =
+            |it: &_| matches!(it, AdminCommand::TransferLeader { to } if to.store.get() == 3);
+        order.filter(is_to_3).iter().for_each(|order| group.obey(order));
+    }
+    assert_eq!(group.leader, StoreId(3));
 }
 
 #[test]

@@ -204,6 +204,22 @@ fn a_repair_goes_before_an_automatic_split() {
     assert!(matches!(world.latest().request, OperatorRequest::MovePeer { .. }));
 }
 
+/// Regression: during a drain of many hours, no Region that had yet to move could split.
+#[test]
+fn a_region_that_waits_for_the_snapshot_interval_may_split() {
+    let mut options = PdOptions::for_tick(TICK);
+    options.schedule.snapshot_interval = TICK * 1000;
+    let mut world = World::with(options, 4);
+    for store in [5, 3] {
+        world.pd.ask(PdRequest::DrainStore { store: StoreId(store) }).unwrap();
+    }
+    world.run(20);
+    let waiting = world.groups.values().find(|it| it.stores() == [1, 2, 3]).unwrap().region.clone();
+    let keys = vec![[&waiting.range.start[..], b"\0\0\0\0x"].concat().into()];
+    let request = OperatorRequest::Split { keys, cause: BY_SIZE };
+    assert_eq!(world.pd.code(PdRequest::AddOperator { region: waiting.id, request }), "ok");
+}
+
 #[test]
 fn the_history_is_bounded_and_survives_a_change_of_leader() {
     let mut world = World::new();

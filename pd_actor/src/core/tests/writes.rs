@@ -26,6 +26,8 @@ fn changes_are_refused_while_the_next_write_is_full() {
     let refusal = pd.replies.values().next().unwrap();
     assert!(matches!(refusal, Err(PdError::Unavailable { .. })), "{refusal:?}");
     assert!(last > 400, "rule {last} was refused");
+    let node = NodeInfo { id: NodeId(0), ..node(2) };
+    assert_eq!(pd.code(PdRequest::Join { node, identities: vec![1002] }), "unavailable");
     pd.release();
     pd.release();
     pd.holds_writes = false;

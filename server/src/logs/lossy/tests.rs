@@ -10,6 +10,7 @@ fn lines_are_dropped_and_counted_while_the_reader_is_stalled() {
     let (mut log, line) = (Lossy::new(writer), "x".repeat(999) + "\n");
     (0..LINES).for_each(|_| log.write_all(line.as_bytes()).unwrap());
     let dropped = usize::try_from(log.dropped).unwrap();
+    assert!(dropped > 0);
     reader.read_exact(&mut vec![0; (LINES - dropped) * line.len()]).unwrap();
     log.write_all(b"next\n").unwrap();
     drop(log);

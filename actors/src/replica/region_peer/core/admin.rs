@@ -88,7 +88,7 @@ impl<W> RegionCore<W> {
         let timeout = self.options.election_timeout() * 2;
         let heard = self.heard.get(&peer.id);
         let is_silent = heard.is_none_or(|heard| self.now.since(heard.at) >= timeout);
-        role == Some(PeerRole::Learner) && is_silent
+        role == Some(PeerRole::Learner) && (is_silent || !self.support.is_usable(peer.store))
     }
 
     /// Returns whether a majority of the voters left after `changes` is responsive, since PD may
@@ -102,8 +102,12 @@ impl<W> RegionCore<W> {
             return true;
         }
         let timeout = self.options.election_timeout() * 2;
-        let responds =
-            |peer: &&&Peer| peer.id == self.me.id || self.time_since_contact(peer.id) < timeout;
+        // Support notices a dead Store sooner, and also one that answers but cannot write.
+        let responds = |peer: &&&Peer| {
+            peer.id == self.me.id
+                || (self.time_since_contact(peer.id) < timeout
+                    && self.support.is_usable(peer.store))
+        };
         voters.iter().filter(responds).count() * 2 > voters.len()
     }
 

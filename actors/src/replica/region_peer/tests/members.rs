@@ -2,6 +2,7 @@
 use super::cluster::{Cluster, Work, learner, options, put, region_of, voter};
 use crate::replica::region_peer::core::Input;
 use crate::replica::region_peer::core::members::{after_entry, conf_change, conf_state, refusal};
+use crate::replica::support::core::{SupportView, Supporter};
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::request::{AdminCommand, PeerChange};
@@ -144,6 +145,37 @@ fn a_voter_needed_for_the_quorum_is_not_demoted() {
     cluster.heal();
     cluster.tick(&[1], 6);
     assert!(demote(&mut cluster).is_ok());
+}
+
+/// Regression: a voter counted as long as its Store answered, even if it could store nothing.
+#[test]
+fn no_change_relies_on_a_store_that_cannot_write() {
+    let stalled = Supporter {
+        epoch: Default::default(),
+        is_outdated: false,
+        until: Moment::default(),
+        is_heard: true,
+        heard_at: Moment::default(),
+        reaches_us: true,
+        misses: Vec::new(),
+        room: DiskRoom::PLENTY,
+        is_stalled: true,
+    };
+    let demotion = (voter(2), PeerChange::AddLearner(learner(3)));
+    let promotion = (learner(2), PeerChange::AddVoter(voter(2)));
+    for (second, change) in [demotion, promotion] {
+        let mut cluster = Cluster::with(region_of(vec![voter(1), second, voter(3)]));
+        cluster.elect(1);
+        let supporters = [(StoreId(2), stalled.clone())].into();
+        cluster
+            .node(1)
+            .core
+            .set_support_view(&SupportView { supporters, ..Default::default() }.into());
+        let changed = cluster.change(1, vec![change]);
+        cluster.tick(&[1], 4);
+        let reply = cluster.reply(1, changed);
+        assert!(matches!(reply, Some(Err(RegionError::ChangeRefused { .. }))), "{reply:?}");
+    }
 }
 
 /// Found by the simulator: a replica was elected while the entry demoting it was in flight. It then

@@ -31,19 +31,23 @@ fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
     let view = draft.view;
     // PD writes little, and a new PD leader has to collect all reports again.
     let is_only_slow = !view.is_leaving(from) && view.tuning(from).leader_weight > 0;
-    let may_move = draft.is_free(region) && !(region == SYSTEM_REGION && is_only_slow);
+    // A new leader of PD would drop the running operator, which may be about to move it anyway.
+    let is_pd = region == SYSTEM_REGION;
+    let may_move =
+        draft.is_free(region) && !(is_pd && (is_only_slow || view.operators.is_busy(region)));
     let Some(report) = view.routes.get(region).filter(|_| may_move).and_then(as_report) else {
         return;
     };
     let purpose = format!("Store {from} {}", view.eviction(from).unwrap_or_default());
     let burden = |store| {
         let cost = draft.burden(&report, store);
-        LeaderCost { is_shunned: cost.is_shunned || view.is_silent(store), ..cost }
+        // This gives the checkers time to remove the replica that PD's last leader was moving away.
+        let is_too_soon = is_pd && !draft.store(store).is_some_and(|it| it.is_steady);
+        LeaderCost { is_shunned: cost.is_shunned || view.is_silent(store) || is_too_soon, ..cost }
     };
     let next = next_leader(&report, report.leader, &burden).map(|peer| peer.store);
-    match next
-        .filter(|store| !(burden(*store).is_shunned || (is_only_slow && burden(*store).is_full)))
-    {
+    // A full Store would reject writes, and hand the leader back.
+    match next.filter(|store| !(burden(*store).is_shunned || burden(*store).is_full)) {
         Some(store) => {
             _ = draft.propose(&report, OperatorRequest::TransferLeader { store }, purpose)
         }

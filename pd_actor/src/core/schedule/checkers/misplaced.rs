@@ -4,23 +4,26 @@ use super::{Finding, with_target};
 use crate::core::rules::fit::Members;
 use crate::core::schedule::{Candidate, Draft};
 use crate::core::view::ROLES;
-use troupe_types::Peer;
 use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::{Peer, PeerRole, SYSTEM_REGION};
 
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
     let members = ROLES.map(|role| view.members(region, role));
-    let peers = std::iter::once(&report.leader).chain(&region.peers);
-    let leaving =
-        peers.filter(|peer| view.is_leaving(peer.store)).map(|peer| drain(draft, report, *peer));
+    let mut leaving: Vec<Peer> =
+        region.peers.iter().copied().filter(|peer| view.is_leaving(peer.store)).collect();
+    // The leader goes first, unless it is PD's: that would end this operator along with PD's term.
+    leaving.sort_by_key(|peer| (peer.id == report.leader.id) == (region.id == SYSTEM_REGION));
+    let leaving = leaving.into_iter().map(|peer| drain(draft, report, peer));
     if view.spans_rules(region) {
         return super::most_useful(leaving);
     }
     let unmatched = members.iter().filter_map(|members| meet_constraints(draft, report, members));
-    // A spare learner may be left from an interrupted move, which can go on from there.
+    // A spare learner may be left from an interrupted move, which can go on from there. A missing
+    // one is added first, unless the voters are in danger.
     let [voters, learners] = &members;
     let is_whole = voters.is_exact()
-        && learners.matched() == learners.wanted()
+        && (learners.matched() == learners.wanted() || voters.breaks_isolation())
         && report.down.is_empty()
         && report.pending.is_empty();
     let crowded =
@@ -32,12 +35,18 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
 fn drain(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> Finding {
     let (from, purpose) = (peer.store, format!("Store {} is being drained", peer.store));
     let (view, region) = (draft.view, &report.region);
+    let remove = |purpose| Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
     if view.spare_learners(region).contains(&peer)
-        || (view.is_surplus(region, from) && report.down.is_empty())
+        || (view.is_surplus(region, from) && report.down.iter().all(|down| *down == peer.id))
     {
-        return Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
+        return remove(purpose);
     }
     let to = draft.replacement(report, peer);
+    // A learner with nowhere to go must not hold up the drain. `learners` may yet make room for it.
+    let is_final = !draft.stores().any(|store| store.is_warming_up);
+    if peer.role == PeerRole::Learner && to.is_none() && is_final {
+        return remove(purpose);
+    }
     with_target(draft, report, to, purpose, |to| OperatorRequest::MovePeer { from, to })
 }
 
@@ -73,13 +82,17 @@ fn spread(draft: &Draft<'_>, report: &RegionReport, members: &Members<'_>) -> Op
     let mut stores: Vec<_> = members.places.iter().map(|place| place.store).collect();
     stores.sort_by_key(|store| *store == report.leader.store);
     let spares = draft.view.spare_learners(&report.region);
+    // The voters' isolation is worth any learner.
+    let may_replace = |peer: Peer| is_breach || spares.contains(&peer);
+    let bytes = draft.view.routes.figures(report.region.id).replica().bytes;
     let route = stores.into_iter().find_map(|from| {
         let vacancy = draft.vacancy(report, members.role, Some(from));
         let now = vacancy.crowding_now(draft);
         let is_better = |store: &Candidate<'_>, crowding| {
             crowding < now
                 && store.is_steady
-                && report.region.peer_on(store.id).is_none_or(|peer| spares.contains(&peer))
+                && report.region.peer_on(store.id).is_none_or(may_replace)
+                && (is_breach || !store.is_low_on_space(bytes))
                 && (is_breach || draft.keeps_preferred(report, from, store.id))
         };
         Some((from, draft.best(report, &vacancy, is_better)?))

@@ -23,15 +23,20 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     }
     let is_in =
         |list: &[PeerId], store| region.peer_on(store).is_some_and(|peer| list.contains(&peer.id));
+    let has_failed = |store| is_in(&report.down, store) || view.health(store).is_stalled;
     let is_unwell = |store| {
-        view.is_silent(store) || is_in(&report.down, store) || is_in(&report.pending, store)
+        has_failed(store)
+            || view.is_silent(store)
+            || view.health(store).is_stopping
+            || is_in(&report.pending, store)
     };
     let uselessness = |id: &StoreId| {
         let store = draft.store(*id);
         let crowding = store.map(|it| voters.without(Some(*id)).crowding_at(&it.place));
         let score = store.map(|it| it.region_score(it.tally));
         (
-            is_in(&report.down, *id),
+            has_failed(*id),
+            view.is_leaving(*id),
             crowding,
             is_unwell(*id),
             !view.is_preferred(region, *id),
@@ -41,7 +46,7 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     };
     let store = voters.spares().into_iter().max_by_key(uselessness)?;
     let mut others = voters.places.iter().filter(|place| place.store != store);
-    if !is_in(&report.down, store) && others.any(|place| is_unwell(place.store)) {
+    if !has_failed(store) && others.any(|place| is_unwell(place.store)) {
         return Some(Finding::Obstacle(format!(
             "{purpose}, but a voter that must stay is down or lagging"
         )));

@@ -1,5 +1,7 @@
 //! Tests the decisions of PD's schedulers on small modelled clusters.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+mod random;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_tests::placement::{Cluster, ModelRegion, ModelStore, spread, story};
@@ -143,6 +145,17 @@ fn a_dead_store_is_replaced_after_the_delay_and_a_drained_one_at_once() {
     assert!(cluster.stores[&StoreId(1)].replicas.is_empty());
     assert!(cluster.regions.values().all(|it| it.region.peers.len() == 3));
     assert!(cluster.moves.most_snapshots <= 3, "only the system Region may exceed the limit");
+}
+
+/// Regression: each leader of PD began with its own replica, and lost the operator with its term.
+#[test]
+fn all_stores_that_host_pd_can_be_drained_at_once() {
+    let mut cluster = balanced(plain(6));
+    for store in [1, 2, 3].map(StoreId) {
+        cluster.pd.ask(PdRequest::DrainStore { store }).unwrap();
+    }
+    assert!(cluster.comes_to_rest(QUIET, 3600));
+    assert_eq!(cluster.each(|store| store.replicas.len() as u64)[..3], [0; 3]);
 }
 
 #[test]

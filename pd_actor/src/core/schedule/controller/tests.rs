@@ -1,0 +1,18 @@
+//! Tests the order in which checkers see Regions.
+use super::*;
+
+/// Regression: with 1,000 Stores, the Regions with the highest ids were never examined.
+#[test]
+fn every_region_gets_its_turn_with_a_checker_that_stops_early() {
+    const EXAMINED: usize = 13;
+    let mut backlog = Backlog::default();
+    let mut unseen: BTreeSet<RegionId> = (1..=512).map(RegionId).collect();
+    unseen.iter().for_each(|region| backlog.new.push(*region));
+    for _ in 0..1000 {
+        let batch = backlog.take(false);
+        assert_eq!(batch[0], SYSTEM_REGION);
+        batch[..EXAMINED].iter().for_each(|region| _ = unseen.remove(region));
+        batch.iter().for_each(|region| backlog.new.push(*region));
+    }
+    assert_eq!(unseen, BTreeSet::new());
+}
