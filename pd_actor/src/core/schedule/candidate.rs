@@ -8,6 +8,8 @@ use troupe_types::pd::{StoreInfo, StoreState, snapshot_fits};
 
 /// The limit on a Store's leader transfers and removals, unless they only serve balance.
 const MAX_URGENT_CHANGES: i64 = 64;
+/// Repairs fill a Store up to this share, or to `schedule.low-space-percent` if that is higher.
+const MAX_REPAIR_PERCENT: i128 = 90;
 /// The score starts to rise this many percent before a Store is low on space.
 const PRESSURE_MARGIN: i128 = 10;
 /// Each further percent of used space adds this many percent to the score.
@@ -86,6 +88,15 @@ impl<'a> Candidate<'a> {
         let limit = i128::from(self.view.options.schedule.low_space_percent);
         !self.has_room(more.unsigned_abs())
             || self.used_permille(self.tally.bytes + more) >= limit * 10
+    }
+
+    /// Returns whether a repair may add a replica of `bytes`. A Region that is a replica short is
+    /// better than Stores that reject all writes and cannot create snapshots.
+    #[must_use]
+    pub fn can_hold(&self, bytes: u64) -> bool {
+        let limit = MAX_REPAIR_PERCENT.max(self.view.options.schedule.low_space_percent.into());
+        self.has_room(bytes)
+            && self.used_permille(self.tally.bytes.saturating_add_unsigned(bytes)) < limit * 10
     }
 
     fn used_permille(&self, bytes: i64) -> i128 {

@@ -118,11 +118,14 @@ impl<'a> Draft<'a> {
                 && view.fits(report, peer.store)
         };
         let (failures, spares) = (view.troubles.failures(region.id), view.spare_learners(region));
+        let has_space = |store: &Candidate<'_>| match region.id {
+            SYSTEM_REGION => store.has_room(report.approximate_bytes),
+            _ => store.can_hold(report.approximate_bytes),
+        };
         let rank = |store: &Candidate<'_>| {
             self.count_effort();
             let learner = region.peer_on(store.id);
-            let can_take =
-                learner.map_or_else(|| store.has_room(report.approximate_bytes), can_be_promoted);
+            let can_take = learner.map_or_else(|| has_space(store), can_be_promoted);
             let crowding = (store.is_usable && can_take).then(|| vacancy.crowding(store))??;
             let has_data = learner.is_some_and(|peer| !report.pending.contains(&peer.id));
             let failed = failures.get(&store.id).copied().filter(|_| !has_data);

@@ -383,3 +383,14 @@ fn a_store_that_is_low_on_space_gets_no_replica_for_the_sake_of_distance() {
         assert_eq!(groups[0].stores(), stores);
     }
 }
+
+/// Regression: the loss of one node filled the others, until no Region accepted writes.
+#[test]
+fn a_repair_leaves_a_tenth_of_the_disk_free() {
+    let (mut pd, mut groups) = (cluster(3), [data(10, &[1, 2], 1), data(11, &[1, 2], 1)]);
+    let empty = StoreStats { capacity_bytes: 100 << 30, available_bytes: 100 << 30, ..full_disk() };
+    pd.stats.insert(StoreId(3), empty);
+    (groups[0].bytes, groups[1].bytes) = (92 << 30, 85 << 30);
+    settle(&mut pd, &mut groups);
+    assert_eq!(groups.map(|it| it.stores()), [vec![1, 2], vec![1, 2, 3]]);
+}
