@@ -95,8 +95,12 @@ impl<'a> Candidate<'a> {
     #[must_use]
     pub fn can_hold(&self, bytes: u64) -> bool {
         let limit = MAX_REPAIR_PERCENT.max(self.view.options.schedule.low_space_percent.into());
-        self.has_room(bytes)
-            && self.used_permille(self.tally.bytes.saturating_add_unsigned(bytes)) < limit * 10
+        let (capacity, free) = (i128::from(self.space.0), i128::from(self.space.1));
+        let after = self.tally.bytes.saturating_add_unsigned(bytes);
+        let arriving = i128::from(after) - (self.usable_bytes - free);
+        // The disk's figures count the files of others, and the replicas' sizes ignore compression.
+        let fits_disk = (capacity - free + arriving) * 100 < capacity * limit;
+        self.has_room(bytes) && (fits_disk || self.used_permille(after) < limit * 10)
     }
 
     fn used_permille(&self, bytes: i64) -> i128 {

@@ -66,8 +66,8 @@ struct Backlog {
     new: Queue,
     /// Examined, but held up by a limit.
     waiting: Queue,
-    /// The number of full batches so far.
-    full_batches: u64,
+    /// How often a checker has stopped early.
+    early_stops: u64,
 }
 
 impl Backlog {
@@ -79,15 +79,20 @@ impl Backlog {
         let room = REGIONS_PER_ROUND - regions.len();
         regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
         let mut regions: Vec<RegionId> = regions.into_iter().collect();
-        // A checker may stop early, so the same Regions must not always come last. The system Region
-        // stays first.
-        if regions.len() == REGIONS_PER_ROUND {
-            self.full_batches += 1;
-            let offset = usize::from(value_hash(&self.full_batches.to_le_bytes()).to_le_bytes()[0]);
-            let first = usize::from(regions[0] == SYSTEM_REGION);
-            regions[first..].rotate_left(offset % (REGIONS_PER_ROUND - first));
+        // If checkers stop early, the same Regions must not always come last.
+        let first = usize::from(regions.first() == Some(&SYSTEM_REGION));
+        if self.early_stops > 0 && regions.len() > first {
+            let (others, hash) =
+                (&mut regions[first..], value_hash(&self.early_stops.to_le_bytes()));
+            others.rotate_left(usize::from(hash.to_le_bytes()[0]) % others.len());
         }
         regions.into()
+    }
+
+    /// Queues the Regions that a checker has not reached.
+    fn put_back(&mut self, unexamined: &[RegionId]) {
+        self.early_stops += u64::from(!unexamined.is_empty());
+        unexamined.iter().for_each(|region| self.new.push(*region));
     }
 }
 
@@ -238,9 +243,7 @@ impl Serving {
             if !self.is_on(scheduler, turn.unix) {
                 continue;
             }
-            unexamined
-                .into_iter()
-                .for_each(|region| self.controller.backlog(scheduler).new.push(region));
+            self.controller.backlog(scheduler).put_back(&unexamined);
             for proposal in proposals {
                 let region = proposal.region;
                 if let Err(PdError::Refused { code: Code::ServerBusy, .. }) =

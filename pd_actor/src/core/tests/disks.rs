@@ -394,3 +394,14 @@ fn a_repair_leaves_a_tenth_of_the_disk_free() {
     settle(&mut pd, &mut groups);
     assert_eq!(groups.map(|it| it.stores()), [vec![1, 2], vec![1, 2, 3]]);
 }
+
+#[test]
+fn a_repair_uses_the_space_that_compression_has_saved() {
+    let (mut pd, mut groups) = (cluster(3), [data(10, &[1, 2, 3], 1), data(11, &[1, 2], 1)]);
+    let half = StoreStats { capacity_bytes: 100 << 30, available_bytes: 50 << 30, ..full_disk() };
+    pd.stats.insert(StoreId(3), half);
+    (groups[0].bytes, groups[1].bytes) = (500 << 30, 1 << 30);
+    groups[0].report(&mut pd);
+    settle(&mut pd, &mut groups);
+    assert_eq!(groups[1].stores(), [1, 2, 3]);
+}

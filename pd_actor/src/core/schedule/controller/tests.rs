@@ -5,14 +5,19 @@ use super::*;
 #[test]
 fn every_region_gets_its_turn_with_a_checker_that_stops_early() {
     const EXAMINED: usize = 13;
-    let mut backlog = Backlog::default();
-    let mut unseen: BTreeSet<RegionId> = (1..=512).map(RegionId).collect();
-    unseen.iter().for_each(|region| backlog.new.push(*region));
-    for _ in 0..1000 {
-        let batch = backlog.take(false);
-        assert_eq!(batch[0], SYSTEM_REGION);
-        batch[..EXAMINED].iter().for_each(|region| _ = unseen.remove(region));
-        batch.iter().for_each(|region| backlog.new.push(*region));
+    for count in [40, 512] {
+        let mut backlog = Backlog::default();
+        let mut unseen: BTreeSet<RegionId> = (1..=count).map(RegionId).collect();
+        unseen.iter().for_each(|region| backlog.new.push(*region));
+        for _ in 0..1000 {
+            let batch = backlog.take(false);
+            assert_eq!(batch[0], SYSTEM_REGION);
+            for region in &batch[..EXAMINED] {
+                unseen.remove(region);
+                backlog.new.push(*region);
+            }
+            backlog.put_back(&batch[EXAMINED..]);
+        }
+        assert_eq!(unseen, BTreeSet::new());
     }
-    assert_eq!(unseen, BTreeSet::new());
 }
