@@ -37,7 +37,13 @@ fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest
     }
     let misplaced = draft.view.members(&report.region, PeerRole::Learner).spares();
     let mut in_the_way = voters.places.iter().filter(|it| may_demote(draft, report, it.store));
-    let is_free = |store| report.region.peer_on(store).is_none() || misplaced.contains(&store);
+    // The voter that is in the way stays as a learner, so its node remains taken.
+    let is_free = |store| {
+        let (view, region) = (draft.view, &report.region);
+        let beside =
+            view.state.stores.get(&store).and_then(|it| view.other_on_node(region, it, None));
+        beside.is_none() && (region.peer_on(store).is_none() || misplaced.contains(&store))
+    };
     let store = in_the_way.find_map(|place| {
         let vacancy = draft.vacancy(report, PeerRole::Voter, Some(place.store));
         draft.best(report, &vacancy, |store, _| is_free(store.id))
