@@ -7,12 +7,12 @@ use troupe_pd_actor::core::Input;
 use troupe_pd_actor::{BootstrapPlan, PdOptions};
 use troupe_types::key::raw_key;
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
-use troupe_types::pd::{NodeInfo, PdReply, PdRequest, RegionInstruction, RegionReport, StoreStats};
+use troupe_types::pd::{PdReply, PdRequest, RegionInstruction, RegionReport, StoreStats};
 use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{
-    ClusterId, Key, KeyRange, Merge, Moment, NodeId, Peer, PeerId, PeerRole, Region, RegionEpoch,
-    RegionId, SYSTEM_REGION, StoreId, Term,
+    ClusterId, Key, KeyRange, Merge, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId,
+    SYSTEM_REGION, StoreId, Term,
 };
 
 /// The resolution of time, and the time that a Region takes to obey a command.
@@ -25,9 +25,11 @@ const REPORTS_PER_REQUEST: usize = 256;
 /// Far above the ids that PD allocates in a run.
 const FIRST_ID: u64 = 1 << 40;
 
-/// A Store, which is the only one on its node.
+/// A Store.
 #[derive(Clone, Debug)]
 pub struct ModelStore {
+    /// Its node, named after the node's first Store. A new Store without one gets its own.
+    pub node: Option<StoreId>,
     pub labels: Vec<(String, String)>,
     pub capacity: u64,
     /// Bytes per second for one snapshot.
@@ -46,6 +48,7 @@ impl ModelStore {
     #[must_use]
     pub fn new(labels: &[(&str, &str)]) -> Self {
         Self {
+            node: None,
             labels: labels
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -130,18 +133,21 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a node with one Store.
-    pub fn join(&mut self, store: ModelStore) -> StoreId {
-        let number = self.stores.len() as u64 + 1;
-        let mut id = StoreId(1);
-        if number > 1 {
-            let node = NodeInfo { id: NodeId(0), ..node(number) };
-            let reply = self.pd.ask(PdRequest::Join { node, identities: vec![number] });
-            let Ok(PdReply::Joined { stores, .. }) = reply else { panic!("unexpected {reply:?}") };
-            id = stores[0];
+    /// Adds a Store.
+    pub fn join(&mut self, mut store: ModelStore) -> StoreId {
+        let id = StoreId(self.stores.len() as u64 + 1);
+        let first = store.node.get_or_insert(id).get();
+        let mut node = node(first);
+        if id > StoreId(1) {
+            let identities = BTreeSet::from([first, id.get()]).into_iter().collect();
+            let reply = self.pd.ask(PdRequest::Join { node: node.clone(), identities });
+            let Ok(PdReply::Joined { node: given, .. }) = reply else {
+                panic!("unexpected {reply:?}")
+            };
+            node.id = given;
         }
-        let stores = vec![(id, number, store.labels.clone())];
-        self.pd.ask(PdRequest::Register { node: node(number), stores }).unwrap();
+        let stores = vec![(id, id.get(), store.labels.clone())];
+        self.pd.ask(PdRequest::Register { node, stores }).unwrap();
         self.stores.insert(id, store);
         id
     }

@@ -296,6 +296,19 @@ fn a_voter_makes_way_for_a_learner_that_has_nowhere_else_to_go() {
     }
 }
 
+/// Regression: the room was made on the same node, which ended up with two of three voters.
+#[test]
+fn a_second_disk_makes_no_room_for_a_learner() {
+    let mut cluster = lopsided(plain(3));
+    let mut disk = ModelStore::new(&[]);
+    disk.node = Some(StoreId(1));
+    let disk = cluster.join(disk);
+    let sets = [(PeerRole::Voter, 3, ""), (PeerRole::Learner, 1, "")];
+    cluster.pd.schedule(ScheduleRequest::SetRule(rule(&sets)));
+    cluster.settle(QUIET);
+    assert!(cluster.stores[&disk].replicas.is_disjoint(&cluster.stores[&StoreId(1)].replicas));
+}
+
 /// Regression: the drain was accepted, although the Regions kept three voters.
 #[test]
 fn a_drain_that_a_mistyped_rule_would_block_is_rejected() {

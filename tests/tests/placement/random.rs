@@ -62,6 +62,12 @@ impl Admin {
             0..=2 if stores.len() < MAX_STORES => {
                 format!("join {}", self.cluster.join(random_store(&mut *self.rng)))
             }
+            11 if stores.len() < MAX_STORES && self.cluster.stores[&store].died.is_none() => {
+                let ModelStore { node, labels, .. } = self.cluster.stores[&store].clone();
+                let mut disk = ModelStore::new(&[]);
+                (disk.node, disk.labels) = (node, labels);
+                format!("add {} beside {store}", self.cluster.join(disk))
+            }
             3..=5 if self.cluster.pd.ask(PdRequest::DrainStore { store }).is_ok() => {
                 self.leaving.insert(store);
                 format!("drain {store}")
@@ -121,12 +127,17 @@ impl Admin {
         stores.iter().any(|&store| {
             let clashes = |&(role, other): &(PeerRole, StoreId)| {
                 let share_zone = zone(&self.cluster, other) == zone(&self.cluster, store);
-                other == store || (self.rule.isolation.is_some() && role == set.role && share_zone)
+                self.share_node(other, store)
+                    || (self.rule.isolation.is_some() && role == set.role && share_zone)
             };
             Constraint::all_hold(&set.constraints, &self.cluster.stores[&store].labels)
                 && !filled.iter().any(clashes)
                 && self.can_fill(rest, stores, &[filled, &[(set.role, store)]].concat())
         })
+    }
+
+    fn share_node(&self, a: StoreId, b: StoreId) -> bool {
+        self.cluster.stores[&a].node == self.cluster.stores[&b].node
     }
 
     /// PD moves voters to make room for learners, but not to keep learners apart.
@@ -135,7 +146,7 @@ impl Admin {
         if self.rule.isolation.is_none() {
             return self.can_place(&[PeerRole::Voter, PeerRole::Learner], &stores);
         }
-        stores.retain(|store| !voters.contains(store));
+        stores.retain(|store| !voters.iter().any(|voter| self.share_node(*voter, *store)));
         self.can_place(&[PeerRole::Learner], &stores)
     }
 
@@ -150,8 +161,12 @@ impl Admin {
     fn defect(&self, it: &ModelRegion) -> Option<&'static str> {
         let (voter, learner, usable) = (PeerRole::Voter, PeerRole::Learner, self.usable());
         let is_leaving = |store: &StoreId| self.leaving.contains(store);
+        let nodes: BTreeSet<_> =
+            members(it, voter).iter().map(|id| self.cluster.stores[id].node).collect();
         if !self.survives(it, None) {
             Some("it has lost its majority")
+        } else if nodes.len() < members(it, voter).len() {
+            Some("two voters share a node")
         } else if !self.can_place(&[voter], &usable) {
             None
         } else if !self.meets_rule(it, voter) {
