@@ -60,7 +60,7 @@ fn random_faults_of_chosen_kinds_find_more() {
     let (stale, stuck) = ("stale read", "no progress");
     let hunts: [(Mutant, &[Kind], &str); 7] = [
         (PledgeOfOldTerm, &[CutAppends, Transfer, RepeatMessages, RepeatMessages, Isolate], stale),
-        (PledgeByStore, &[CutSupport, ReplaceReplica, Isolate, RepeatMessages], stale),
+        (PledgeByStore, &[CutSupport, ReplaceReplica, Isolate], stale),
         (LeaseOutlivesMembers, &[SwapMembers, Network, Isolate, Heal], stale),
         (NoSilence, &[Restart, Network, Write], stale),
         (PledgeUnasked, &[Restart, Network, CutSupport, Isolate], stale),
