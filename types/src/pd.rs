@@ -218,6 +218,15 @@ pub enum OperatorRequest {
     FinishJoint,
 }
 
+impl OperatorRequest {
+    /// Returns whether it adds or removes a replica, or changes the role of one.
+    #[must_use]
+    pub fn changes_members(&self) -> bool {
+        use OperatorRequest::{AddLearner, AddPeer, MovePeer, RemovePeer};
+        matches!(self, AddPeer { .. } | AddLearner { .. } | RemovePeer { .. } | MovePeer { .. })
+    }
+}
+
 /// The state of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -15,6 +15,7 @@
 //! | [`routes`], [`tally`] | which Region holds a key, and the sums for each Store |
 //! | `standby` | a copy of the routes, for the time after a failover |
 //! | [`troubles`] | since when replicas have been down or left over |
+//! | `stalls` | Regions whose operators time out |
 //! | [`rules`] | placement rules, and how well a Region meets its own |
 //! | [`view`] | all of the above, read-only |
 //! | [`schedule`] | schedulers and checkers, and the admission of their operators |
@@ -52,6 +53,7 @@ pub mod schedule;
 pub mod serving;
 mod settings;
 pub mod splits;
+mod stalls;
 mod standby;
 pub mod stores;
 pub mod tally;
@@ -222,6 +224,11 @@ impl PdOptions {
     /// Returns the silence after which a Store has probably missed a heartbeat.
     fn late_after(&self) -> Duration {
         self.silent_after * 2 / 3
+    }
+
+    /// Returns the timeout of an automatic operator's step, unless that involves a snapshot.
+    fn step_timeout(&self) -> Duration {
+        self.tick * 20
     }
 
     /// Returns the timeout of a split or merge that moves no replicas. It normally takes a few

@@ -69,7 +69,11 @@ pub struct Operator {
     /// The members at the start of the current step.
     members: Members,
     made: Moment,
+    /// When it times out: at `last_deadline`, or sooner if it makes no progress.
     deadline: Moment,
+    last_deadline: Moment,
+    /// The Store that sent the Region's latest report since the operator began.
+    reporter: Option<StoreId>,
     /// The Store of the Region's leader when the operator began.
     pub first_leader: StoreId,
     figures: Figures,
@@ -104,6 +108,29 @@ impl Operator {
             self.members = now;
         }
         self.waits_for_dead_leader(report).map(|reason| (OperatorState::Cancelled, Some(reason)))
+    }
+
+    /// Returns the deadline after `report`. Only a snapshot may take long, and the steps after it,
+    /// which occupy no Store. Any other step must be done by `soon`.
+    fn next_deadline(&self, report: &RegionReport, has_advanced: bool, soon: Moment) -> Moment {
+        let is_copy = |step: &Step| matches!(step, Step::CatchUp(_));
+        let is_blocked = report.lacks_room && self.steps.get(self.done).is_some_and(is_copy);
+        let has_reached_copy = self.steps.iter().take(self.done + 1).any(is_copy);
+        let is_renewed = has_advanced || self.reporter != Some(report.leader.store);
+        let deadline = if is_renewed { self.last_deadline } else { self.deadline };
+        if self.is_limited() && (is_blocked || !has_reached_copy) {
+            return deadline.min(soon);
+        }
+        deadline
+    }
+
+    /// Returns the Store of the new replica, if that has yet to catch up.
+    #[must_use]
+    pub fn awaited_store(&self) -> Option<StoreId> {
+        match self.steps.get(self.done)? {
+            Step::AddLearner(peer) | Step::CatchUp(peer) => Some(peer.store),
+            _ => None,
+        }
     }
 
     /// Returns a reason to cancel if the target of a leader transfer is down. Otherwise the operator
@@ -315,11 +342,16 @@ impl Operators {
     }
 
     /// Advances the operator of the reported Region, if it has one. Returns whether a step is done.
-    pub fn on_report(&mut self, report: &RegionReport) -> bool {
+    /// A short step that begins now must be done by `soon`.
+    pub fn on_report(&mut self, report: &RegionReport, soon: Moment) -> bool {
         let region = report.region.id;
         let Some(operator) = self.running.get_mut(&region) else { return false };
         let (before, ended) = (operator.done, operator.advance(report));
         let has_advanced = operator.done > before;
+        self.by_deadline.remove(&(operator.deadline, operator.id));
+        operator.deadline = operator.next_deadline(report, has_advanced, soon);
+        operator.reporter = Some(report.leader.store);
+        self.by_deadline.insert((operator.deadline, operator.id), region);
         operator.update_influence(Some(report.leader.store), &mut self.influence);
         if let Some((state, reason)) = ended {
             self.end(region, state, reason);
@@ -397,26 +429,15 @@ impl Operators {
         self.end(region, state, Some(reason));
     }
 
-    /// Times out overdue operators. Returns the Region and Store of each replica that a repair was
-    /// adding and that did not catch up.
-    pub fn tick(&mut self, now: Moment) -> Vec<(RegionId, StoreId)> {
-        let mut late = Vec::new();
-        while let Some(((deadline, _), region)) = self.by_deadline.first_key_value() {
-            if now <= *deadline {
-                break;
-            }
-            let region = *region;
+    /// Times out overdue operators.
+    pub fn tick(&mut self, now: Moment) {
+        while let Some(((deadline, _), &region)) = self.by_deadline.first_key_value()
+            && *deadline < now
+        {
             let operator = &self.running[&region];
-            let step = operator.steps.get(operator.done);
-            if let Some(Step::AddLearner(peer) | Step::CatchUp(peer)) = step
-                && matches!(operator.origin.priority(), Priority::Normal | Priority::High)
-            {
-                late.push((region, peer.store));
-            }
-            let step = step.map_or_else(String::new, Step::text);
+            let step = operator.steps.get(operator.done).map_or_else(String::new, Step::text);
             self.give_up(region, OperatorState::TimedOut, format!("timed out at step: {step}"));
         }
-        late
     }
 
     fn add(&mut self, mut operator: Operator) {

@@ -77,6 +77,7 @@ impl View<'_> {
         let is_untimed = |learner: &Peer| self.troubles.idle_since(id, learner.id).is_none();
         !self.has_fresh_report(id)
             && (may_have_calmed
+                || self.is_unresponsive(id)
                 || region.is_joint()
                 || region.peers.iter().any(has_changed)
                 || self.spare_learners(region).iter().any(is_untimed))

@@ -148,6 +148,8 @@ pub(super) fn healthy(report: &RegionReport) -> impl Iterator<Item = Peer> {
 /// The cost of placing a Region's leader on a Store. Fields are compared in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderCost {
+    /// The Store is silent or cannot write, so a transfer would fail.
+    pub is_out: bool,
     /// The Store should lead nothing.
     pub is_shunned: bool,
     /// The disk is full or nearly full.

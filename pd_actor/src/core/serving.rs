@@ -160,9 +160,7 @@ impl Serving {
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
         self.save_history();
         self.tso.tick(&mut self.writer, turn);
-        for (region, store) in self.operators.tick(turn.now) {
-            self.note_late_replica(region, store, turn.now);
-        }
+        self.operators.tick(turn.now);
         self.patrol(turn);
         self.copy_routes(turn);
         self.request_reports(turn);

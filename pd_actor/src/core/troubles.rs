@@ -2,17 +2,19 @@
 //! cannot wait for a checker because an operator is running.
 use super::Turn;
 use super::lag::ReplicaLag;
+use super::operators::Operator;
 use super::plan::{check_settled, healthy};
 use super::schedule::Draft;
 use super::serving::Serving;
+use super::stalls::Stalls;
 use super::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use troupe_types::pd::schedule::Priority;
-use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::pd::{OperatorRequest, OperatorState, RegionReport};
 use troupe_types::request::AdminCommand;
-use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionId, StoreId, Term};
+use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId, Term};
 
 /// What reports have shown to be wrong, and since when.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +28,7 @@ pub struct Troubles {
     /// Where and when new replicas died or ran out of space.
     failed: BTreeMap<(RegionId, StoreId), Moment>,
     pub(super) behind: ReplicaLag,
+    pub(super) stalls: Stalls,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +80,7 @@ impl Troubles {
         remove_range(&mut self.failed, (region, StoreId(0))..=(region, StoreId(u64::MAX)));
         self.joint.remove(&region);
         self.behind.forget(region);
+        self.stalls.forget(region);
     }
 
     /// Returns whether the replica was reported down and no single leader has since seen it stay up.
@@ -96,9 +100,10 @@ impl Troubles {
     }
 
     /// Returns the Stores on which new replicas of `region` have failed, and when.
-    pub(super) fn failures(&self, region: RegionId) -> BTreeMap<StoreId, Moment> {
+    pub(super) fn failures(&self, region: RegionId, now: Moment) -> BTreeMap<StoreId, Moment> {
         let all = self.failed.range((region, StoreId(0))..=(region, StoreId(u64::MAX)));
-        all.map(|((_, store), at)| (*store, *at)).collect()
+        let recent = all.filter(|(_, at)| now.since(**at) < FAILURE_RETENTION);
+        recent.map(|((_, store), at)| (*store, *at)).collect()
     }
 
     pub(super) fn idle_since(&self, region: RegionId, learner: PeerId) -> Option<Moment> {
@@ -109,17 +114,13 @@ impl Troubles {
         self.joint.get(&region).copied()
     }
 
-    pub(super) fn has_failed(&self, region: RegionId, store: StoreId, now: Moment) -> bool {
-        self.failed.get(&(region, store)).is_some_and(|at| now.since(*at) < FAILURE_RETENTION)
-    }
-
     pub(super) fn is_backing_off(
         &self,
         region: RegionId,
         first_pause: Duration,
         now: Moment,
     ) -> bool {
-        let failures = self.failures(region);
+        let failures = self.failures(region, now);
         let Some(&last) = failures.values().max() else { return false };
         let doubled = u32::try_from(failures.len() - 1).unwrap_or(u32::MAX).min(16);
         now.since(last) < (first_pause * (1 << doubled)).min(MAX_BACKOFF)
@@ -220,14 +221,15 @@ impl Serving {
             return;
         }
         let is_repair = operator.origin.priority() > Priority::Low;
-        let wanted = match operator.request {
-            OperatorRequest::AddLearner { .. } => PeerRole::Learner,
-            _ => from.and_then(role).unwrap_or_default(),
+        let draft = Draft::hypothetical(self.view(turn.now));
+        let other = match (from.and_then(|from| report.region.peer_on(from)), &operator.request) {
+            (Some(old), _) => draft.replacement(report, old),
+            (None, OperatorRequest::AddLearner { .. }) => {
+                draft.target(report, PeerRole::Learner, None)
+            }
+            (None, _) => draft.target(report, PeerRole::Voter, None),
         };
-        if is_repair
-            && !is_promoted
-            && Draft::hypothetical(self.view(turn.now)).target(report, wanted, from).is_none()
-        {
+        if is_repair && !is_promoted && other.is_none() {
             return;
         }
         let reason = format!("its new replica {} is down", new.id);
@@ -238,12 +240,25 @@ impl Serving {
         }
     }
 
-    /// Handles a new replica that did not catch up in time. If `store` has space for the snapshot,
-    /// the replica is merely slow and may continue.
-    pub(super) fn note_late_replica(&mut self, region: RegionId, store: StoreId, now: Moment) {
-        let bytes = self.routes.get(region).map_or(0, |route| route.approximate_bytes);
-        if !self.heard.has_room(store, bytes) {
-            self.troubles.note_failure(region, store, now);
+    /// Records how an operator has ended. After a repair times out, its Region yields to others. Its
+    /// new replica may continue, unless that lacks the space for a snapshot.
+    pub(super) fn note_outcome(&mut self, operator: &Operator, turn: &mut Turn<'_>) {
+        let region = operator.region;
+        if operator.state == OperatorState::Succeeded && operator.new_replica().is_some() {
+            self.troubles.stalls.forget(region);
+        }
+        let is_repair = matches!(operator.origin.priority(), Priority::Normal | Priority::High)
+            && operator.request.changes_members();
+        let has_stalled = is_repair && operator.state == OperatorState::TimedOut;
+        let Some(route) = self.routes.get(region).filter(|_| has_stalled) else { return };
+        let lacks_room = |store: &StoreId| !self.heard.has_room(*store, route.approximate_bytes);
+        if let Some(store) = operator.awaited_store().filter(lacks_room) {
+            self.troubles.note_failure(region, store, turn.now);
+        }
+        // The system Region is exempt from the limits.
+        if region != SYSTEM_REGION {
+            self.troubles.stalls.note(region, turn.now);
+            self.request_report(region, turn);
         }
     }
 
@@ -263,7 +278,8 @@ impl Serving {
         let may_leave = self.operators.is_busy(region);
         let burdens = healthy(report).map(|peer| (view.burden(report, peer.store), peer));
         let others = burdens.filter(|(burden, peer)| {
-            peer.store != from && !burden.lacks_room && (may_leave || !burden.is_shunned)
+            let is_allowed = !burden.is_shunned || (may_leave && !burden.is_out);
+            peer.store != from && !burden.lacks_room && is_allowed
         });
         let (_, to) = others.min_by_key(|(burden, peer)| (*burden, peer.store))?;
         turn.note(format!(

@@ -108,8 +108,10 @@ impl<'a> View<'a> {
     pub(super) fn burden(self, report: &RegionReport, store: StoreId) -> LeaderCost {
         let health = self.health(store);
         let leaders = self.routes.tally(store).leaders + self.operators.influence(store).leaders;
+        let is_out = health.is_stalled || self.is_silent(store);
         LeaderCost {
-            is_shunned: self.eviction(store).is_some() || health.is_stalled || health.is_stopping,
+            is_out,
+            is_shunned: is_out || health.is_stopping || self.eviction(store).is_some(),
             is_full: health.is_full || !self.heard.has_room(store, 0),
             lacks_room: !self.heard.has_room(store, report.approximate_bytes),
             is_second_choice: !self.is_preferred(&report.region, store),
@@ -191,13 +193,21 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Returns whether too many voters are dead or cannot write for the Region to commit anything.
+    /// Returns whether the replica on `store` is down or cannot write.
+    pub(super) fn has_failed(self, report: &RegionReport, store: StoreId) -> bool {
+        report.region.peer_on(store).is_some_and(|peer| report.down.contains(&peer.id))
+            || self.health(store).is_stalled
+    }
+
+    /// Returns whether too many voters are dead, stuck or unable to write for the Region to commit anything.
     pub(super) fn lacks_majority(self, report: &RegionReport) -> bool {
         let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         // A Region without a leader cannot say who is down. The patrol keeps asking it.
         let is_outdated = !self.has_fresh_report(report.region.id);
         let is_out = |peer: &&Peer| {
-            ((is_outdated || report.down.contains(&peer.id)) && self.is_silent(peer.store))
+            let is_down = report.down.contains(&peer.id);
+            ((is_outdated || is_down) && self.is_silent(peer.store))
+                || (is_down && report.pending.contains(&peer.id))
                 || self.health(peer.store).is_stalled
         };
         voters.clone().filter(is_out).count() * 2 >= voters.count()

@@ -36,6 +36,11 @@ pub struct ModelStore {
     pub rate: u64,
     pub slow_score: u8,
     pub died: Option<Moment>,
+    /// It sends heartbeats, but cannot write.
+    pub is_stalled: bool,
+    /// Other files leave at most this many bytes free.
+    pub most_free: u64,
+    pub quarantined: BTreeSet<RegionId>,
     pub bytes: u64,
     pub replicas: BTreeSet<RegionId>,
     pub leaders: BTreeSet<RegionId>,
@@ -57,6 +62,9 @@ impl ModelStore {
             rate: 50 << 20,
             slow_score: 0,
             died: None,
+            is_stalled: false,
+            most_free: u64::MAX,
+            quarantined: BTreeSet::new(),
             bytes: 0,
             replicas: BTreeSet::new(),
             leaders: BTreeSet::new(),
@@ -85,7 +93,9 @@ pub struct Cluster {
     pub regions: BTreeMap<RegionId, ModelRegion>,
     pub moves: Moves,
     /// The Regions that report in the next step.
-    due: BTreeSet<RegionId>,
+    pub(super) due: BTreeSet<RegionId>,
+    /// The replicas whose snapshot has not begun.
+    pub(super) wanted_snapshots: BTreeSet<(RegionId, StoreId)>,
     /// The sender and receiver of each snapshot, by the time of its arrival.
     snapshots: BTreeMap<(Moment, RegionId, PeerId), (StoreId, StoreId)>,
     /// The Store whose node runs PD's leader. PD follows the leader of the system Region.
@@ -121,6 +131,7 @@ impl Cluster {
             regions: BTreeMap::new(),
             moves: Moves::default(),
             due: BTreeSet::new(),
+            wanted_snapshots: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             pd_host: StoreId(1),
             steps: 0,
@@ -220,11 +231,6 @@ impl Cluster {
         self.due.insert(id);
     }
 
-    /// Kills a Store for good.
-    pub fn kill(&mut self, id: StoreId) {
-        self.store(id).died = Some(self.pd.now);
-    }
-
     /// Returns the simulated time so far.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
@@ -247,6 +253,9 @@ impl Cluster {
         if self.steps.is_multiple_of(STEPS_PER_TICK) {
             self.pd.step(Input::Tick);
             self.elect();
+            for (id, store) in std::mem::take(&mut self.wanted_snapshots) {
+                self.send_snapshot(id, store);
+            }
         }
         self.finish_snapshots();
         self.send_heartbeats();
@@ -264,24 +273,14 @@ impl Cluster {
         self.send_reports();
     }
 
-    pub(super) fn is_alive(&self, store: StoreId) -> bool {
-        self.stores[&store].died.is_none()
-    }
-
-    fn has_been_dead(&self, store: StoreId, time: Duration) -> bool {
-        self.stores[&store].died.is_some_and(|at| self.pd.now.since(at) >= time)
-    }
-
     fn send_heartbeats(&mut self) {
         for (&id, store) in self.stores.iter().filter(|(_, store)| store.died.is_none()) {
             let phase = self.steps + id.get();
             if phase.is_multiple_of(STEPS_PER_HEARTBEAT) {
-                let available_bytes = store.capacity.saturating_sub(store.bytes);
-                let stats = StoreStats {
-                    capacity_bytes: store.capacity,
-                    available_bytes,
-                    ..StoreStats::default()
-                };
+                let (capacity_bytes, available_bytes) = store.space();
+                let halted = store.quarantined.len() as u64;
+                let stats =
+                    StoreStats { capacity_bytes, available_bytes, halted, ..StoreStats::default() };
                 // PD sends no list of nodes to a Store that has the current one.
                 let (orphans, directory) = (Vec::new(), self.pd.directory);
                 self.pd
@@ -294,22 +293,24 @@ impl Cluster {
                     })
                     .unwrap();
             }
-            if store.slow_score > 0 && phase.is_multiple_of(STEPS_PER_TICK) {
-                let health = StoreHealth { slow_score: store.slow_score, ..StoreHealth::default() };
+            let health = store.health();
+            if health != StoreHealth::default() && phase.is_multiple_of(STEPS_PER_TICK) {
                 self.pd.schedule(ScheduleRequest::ReportHealth { store: id, health });
             }
         }
     }
 
     fn elect(&mut self) {
-        let dead = self.stores.iter().filter(|(id, _)| self.has_been_dead(**id, ELECTION));
-        let orphaned: Vec<RegionId> = dead.flat_map(|(_, store)| &store.leaders).copied().collect();
-        for id in orphaned {
-            let voters =
-                self.regions[&id].region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
-            let alive: Vec<_> = voters.clone().filter(|peer| self.is_alive(peer.store)).collect();
-            if alive.len() * 2 > voters.count() {
-                self.lead(id, alive[usize::try_from(id.get()).unwrap() % alive.len()].store);
+        let orphaned = self.stores.iter().flat_map(|(id, store)| {
+            let is_out = store.is_stalled || self.has_been_dead(*id, ELECTION);
+            let lost = if is_out { &store.leaders } else { &store.quarantined };
+            lost.iter().copied().filter(|region| store.leaders.contains(region))
+        });
+        for id in orphaned.collect::<Vec<_>>() {
+            let it = &self.regions[&id];
+            let current: Vec<_> = it.voters().filter(|peer| self.is_current(it, *peer)).collect();
+            if self.can_elect(it) && !current.is_empty() {
+                self.lead(id, current[usize::try_from(id.get()).unwrap() % current.len()].store);
             }
         }
     }
@@ -329,9 +330,14 @@ impl Cluster {
             let ((_, id, peer), (from, to)) = entry.remove_entry();
             self.store(from).sending -= 1;
             self.store(to).receiving -= 1;
-            if self.is_alive(to) {
+            if self.regions[&id].region.peer(peer).is_none() {
+                continue;
+            }
+            if self.responds(id, to) {
                 self.regions.get_mut(&id).unwrap().pending.retain(|other| *other != peer);
                 self.due.insert(id);
+            } else {
+                self.wanted_snapshots.insert((id, to));
             }
         }
     }
@@ -339,9 +345,11 @@ impl Cluster {
     fn send_reports(&mut self) {
         let mut by_store: BTreeMap<StoreId, Vec<RegionId>> = BTreeMap::new();
         for id in std::mem::take(&mut self.due) {
-            by_store.entry(self.regions[&id].leader).or_default().push(id);
+            let it = &self.regions[&id];
+            if self.has_leader(it) {
+                by_store.entry(it.leader).or_default().push(id);
+            }
         }
-        by_store.retain(|store, _| self.is_alive(*store));
         for ids in by_store.values().flat_map(|ids| ids.chunks(REPORTS_PER_REQUEST)) {
             let reports = ids.iter().map(|id| self.report(&self.regions[id])).collect();
             let reply = self.pd.ask(PdRequest::RegionHeartbeat { reports });
@@ -355,17 +363,30 @@ impl Cluster {
     }
 
     fn report(&self, it: &ModelRegion) -> RegionReport {
-        let down = it.region.peers.iter().filter(|peer| self.has_been_dead(peer.store, DOWN_AFTER));
+        let id = it.region.id;
+        let peers = |is_in: &dyn Fn(StoreId) -> bool| {
+            it.region.peers.iter().filter(|peer| is_in(peer.store)).map(|peer| peer.id).collect()
+        };
+        let waits =
+            |store| self.wanted_snapshots.contains(&(id, store)) && self.responds(id, store);
+        let has_no_room = |store| waits(store) && !self.stores[&store].has_room(it.bytes);
+        let is_down = |store| {
+            self.has_been_dead(store, DOWN_AFTER)
+                || self.stores[&store].quarantined.contains(&id)
+                || has_no_room(store)
+        };
+        let lacks_room = it.region.peers.iter().any(|peer| waits(peer.store))
+            && !self.stores[&it.leader].has_room(it.bytes);
         // PD gets its own copy of the keys, as it would from the network.
         let range = KeyRange::new(it.region.range.start.to_vec(), it.region.range.end.to_vec());
         RegionReport {
             region: Region { range, ..it.region.clone() },
             leader: it.region.peer_on(it.leader).unwrap(),
             term: it.term,
-            down: down.map(|peer| peer.id).collect(),
-            without_room: Vec::new(),
+            down: peers(&is_down),
+            without_room: peers(&has_no_room),
             pending: it.pending.clone(),
-            lacks_room: false,
+            lacks_room,
             approximate_bytes: it.bytes,
             approximate_keys: it.bytes >> 10,
             load: it.load,
@@ -375,7 +396,7 @@ impl Cluster {
 
     fn obey(&mut self, id: RegionId, command: AdminCommand) {
         match command {
-            AdminCommand::TransferLeader { to } if self.is_alive(to.store) => {
+            AdminCommand::TransferLeader { to } if self.is_current(&self.regions[&id], to) => {
                 assert_eq!(
                     self.regions[&id].region.peer(to.id).map(|it| it.role),
                     Some(PeerRole::Voter)
@@ -391,20 +412,21 @@ impl Cluster {
         }
     }
 
-    /// Like a real leader, refuses to promote a dead learner or to give up a live majority.
+    /// Like a real leader, refuses to promote a silent learner or to give up a responsive majority.
     fn may_change(&self, id: RegionId, changes: &[PeerChange]) -> bool {
-        let voters = self.regions[&id].region.peers.iter().filter(|it| it.role == PeerRole::Voter);
-        let mut voters: BTreeSet<StoreId> = voters.map(|peer| peer.store).collect();
+        let it = &self.regions[&id];
+        let mut voters: BTreeSet<StoreId> = it.voters().map(|peer| peer.store).collect();
         for change in changes {
             match change {
-                PeerChange::AddVoter(peer) if !self.is_alive(peer.store) => return false,
+                PeerChange::AddVoter(peer) if !self.responds(id, peer.store) => return false,
                 PeerChange::AddVoter(peer) => voters.insert(peer.store),
                 PeerChange::AddLearner(peer) | PeerChange::Remove(peer) => {
                     voters.remove(&peer.store)
                 }
             };
         }
-        voters.iter().filter(|store| self.is_alive(**store)).count() * 2 > voters.len()
+        self.can_commit(it)
+            && voters.iter().filter(|store| self.responds(id, **store)).count() * 2 > voters.len()
     }
 
     fn change(&mut self, id: RegionId, change: PeerChange) {
@@ -429,29 +451,43 @@ impl Cluster {
         self.due.insert(id);
         if role.is_none() {
             it.pending.retain(|other| *other != peer.id);
+            self.wanted_snapshots.remove(&(id, peer.store));
             let store = self.store(peer.store);
             store.replicas.remove(&id);
+            store.quarantined.remove(&id);
             store.bytes -= bytes;
             self.moves.left.insert((id, peer.store));
         } else if is_new {
-            self.send_snapshot(id, peer);
+            self.add_replica(id, peer);
         }
     }
 
-    fn send_snapshot(&mut self, id: RegionId, peer: Peer) {
+    fn add_replica(&mut self, id: RegionId, peer: Peer) {
         let it = self.regions.get_mut(&id).unwrap();
         it.pending.push(peer.id);
-        let (from, to, bytes) = (it.leader, peer.store, it.bytes);
+        let (to, bytes) = (peer.store, it.bytes);
         assert!(self.store(to).replicas.insert(id), "a Store has one replica of a Region");
         self.store(to).bytes += bytes;
+        self.moves.copies += 1;
+        self.moves.copied_bytes += bytes;
+        self.moves.returns += u64::from(self.moves.left.contains(&(id, to)));
+        self.send_snapshot(id, to);
+    }
+
+    /// Sends a snapshot to the replica on `to`, or tries again in the next tick.
+    fn send_snapshot(&mut self, id: RegionId, to: StoreId) {
+        let it = &self.regions[&id];
+        let (from, bytes, peer) = (it.leader, it.bytes, it.region.peer_on(to).unwrap().id);
+        let has_room = [from, to].iter().all(|store| self.stores[store].has_room(bytes));
+        if !(has_room && self.has_leader(it) && self.responds(id, to)) {
+            self.wanted_snapshots.insert((id, to));
+            return;
+        }
         self.store(to).receiving += 1;
         self.store(from).sending += 1;
         let (sender, receiver) = (&self.stores[&from], &self.stores[&to]);
         let time = STEP * 3 + Duration::from_millis(bytes * 1000 / sender.rate.min(receiver.rate));
-        self.snapshots.insert((self.pd.now.after(time), id, peer.id), (from, to));
-        self.moves.copies += 1;
-        self.moves.copied_bytes += bytes;
-        self.moves.returns += u64::from(self.moves.left.contains(&(id, to)));
+        self.snapshots.insert((self.pd.now.after(time), id, peer), (from, to));
         self.moves.most_snapshots =
             self.moves.most_snapshots.max(sender.sending).max(receiver.receiving);
     }

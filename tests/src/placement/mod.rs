@@ -8,12 +8,14 @@
 //! |---|---|
 //! | `pd.rs` | PD's core and planners, with rows in memory |
 //! | `cluster.rs` | Stores and Regions, and the passing of time |
+//! | `faults.rs` | dead, stalled and full Stores, and replicas that are out of service |
 //! | `measure.rs` | how balanced and how healthy the cluster is |
 //! | [`story`] | the large run in `docs/PLACEMENT.md` |
 //! | `chart.rs` | its picture |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 mod chart;
 mod cluster;
+mod faults;
 mod measure;
 mod pd;
 pub mod story;

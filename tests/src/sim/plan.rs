@@ -417,7 +417,8 @@ const DRIFT_WITH_FREEZES_PPM: u64 = 15_000;
 /// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);
 
-pub(crate) fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
+/// Returns one of `choices` at random.
+pub fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.between(0, choices.len() as u64)).unwrap()]
 }
 

@@ -1,10 +1,13 @@
 //! Tests the decisions of PD's schedulers on small modelled clusters.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+mod faults;
 mod random;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
+use troupe_actors::runtime::env::Rng;
 use troupe_tests::placement::{Cluster, ModelRegion, ModelStore, spread, story};
+use troupe_tests::sim::plan::one_of;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{PdReply, PdRequest};
@@ -81,6 +84,15 @@ fn rule(sets: &[(PeerRole, u32, &str)]) -> PlacementRule {
         isolation: None,
         leaders: Vec::new(),
     }
+}
+
+/// Fails if `failure` finds one for any seed. Set `MODEL_SEEDS` for a longer run.
+fn check_seeds(default: u64, failure: fn(u64) -> Option<String>) {
+    let seeds = std::env::var("MODEL_SEEDS").map_or(default, |text| text.parse().unwrap());
+    let half = |first| move || (first..=seeds).step_by(2).filter_map(failure).collect::<Vec<_>>();
+    let halves = [1, 2].map(|first| std::thread::spawn(half(first)));
+    let failures = halves.map(|it| it.join().unwrap()).concat();
+    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
 }
 
 fn verdict(cluster: &mut Cluster, scheduler: Scheduler) -> String {

@@ -1,6 +1,6 @@
 //! Operates small clusters at random, and compares the outcome with a search of all placements.
 use super::*;
-use troupe_actors::runtime::env::{Rng, Rngs};
+use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_types::pd::rules::Constraint;
 
@@ -18,26 +18,22 @@ struct Admin {
     history: Vec<String>,
 }
 
-fn pick<T: Clone>(rng: &mut dyn Rng, from: &[T]) -> T {
-    from[usize::try_from(rng.between(0, from.len() as u64)).unwrap()].clone()
-}
-
 fn random_store(rng: &mut dyn Rng) -> ModelStore {
-    let zone = pick(rng, &["a", "b", "c", "d"]);
-    ModelStore::new(&[("zone", zone), ("ssd", "")][..pick(rng, &[1, 2])])
+    let zone = one_of(rng, &["a", "b", "c", "d"]);
+    ModelStore::new(&[("zone", zone), ("ssd", "")][..one_of(rng, &[1, 2])])
 }
 
 fn random_rule(rng: &mut dyn Rng) -> PlacementRule {
-    let voters = pick(rng, &[&[3][..], &[3], &[2, 1], &[2, 1], &[5], &[1], &[2, 2, 1]]);
-    let learners = pick(rng, &[&[][..], &[], &[1], &[1], &[2]]);
+    let voters = one_of(rng, &[&[3][..], &[3], &[2, 1], &[2, 1], &[5], &[1], &[2, 2, 1]]);
+    let learners = one_of(rng, &[&[][..], &[], &[1], &[1], &[2]]);
     let sets = [(PeerRole::Voter, voters), (PeerRole::Learner, learners)].into_iter();
     let sets = sets.flat_map(|(role, counts)| counts.iter().map(move |count| (role, *count)));
-    let sets: Vec<_> = sets.map(|(role, count)| (role, count, pick(rng, &CONSTRAINTS))).collect();
-    let leaders = pick(rng, &CONSTRAINTS).split_whitespace().map(|it| it.parse().unwrap());
+    let sets: Vec<_> = sets.map(|(role, count)| (role, count, one_of(rng, &CONSTRAINTS))).collect();
+    let leaders = one_of(rng, &CONSTRAINTS).split_whitespace().map(|it| it.parse().unwrap());
     PlacementRule {
         range: KeyRange::default(),
         leaders: leaders.collect(),
-        isolation: pick(rng, &[None, None, Some("zone".to_owned())]),
+        isolation: one_of(rng, &[None, None, Some("zone")]).map(str::to_owned),
         ..rule(&sets)
     }
 }
@@ -57,7 +53,7 @@ impl Admin {
 
     fn act(&mut self) {
         let stores: Vec<StoreId> = self.cluster.stores.keys().copied().collect();
-        let store = pick(&mut *self.rng, &stores);
+        let store = one_of(&mut *self.rng, &stores);
         let action = match self.rng.between(0, 12) {
             0..=2 if stores.len() < MAX_STORES => {
                 format!("join {}", self.cluster.join(random_store(&mut *self.rng)))
@@ -91,7 +87,7 @@ impl Admin {
             }
             _ => return,
         };
-        let pause = pick(&mut *self.rng, &[0, 0, 1, 5, 15, 100]);
+        let pause = one_of(&mut *self.rng, &[0, 0, 1, 5, 15, 100]);
         self.history.push(format!("{action}, wait {pause} s"));
         self.cluster.run(pause);
     }
@@ -225,12 +221,7 @@ fn failure(seed: u64) -> Option<String> {
     })
 }
 
-/// Set `MODEL_SEEDS` for a longer run.
 #[test]
 fn pd_meets_every_rule_that_can_be_met_and_comes_to_rest() {
-    let seeds = std::env::var("MODEL_SEEDS").map_or(SEEDS, |text| text.parse().unwrap());
-    let half = |first| move || (first..=seeds).step_by(2).filter_map(failure).collect::<Vec<_>>();
-    let halves = [1, 2].map(|first| std::thread::spawn(half(first)));
-    let failures = halves.map(|it| it.join().unwrap()).concat();
-    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
+    check_seeds(SEEDS, failure);
 }

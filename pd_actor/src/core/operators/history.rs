@@ -67,9 +67,10 @@ impl Serving {
     }
 
     /// Moves the operators that have just ended to the history.
-    pub(in crate::core) fn settle_operators(&mut self, turn: &Turn<'_>) {
+    pub(in crate::core) fn settle_operators(&mut self, turn: &mut Turn<'_>) {
         for operator in std::mem::take(&mut self.operators.ended) {
             self.record_end(&operator, turn);
+            self.note_outcome(&operator, turn);
             self.on_operator_ended(&operator, turn.now);
         }
     }
@@ -148,7 +149,7 @@ impl Serving {
     pub(in crate::core) fn on_cancel_operator(
         &mut self,
         id: u64,
-        turn: &Turn<'_>,
+        turn: &mut Turn<'_>,
     ) -> Result<Vec<OperatorRecord>, PdError> {
         let Some(region) = self.history.records.get(&id).map(|record| record.operator.region)
         else {

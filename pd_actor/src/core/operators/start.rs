@@ -18,8 +18,6 @@ const MAX_REQUESTED: usize = 32;
 
 /// The number of operators for which PD asks for reports. Leaders report each change anyway.
 const MAX_FOLLOWED: usize = 256;
-/// An automatic leader transfer is given up after this many ticks. Each attempt interrupts writes.
-const TRANSFER_TICKS: u32 = 20;
 
 /// Converts a route to a report, if its leader is known.
 pub(in crate::core) fn as_report(route: &RegionRoute) -> Option<RegionReport> {
@@ -86,19 +84,11 @@ impl Serving {
         intent: Intent,
         turn: &mut Turn<'_>,
     ) -> Result<OperatorView, PdError> {
-        let is_brief = matches!(
-            intent.request,
-            OperatorRequest::TransferLeader { .. } | OperatorRequest::FinishJoint
-        );
-        let timeout = match is_brief && intent.origin != Origin::Manual {
-            true => self.options.operator_timeout.min(self.options.tick * TRANSFER_TICKS),
-            false => self.options.operator_timeout,
-        };
         // A request that is refused must not cancel another operator.
         self.operators.check_way(&[report.region.id], intent.origin)?;
         self.view(turn.now).influence_of(report, &intent.request)?;
         self.operators.make_way(&[report.region.id], intent.origin)?;
-        let started = self.make_operator(report, intent, timeout, turn)?;
+        let started = self.make_operator(report, intent, self.options.operator_timeout, turn)?;
         self.request_report(report.region.id, turn);
         Ok(started)
     }
@@ -186,7 +176,8 @@ impl Serving {
         let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
         let copying =
             if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
-        let operator = Operator {
+        let last_deadline = turn.now.after(timeout).after(copying);
+        let mut operator = Operator {
             id,
             region: report.region.id,
             origin,
@@ -199,13 +190,19 @@ impl Serving {
             done: 0,
             members: members(&report.region),
             made: turn.now,
-            deadline: turn.now.after(timeout).after(copying),
+            deadline: last_deadline,
+            last_deadline,
+            reporter: None,
             first_leader: report.leader.store,
             figures: self.routes.figures(report.region.id),
             influence: Vec::new(),
             state: OperatorState::Running,
             reason: None,
         };
+        if operator.is_limited() {
+            // The Region may have no leader.
+            operator.deadline = last_deadline.min(turn.now.after(self.options.step_timeout()));
+        }
         let view = operator.view(turn.now);
         Ok((
             operator,

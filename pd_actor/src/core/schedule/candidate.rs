@@ -95,16 +95,19 @@ impl<'a> Candidate<'a> {
     #[must_use]
     pub fn can_hold(&self, bytes: u64) -> bool {
         let limit = MAX_REPAIR_PERCENT.max(self.view.options.schedule.low_space_percent.into());
-        let (capacity, free) = (i128::from(self.space.0), i128::from(self.space.1));
         let after = self.tally.bytes.saturating_add_unsigned(bytes);
-        let arriving = i128::from(after) - (self.usable_bytes - free);
-        // The disk's figures count the files of others, and the replicas' sizes ignore compression.
-        let fits_disk = (capacity - free + arriving) * 100 < capacity * limit;
-        self.has_room(bytes) && (fits_disk || self.used_permille(after) < limit * 10)
+        self.has_room(bytes) && self.used_permille(after) < limit * 10
     }
 
+    /// Returns how full the Store would be with replicas of `bytes` in all. Both estimates can be too
+    /// high: the disk's figures count other files, and the replicas' sizes ignore compression.
     fn used_permille(&self, bytes: i64) -> i128 {
-        if self.space.0 == 0 { 0 } else { i128::from(bytes) * 1000 / self.usable_bytes.max(1) }
+        let (capacity, bytes) = (i128::from(self.space.0), i128::from(bytes));
+        if capacity == 0 {
+            return 0;
+        }
+        let of_disk = (capacity - (self.usable_bytes - bytes)) * 1000 / capacity;
+        of_disk.min(bytes * 1000 / self.usable_bytes.max(1))
     }
 
     /// Returns the score that `balance-regions` evens out, if the Store had `tally`. An empty replica

@@ -72,7 +72,7 @@ struct Backlog {
 
 impl Backlog {
     /// Takes the Regions for a round. Waiting ones get a share only `with_waiting`.
-    fn take(&mut self, with_waiting: bool) -> Arc<[RegionId]> {
+    fn take(&mut self, with_waiting: bool) -> Vec<RegionId> {
         let waiting = std::iter::from_fn(|| self.waiting.pop());
         let mut regions: BTreeSet<_> =
             waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
@@ -86,7 +86,7 @@ impl Backlog {
                 (&mut regions[first..], value_hash(&self.early_stops.to_le_bytes()));
             others.rotate_left(usize::from(hash.to_le_bytes()[0]) % others.len());
         }
-        regions.into()
+        regions
     }
 
     /// Queues the Regions that a checker has not reached.
@@ -118,6 +118,8 @@ pub struct Controller {
     has_progress: bool,
     /// A repair was held up by a limit, and balancing copies nothing until then.
     repairs_first_until: Moment,
+    /// Some work was held up by a limit, and stalled Regions yield to it until then.
+    contended_until: Moment,
     pub(in crate::core) cooldowns: Cooldowns,
     /// When each Store was last given a replica.
     arrivals: BTreeMap<StoreId, Moment>,
@@ -147,6 +149,10 @@ impl Controller {
         now < self.repairs_first_until
     }
 
+    pub(super) fn others_wait(&self, now: Moment) -> bool {
+        now < self.contended_until
+    }
+
     pub(in crate::core) fn note_arrival(&mut self, store: StoreId, now: Moment) {
         self.arrivals.insert(store, now);
     }
@@ -172,6 +178,8 @@ impl Serving {
         let (is_suspect, may_merge) = (view.is_suspect(route), view.may_merge(route));
         if is_suspect {
             self.controller.suspects.new.push(region);
+        } else {
+            self.troubles.stalls.forget(region);
         }
         if may_merge {
             self.controller.mergeable.new.push(region);
@@ -201,8 +209,10 @@ impl Serving {
             controller.next_balancing = now.after(self.options.round_gap * skipped);
             controller.next_comparison = now.after(self.options.tick * COMPARE_TICKS);
         }
-        let suspects = controller.suspects.take(has_progress);
-        let mergeable = controller.mergeable.take(has_progress);
+        let mut suspects = controller.suspects.take(has_progress);
+        suspects.sort_by_key(|region| self.troubles.stalls.latest(*region));
+        let [suspects, mergeable] =
+            [suspects, controller.mergeable.take(has_progress)].map(Arc::<[_]>::from);
         let task = |scheduler: Scheduler| {
             let regions = if scheduler == Scheduler::MergeRegions { &mergeable } else { &suspects };
             let has_work = match scheduler {
@@ -260,6 +270,8 @@ impl Serving {
     }
 
     fn keep_waiting(&mut self, scheduler: Scheduler, regions: &[RegionId], now: Moment) {
+        let until = now.after(self.options.tick * 2);
+        self.controller.contended_until = until;
         if !scheduler.is_checker() {
             // Some limits ease with time alone.
             let next = &mut self.controller.next_comparison;
@@ -268,7 +280,7 @@ impl Serving {
         }
         regions.iter().for_each(|region| self.controller.backlog(scheduler).waiting.push(*region));
         if matches!(scheduler, Scheduler::MissingReplicas | Scheduler::MisplacedReplicas) {
-            self.controller.repairs_first_until = now.after(self.options.tick * 2);
+            self.controller.repairs_first_until = until;
         }
         self.hurry_patrol();
     }

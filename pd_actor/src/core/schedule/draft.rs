@@ -1,6 +1,6 @@
 //! A plan in the making. Each proposal changes the scores that the next one sees.
 use super::{Candidate, Plan, Proposal};
-use crate::core::plan::{Influence, PlanError, influence, plan};
+use crate::core::plan::{Influence, PlanError, healthy, influence, plan};
 use crate::core::view::View;
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,14 @@ impl<'a> Draft<'a> {
             }
         };
         // Everything depends on the system Region, and it is small.
-        if let Some(limit) = self.limit_for(&work).filter(|_| region != SYSTEM_REGION) {
+        let limit = self.limit_for(&work).filter(|_| region != SYSTEM_REGION);
+        if request.changes_members()
+            && let Some(why) = self.obstacle(report, &work, limit.is_some())
+        {
+            self.explain(|| format!("Region {region} ({purpose}): {why}"));
+            return false;
+        }
+        if let Some(limit) = limit {
             self.postpone(region, &limit);
             return false;
         }
@@ -132,6 +139,27 @@ impl<'a> Draft<'a> {
         }
         self.plan.proposals.push(Proposal { region, epoch, request, purpose });
         true
+    }
+
+    /// Returns why a membership change should neither start nor queue for a limit: it would probably
+    /// occupy its Stores in vain.
+    fn obstacle(
+        &self,
+        report: &RegionReport,
+        work: &Influence,
+        must_wait: bool,
+    ) -> Option<&'static str> {
+        let (view, region) = (self.view, report.region.id);
+        let needs_snapshot = work.iter().any(|(_, change)| change.replicas > 0);
+        if needs_snapshot && !healthy(report).any(|peer| view.heard.has_room(peer.store, 0)) {
+            Some("none of its voters has the disk space to create a snapshot")
+        } else if view.is_unresponsive(region) {
+            Some("it has not reported since its last operator timed out")
+        } else if view.is_yielding(region) && (must_wait || view.controller.others_wait(view.now)) {
+            Some("its last operator timed out, so other Regions go first")
+        } else {
+            None
+        }
     }
 
     fn limit_for(&self, work: &Influence) -> Option<String> {

@@ -117,7 +117,8 @@ impl<'a> Draft<'a> {
                 && !view.troubles.may_be_down(region.id, peer.id)
                 && view.fits(report, peer.store)
         };
-        let (failures, spares) = (view.troubles.failures(region.id), view.spare_learners(region));
+        let (failures, spares) =
+            (view.troubles.failures(region.id, view.now), view.spare_learners(region));
         let has_space = |store: &Candidate<'_>| match region.id {
             SYSTEM_REGION => store.has_room(report.approximate_bytes),
             _ => store.can_hold(report.approximate_bytes),

@@ -43,7 +43,7 @@ fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
         let cost = draft.burden(&report, store);
         // This gives the checkers time to remove the replica that PD's last leader was moving away.
         let is_too_soon = is_pd && !draft.store(store).is_some_and(|it| it.is_steady);
-        LeaderCost { is_shunned: cost.is_shunned || view.is_silent(store) || is_too_soon, ..cost }
+        LeaderCost { is_shunned: cost.is_shunned || is_too_soon, ..cost }
     };
     let next = next_leader(&report, report.leader, &burden).map(|peer| peer.store);
     // A full Store would reject writes, and hand the leader back.

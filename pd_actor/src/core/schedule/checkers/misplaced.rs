@@ -36,8 +36,9 @@ fn drain(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> Finding {
     let (from, purpose) = (peer.store, format!("Store {} is being drained", peer.store));
     let (view, region) = (draft.view, &report.region);
     let remove = |purpose| Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
+    let has_failed = |other: &Peer| other.store != from && view.has_failed(report, other.store);
     if view.spare_learners(region).contains(&peer)
-        || (view.is_surplus(region, from) && report.down.iter().all(|down| *down == peer.id))
+        || (view.is_surplus(region, from) && !region.peers.iter().any(has_failed))
     {
         return remove(purpose);
     }
@@ -61,7 +62,7 @@ fn meet_constraints(
         return None;
     }
     let mut spares = members.spares();
-    spares.sort_by_key(|store| *store == report.leader.store);
+    spares.sort_by_key(|it| (!draft.view.has_failed(report, *it), *it == report.leader.store));
     let route = spares
         .iter()
         .find_map(|from| Some((*from, draft.target(report, members.role, Some(*from))?)));

@@ -65,7 +65,7 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     // If the replica was rebuilt here recently, the disk has simply filled up again.
     if report.without_room.contains(&peer.id)
         && (candidate.has_room(bytes)
-            || view.troubles.has_failed(report.region.id, store, view.now))
+            || view.troubles.failures(report.region.id, view.now).contains_key(&store))
     {
         return false;
     }

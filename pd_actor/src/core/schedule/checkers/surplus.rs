@@ -2,7 +2,7 @@
 use super::Finding;
 use crate::core::schedule::Draft;
 use troupe_types::pd::{OperatorRequest, RegionReport};
-use troupe_types::{PeerId, PeerRole, StoreId};
+use troupe_types::{PeerRole, StoreId};
 
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
@@ -21,14 +21,12 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
             "{purpose}, but it was changed by hand a short while ago"
         )));
     }
-    let is_in =
-        |list: &[PeerId], store| region.peer_on(store).is_some_and(|peer| list.contains(&peer.id));
-    let has_failed = |store| is_in(&report.down, store) || view.health(store).is_stalled;
+    let has_failed = |store| view.has_failed(report, store);
     let is_unwell = |store| {
         has_failed(store)
             || view.is_silent(store)
             || view.health(store).is_stopping
-            || is_in(&report.pending, store)
+            || region.peer_on(store).is_some_and(|peer| report.pending.contains(&peer.id))
     };
     let uselessness = |id: &StoreId| {
         let store = draft.store(*id);
