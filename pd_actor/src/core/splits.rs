@@ -141,10 +141,11 @@ impl Serving {
             return Ok(());
         }
         let can_start = |checker: Scheduler| {
-            let finding = first_finding(&Draft::new(view, checker), report, &[checker])?;
+            let mut draft = Draft::new(view, checker);
+            let finding = first_finding(&draft, report, &[checker])?;
             let Finding::Change(request, purpose) = finding else { return None };
             // A repair that has to wait for its turn must not let the Region grow without bound.
-            self.check_limits(report, &request, checker.priority(), turn.now).ok().map(|()| purpose)
+            draft.propose(report, request, purpose.clone()).then_some(purpose)
         };
         let checkers = [Scheduler::MissingReplicas, Scheduler::MisplacedReplicas].into_iter();
         let Some(purpose) = checkers.filter(|it| self.is_on(*it, turn.unix)).find_map(can_start)

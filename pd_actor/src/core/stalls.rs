@@ -10,14 +10,17 @@ use troupe_types::{Moment, RegionId};
 /// The longest that a Region yields after a timeout.
 const MAX_YIELD: Duration = Duration::from_secs(3600);
 
-/// The first and the latest of each Region's timeouts, since it last gained a replica or met its rule.
+/// The first and the latest of each Region's series of timeouts. A series ends when the Region gains
+/// a replica, meets its rule, or has no timeout for two hours.
 #[derive(Clone, Debug, Default)]
 pub struct Stalls(BTreeMap<RegionId, (Moment, Moment)>);
 
 impl Stalls {
     /// Records that an operator for `region` has timed out.
     pub fn note(&mut self, region: RegionId, now: Moment) {
-        self.0.entry(region).or_insert((now, now)).1 = now;
+        let earlier = self.0.get(&region).filter(|(_, latest)| now.since(*latest) < MAX_YIELD * 2);
+        let first = earlier.map_or(now, |(first, _)| *first);
+        self.0.insert(region, (first, now));
     }
 
     /// Drops the timeouts of `region`.

@@ -16,6 +16,7 @@ mod routes;
 mod schedule;
 mod settings;
 mod splits;
+mod stalls;
 mod standby;
 mod timestamps;
 mod world;

@@ -78,6 +78,12 @@ impl<'a> View<'a> {
         !self.heard.is_alive(store, self.now, self.options.silent_after)
     }
 
+    /// Returns whether the first heartbeat of `store` to this PD leader is still expected.
+    pub(super) fn is_awaited(self, store: StoreId) -> bool {
+        let since = self.heard.since(store).unwrap_or(self.began);
+        self.heard.stats(store).is_none() && self.now.since(since) < self.options.late_after()
+    }
+
     pub(super) fn health(self, store: StoreId) -> StoreHealth {
         let report = self.heard.get(store);
         report.map(|it| it.health(self.now, self.options.silent_after)).unwrap_or_default()

@@ -20,6 +20,7 @@ pub struct Pd {
     planners: BTreeMap<Scheduler, Planner>,
     rows: BTreeMap<Key, Bytes>,
     reply: Option<PdResult>,
+    prints_notes: bool,
     pub now: Moment,
     /// The Regions that it has asked for a report, and where it believes their leaders to be.
     pub(super) asked: Vec<(RegionId, StoreId)>,
@@ -55,6 +56,7 @@ impl Pd {
             planners: planners(),
             rows: BTreeMap::new(),
             reply: None,
+            prints_notes: std::env::var_os("MODEL_SEED").is_some(),
             now: Moment(0).after(Duration::from_secs(3600)),
             asked: Vec::new(),
             polled: Vec::new(),
@@ -161,6 +163,9 @@ impl Pd {
                 self.successor.step(input, turn);
             }
             Output::UpdateDirectory(list) => self.directory = Directory::from_list(&list).version,
+            Output::Note(text) if self.prints_notes => {
+                println!("{} s: {text}", self.now.0 / 1_000_000_000)
+            }
             Output::CopyRoutes { .. } | Output::Note(_) => {}
         }
         None

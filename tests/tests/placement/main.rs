@@ -86,11 +86,14 @@ fn rule(sets: &[(PeerRole, u32, &str)]) -> PlacementRule {
     }
 }
 
-/// Fails if `failure` finds one for any seed. Set `MODEL_SEEDS` for a longer run.
+/// Fails if `failure` finds one for any seed. Set `MODEL_SEEDS` for a longer run, or `MODEL_SEED` to
+/// run one seed and print PD's log.
 fn check_seeds(default: u64, failure: fn(u64) -> Option<String>) {
-    let seeds = std::env::var("MODEL_SEEDS").map_or(default, |text| text.parse().unwrap());
-    let half = |first| move || (first..=seeds).step_by(2).filter_map(failure).collect::<Vec<_>>();
-    let halves = [1, 2].map(|first| std::thread::spawn(half(first)));
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    let first = number("MODEL_SEED").unwrap_or(1);
+    let last = number("MODEL_SEED").or(number("MODEL_SEEDS")).unwrap_or(default);
+    let half = |first| move || (first..=last).step_by(2).filter_map(failure).collect::<Vec<_>>();
+    let halves = [first, first + 1].map(|first| std::thread::spawn(half(first)));
     let failures = halves.map(|it| it.join().unwrap()).concat();
     assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
 }
@@ -416,6 +419,19 @@ fn regions_that_cannot_be_repaired_do_not_hold_up_a_drain() {
     cluster.pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
     cluster.run(45);
     assert_eq!(cluster.stores[&StoreId(4)].replicas, BTreeSet::new());
+}
+
+/// Regression: the copies took turns, and lost their learners while they waited.
+#[test]
+fn copies_that_outlast_their_operators_are_not_repeated() {
+    let mut options = Cluster::options();
+    options.schedule.balance = false;
+    let mut cluster = Cluster::new(options, plain(4));
+    cluster.store(StoreId(4)).rate = MIB;
+    cluster.fill(6, |_| (1000 * MIB, vec![1, 2, 3]));
+    cluster.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
+    assert!(cluster.comes_to_rest(QUIET, 7200));
+    assert_eq!((cluster.stores[&StoreId(3)].replicas.len(), cluster.moves.returns), (0, 0));
 }
 
 /// Regression: only the 16 busiest Stores were ever examined.

@@ -48,8 +48,6 @@ impl<'a> Candidate<'a> {
         let is_punctual = is_usable && view.heard.is_alive(id, view.now, options.late_after());
         let is_new =
             view.heard.get(id).is_none_or(|it| view.now.since(it.troubled) < options.warm_up);
-        let is_awaited = stats.is_none()
-            && view.now.since(view.heard.since(id).unwrap_or(view.began)) < options.late_after();
         let space = stats.map_or((0, 0), |it| (it.capacity_bytes, it.available_bytes));
         Self {
             id,
@@ -58,7 +56,7 @@ impl<'a> Candidate<'a> {
             tuning: view.tuning(id),
             is_usable,
             is_steady: is_punctual && !is_new && !view.is_slow(id),
-            is_warming_up: (is_punctual && is_new && !health.is_full) || is_awaited,
+            is_warming_up: (is_punctual && is_new && !health.is_full) || view.is_awaited(id),
             is_resting: view
                 .controller
                 .last_arrival(id)

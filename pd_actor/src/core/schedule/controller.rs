@@ -5,6 +5,7 @@ use crate::core::operators::{Intent, Operator};
 use crate::core::rows::{put, scatter_key, switch_key};
 use crate::core::rules::is_edge;
 use crate::core::serving::{Serving, refuse};
+use crate::core::stalls::Stalls;
 use crate::core::{Output, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,14 +72,16 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Takes the Regions for a round. Waiting ones get a share only `with_waiting`.
-    fn take(&mut self, with_waiting: bool) -> Vec<RegionId> {
+    /// Takes the Regions for a round. Waiting ones get a share only `with_waiting`, and those that have
+    /// stalled most recently come last.
+    fn take(&mut self, with_waiting: bool, stalls: &Stalls) -> Arc<[RegionId]> {
         let waiting = std::iter::from_fn(|| self.waiting.pop());
         let mut regions: BTreeSet<_> =
             waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
         let room = REGIONS_PER_ROUND - regions.len();
         regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
         let mut regions: Vec<RegionId> = regions.into_iter().collect();
+        regions.sort_by_key(|region| stalls.latest(*region));
         // If checkers stop early, the same Regions must not always come last.
         let first = usize::from(regions.first() == Some(&SYSTEM_REGION));
         if self.early_stops > 0 && regions.len() > first {
@@ -86,7 +89,7 @@ impl Backlog {
                 (&mut regions[first..], value_hash(&self.early_stops.to_le_bytes()));
             others.rotate_left(usize::from(hash.to_le_bytes()[0]) % others.len());
         }
-        regions
+        regions.into()
     }
 
     /// Queues the Regions that a checker has not reached.
@@ -209,10 +212,8 @@ impl Serving {
             controller.next_balancing = now.after(self.options.round_gap * skipped);
             controller.next_comparison = now.after(self.options.tick * COMPARE_TICKS);
         }
-        let mut suspects = controller.suspects.take(has_progress);
-        suspects.sort_by_key(|region| self.troubles.stalls.latest(*region));
-        let [suspects, mergeable] =
-            [suspects, controller.mergeable.take(has_progress)].map(Arc::<[_]>::from);
+        let suspects = controller.suspects.take(has_progress, &self.troubles.stalls);
+        let mergeable = controller.mergeable.take(has_progress, &self.troubles.stalls);
         let task = |scheduler: Scheduler| {
             let regions = if scheduler == Scheduler::MergeRegions { &mergeable } else { &suspects };
             let has_work = match scheduler {

@@ -106,7 +106,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Proposes an operator, unless it cannot be planned or must wait. Returns whether it did.
-    pub(super) fn propose(
+    pub(in crate::core) fn propose(
         &mut self,
         report: &RegionReport,
         request: OperatorRequest,
@@ -150,7 +150,11 @@ impl<'a> Draft<'a> {
         must_wait: bool,
     ) -> Option<&'static str> {
         let (view, region) = (self.view, report.region.id);
-        let needs_snapshot = work.iter().any(|(_, change)| change.replicas > 0);
+        let is_behind =
+            |store| report.region.peer_on(store).is_some_and(|it| report.pending.contains(&it.id));
+        let needs_snapshot = work.iter().any(|(store, change)| {
+            change.replicas > 0 || (change.receiving > 0 && is_behind(*store))
+        });
         if needs_snapshot && !healthy(report).any(|peer| view.heard.has_room(peer.store, 0)) {
             Some("none of its voters has the disk space to create a snapshot")
         } else if view.is_unresponsive(region) {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use troupe_types::PeerRole;
 use troupe_types::key::raw_key;
 use troupe_types::pd::OperatorRequest;
+use troupe_types::pd::schedule::{ScheduleReply, StoreHealth};
 
 pub(super) fn full_disk() -> StoreStats {
     StoreStats { capacity_bytes: 1 << 40, available_bytes: 1 << 20, ..StoreStats::default() }
@@ -404,4 +405,32 @@ fn a_repair_uses_the_space_that_compression_has_saved() {
     groups[0].report(&mut pd);
     settle(&mut pd, &mut groups);
     assert_eq!(groups[1].stores(), [1, 2, 3]);
+}
+
+/// Regression: at 3:1, a disk that was 57% full counted as low on space.
+#[test]
+fn compressed_data_does_not_make_a_store_low_on_space() {
+    let (mut pd, mut group) = (cluster(3), data(10, &[1, 2, 3], 1));
+    let half = StoreStats { capacity_bytes: 100 << 30, available_bytes: 50 << 30, ..full_disk() };
+    pd.stats.insert(StoreId(3), half);
+    group.bytes = 500 << 30;
+    send_heartbeats(&mut pd, 1..=3);
+    group.report(&mut pd);
+    let ScheduleReply::Scores(stores) = pd.schedule(ScheduleRequest::Scores) else {
+        panic!("wrong reply")
+    };
+    assert!(!stores[2].is_low_on_space);
+}
+
+/// Found by the placement model: the transfer failed for ever, and so did the drain.
+#[test]
+fn a_leader_without_space_for_a_snapshot_does_not_move_to_a_stalled_store() {
+    let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3], 1));
+    pd.stats.insert(StoreId(1), full_disk());
+    let health = StoreHealth { is_stalled: true, ..StoreHealth::default() };
+    pd.schedule(ScheduleRequest::ReportHealth { store: StoreId(2), health });
+    group.full = vec![StoreId(1)];
+    group.pending = vec![begin_move(&mut pd, &mut group, 4).id];
+    group.report(&mut pd);
+    assert_eq!(group.leader, StoreId(3));
 }

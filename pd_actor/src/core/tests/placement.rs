@@ -373,6 +373,8 @@ fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
         group.report(&mut pd);
         let learners = group.region.peers.iter().filter(|peer| peer.role == PeerRole::Learner);
         group.down = learners.clone().map(|peer| peer.id).collect();
+        // A leader reports each change at once.
+        super::operators::send(group.to_report(), &mut pd);
         most = most.max(group.down.len());
         tried.extend(learners.map(|peer| peer.store));
         pd.pass(Duration::from_secs(10));

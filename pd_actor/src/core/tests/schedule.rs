@@ -428,6 +428,30 @@ fn surplus_voters_that_cannot_write_do_not_wait_for_each_other() {
     assert_eq!(groups[0].stores(), [1, 4, 5]);
 }
 
+#[test]
+fn a_drain_keeps_a_surplus_voter_while_another_cannot_write() {
+    let (mut pd, mut group) = (cluster(5), data(10, &[1, 2, 3, 4], 1));
+    send_heartbeats(&mut pd, 1..=5);
+    let health = StoreHealth { is_stalled: true, ..StoreHealth::default() };
+    pd.schedule(ScheduleRequest::ReportHealth { store: StoreId(4), health });
+    pd.ask(PdRequest::DrainStore { store: StoreId(2) }).unwrap();
+    super::placement::settle(&mut pd, std::slice::from_mut(&mut group));
+    assert_eq!(group.stores(), [1, 3, 5]);
+}
+
+#[test]
+fn a_rule_moves_a_voter_that_is_down_before_a_healthy_one() {
+    let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3], 1));
+    set_zone(&mut pd, 4, "eu");
+    send_heartbeats(&mut pd, 1..=4);
+    let mut rule = whole_space(1, "zone=eu");
+    rule.replicas.push(ReplicaSet { role: PeerRole::Voter, count: 2, constraints: Vec::new() });
+    pd.schedule(ScheduleRequest::SetRule(rule));
+    group.down = vec![group.region.peer_on(StoreId(3)).unwrap().id];
+    super::placement::settle(&mut pd, std::slice::from_mut(&mut group));
+    assert_eq!(group.stores(), [1, 2, 4]);
+}
+
 /// Regression: a replica that was to stay went, and the drain had to copy it back.
 #[test]
 fn a_voter_on_a_leaving_store_is_the_first_to_be_surplus() {

@@ -212,6 +212,8 @@ pub struct RegionCore<W> {
     /// The `down`, `pending` and `lacks_room` fields of the last report.
     reported_trouble: (Vec<PeerId>, Vec<PeerId>, bool),
     led_since: Moment,
+    /// When the last membership change was applied.
+    members_changed: Moment,
     /// The peer that transferred leadership to this replica, and the resulting term.
     received_lead_from: Option<(PeerId, Term)>,
     #[serde(with = "serde_raft")]
@@ -277,6 +279,7 @@ impl<W> RegionCore<W> {
             report_due: false,
             reported_trouble: (Vec::new(), Vec::new(), false),
             led_since: now,
+            members_changed: now,
             received_lead_from: None,
             role: StateRole::Follower,
         };

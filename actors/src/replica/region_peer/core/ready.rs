@@ -236,6 +236,7 @@ impl<W> RegionCore<W> {
             let state = self.node.apply_conf_change(&applied.change);
             assert!(state.is_ok(), "raft-rs rejected a committed membership change: {state:?}");
             self.node.mut_store().set_region(applied.region);
+            self.members_changed = self.now;
             self.report_due = true;
             // The old members' pledges need not overlap a majority of the next change's.
             self.publish_backing(out);

@@ -64,7 +64,12 @@ impl<W> RegionCore<W> {
             if id == self.me.id {
                 return self.halted;
             }
-            let is_silent = self.time_since_contact(id).min(led_for) >= self.options.down_after;
+            // A learner that has never answered may just have been added.
+            let is_new = peer.role == PeerRole::Learner
+                && !self.heard.contains_key(&id)
+                && self.now.since(self.members_changed) < self.options.down_after;
+            let is_silent =
+                self.time_since_contact(id).min(led_for) >= self.options.down_after && !is_new;
             let gets_no_snapshot = without_room.contains(&id) || self.is_stranded(peer);
             is_silent || self.is_peer_halted(id) || gets_no_snapshot
         };

@@ -390,7 +390,7 @@ fn a_leader_reports_elections_membership_changes_and_down_replicas() {
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
     let report = cluster.node(1).reports.last().cloned().unwrap();
     assert_eq!(report.region.epoch.conf_ver, 2);
-    assert_eq!(report.pending, [learner(4).id]);
+    assert_eq!((report.pending, report.down), (vec![learner(4).id], vec![]));
     assert!(cluster.node(2).reports.is_empty(), "followers are silent");
 }
 

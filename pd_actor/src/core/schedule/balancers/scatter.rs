@@ -44,10 +44,11 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>) {
             continue;
         };
         let work = view.influence_of(&report, &request).unwrap_or_default();
-        if !draft.propose(&report, request, "its range is being scattered".to_owned()) {
+        if draft.propose(&report, request, "its range is being scattered".to_owned()) {
+            work.into_iter().for_each(|(store, change)| counts.add(store, change));
+        } else if draft.has_work() {
             break;
         }
-        work.into_iter().for_each(|(store, change)| counts.add(store, change));
     }
     if draft.has_work() || window.iter().any(|route| view.operators.is_busy(route.region.id)) {
         return draft.explain(|| "waiting for operators in the range".to_owned());

@@ -1,5 +1,5 @@
 //! `learners`: removes learners that are dead or left over, and adds those that a rule asks for.
-use super::{Finding, with_target};
+use super::{Finding, misplaced, missing, with_target};
 use crate::core::schedule::Draft;
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::{Peer, PeerRole, StoreId};
@@ -86,6 +86,7 @@ fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
         (is_idle || is_preview) && !(lacks_voter && view.fits(report, peer.store))
     };
     let overdue = view.spare_learners(region).into_iter().filter(is_overdue);
+    let overdue = overdue.filter(|peer| !is_target(draft, report, peer.store));
     let peer = overdue.min_by_key(|peer| !report.pending.contains(&peer.id))?;
     let purpose = format!(
         "rule {} does not need the learner on Store {}",
@@ -93,4 +94,13 @@ fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
         peer.store
     );
     Some(Finding::Change(OperatorRequest::RemovePeer { store: peer.store }, purpose))
+}
+
+/// Returns whether a repair that is waiting for its turn would promote the learner on `store`.
+fn is_target(draft: &Draft<'_>, report: &RegionReport, store: StoreId) -> bool {
+    [missing::check, misplaced::check].into_iter().any(|check| match check(draft, report) {
+        Some(Finding::Change(OperatorRequest::MovePeer { to, .. }, _)) => to == store,
+        Some(Finding::Change(OperatorRequest::AddPeer { store: to }, _)) => to == store,
+        _ => false,
+    })
 }

@@ -21,6 +21,12 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
             "{purpose}, but it was changed by hand a short while ago"
         )));
     }
+    // Which voter should go, or become a learner, depends on the state of their Stores.
+    if voters.places.iter().any(|place| view.is_awaited(place.store)) {
+        return Some(Finding::Obstacle(format!(
+            "{purpose}, but not all their Stores have reported"
+        )));
+    }
     let has_failed = |store| view.has_failed(report, store);
     let is_unwell = |store| {
         has_failed(store)

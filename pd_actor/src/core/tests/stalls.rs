@@ -1,0 +1,111 @@
+//! Tests that repairs which cannot progress leave the Stores' snapshot capacity to others.
+use super::disks::full_disk;
+use super::operators::{Group, cluster, send, views};
+use super::placement::{data, send_heartbeats};
+use super::*;
+use troupe_types::key::raw_key;
+use troupe_types::pd::{OperatorRequest, OperatorState};
+use troupe_types::range_change::SplitCause;
+
+/// Returns Regions that each lack a voter, and a cluster in which only Store 3 can take one.
+fn short_of_voters(count: u64) -> (Bench, Vec<Group>) {
+    (cluster(3), (0..count).map(|at| data(10 + at, &[1, 2], 1)).collect())
+}
+
+/// Lets time pass. The first `stuck` Regions report, but carry out no command.
+fn run(pd: &mut Bench, groups: &mut [Group], stuck: usize, ticks: u64) {
+    for _ in 0..ticks {
+        send_heartbeats(pd, 1..=3);
+        for (at, group) in groups.iter_mut().enumerate() {
+            let command = send(group.to_report(), pd);
+            command.filter(|_| at >= stuck).inspect(|command| group.obey(command));
+        }
+        pd.pass(TICK);
+        pd.tick(true);
+    }
+}
+
+/// Regression: the same two repairs held the slots for ten minutes, and then got them again.
+#[test]
+fn repairs_that_cannot_commit_do_not_starve_the_others() {
+    let (mut pd, mut groups) = short_of_voters(9);
+    run(&mut pd, &mut groups, 8, 100);
+    assert_eq!(groups[8].stores(), [1, 2, 3]);
+}
+
+#[test]
+fn stalled_repairs_do_not_starve_less_urgent_work() {
+    let (mut pd, (_, mut groups)) = (cluster(4), short_of_voters(3));
+    pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
+    groups.push(data(20, &[1, 2, 4], 1));
+    run(&mut pd, &mut groups, 3, 60);
+    assert_eq!(groups[3].stores(), [1, 2, 3]);
+}
+
+#[test]
+fn stalled_repairs_take_turns_while_nothing_else_waits() {
+    let (mut pd, mut groups) = short_of_voters(5);
+    run(&mut pd, &mut groups, 5, 300);
+    run(&mut pd, &mut groups, 4, 70);
+    assert_eq!(groups[4].stores(), [1, 2, 3]);
+}
+
+#[test]
+fn a_region_that_stopped_reporting_gets_no_second_operator_until_it_reports() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    run(&mut pd, &mut groups, 1, 1);
+    run(&mut pd, &mut [], 0, 100);
+    let states: Vec<_> = views(&mut pd).iter().map(|view| view.state).collect();
+    assert_eq!(states, [OperatorState::TimedOut]);
+    run(&mut pd, &mut groups, 0, 5);
+    assert_eq!(groups[0].stores(), [1, 2, 3]);
+}
+
+#[test]
+fn a_snapshot_gets_the_full_timeout_only_if_its_leader_can_create_it() {
+    for (full, state) in
+        [(vec![], OperatorState::Running), (vec![StoreId(1), StoreId(2)], OperatorState::TimedOut)]
+    {
+        let (mut pd, mut groups) = short_of_voters(1);
+        let little = StoreStats { available_bytes: 2 << 30, ..full_disk() };
+        pd.stats.extend(full.iter().map(|store| (*store, little)));
+        (groups[0].bytes, groups[0].full) = (4 << 30, full);
+        while groups[0].region.peers.len() == 2 {
+            run(&mut pd, &mut groups, 0, 1);
+        }
+        groups[0].pending = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
+        run(&mut pd, &mut groups, 0, 30);
+        assert_eq!(views(&mut pd).last().unwrap().state, state);
+    }
+}
+
+#[test]
+fn no_copy_begins_while_all_voters_are_full() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    pd.stats.extend([1, 2].map(|store| (StoreId(store), full_disk())));
+    run(&mut pd, &mut groups, 0, 5);
+    assert_eq!(views(&mut pd), []);
+    pd.stats.remove(&StoreId(2));
+    run(&mut pd, &mut groups, 0, 5);
+    assert_eq!(groups[0].stores(), [1, 2, 3]);
+}
+
+#[test]
+fn no_repair_begins_while_a_majority_needs_a_snapshot_that_does_not_fit() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    let stuck = vec![groups[0].region.peer_on(StoreId(2)).unwrap().id];
+    (groups[0].down, groups[0].pending) = (stuck.clone(), stuck);
+    run(&mut pd, &mut groups, 1, 5);
+    assert_eq!(views(&mut pd), []);
+}
+
+/// Regression: the Region grew for as long as it yielded.
+#[test]
+fn a_region_that_yields_may_split() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    run(&mut pd, &mut groups, 1, 1);
+    run(&mut pd, &mut [], 0, 30);
+    let (region, keys) = (groups[0].region.id, vec![raw_key(0, &[10, 1])]);
+    let request = OperatorRequest::Split { keys, cause: SplitCause::Size { bytes: 2, limit: 1 } };
+    pd.ask(PdRequest::AddOperator { region, request }).unwrap();
+}
