@@ -228,7 +228,7 @@ impl PdOptions {
 
     /// Returns the timeout of an automatic operator's step, unless that involves a snapshot.
     fn step_timeout(&self) -> Duration {
-        self.tick * 20
+        (self.tick * 20).max(Duration::from_secs(2))
     }
 
     /// Returns the timeout of a split or merge that moves no replicas. It normally takes a few

@@ -72,8 +72,6 @@ pub struct Operator {
     /// When it times out: at `last_deadline`, or sooner if it makes no progress.
     deadline: Moment,
     last_deadline: Moment,
-    /// The Store that sent the Region's latest report since the operator began.
-    reporter: Option<StoreId>,
     /// The Store of the Region's leader when the operator began.
     pub first_leader: StoreId,
     figures: Figures,
@@ -116,12 +114,10 @@ impl Operator {
         let is_copy = |step: &Step| matches!(step, Step::CatchUp(_));
         let is_blocked = report.lacks_room && self.steps.get(self.done).is_some_and(is_copy);
         let has_reached_copy = self.steps.iter().take(self.done + 1).any(is_copy);
-        let is_renewed = has_advanced || self.reporter != Some(report.leader.store);
-        let deadline = if is_renewed { self.last_deadline } else { self.deadline };
-        if self.is_limited() && (is_blocked || !has_reached_copy) {
-            return deadline.min(soon);
+        if !self.is_limited() || (has_reached_copy && !is_blocked) {
+            return self.last_deadline;
         }
-        deadline
+        soon.min(if has_advanced { self.last_deadline } else { self.deadline })
     }
 
     /// Returns the Store of the new replica, if that has yet to catch up.
@@ -350,7 +346,6 @@ impl Operators {
         let has_advanced = operator.done > before;
         self.by_deadline.remove(&(operator.deadline, operator.id));
         operator.deadline = operator.next_deadline(report, has_advanced, soon);
-        operator.reporter = Some(report.leader.store);
         self.by_deadline.insert((operator.deadline, operator.id), region);
         operator.update_influence(Some(report.leader.store), &mut self.influence);
         if let Some((state, reason)) = ended {

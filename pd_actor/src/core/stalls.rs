@@ -28,6 +28,11 @@ impl Stalls {
         self.0.remove(&region);
     }
 
+    /// Returns the stalled Regions with an id above `cursor`.
+    pub fn after(&self, cursor: RegionId) -> impl Iterator<Item = RegionId> {
+        self.0.range(cursor.next()..).map(|(region, _)| *region)
+    }
+
     /// Returns when an operator for `region` last timed out.
     #[must_use]
     pub fn latest(&self, region: RegionId) -> Option<Moment> {

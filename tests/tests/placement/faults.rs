@@ -3,7 +3,7 @@
 use super::*;
 use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::real_env::SeededRngs;
-use troupe_types::Peer;
+use troupe_types::{Peer, SYSTEM_REGION};
 
 const SEEDS: u64 = 60;
 const REGIONS: u64 = 24;
@@ -90,7 +90,20 @@ impl Run {
         };
         let pause = one_of(rng, &[0, 0, 1, 5, 15, 100]);
         self.history.push(format!("{action}, wait {pause} s"));
-        cluster.run(pause);
+        self.keep_pd_running();
+        self.cluster.run(pause);
+    }
+
+    /// Without a majority of the system Region there would be no PD, so this undoes its faults.
+    fn keep_pd_running(&mut self) {
+        let system = self.cluster.regions[&SYSTEM_REGION].clone();
+        if !self.cluster.can_commit(&system) {
+            for peer in system.voters() {
+                self.cluster.heal(peer.store);
+                self.cluster.store(peer.store).quarantined.remove(&SYSTEM_REGION);
+            }
+            self.history.push("heal PD".to_owned());
+        }
     }
 
     /// Returns whether `store` could take any replica.

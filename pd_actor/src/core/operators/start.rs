@@ -192,7 +192,6 @@ impl Serving {
             made: turn.now,
             deadline: last_deadline,
             last_deadline,
-            reporter: None,
             first_leader: report.leader.store,
             figures: self.routes.figures(report.region.id),
             influence: Vec::new(),

@@ -107,3 +107,15 @@ fn a_region_that_could_not_report_the_loss_of_its_majority_is_not_repaired() {
     wait(&mut world, ticks_in(options.schedule.replace_down_after) + 2, &[2, 3]);
     assert_eq!(super::operators::views(&mut world.pd), []);
 }
+
+#[test]
+fn a_region_whose_repair_has_timed_out_does_not_wait_for_the_patrol() {
+    let mut world = asleep(2000);
+    let region = *world.groups.keys().next_back().unwrap();
+    let mut report = world.group(region).to_report();
+    report.region.peers.retain(|peer| peer.id == report.leader.id);
+    report.region.epoch.conf_ver += 1;
+    super::operators::send(report, &mut world.pd);
+    wait(&mut world, 30, &[]);
+    assert!((0..3).all(|_| wait(&mut world, 1, &[]) == [region]));
+}

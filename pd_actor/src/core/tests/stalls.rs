@@ -4,6 +4,7 @@ use super::operators::{Group, cluster, send, views};
 use super::placement::{data, send_heartbeats};
 use super::*;
 use troupe_types::key::raw_key;
+use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{OperatorRequest, OperatorState};
 use troupe_types::range_change::SplitCause;
 
@@ -23,6 +24,10 @@ fn run(pd: &mut Bench, groups: &mut [Group], stuck: usize, ticks: u64) {
         pd.pass(TICK);
         pd.tick(true);
     }
+}
+
+fn states(pd: &mut Bench) -> Vec<OperatorState> {
+    views(pd).iter().map(|view| view.state).collect()
 }
 
 /// Regression: the same two repairs held the slots for ten minutes, and then got them again.
@@ -55,8 +60,7 @@ fn a_region_that_stopped_reporting_gets_no_second_operator_until_it_reports() {
     let (mut pd, mut groups) = short_of_voters(1);
     run(&mut pd, &mut groups, 1, 1);
     run(&mut pd, &mut [], 0, 100);
-    let states: Vec<_> = views(&mut pd).iter().map(|view| view.state).collect();
-    assert_eq!(states, [OperatorState::TimedOut]);
+    assert_eq!(states(&mut pd), [OperatorState::TimedOut]);
     run(&mut pd, &mut groups, 0, 5);
     assert_eq!(groups[0].stores(), [1, 2, 3]);
 }
@@ -108,4 +112,26 @@ fn a_region_that_yields_may_split() {
     let (region, keys) = (groups[0].region.id, vec![raw_key(0, &[10, 1])]);
     let request = OperatorRequest::Split { keys, cause: SplitCause::Size { bytes: 2, limit: 1 } };
     pd.ask(PdRequest::AddOperator { region, request }).unwrap();
+}
+
+#[test]
+fn a_snapshot_that_finds_space_after_all_gets_the_full_timeout() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    while groups[0].region.peers.len() == 2 {
+        run(&mut pd, &mut groups, 0, 1);
+    }
+    groups[0].pending = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
+    send(RegionReport { lacks_room: true, ..groups[0].to_report() }, &mut pd);
+    run(&mut pd, &mut groups, 0, 30);
+    assert_eq!(states(&mut pd), [OperatorState::Running]);
+}
+
+#[test]
+fn no_learner_is_kept_for_a_checker_that_is_switched_off() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    let scheduler = Scheduler::MissingReplicas;
+    pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: false });
+    groups[0].region.peers.push(Peer::learner(PeerId(999), StoreId(3)));
+    run(&mut pd, &mut groups, 0, 620);
+    assert_eq!(groups[0].stores(), [1, 2]);
 }

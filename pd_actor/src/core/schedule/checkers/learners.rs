@@ -1,6 +1,7 @@
 //! `learners`: removes learners that are dead or left over, and adds those that a rule asks for.
-use super::{Finding, misplaced, missing, with_target};
+use super::{Finding, with_target};
 use crate::core::schedule::Draft;
+use troupe_types::pd::schedule::{Scheduler, Switch};
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::{Peer, PeerRole, StoreId};
 
@@ -98,7 +99,10 @@ fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
 
 /// Returns whether a repair that is waiting for its turn would promote the learner on `store`.
 fn is_target(draft: &Draft<'_>, report: &RegionReport, store: StoreId) -> bool {
-    [missing::check, misplaced::check].into_iter().any(|check| match check(draft, report) {
+    let checkers = [Scheduler::MissingReplicas, Scheduler::MisplacedReplicas].into_iter();
+    let mut checkers =
+        checkers.filter(|it| draft.view.state.switches.get(it) != Some(&Switch::Off));
+    checkers.any(|checker| match super::check(checker, draft, report) {
         Some(Finding::Change(OperatorRequest::MovePeer { to, .. }, _)) => to == store,
         Some(Finding::Change(OperatorRequest::AddPeer { store: to }, _)) => to == store,
         _ => false,
