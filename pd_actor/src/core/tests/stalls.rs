@@ -42,9 +42,9 @@ fn repairs_that_cannot_commit_do_not_starve_the_others() {
 fn stalled_repairs_do_not_starve_less_urgent_work() {
     let (mut pd, (_, mut groups)) = (cluster(4), short_of_voters(3));
     pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
-    groups.push(data(20, &[1, 2, 4], 1));
-    run(&mut pd, &mut groups, 3, 60);
-    assert_eq!(groups[3].stores(), [1, 2, 3]);
+    groups.extend((20..40).map(|id| data(id, &[1, 2, 4], 1)));
+    run(&mut pd, &mut groups, 3, 100);
+    assert!(groups[3..].iter().all(|group| group.stores() == [1, 2, 3]));
 }
 
 #[test]
@@ -58,7 +58,11 @@ fn stalled_repairs_take_turns_while_nothing_else_waits() {
 #[test]
 fn a_region_that_stopped_reporting_gets_no_second_operator_until_it_reports() {
     let (mut pd, mut groups) = short_of_voters(1);
+    // The operator begins only after the Region's last report.
+    let scheduler = Scheduler::MissingReplicas;
+    pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: false });
     run(&mut pd, &mut groups, 1, 1);
+    pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: true });
     run(&mut pd, &mut [], 0, 100);
     assert_eq!(states(&mut pd), [OperatorState::TimedOut]);
     run(&mut pd, &mut groups, 0, 5);
