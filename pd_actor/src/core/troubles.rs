@@ -222,7 +222,10 @@ impl Serving {
         }
         let is_repair = operator.origin.priority() > Priority::Low;
         let draft = Draft::hypothetical(self.view(turn.now));
-        let other = match (from.and_then(|from| report.region.peer_on(from)), &operator.request) {
+        // A rebuild in place has already removed the old voter.
+        let old =
+            from.filter(|from| *from != new.store).and_then(|from| report.region.peer_on(from));
+        let other = match (old, &operator.request) {
             (Some(old), _) => draft.replacement(report, old),
             (None, OperatorRequest::AddLearner { .. }) => {
                 draft.target(report, PeerRole::Learner, None)

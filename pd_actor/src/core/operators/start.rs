@@ -16,7 +16,7 @@ use troupe_types::{Code, PeerId, PeerRole, RegionId, StoreId, Term};
 /// Maximum number of requested splits and merges under way. Automatic ones have their own limits.
 const MAX_REQUESTED: usize = 32;
 
-/// The number of operators for which PD asks for reports. Leaders report each change anyway.
+/// The most operators for which a tick asks for reports. Leaders report each change anyway.
 const MAX_FOLLOWED: usize = 256;
 
 /// Converts a route to a report, if its leader is known.
@@ -117,9 +117,10 @@ impl Serving {
     /// so they cannot wait.
     pub(in crate::core) fn request_reports(&self, turn: &mut Turn<'_>) {
         let (operators, view) = (&self.operators, self.view(turn.now));
-        let others = operators.by_deadline.values().take(MAX_FOLLOWED).filter(|region| {
+        let others = operators.by_deadline.values().filter(|region| {
             !operators.range_changes.contains(region) && !view.has_fresh_report(**region)
         });
+        let others = others.take(MAX_FOLLOWED);
         for region in operators.range_changes.iter().chain(operators.targets.keys()).chain(others) {
             self.request_report(*region, turn);
         }

@@ -136,6 +136,9 @@ fn apply(report: &mut RegionReport, request: &OperatorRequest) -> bool {
         region.peers.retain(|peer| peer.store != store);
         region.peers.push(Peer { id, store, role });
     }
+    for list in [&mut report.down, &mut report.pending, &mut report.without_room] {
+        list.retain(|peer| region.peer(*peer).is_some());
+    }
     let mut voters = region.peers.iter().copied().filter(|peer| peer.role == PeerRole::Voter);
     if !voters.clone().any(|voter| voter.id == report.leader.id) {
         report.leader = voters.next().unwrap_or(report.leader);

@@ -6,7 +6,7 @@ use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::schedule::{Origin, Priority, Scheduler};
 use troupe_types::pd::{OperatorRequest, RegionReport, StoreState};
-use troupe_types::{Key, KeyRange, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
+use troupe_types::{Key, KeyRange, Peer, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
 
 /// The most operators that one scheduler proposes in a round.
 const MAX_PROPOSALS: usize = 128;
@@ -152,10 +152,10 @@ impl<'a> Draft<'a> {
         let (view, region) = (self.view, report.region.id);
         let is_behind =
             |store| report.region.peer_on(store).is_some_and(|it| report.pending.contains(&it.id));
-        let needs_snapshot = work.iter().any(|(store, change)| {
-            change.replicas > 0 || (change.receiving > 0 && is_behind(*store))
-        });
-        if needs_snapshot && !healthy(report).any(|peer| view.heard.has_room(peer.store, 0)) {
+        let awaits_snapshot = work.iter().any(|(to, it)| it.receiving > 0 && is_behind(*to));
+        let has_room = |peer: Peer| view.heard.has_room(peer.store, report.approximate_bytes);
+        // The leader keeps trying without an operator. It may have more space than PD knows of.
+        if awaits_snapshot && !healthy(report).any(has_room) {
             Some("none of its voters has the disk space to create a snapshot")
         } else if view.is_unresponsive(region) {
             Some("it has not reported since its last operator timed out")

@@ -119,3 +119,17 @@ fn a_region_whose_repair_has_timed_out_does_not_wait_for_the_patrol() {
     wait(&mut world, 30, &[]);
     assert!((0..3).all(|_| wait(&mut world, 1, &[]) == [region]));
 }
+
+/// Regression: PD only ever asked about the operators with the earliest deadlines.
+#[test]
+fn operators_whose_regions_report_do_not_hide_the_others() {
+    let mut world = asleep(300);
+    let regions: Vec<RegionId> = world.groups.keys().copied().collect();
+    for &region in &regions {
+        let request = OperatorRequest::AddLearner { store: StoreId(5) };
+        world.pd.ask(PdRequest::AddOperator { region, request }).unwrap();
+    }
+    let (last, others) = regions.split_last().unwrap();
+    others.iter().for_each(|region| drop(world.peek(*region)));
+    assert_eq!(wait(&mut world, 1, &[]), [*last]);
+}

@@ -432,6 +432,25 @@ fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     assert_eq!(groups[0].region.peer(old), None, "a new replica");
 }
 
+/// Regression: PD gave up for the sake of a Store that the rule allows no voter on.
+#[test]
+fn a_rebuild_in_place_continues_if_no_other_store_meets_the_rule() {
+    let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3], 1)]);
+    super::schedule::set_zone(&mut pd, 4, "far");
+    pd.schedule(ScheduleRequest::SetRule(super::schedule::whole_space(3, "zone!=far")));
+    pd.stats.insert(StoreId(3), with_halted_replica());
+    let halted = groups[0].region.peer_on(StoreId(3)).unwrap().id;
+    for _ in 0..1900 {
+        send_heartbeats(&mut pd, 1..=4);
+        let on_3 = groups[0].region.peer_on(StoreId(3)).map(|peer| peer.id);
+        groups[0].down = on_3.into_iter().collect();
+        groups[0].report(&mut pd);
+        pd.pass(Duration::from_secs(1));
+    }
+    assert_eq!(groups[0].region.peer(halted), None);
+    assert_eq!(views(&mut pd).last().unwrap().state, OperatorState::Running);
+}
+
 /// A move abandoned because its new voter died leaves the old replica as a learner. That is the
 /// only spare copy until the voter recovers or is replaced.
 #[test]

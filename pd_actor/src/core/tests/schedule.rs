@@ -246,7 +246,7 @@ fn a_region_splits_before_it_loses_replicas() {
     assert_eq!(replicas_at(&mut world, "b"), 1);
 }
 
-fn whole_space(count: u32, constraint: &str) -> PlacementRule {
+pub(super) fn whole_space(count: u32, constraint: &str) -> PlacementRule {
     let mut rule = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), count) };
     rule.replicas[0].constraints = vec![constraint.parse().unwrap()];
     rule
@@ -440,6 +440,18 @@ fn a_drain_keeps_a_surplus_voter_while_another_cannot_write() {
 }
 
 #[test]
+fn a_drain_keeps_a_surplus_voter_while_another_is_silent() {
+    let (mut pd, mut group) = (cluster(5), data(10, &[1, 2, 3, 5], 1));
+    pd.pass(PdOptions::for_tick(TICK).silent_after * 2);
+    pd.tick(true);
+    send_heartbeats(&mut pd, 1..=4);
+    pd.ask(PdRequest::DrainStore { store: StoreId(2) }).unwrap();
+    group.report(&mut pd);
+    let (from, to) = (StoreId(2), StoreId(4));
+    assert_eq!(views(&mut pd)[0].request, OperatorRequest::MovePeer { from, to });
+}
+
+#[test]
 fn a_rule_moves_a_voter_that_is_down_before_a_healthy_one() {
     let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3], 1));
     set_zone(&mut pd, 4, "eu");
@@ -563,4 +575,23 @@ fn the_heat_map_remembers_where_the_load_was() {
         let [(range, load)] = &column.cells[..] else { panic!("{column:?}") };
         assert!(range.contains(&key(busy)) && load.writes == 5, "{column:?}");
     }
+}
+
+/// Regression: the preview still counted the replica as down after it had moved it.
+#[test]
+fn a_preview_goes_on_after_it_has_replaced_a_voter_that_is_down() {
+    let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3], 1));
+    (1..).zip(["a", "b", "b", "c"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
+    group.down = vec![group.region.peer_on(StoreId(3)).unwrap().id];
+    pd.pass(TICK * (crate::core::patrol::GATHER_TICKS + 1));
+    send_heartbeats(&mut pd, 1..=4);
+    group.report(&mut pd);
+    let mut rule = whole_space(1, "zone=c");
+    let set = |role, count, constraints| ReplicaSet { role, count, constraints };
+    rule.replicas.push(set(PeerRole::Voter, 2, Vec::new()));
+    rule.replicas.push(set(PeerRole::Learner, 1, vec!["zone=a".parse().unwrap()]));
+    let (range, set) = (group.region.range.clone(), Some(rule));
+    let reply = pd.schedule(ScheduleRequest::CheckRules { range, set, remove: None });
+    let ScheduleReply::RuleCheck(check) = reply else { panic!("unexpected {reply:?}") };
+    assert_eq!(check.misfits[0].obstacle, None);
 }

@@ -26,6 +26,15 @@ fn run(pd: &mut Bench, groups: &mut [Group], stuck: usize, ticks: u64) {
     }
 }
 
+/// Lets the repair of the first Region begin.
+fn add_lagging_learner(pd: &mut Bench, groups: &mut [Group]) {
+    let learner = (0..5).find_map(|_| {
+        run(pd, groups, 0, 1);
+        groups[0].region.peer_on(StoreId(3))
+    });
+    groups[0].pending = vec![learner.expect("PD adds a learner").id];
+}
+
 fn states(pd: &mut Bench) -> Vec<OperatorState> {
     views(pd).iter().map(|view| view.state).collect()
 }
@@ -69,33 +78,18 @@ fn a_region_that_stopped_reporting_gets_no_second_operator_until_it_reports() {
     assert_eq!(groups[0].stores(), [1, 2, 3]);
 }
 
+/// A Store's free space does not include a released reserve, so the first attempt may well succeed.
 #[test]
-fn a_snapshot_gets_the_full_timeout_only_if_its_leader_can_create_it() {
-    for (full, state) in
-        [(vec![], OperatorState::Running), (vec![StoreId(1), StoreId(2)], OperatorState::TimedOut)]
-    {
-        let (mut pd, mut groups) = short_of_voters(1);
-        let little = StoreStats { available_bytes: 2 << 30, ..full_disk() };
-        pd.stats.extend(full.iter().map(|store| (*store, little)));
-        (groups[0].bytes, groups[0].full) = (4 << 30, full);
-        while groups[0].region.peers.len() == 2 {
-            run(&mut pd, &mut groups, 0, 1);
-        }
-        groups[0].pending = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
-        run(&mut pd, &mut groups, 0, 30);
-        assert_eq!(views(&mut pd).last().unwrap().state, state);
-    }
-}
-
-#[test]
-fn no_copy_begins_while_all_voters_are_full() {
+fn a_snapshot_that_cannot_be_created_gets_one_short_operator() {
     let (mut pd, mut groups) = short_of_voters(1);
-    pd.stats.extend([1, 2].map(|store| (StoreId(store), full_disk())));
+    groups[0].full = vec![StoreId(1), StoreId(2)];
+    pd.stats.extend(groups[0].full.iter().map(|store| (*store, full_disk())));
+    add_lagging_learner(&mut pd, &mut groups);
+    run(&mut pd, &mut groups, 0, 100);
+    assert_eq!(states(&mut pd), [OperatorState::TimedOut]);
+    groups[0].pending.clear();
     run(&mut pd, &mut groups, 0, 5);
-    assert_eq!(views(&mut pd), []);
-    pd.stats.remove(&StoreId(2));
-    run(&mut pd, &mut groups, 0, 5);
-    assert_eq!(groups[0].stores(), [1, 2, 3]);
+    assert_eq!(states(&mut pd), [OperatorState::Succeeded, OperatorState::TimedOut]);
 }
 
 #[test]
@@ -121,10 +115,7 @@ fn a_region_that_yields_may_split() {
 #[test]
 fn a_snapshot_that_finds_space_after_all_gets_the_full_timeout() {
     let (mut pd, mut groups) = short_of_voters(1);
-    while groups[0].region.peers.len() == 2 {
-        run(&mut pd, &mut groups, 0, 1);
-    }
-    groups[0].pending = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
+    add_lagging_learner(&mut pd, &mut groups);
     send(RegionReport { lacks_room: true, ..groups[0].to_report() }, &mut pd);
     run(&mut pd, &mut groups, 0, 30);
     assert_eq!(states(&mut pd), [OperatorState::Running]);

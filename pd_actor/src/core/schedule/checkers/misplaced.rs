@@ -36,7 +36,9 @@ fn drain(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> Finding {
     let (from, purpose) = (peer.store, format!("Store {} is being drained", peer.store));
     let (view, region) = (draft.view, &report.region);
     let remove = |purpose| Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
-    let has_failed = |other: &Peer| other.store != from && view.has_failed(report, other.store);
+    let has_failed = |other: &Peer| {
+        other.store != from && (view.has_failed(report, other.store) || view.is_silent(other.store))
+    };
     if view.spare_learners(region).contains(&peer)
         || (view.is_surplus(region, from) && !region.peers.iter().any(has_failed))
     {
