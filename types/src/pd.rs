@@ -219,7 +219,7 @@ pub enum OperatorRequest {
 }
 
 impl OperatorRequest {
-    /// Returns whether it adds or removes a replica, or changes the role of one.
+    /// Returns whether the request adds, removes or changes the role of a replica.
     #[must_use]
     pub fn changes_members(&self) -> bool {
         use OperatorRequest::{AddLearner, AddPeer, MovePeer, RemovePeer};

@@ -135,8 +135,8 @@ impl Serving {
         if region == SYSTEM_REGION {
             self.update_directory(turn);
         }
-        let soon = turn.now.after(self.options.step_timeout());
-        self.controller.note_progress(self.operators.on_report(report, soon));
+        let step_deadline = turn.now.after(self.options.step_timeout());
+        self.controller.note_progress(self.operators.on_report(report, step_deadline));
         self.review_merge(region, turn);
         self.note_troubles(report, turn);
         if self.options.auto_merge.is_some_and(|limits| limits.is_busy(report.load)) {

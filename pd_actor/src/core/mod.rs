@@ -15,7 +15,7 @@
 //! | [`routes`], [`tally`] | which Region holds a key, and the sums for each Store |
 //! | `standby` | a copy of the routes, for the time after a failover |
 //! | [`troubles`] | since when replicas have been down or left over |
-//! | `stalls` | Regions whose operators time out |
+//! | `timeouts` | Regions whose repairs time out |
 //! | [`rules`] | placement rules, and how well a Region meets its own |
 //! | [`view`] | all of the above, read-only |
 //! | [`schedule`] | schedulers and checkers, and the admission of their operators |
@@ -53,10 +53,10 @@ pub mod schedule;
 pub mod serving;
 mod settings;
 pub mod splits;
-mod stalls;
 mod standby;
 pub mod stores;
 pub mod tally;
+mod timeouts;
 pub mod troubles;
 pub mod tso;
 pub mod view;
@@ -226,7 +226,7 @@ impl PdOptions {
         self.silent_after * 2 / 3
     }
 
-    /// Returns the timeout of an automatic operator's step, unless that involves a snapshot.
+    /// Returns the timeout for an automatic operator's steps before its snapshot.
     fn step_timeout(&self) -> Duration {
         (self.tick * 20).max(Duration::from_secs(2))
     }

@@ -69,9 +69,9 @@ pub struct Operator {
     /// The members at the start of the current step.
     members: Members,
     made: Moment,
-    /// When it times out: at `last_deadline`, or sooner if it makes no progress.
+    /// The current deadline: `final_deadline`, or earlier during a short step.
     deadline: Moment,
-    last_deadline: Moment,
+    final_deadline: Moment,
     /// The Store of the Region's leader when the operator began.
     pub first_leader: StoreId,
     figures: Figures,
@@ -108,19 +108,24 @@ impl Operator {
         self.waits_for_dead_leader(report).map(|reason| (OperatorState::Cancelled, Some(reason)))
     }
 
-    /// Returns the deadline after `report`. Only a snapshot may take long, and the steps after it,
-    /// which occupy no Store. Any other step must be done by `soon`.
-    fn next_deadline(&self, report: &RegionReport, has_advanced: bool, soon: Moment) -> Moment {
+    /// Returns the deadline after `report`. Steps before the snapshot must finish by `step_deadline`,
+    /// and so must a snapshot that the leader has no space for.
+    fn next_deadline(
+        &self,
+        report: &RegionReport,
+        has_advanced: bool,
+        step_deadline: Moment,
+    ) -> Moment {
         let is_copy = |step: &Step| matches!(step, Step::CatchUp(_));
         let is_blocked = report.lacks_room && self.steps.get(self.done).is_some_and(is_copy);
         let has_reached_copy = self.steps.iter().take(self.done + 1).any(is_copy);
         if !self.is_limited() || (has_reached_copy && !is_blocked) {
-            return self.last_deadline;
+            return self.final_deadline;
         }
-        soon.min(if has_advanced { self.last_deadline } else { self.deadline })
+        step_deadline.min(if has_advanced { self.final_deadline } else { self.deadline })
     }
 
-    /// Returns the Store of the new replica, if that has yet to catch up.
+    /// Returns the new replica's Store until the replica has caught up.
     #[must_use]
     pub fn awaited_store(&self) -> Option<StoreId> {
         match self.steps.get(self.done)? {
@@ -338,14 +343,14 @@ impl Operators {
     }
 
     /// Advances the operator of the reported Region, if it has one. Returns whether a step is done.
-    /// A short step that begins now must be done by `soon`.
-    pub fn on_report(&mut self, report: &RegionReport, soon: Moment) -> bool {
+    /// A short step that begins now must be done by `step_deadline`.
+    pub fn on_report(&mut self, report: &RegionReport, step_deadline: Moment) -> bool {
         let region = report.region.id;
         let Some(operator) = self.running.get_mut(&region) else { return false };
         let (before, ended) = (operator.done, operator.advance(report));
         let has_advanced = operator.done > before;
         self.by_deadline.remove(&(operator.deadline, operator.id));
-        operator.deadline = operator.next_deadline(report, has_advanced, soon);
+        operator.deadline = operator.next_deadline(report, has_advanced, step_deadline);
         self.by_deadline.insert((operator.deadline, operator.id), region);
         operator.update_influence(Some(report.leader.store), &mut self.influence);
         if let Some((state, reason)) = ended {

@@ -17,8 +17,8 @@ const ROUTES_PER_TICK: usize = 256;
 const URGENT_ROUTES_PER_TICK: usize = 4096;
 /// The number of further routes on Stores that are silent or leaving.
 const LOST_ROUTES_PER_TICK: usize = 1024;
-/// The number of further routes whose operator has timed out.
-const STALLED_ROUTES_PER_TICK: usize = 32;
+/// The number of further routes among Regions whose repair has timed out.
+const TIMED_OUT_ROUTES_PER_TICK: usize = 32;
 /// A hot Region is asked for its load this often. By itself, it reports only large changes.
 const LOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// A leader that is awake reports more often than this. One that is silent has no load any more.
@@ -42,8 +42,8 @@ pub(super) struct Patrol {
     urgent: usize,
     /// The last Region looked at on each Store that is silent or leaving.
     lost: BTreeMap<StoreId, RegionId>,
-    /// The last stalled Region looked at.
-    stalled: RegionId,
+    /// The last Region looked at among those whose repair has timed out.
+    timed_out: RegionId,
     /// The last hot Region looked at, with its load.
     hot: (i64, RegionId),
     /// The Stores that have agreed to send the reports of all their leaders.
@@ -93,9 +93,9 @@ impl Serving {
         self.gather_routes(turn);
         self.refresh_loads(turn);
         let mut requests = REQUESTS_PER_TICK;
-        let (cursor, size) = (self.patrol.stalled, STALLED_ROUTES_PER_TICK);
-        let page: Vec<RegionId> = self.troubles.stalls.after(cursor).take(size).collect();
-        self.patrol.stalled = self.visit((&page, size), &mut requests, turn).unwrap_or(cursor);
+        let (cursor, size) = (self.patrol.timed_out, TIMED_OUT_ROUTES_PER_TICK);
+        let page: Vec<RegionId> = self.troubles.timeouts.after(cursor).take(size).collect();
+        self.patrol.timed_out = self.visit((&page, size), &mut requests, turn).unwrap_or(cursor);
         let lost = self.lost_stores(turn.now);
         self.patrol.lost.retain(|store, _| lost.contains(store));
         // Regions that cannot be repaired return again and again, and must not crowd out the others.

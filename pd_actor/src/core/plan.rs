@@ -149,7 +149,7 @@ pub(super) fn healthy(report: &RegionReport) -> impl Iterator<Item = Peer> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderCost {
     /// The Store is silent or cannot write, so a transfer would fail.
-    pub is_out: bool,
+    pub is_unavailable: bool,
     /// The Store should lead nothing.
     pub is_shunned: bool,
     /// The disk is full or nearly full.

@@ -6,7 +6,7 @@ use super::operators::Operator;
 use super::plan::{check_settled, healthy};
 use super::schedule::Draft;
 use super::serving::Serving;
-use super::stalls::Stalls;
+use super::timeouts::RepairTimeouts;
 use super::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -28,7 +28,7 @@ pub struct Troubles {
     /// Where and when new replicas died or ran out of space.
     failed: BTreeMap<(RegionId, StoreId), Moment>,
     pub(super) behind: ReplicaLag,
-    pub(super) stalls: Stalls,
+    pub(super) timeouts: RepairTimeouts,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ impl Troubles {
         remove_range(&mut self.failed, (region, StoreId(0))..=(region, StoreId(u64::MAX)));
         self.joint.remove(&region);
         self.behind.forget(region);
-        self.stalls.forget(region);
+        self.timeouts.forget(region);
     }
 
     /// Returns whether the replica was reported down and no single leader has since seen it stay up.
@@ -243,24 +243,24 @@ impl Serving {
         }
     }
 
-    /// Records how an operator has ended. After a repair times out, its Region yields to others. Its
-    /// new replica may continue, unless that lacks the space for a snapshot.
+    /// Records how an operator has ended. After a repair times out, its Region yields to others. The
+    /// new replica keeps catching up, unless its Store has no space for the snapshot.
     pub(super) fn note_outcome(&mut self, operator: &Operator, turn: &mut Turn<'_>) {
         let region = operator.region;
         if operator.state == OperatorState::Succeeded && operator.new_replica().is_some() {
-            self.troubles.stalls.forget(region);
+            self.troubles.timeouts.forget(region);
         }
         let is_repair = matches!(operator.origin.priority(), Priority::Normal | Priority::High)
             && operator.request.changes_members();
-        let has_stalled = is_repair && operator.state == OperatorState::TimedOut;
-        let Some(route) = self.routes.get(region).filter(|_| has_stalled) else { return };
+        let has_timed_out = is_repair && operator.state == OperatorState::TimedOut;
+        let Some(route) = self.routes.get(region).filter(|_| has_timed_out) else { return };
         let lacks_room = |store: &StoreId| !self.heard.has_room(*store, route.approximate_bytes);
         if let Some(store) = operator.awaited_store().filter(lacks_room) {
             self.troubles.note_failure(region, store, turn.now);
         }
         // The system Region is exempt from the limits.
         if region != SYSTEM_REGION {
-            self.troubles.stalls.note(region, turn.now);
+            self.troubles.timeouts.note(region, turn.now);
             self.request_report(region, turn);
         }
     }
@@ -281,7 +281,7 @@ impl Serving {
         let may_leave = self.operators.is_busy(region);
         let burdens = healthy(report).map(|peer| (view.burden(report, peer.store), peer));
         let others = burdens.filter(|(burden, peer)| {
-            let is_allowed = !burden.is_shunned || (may_leave && !burden.is_out);
+            let is_allowed = !burden.is_shunned || (may_leave && !burden.is_unavailable);
             peer.store != from && !burden.lacks_room && is_allowed
         });
         let (_, to) = others.min_by_key(|(burden, peer)| (*burden, peer.store))?;

@@ -78,8 +78,8 @@ impl<'a> View<'a> {
         !self.heard.is_alive(store, self.now, self.options.silent_after)
     }
 
-    /// Returns whether the first heartbeat of `store` to this PD leader is still expected.
-    pub(super) fn is_awaited(self, store: StoreId) -> bool {
+    /// Returns whether this PD leader is still waiting for the first heartbeat from `store`.
+    pub(super) fn awaits_first_heartbeat(self, store: StoreId) -> bool {
         let since = self.heard.since(store).unwrap_or(self.began);
         self.heard.stats(store).is_none() && self.now.since(since) < self.options.late_after()
     }
@@ -114,10 +114,10 @@ impl<'a> View<'a> {
     pub(super) fn burden(self, report: &RegionReport, store: StoreId) -> LeaderCost {
         let health = self.health(store);
         let leaders = self.routes.tally(store).leaders + self.operators.influence(store).leaders;
-        let is_out = health.is_stalled || self.is_silent(store);
+        let is_unavailable = health.is_stalled || self.is_silent(store);
         LeaderCost {
-            is_out,
-            is_shunned: is_out || health.is_stopping || self.eviction(store).is_some(),
+            is_unavailable,
+            is_shunned: is_unavailable || health.is_stopping || self.eviction(store).is_some(),
             is_full: health.is_full || !self.heard.has_room(store, 0),
             lacks_room: !self.heard.has_room(store, report.approximate_bytes),
             is_second_choice: !self.is_preferred(&report.region, store),
@@ -205,7 +205,7 @@ impl<'a> View<'a> {
             || self.health(store).is_stalled
     }
 
-    /// Returns whether too many voters are dead, stuck or unable to write for the Region to commit anything.
+    /// Returns whether at least half of the voters are dead, stuck or unable to write.
     pub(super) fn lacks_majority(self, report: &RegionReport) -> bool {
         let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         // A Region without a leader cannot say who is down. The patrol keeps asking it.

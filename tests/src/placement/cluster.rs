@@ -39,7 +39,7 @@ pub struct ModelStore {
     /// It sends heartbeats, but cannot write.
     pub is_stalled: bool,
     /// Other files leave at most this many bytes free.
-    pub most_free: u64,
+    pub max_free_bytes: u64,
     pub quarantined: BTreeSet<RegionId>,
     pub bytes: u64,
     pub replicas: BTreeSet<RegionId>,
@@ -63,7 +63,7 @@ impl ModelStore {
             slow_score: 0,
             died: None,
             is_stalled: false,
-            most_free: u64::MAX,
+            max_free_bytes: u64::MAX,
             quarantined: BTreeSet::new(),
             bytes: 0,
             replicas: BTreeSet::new(),

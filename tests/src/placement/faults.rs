@@ -8,7 +8,7 @@ use troupe_types::{Peer, PeerRole, RegionId, StoreId};
 impl ModelStore {
     /// Returns the capacity and the free bytes of its disk.
     pub(super) fn space(&self) -> (u64, u64) {
-        (self.capacity, self.capacity.saturating_sub(self.bytes).min(self.most_free))
+        (self.capacity, self.capacity.saturating_sub(self.bytes).min(self.max_free_bytes))
     }
 
     /// Returns whether it can create or receive a snapshot of `bytes`.
@@ -33,7 +33,7 @@ impl Cluster {
     /// Restarts a Store with a working disk. Its quarantined replicas stay so.
     pub fn heal(&mut self, id: StoreId) {
         let store = self.store(id);
-        (store.died, store.is_stalled, store.most_free) = (None, false, u64::MAX);
+        (store.died, store.is_stalled, store.max_free_bytes) = (None, false, u64::MAX);
         self.due.extend(&self.stores[&id].replicas);
     }
 

@@ -1,4 +1,4 @@
-//! Breaks Stores and replicas at random. PD must repair every Region that can be repaired, however
+//! Breaks Stores and replicas at random. PD must repair every Region that can be repaired, even if
 //! many others cannot.
 use super::*;
 use troupe_actors::runtime::env::Rngs;
@@ -7,11 +7,12 @@ use troupe_types::{Peer, SYSTEM_REGION};
 
 const SEEDS: u64 = 60;
 const REGIONS: u64 = 24;
-/// Every sixth Region is too large for a snapshot on a disk with [`TIGHT`] bytes free.
-const LARGE: u64 = 600 * MIB;
-const TIGHT: u64 = 1400 * MIB;
-/// The seconds that PD gets for all repairs.
-const REPAIR_TIME: u64 = 1500;
+/// The size of every sixth Region.
+const LARGE_REGION_BYTES: u64 = 600 * MIB;
+/// Too little free space for a snapshot of a large Region.
+const TIGHT_FREE_BYTES: u64 = 1400 * MIB;
+/// The time limit for all repairs.
+const REPAIR_SECS: u64 = 1500;
 
 struct Run {
     cluster: Cluster,
@@ -32,7 +33,7 @@ impl Run {
         let count = rng.between(3, 6);
         let mut cluster = Cluster::new(options, plain(usize::try_from(count).unwrap()));
         cluster.fill(REGIONS, |number| {
-            let bytes = if number % 6 == 0 { LARGE } else { 20 * MIB };
+            let bytes = if number % 6 == 0 { LARGE_REGION_BYTES } else { 20 * MIB };
             (bytes, (0..3).map(|at| (number / 2 + at) % count + 1).collect())
         });
         cluster.run(30);
@@ -43,7 +44,7 @@ impl Run {
         let (cluster, rng) = (&mut self.cluster, &mut *self.rng);
         let store = StoreId(rng.between(0, cluster.stores.len() as u64) + 1);
         let replicas = cluster.stores[&store].replicas.iter().copied();
-        let some: Vec<RegionId> = replicas.filter(|_| rng.between(0, 3) == 0).collect();
+        let affected: Vec<RegionId> = replicas.filter(|_| rng.between(0, 3) == 0).collect();
         let action = match rng.between(0, 14) {
             0..=2 => format!("join {}", cluster.join(ModelStore::new(&[]))),
             3..=4 => {
@@ -55,16 +56,19 @@ impl Run {
                 format!("stall {store}")
             }
             6 => {
-                cluster.store(store).most_free = 100 * MIB;
-                some.iter().for_each(|region| cluster.leave_behind(*region, store));
+                cluster.store(store).max_free_bytes = 100 * MIB;
+                affected.iter().for_each(|region| cluster.leave_behind(*region, store));
                 format!("fill {store}")
             }
             7 => {
-                cluster.stores.values_mut().for_each(|it| it.most_free = it.most_free.min(TIGHT));
+                cluster
+                    .stores
+                    .values_mut()
+                    .for_each(|it| it.max_free_bytes = it.max_free_bytes.min(TIGHT_FREE_BYTES));
                 format!("nearly fill all, join {}", cluster.join(ModelStore::new(&[])))
             }
             8 => {
-                some.iter().for_each(|region| cluster.quarantine(*region, store));
+                affected.iter().for_each(|region| cluster.quarantine(*region, store));
                 format!("quarantine on {store}")
             }
             9 => {
@@ -94,7 +98,7 @@ impl Run {
         self.cluster.run(pause);
     }
 
-    /// Without a majority of the system Region there would be no PD, so this undoes its faults.
+    /// Heals the system Region if it has lost its majority, because PD cannot run without one.
     fn keep_pd_running(&mut self) {
         let system = self.cluster.regions[&SYSTEM_REGION].clone();
         if !self.cluster.can_commit(&system) {
@@ -106,27 +110,30 @@ impl Run {
         }
     }
 
-    /// Returns whether `store` could take any replica.
-    fn is_sound(&self, store: StoreId) -> bool {
+    /// Returns whether `store` can accept a replica of any size.
+    fn can_accept_replicas(&self, store: StoreId) -> bool {
         let it = &self.cluster.stores[&store];
         it.died.is_none()
             && !it.is_stalled
-            && it.most_free == u64::MAX
+            && it.max_free_bytes == u64::MAX
             && !self.leaving.contains(&store)
     }
 
-    /// Returns what PD has failed to do for the Region, although it was possible.
+    /// Returns a defect of the Region that PD could have repaired.
     fn defect(&self, it: &ModelRegion) -> Option<&'static str> {
         let cluster = &self.cluster;
         let is_current = |peer: &Peer| cluster.is_current(it, *peer);
         let has_room = |peer: &Peer| cluster.stores[&peer.store].has_room(it.bytes);
         let has_source = it.voters().any(|peer| is_current(&peer) && has_room(&peer));
-        let is_free = |store: &StoreId| match it.region.peer_on(*store) {
+        let can_take_voter = |store: &StoreId| match it.region.peer_on(*store) {
             Some(peer) => peer.role == PeerRole::Learner && is_current(&peer),
             None => true,
         };
-        let has_target = cluster.stores.keys().any(|store| self.is_sound(*store) && is_free(store));
-        // An idle Region does not notice a stalled Store.
+        let has_target = cluster
+            .stores
+            .keys()
+            .any(|store| self.can_accept_replicas(*store) && can_take_voter(store));
+        // A voter on a stalled Store is not lost, because an idle Region never writes to it.
         let is_lost = |peer: Peer| !is_current(&peer) && !cluster.stores[&peer.store].is_stalled;
         if !(cluster.can_commit(it) && has_source && has_target) {
             None
@@ -156,7 +163,7 @@ impl Run {
 
     fn check(&mut self) -> Result<(), String> {
         (0..8).for_each(|_| self.act());
-        let is_repaired = (0..REPAIR_TIME / QUIET).any(|_| {
+        let is_repaired = (0..REPAIR_SECS / QUIET).any(|_| {
             self.cluster.run(QUIET);
             self.first_defect().is_none()
         });

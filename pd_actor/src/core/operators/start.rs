@@ -177,7 +177,7 @@ impl Serving {
         let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
         let copying =
             if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
-        let last_deadline = turn.now.after(timeout).after(copying);
+        let final_deadline = turn.now.after(timeout).after(copying);
         let mut operator = Operator {
             id,
             region: report.region.id,
@@ -191,8 +191,8 @@ impl Serving {
             done: 0,
             members: members(&report.region),
             made: turn.now,
-            deadline: last_deadline,
-            last_deadline,
+            deadline: final_deadline,
+            final_deadline,
             first_leader: report.leader.store,
             figures: self.routes.figures(report.region.id),
             influence: Vec::new(),
@@ -200,8 +200,8 @@ impl Serving {
             reason: None,
         };
         if operator.is_limited() {
-            // The Region may have no leader.
-            operator.deadline = last_deadline.min(turn.now.after(self.options.step_timeout()));
+            // A Region without a leader never reports, so set the short deadline now.
+            operator.deadline = final_deadline.min(turn.now.after(self.options.step_timeout()));
         }
         let view = operator.view(turn.now);
         Ok((

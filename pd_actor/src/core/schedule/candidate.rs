@@ -56,7 +56,8 @@ impl<'a> Candidate<'a> {
             tuning: view.tuning(id),
             is_usable,
             is_steady: is_punctual && !is_new && !view.is_slow(id),
-            is_warming_up: (is_punctual && is_new && !health.is_full) || view.is_awaited(id),
+            is_warming_up: (is_punctual && is_new && !health.is_full)
+                || view.awaits_first_heartbeat(id),
             is_resting: view
                 .controller
                 .last_arrival(id)
@@ -97,8 +98,8 @@ impl<'a> Candidate<'a> {
         self.has_room(bytes) && self.used_permille(after) < limit * 10
     }
 
-    /// Returns how full the Store would be with replicas of `bytes` in all. Both estimates can be too
-    /// high: the disk's figures count other files, and the replicas' sizes ignore compression.
+    /// Returns how full the Store would be if its replicas totalled `bytes`. Uses the lower of two
+    /// estimates: disk usage includes other files, and replica sizes ignore compression.
     fn used_permille(&self, bytes: i64) -> i128 {
         let (capacity, bytes) = (i128::from(self.space.0), i128::from(bytes));
         if capacity == 0 {

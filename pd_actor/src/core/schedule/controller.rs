@@ -5,7 +5,7 @@ use crate::core::operators::{Intent, Operator};
 use crate::core::rows::{put, scatter_key, switch_key};
 use crate::core::rules::is_edge;
 use crate::core::serving::{Serving, refuse};
-use crate::core::stalls::Stalls;
+use crate::core::timeouts::RepairTimeouts;
 use crate::core::{Output, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -72,16 +72,16 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Takes the Regions for a round. Waiting ones get a share only `with_waiting`, and those that have
-    /// stalled most recently come last.
-    fn take(&mut self, with_waiting: bool, stalls: &Stalls) -> Arc<[RegionId]> {
+    /// Takes the Regions for a round. Includes waiting Regions only if `with_waiting` is set.
+    /// Regions that timed out most recently come last.
+    fn take(&mut self, with_waiting: bool, timeouts: &RepairTimeouts) -> Arc<[RegionId]> {
         let waiting = std::iter::from_fn(|| self.waiting.pop());
         let mut regions: BTreeSet<_> =
             waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
         let room = REGIONS_PER_ROUND - regions.len();
         regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
         let mut regions: Vec<RegionId> = regions.into_iter().collect();
-        regions.sort_by_key(|region| stalls.latest(*region));
+        regions.sort_by_key(|region| timeouts.latest(*region));
         // If checkers stop early, the same Regions must not always come last.
         let first = usize::from(regions.first() == Some(&SYSTEM_REGION));
         if self.early_stops > 0 && regions.len() > first {
@@ -121,7 +121,7 @@ pub struct Controller {
     has_progress: bool,
     /// A repair was held up by a limit, and balancing copies nothing until then.
     repairs_first_until: Moment,
-    /// Some work was held up by a limit, and stalled Regions yield to it until then.
+    /// Until this time, Regions that have timed out yield to work that a limit has delayed.
     contended_until: Moment,
     pub(in crate::core) cooldowns: Cooldowns,
     /// When each Store was last given a replica.
@@ -152,7 +152,7 @@ impl Controller {
         now < self.repairs_first_until
     }
 
-    pub(super) fn others_wait(&self, now: Moment) -> bool {
+    pub(super) fn is_contended(&self, now: Moment) -> bool {
         now < self.contended_until
     }
 
@@ -182,7 +182,7 @@ impl Serving {
         if is_suspect {
             self.controller.suspects.new.push(region);
         } else {
-            self.troubles.stalls.forget(region);
+            self.troubles.timeouts.forget(region);
         }
         if may_merge {
             self.controller.mergeable.new.push(region);
@@ -212,8 +212,8 @@ impl Serving {
             controller.next_balancing = now.after(self.options.round_gap * skipped);
             controller.next_comparison = now.after(self.options.tick * COMPARE_TICKS);
         }
-        let suspects = controller.suspects.take(has_progress, &self.troubles.stalls);
-        let mergeable = controller.mergeable.take(has_progress, &self.troubles.stalls);
+        let suspects = controller.suspects.take(has_progress, &self.troubles.timeouts);
+        let mergeable = controller.mergeable.take(has_progress, &self.troubles.timeouts);
         let task = |scheduler: Scheduler| {
             let regions = if scheduler == Scheduler::MergeRegions { &mergeable } else { &suspects };
             let has_work = match scheduler {

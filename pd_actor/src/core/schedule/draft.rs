@@ -141,8 +141,8 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Returns why a membership change should neither start nor queue for a limit: it would probably
-    /// occupy its Stores in vain.
+    /// Returns a reason to skip a membership change that would probably fail. A skipped change does
+    /// not queue for a limit.
     fn obstacle(
         &self,
         report: &RegionReport,
@@ -154,12 +154,13 @@ impl<'a> Draft<'a> {
             |store| report.region.peer_on(store).is_some_and(|it| report.pending.contains(&it.id));
         let awaits_snapshot = work.iter().any(|(to, it)| it.receiving > 0 && is_behind(*to));
         let has_room = |peer: Peer| view.heard.has_room(peer.store, report.approximate_bytes);
-        // The leader keeps trying without an operator. It may have more space than PD knows of.
+        // The leader retries without an operator, so it still succeeds if PD's figures are too low.
         if awaits_snapshot && !healthy(report).any(has_room) {
             Some("none of its voters has the disk space to create a snapshot")
         } else if view.is_unresponsive(region) {
             Some("it has not reported since its last operator timed out")
-        } else if view.is_yielding(region) && (must_wait || view.controller.others_wait(view.now)) {
+        } else if view.is_yielding(region) && (must_wait || view.controller.is_contended(view.now))
+        {
             Some("its last operator timed out, so other Regions go first")
         } else {
             None

@@ -432,7 +432,7 @@ fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     assert_eq!(groups[0].region.peer(old), None, "a new replica");
 }
 
-/// Regression: PD gave up for the sake of a Store that the rule allows no voter on.
+/// Regression: PD cancelled the rebuild in favour of a Store that the rule excludes.
 #[test]
 fn a_rebuild_in_place_continues_if_no_other_store_meets_the_rule() {
     let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3], 1)]);

@@ -579,7 +579,7 @@ fn the_heat_map_remembers_where_the_load_was() {
 
 /// Regression: the preview still counted the replica as down after it had moved it.
 #[test]
-fn a_preview_goes_on_after_it_has_replaced_a_voter_that_is_down() {
+fn a_preview_continues_after_replacing_a_down_voter() {
     let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3], 1));
     (1..).zip(["a", "b", "b", "c"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
     group.down = vec![group.region.peer_on(StoreId(3)).unwrap().id];

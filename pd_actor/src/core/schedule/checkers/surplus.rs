@@ -22,9 +22,9 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
         )));
     }
     // Which voter should go, or become a learner, depends on the state of their Stores.
-    if voters.places.iter().any(|place| view.is_awaited(place.store)) {
+    if voters.places.iter().any(|place| view.awaits_first_heartbeat(place.store)) {
         return Some(Finding::Obstacle(format!(
-            "{purpose}, but not all their Stores have reported"
+            "{purpose}, but PD is waiting for a heartbeat from a voter's Store"
         )));
     }
     let has_failed = |store| view.has_failed(report, store);

@@ -48,7 +48,7 @@ fn repairs_that_cannot_commit_do_not_starve_the_others() {
 }
 
 #[test]
-fn stalled_repairs_do_not_starve_less_urgent_work() {
+fn stuck_repairs_do_not_starve_less_urgent_work() {
     let (mut pd, (_, mut groups)) = (cluster(4), short_of_voters(3));
     pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
     groups.extend((20..40).map(|id| data(id, &[1, 2, 4], 1)));
@@ -57,7 +57,7 @@ fn stalled_repairs_do_not_starve_less_urgent_work() {
 }
 
 #[test]
-fn stalled_repairs_take_turns_while_nothing_else_waits() {
+fn stuck_repairs_take_turns_while_nothing_else_waits() {
     let (mut pd, mut groups) = short_of_voters(5);
     run(&mut pd, &mut groups, 5, 300);
     run(&mut pd, &mut groups, 4, 70);
@@ -101,9 +101,9 @@ fn no_repair_begins_while_a_majority_needs_a_snapshot_that_does_not_fit() {
     assert_eq!(views(&mut pd), []);
 }
 
-/// Regression: the Region grew for as long as it yielded.
+/// Regression: the split waited for a repair that could not start.
 #[test]
-fn a_region_that_yields_may_split() {
+fn an_unresponsive_region_may_split() {
     let (mut pd, mut groups) = short_of_voters(1);
     run(&mut pd, &mut groups, 1, 1);
     run(&mut pd, &mut [], 0, 30);
@@ -113,7 +113,7 @@ fn a_region_that_yields_may_split() {
 }
 
 #[test]
-fn a_snapshot_that_finds_space_after_all_gets_the_full_timeout() {
+fn the_full_timeout_returns_once_the_leader_has_space() {
     let (mut pd, mut groups) = short_of_voters(1);
     add_lagging_learner(&mut pd, &mut groups);
     send(RegionReport { lacks_room: true, ..groups[0].to_report() }, &mut pd);
