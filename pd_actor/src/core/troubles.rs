@@ -221,19 +221,21 @@ impl Serving {
             return;
         }
         let is_repair = operator.origin.priority() > Priority::Low;
-        let draft = Draft::hypothetical(self.view(turn.now));
-        // A rebuild in place has already removed the old voter.
-        let old =
-            from.filter(|from| *from != new.store).and_then(|from| report.region.peer_on(from));
-        let other = match (old, &operator.request) {
-            (Some(old), _) => draft.replacement(report, old),
-            (None, OperatorRequest::AddLearner { .. }) => {
-                draft.target(report, PeerRole::Learner, None)
+        if is_repair && !is_promoted {
+            let draft = Draft::hypothetical(self.view(turn.now));
+            // A rebuild in place has already removed the old voter.
+            let old =
+                from.filter(|from| *from != new.store).and_then(|from| report.region.peer_on(from));
+            let other = match (old, &operator.request) {
+                (Some(old), _) => draft.replacement(report, old),
+                (None, OperatorRequest::AddLearner { .. }) => {
+                    draft.target(report, PeerRole::Learner, None)
+                }
+                (None, _) => draft.target(report, PeerRole::Voter, None),
+            };
+            if other.is_none() {
+                return;
             }
-            (None, _) => draft.target(report, PeerRole::Voter, None),
-        };
-        if is_repair && !is_promoted && other.is_none() {
-            return;
         }
         let reason = format!("its new replica {} is down", new.id);
         turn.note(format!("cancelled the operator for Region {region}: {reason}"));
