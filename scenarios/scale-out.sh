@@ -32,8 +32,10 @@ step "import 16 MB, and let the leaders even out"
 import_rows 16000 1000
 wait_for_balance 3
 
-step "start eight writers on nodes 1 to 3, and move replicas at the pace of production"
-ctl config set schedule.snapshot-interval=1s
+# All nodes share one disk and a few cores, so each copy slows all of them. 4s is TiKV's default.
+interval=${SNAPSHOT_INTERVAL:-4s}
+step "start eight writers on nodes 1 to 3, and give a Store at most one new replica every $interval"
+ctl config set "schedule.snapshot-interval=$interval"
 LOAD_PAUSE=0.02 start_load
 wait_for_writes 5000
 normal=$(p99_since 100)

@@ -211,6 +211,14 @@ pub trait KvEngine: Send + Sync + 'static {
     /// error is fatal for the Store.
     fn make_durable(&self) -> Result<(), StorageError>;
 
+    /// Checks that a write would not wait for free space. May flush to find out.
+    ///
+    /// # Errors
+    /// See [`KvEngine::make_durable`].
+    fn check_free_space(&self) -> Result<(), StorageError> {
+        self.make_durable()
+    }
+
     /// Exports the [`Cf::DATA`] rows of `range` from `snapshot` to new SST files in `dir`, which
     /// must exist. A column family without rows produces no file.
     ///

@@ -278,6 +278,15 @@ impl KvEngine for RocksEngine {
         self.flush()
     }
 
+    fn check_free_space(&self) -> Result<(), StorageError> {
+        let _call = StorageCall::enter();
+        // Every flush adds files to level 0, and four of those start a compaction.
+        match self.has_plenty_of_space() {
+            true => self.write_once(&WriteBatch::default()),
+            false => self.flush(),
+        }
+    }
+
     fn export(
         &self,
         snapshot: &dyn KvSnapshot,

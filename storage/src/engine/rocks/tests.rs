@@ -262,6 +262,16 @@ fn a_small_range_is_freed_without_listing_all_files() {
     assert!(engine.get(Cf::Default, b"b").unwrap().is_some(), "the end of a range is excluded");
 }
 
+/// Regression test: moving a replica flushed three times just to check for a full disk.
+#[test]
+fn checking_for_space_flushes_only_if_space_is_short() {
+    let (engine, _dir) = open();
+    buffered(&engine, vec![put(Cf::Default, "a", "value")]);
+    engine.check_free_space().unwrap();
+    let is_flushed = engine.get_persisted(Cf::Default, b"a").unwrap().is_some();
+    assert_eq!(is_flushed, !engine.has_plenty_of_space());
+}
+
 /// Exports `rows` rows, starting at `k000000`, as a snapshot with many files.
 fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
     let (from, _dir) = open();

@@ -47,12 +47,12 @@ impl SharedExecutor {
         RwLockWriteGuard::map(self.0.write(), Mutex::get_mut)
     }
 
-    /// Flushes `engine`, then waits until the executor is free. On a full disk a write blocks, and
-    /// an apply thread with it, whereas a flush fails. The installer thread must not block, because
-    /// its next job may free the space.
+    /// Waits until the executor is free, or fails if the disk is full. On a full disk a write blocks,
+    /// and an apply thread with it. The installer thread must not block, because its next job may
+    /// free the space.
     pub fn lock_unless_full(&self, engine: &dyn KvEngine) -> Result<Exclusive<'_>, StorageError> {
         loop {
-            engine.make_durable()?;
+            engine.check_free_space()?;
             if let Some(executor) = self.0.try_write_for(Duration::from_secs(1)) {
                 return Ok(RwLockWriteGuard::map(executor, Mutex::get_mut));
             }
