@@ -109,7 +109,7 @@ pub struct LeaseRounds {
     next_pass_ms: u64,
     /// A local time and the oracle's time at that moment.
     given: Option<(Moment, u64)>,
-    /// When leases were last checked; 0 after a failure.
+    /// When leases were last checked; 0 after a failure or a clock jump.
     checked_ms: u64,
     /// This node's monotonic and wall clocks at the last check.
     clocks: Option<(Moment, UnixMillis)>,
@@ -172,13 +172,12 @@ impl LeaseRounds {
             let shown = Duration::from_millis(unix.get().saturating_sub(unix_then.get()));
             shown > moment.since(then) * 11 / 10 + MAX_CLOCK_GAIN
         });
-        if has_jumped {
-            // The jump may have come after `now_ms` was taken.
-            self.since_ms = now_ms.max(unix.get());
-        } else if now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
+        if has_jumped || now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
             self.since_ms = now_ms;
         }
-        self.checked_ms = now_ms;
+        // The jump may have come after `now_ms` was taken, so the next check ends an outage too. The
+        // wall clock cannot date the outage: the oracle never reaches it if PD's leader changes.
+        self.checked_ms = if has_jumped { 0 } else { now_ms };
     }
 
     /// Returns when a lease expires if it gets no more keepalives.
