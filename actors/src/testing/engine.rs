@@ -29,6 +29,7 @@ pub struct FaultyEngine {
     then: InjectedFailure,
     refusals: AtomicU32,
     flushes: AtomicU32,
+    space_checks: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
     /// Written at the start of the next export, after its view was taken.
     pub during_export: Mutex<Option<WriteBatch>>,
@@ -52,6 +53,7 @@ impl FaultyEngine {
             then,
             refusals: AtomicU32::new(0),
             flushes: AtomicU32::new(0),
+            space_checks: AtomicU32::new(0),
             freed: Mutex::default(),
             during_export: Mutex::default(),
             is_huge: AtomicBool::new(false),
@@ -66,6 +68,11 @@ impl FaultyEngine {
     /// Returns how many flushes have found free space.
     pub fn flushes(&self) -> u32 {
         self.flushes.load(Ordering::SeqCst)
+    }
+
+    /// Returns how many calls of `check_free_space` have found free space.
+    pub fn space_checks(&self) -> u32 {
+        self.space_checks.load(Ordering::SeqCst)
     }
 
     /// Returns the ranges whose files were removed.
@@ -122,6 +129,14 @@ impl KvEngine for FaultyEngine {
         }
         self.flushes.fetch_add(1, Ordering::SeqCst);
         self.inner.make_durable()
+    }
+
+    fn check_free_space(&self) -> Result<(), StorageError> {
+        if self.is_stalled() {
+            return self.check_space();
+        }
+        self.space_checks.fetch_add(1, Ordering::SeqCst);
+        Ok(())
     }
 
     fn export(

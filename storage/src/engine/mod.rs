@@ -235,8 +235,8 @@ pub trait KvEngine: Send + Sync + 'static {
     /// have passed [`verify_files`]. May take minutes; other ranges remain readable and writable.
     /// The call is idempotent and leaves `files` in place, so repeat it to recover from a crash.
     ///
-    /// The caller must prevent writes to `range`. Snapshots taken before the call keep their rows;
-    /// snapshots taken during the call may see any mix of old and new rows.
+    /// The caller must prevent writes to `range`, and make earlier ones durable. Snapshots taken before
+    /// the call keep their rows; snapshots taken during the call may see any mix of old and new rows.
     ///
     /// # Errors
     /// Returns [`StorageError::Inconsistent`] if a file is unusable. On [`StorageError::DiskFull`],

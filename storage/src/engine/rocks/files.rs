@@ -126,7 +126,10 @@ pub(super) fn replace(
 ) -> Result<(), StorageError> {
     let _replacing = Replacing::begin(engine, range);
     let used = used_families(engine, range)?;
-    clear(engine, range, &used, Vec::new())?;
+    // A new replica usually has nothing to clear, and every flush adds files to level 0.
+    if !used.is_empty() {
+        clear(engine, range, &used, Vec::new())?;
+    }
     let targets = files.iter().map(family).collect::<Result<Vec<_>, _>>()?;
     for cf in used.into_iter().filter(|cf| targets.contains(cf)) {
         compact(engine, cf, range);

@@ -272,6 +272,19 @@ fn checking_for_space_flushes_only_if_space_is_short() {
     assert_eq!(is_flushed, !engine.has_plenty_of_space());
 }
 
+/// Regression test: every new replica flushed once more, although it had no old rows to delete.
+#[test]
+fn a_snapshot_of_an_unused_range_does_not_flush() {
+    let (engine, dir) = open();
+    let (source, _source_dir) = open();
+    buffered(&source, vec![put(Cf::Default, "k1", "new")]);
+    let files = source.export(&*source.snapshot(), &range("k", "l"), dir.path()).unwrap();
+    buffered(&engine, vec![put(Cf::Default, "a", "before"), put(Cf::Default, "z", "after")]);
+    engine.replace_range(&range("k", "l"), &files).unwrap();
+    assert!(engine.get_persisted(Cf::Default, b"k1").unwrap().is_some());
+    assert!(engine.get_persisted(Cf::Default, b"a").unwrap().is_none());
+}
+
 /// Exports `rows` rows, starting at `k000000`, as a snapshot with many files.
 fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
     let (from, _dir) = open();

@@ -255,12 +255,13 @@ fn the_installer_does_not_wait_for_an_apply_thread_that_is_blocked_by_a_full_dis
     let _blocked = executor.lock();
     std::thread::scope(|scope| {
         let removal = scope.spawn(|| remove(&engine, &executor, RegionId(7), PeerId(101)));
-        while engine.flushes() == 0 {
+        while engine.space_checks() + engine.flushes() == 0 {
             std::thread::yield_now();
         }
         *engine.steps_left.lock().unwrap() = 0;
         assert!(matches!(removal.join().unwrap(), Err(StorageError::DiskFull)));
     });
+    assert_eq!(engine.flushes(), 0, "checking for space needs no flush");
 }
 
 /// Found by the simulator: a single panic halted the replica.
