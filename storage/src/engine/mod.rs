@@ -211,7 +211,7 @@ pub trait KvEngine: Send + Sync + 'static {
     /// error is fatal for the Store.
     fn make_durable(&self) -> Result<(), StorageError>;
 
-    /// Checks that a write would not wait for free space. May flush to find out.
+    /// Fails if writes are known to wait for free space. May flush to find out.
     ///
     /// # Errors
     /// See [`KvEngine::make_durable`].
@@ -235,8 +235,9 @@ pub trait KvEngine: Send + Sync + 'static {
     /// have passed [`verify_files`]. May take minutes; other ranges remain readable and writable.
     /// The call is idempotent and leaves `files` in place, so repeat it to recover from a crash.
     ///
-    /// The caller must prevent writes to `range`, and make earlier ones durable. Snapshots taken before
-    /// the call keep their rows; snapshots taken during the call may see any mix of old and new rows.
+    /// The caller must prevent writes to `range`. Earlier writes must be durable, because a range
+    /// without rows is not flushed. Snapshots taken before the call keep their rows; snapshots taken
+    /// during the call may see any mix of old and new rows.
     ///
     /// # Errors
     /// Returns [`StorageError::Inconsistent`] if a file is unusable. On [`StorageError::DiskFull`],

@@ -10,7 +10,7 @@
 //! | buffered write | memtables only |
 //! | synced write | memtables, then a blocking flush of all column families |
 //! | `make_durable` | a blocking flush of all column families |
-//! | `check_free_space` | an empty write, and a flush only if the disk is nearly full |
+//! | `check_free_space` | an empty write, and a flush unless the disk has plenty of space |
 //! | `get_persisted` | a read that skips the memtables |
 //!
 //! Compactions of the write column family drop MVCC garbage (see [`collect`]). Garbage that a
@@ -282,7 +282,7 @@ impl KvEngine for RocksEngine {
     fn check_free_space(&self) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
         // RocksDB notices a full disk only when it writes a file. But every flush adds files to
-        // level 0, and four of those start a compaction.
+        // level 0, and four of those start a compaction, so flush only if space may run out.
         match self.has_plenty_of_space() {
             true => self.write_once(&WriteBatch::default()),
             false => self.flush(),

@@ -165,7 +165,7 @@ impl LeaseRounds {
     }
 
     /// Records a check of the leases, and detects an outage or a forward jump since the previous one.
-    /// The oracle runs on this node and follows its wall clock. The oracle's own time is no measure of a
+    /// The oracle normally runs on this node and follows its wall clock. Its own time is no measure of a
     /// jump, because it advances in steps while the wall clock lags.
     fn record_check(&mut self, now_ms: u64, (moment, unix): (Moment, UnixMillis)) {
         let has_jumped = self.clocks.replace((moment, unix)).is_some_and(|(then, unix_then)| {
@@ -175,8 +175,8 @@ impl LeaseRounds {
         if has_jumped || now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
             self.since_ms = now_ms;
         }
-        // The jump may have come after `now_ms` was taken, so the next check ends an outage too. The
-        // wall clock cannot date the outage: the oracle never reaches it if PD's leader changes.
+        // `now_ms` may predate the jump, so the next check restarts the grace period. Do not start it at
+        // the wall clock's time: if PD's leader changes, the new oracle does not follow this node's jump.
         self.checked_ms = if has_jumped { 0 } else { now_ms };
     }
 

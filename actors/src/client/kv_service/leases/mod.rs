@@ -29,7 +29,7 @@
 //!   rescanning deleted rows.
 //! * **After an outage, every lease gets its full TTL again, up to 10 minutes.** While PD or the
 //!   leases' Region is unavailable, keepalives and rounds both fail, so a failed round counts as an
-//!   outage. So does a 3 s gap between checks, caused by a clock jump or a new expirer. A leader
+//!   outage. So do a 3 s gap between checks, a new expirer and a forward clock jump. A leader
 //!   without a quorum accepts no keepalives but serves reads for a few seconds, so every check also
 //!   writes while short leases exist. Without the cap, frequent outages would keep the long leases
 //!   of dead holders alive forever.

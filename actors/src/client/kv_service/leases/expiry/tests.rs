@@ -16,7 +16,7 @@ fn a_jump_during_a_check_starts_the_grace_period_after_it() {
     assert_eq!(grace_after(&[(10_000, 10_000), (11_000, 12_800), (13_800, 13_800)]), 13_800);
 }
 
-/// Regression: the node lost PD's leadership, and its leases were next checked an hour later.
+/// Regression: a node's clock jumped as it lost PD's leadership, and leases expired that much later.
 #[test]
 fn a_jump_that_the_oracle_does_not_follow_does_not_extend_leases() {
     let checks = [(10_000, 10_000), (11_000, 3_611_000), (12_000, 3_612_000), (13_000, 3_613_000)];
