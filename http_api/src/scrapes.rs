@@ -3,7 +3,8 @@ use crate::error::Problem;
 use crate::gate::answer::offload_with;
 use crate::gate::call::Call;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// A waiting request's connection cannot be evicted, so this must stay well below the number of
@@ -29,15 +30,14 @@ impl Scrapes {
     /// Renders the metrics on another thread. If too many requests are waiting for that, returns the
     /// latest result instead, so that monitoring keeps working during a flood.
     pub async fn text(&self, call: &Call) -> Result<Bytes, Problem> {
-        let latest = || self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let Ok(_place) = self.places.try_acquire() else {
             let busy = || call.state.admission.refuse("requests for metrics", MAX_SCRAPES as u64);
-            return latest().clone().ok_or_else(busy);
+            return self.latest.lock().clone().ok_or_else(busy);
         };
         let state = call.state.clone();
         let render = move || Ok(Bytes::from(state.metrics.render(&state)));
         let text = offload_with(&self.rendering, call, render).await?;
-        *latest() = Some(text.clone());
+        *self.latest.lock() = Some(text.clone());
         Ok(text)
     }
 }

@@ -15,9 +15,10 @@
 //! only if all waiters together hold at most a quarter of the limit. The rest is left for requests
 //! that can make progress.
 use crate::runtime::env::Env;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use troupe_types::Moment;
@@ -131,11 +132,7 @@ impl MemoryLimit {
     /// Returns the total size of all shares.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.held().all
-    }
-
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock().all
     }
 
     fn full(&self) -> String {
@@ -258,7 +255,7 @@ impl MemoryShare {
         returned: &Notify,
         env: &Env,
     ) -> Result<(), String> {
-        let by_others = self.limit.held().waiting.saturating_sub(self.bytes());
+        let by_others = self.limit.held.lock().waiting.saturating_sub(self.bytes());
         if by_others.saturating_add(bytes) > self.limit.max {
             return Err(self.limit.full());
         }
@@ -277,7 +274,7 @@ impl MemoryShare {
     pub fn wait_for_lock(self: &Arc<Self>) -> Result<Waiting, String> {
         let (waiting, limit) = (self.begin_wait(), &self.limit);
         let is_small = self.bytes() <= SMALL || self.holder == Holder::Node;
-        if is_small || limit.held().waiting <= limit.max / LOCK_WAIT_DIVISOR {
+        if is_small || limit.held.lock().waiting <= limit.max / LOCK_WAIT_DIVISOR {
             return Ok(waiting);
         }
         let MemoryLimit { max, setting, .. } = &**limit;
@@ -288,7 +285,7 @@ impl MemoryShare {
 
     /// Marks the request as waiting until the guard is dropped.
     fn begin_wait(self: &Arc<Self>) -> Waiting {
-        let mut held = self.limit.held();
+        let mut held = self.limit.held.lock();
         if self.waits.fetch_add(1, Ordering::Relaxed) == 0 {
             held.waiting += self.bytes();
         }
@@ -315,7 +312,7 @@ impl MemoryShare {
 
     /// Sets the size to `bytes` if the total stays within `max`. Shrinking always succeeds.
     fn set(&self, bytes: u64, max: u64) -> bool {
-        let mut held = self.limit.held();
+        let mut held = self.limit.held.lock();
         let before = self.bytes();
         let after = held.all - before + bytes;
         if bytes > before.max(self.limit.small) && after > max && self.holder != Holder::Node {
@@ -360,7 +357,7 @@ pub struct Waiting(Arc<MemoryShare>);
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut held = self.0.limit.held();
+        let mut held = self.0.limit.held.lock();
         if self.0.waits.fetch_sub(1, Ordering::Relaxed) == 1 {
             held.waiting -= self.0.bytes();
         }

@@ -7,11 +7,12 @@ use super::server::ServerParts;
 use super::service::NodeService;
 use super::wire::proto::node_server::NodeServer;
 use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tonic::body::Body;
@@ -33,17 +34,13 @@ const MAX_UNVERIFIED: usize = 64;
 pub(super) struct UnverifiedConnections(Mutex<VecDeque<(SocketAddr, std::net::TcpStream)>>);
 
 impl UnverifiedConnections {
-    fn list(&self) -> MutexGuard<'_, VecDeque<(SocketAddr, std::net::TcpStream)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a new connection. If there are too many, the oldest is shut down.
     ///
     /// # Errors
     /// Fails if the client has disconnected or the process is out of file descriptors.
     pub(super) fn add(&self, socket: &TcpStream) -> std::io::Result<()> {
         let handle = socket.as_fd().try_clone_to_owned()?.into();
-        let mut list = self.list();
+        let mut list = self.0.lock();
         list.push_back((socket.peer_addr()?, handle));
         if list.len() > MAX_UNVERIFIED
             && let Some((_, oldest)) = list.pop_front()
@@ -55,7 +52,7 @@ impl UnverifiedConnections {
     }
 
     fn remove(&self, address: SocketAddr) {
-        self.list().retain(|(other, _)| *other != address);
+        self.0.lock().retain(|(other, _)| *other != address);
     }
 }
 

@@ -3,8 +3,8 @@ use super::link::stream::{client, connect, describe};
 use super::options::TransportOptions;
 use super::port::TransportError;
 use super::wire::proto::node_client::NodeClient;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -19,10 +19,6 @@ impl Channels {
         Self { options, open: Mutex::default() }
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<String, Channel>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns a client for `address`, connecting if necessary.
     ///
     /// # Errors
@@ -31,13 +27,13 @@ impl Channels {
         &self,
         address: &str,
     ) -> Result<NodeClient<Channel>, TransportError> {
-        let known = self.table().get(address).cloned();
+        let known = self.open.lock().get(address).cloned();
         let channel = match known {
             Some(channel) => channel,
             None => {
                 let made = connect(address, &self.options).await;
                 let channel = made.map_err(|why| TransportError::Unreachable { why })?;
-                self.table().insert(address.to_owned(), channel.clone());
+                self.open.lock().insert(address.to_owned(), channel.clone());
                 channel
             }
         };
@@ -56,7 +52,7 @@ impl Channels {
             | Code::DataLoss
             | Code::Unimplemented => TransportError::Refused { why },
             _ => {
-                self.table().remove(address);
+                self.open.lock().remove(address);
                 TransportError::Broken { why }
             }
         }

@@ -1,19 +1,15 @@
 //! Tracks reads served for another node, so they can be cancelled if that node abandons them.
 use futures::future::{AbortHandle, Abortable};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// One stream's in-flight reads, keyed by request id.
 #[derive(Clone, Default)]
 pub(super) struct Reads(Arc<Mutex<BTreeMap<u64, AbortHandle>>>);
 
 impl Reads {
-    fn table(&self) -> MutexGuard<'_, BTreeMap<u64, AbortHandle>> {
-        // Poisoning is harmless: no operation leaves the map partly updated.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs `read` and returns its result, or `None` if it is abandoned.
     pub(super) fn run<F: Future>(
         &self,
@@ -21,7 +17,7 @@ impl Reads {
         read: F,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
         let (handle, registration) = AbortHandle::new_pair();
-        self.table().insert(id, handle);
+        self.0.lock().insert(id, handle);
         let entry = Entry { reads: self.clone(), id };
         async move {
             let _entry = entry;
@@ -31,7 +27,7 @@ impl Reads {
 
     /// Cancels these reads. Ignores requests that have finished or are not reads.
     pub(super) fn abandon(&self, ids: &[u64]) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         let abandoned: Vec<AbortHandle> = ids.iter().filter_map(|id| table.remove(id)).collect();
         drop(table);
         abandoned.iter().for_each(AbortHandle::abort);
@@ -46,6 +42,6 @@ struct Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.reads.table().remove(&self.id);
+        self.reads.0.lock().remove(&self.id);
     }
 }

@@ -10,9 +10,10 @@ use crate::replica::snapshot::limiter::TokenBucket;
 use crate::runtime::env::Env;
 use bytes::{Bytes, BytesMut};
 use futures::future::{Either, select};
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
@@ -155,7 +156,7 @@ impl SnapshotSender {
     async fn pace(&self, bytes: usize) {
         let now = self.env.now();
         let wait = {
-            let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut bucket = self.bucket.lock();
             bucket.take(now, bytes as u64)
         };
         if !wait.is_zero() {

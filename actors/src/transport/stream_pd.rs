@@ -7,9 +7,10 @@ use super::port::TransportError;
 use super::runtime::{Identity, NetRuntime};
 use super::wire::{self, proto};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use troupe_types::pd::PdResult;
@@ -48,7 +49,7 @@ impl TimestampStreams {
     }
 
     fn asks(&self, address: &str) -> PdCallSender {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some(asks) = open.get(address).filter(|asks| !asks.is_closed()) {
             return asks.clone();
         }

@@ -9,11 +9,12 @@ use super::places::{Slot, Slots};
 use actix_web::dev::ServiceRequest;
 use actix_web::rt::net::TcpStream;
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, Shutdown};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
 use troupe_config::HttpConfig;
@@ -65,14 +66,6 @@ pub struct Connection {
 }
 
 impl Connection {
-    fn phase(&self) -> MutexGuard<'_, Phase> {
-        self.phase.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn place(&self) -> MutexGuard<'_, Option<Slot>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns when the connection became eligible for eviction, or `None` if it is not eligible.
     fn waits_since(&self, phase: Phase, now: Moment) -> Option<Moment> {
         let since = match phase {
@@ -84,7 +77,7 @@ impl Connection {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        matches!(*self.phase(), Phase::Idle(_))
+        matches!(*self.phase.lock(), Phase::Idle(_))
     }
 
     /// Returns whether the node is waiting for a request, or for more of its body.
@@ -97,14 +90,14 @@ impl Connection {
     }
 
     pub(super) fn is_evicted(&self) -> bool {
-        self.place().is_none()
+        self.place.lock().is_none()
     }
 
     /// Evicts this connection if it has kept the node waiting since `then`. Otherwise returns since
     /// when it has, if it does.
     pub(super) fn evict_if_waiting(&self, then: Moment, now: Moment) -> Result<(), Option<Moment>> {
         // Held throughout, so that a request that begins meanwhile sees the eviction.
-        let phase = self.phase();
+        let phase = self.phase.lock();
         match self.waits_since(*phase, now) {
             Some(since) if since <= then => {}
             later => return Err(later),
@@ -114,7 +107,7 @@ impl Connection {
     }
 
     fn evict_in(&self, phase: Phase) {
-        drop(self.place().take());
+        drop(self.place.lock().take());
         let how = match phase {
             Phase::Sending { .. } => Shutdown::Both,
             // A request that has just arrived is answered as busy; one with an incomplete body fails.
@@ -126,7 +119,7 @@ impl Connection {
     /// Returns whether the client has timed out.
     fn is_late(&self, now: Moment, timeout: Duration) -> bool {
         let timeout = if self.is_evicted() { EVICTED_CLOSE_TIMEOUT } else { timeout };
-        match *self.phase() {
+        match *self.phase.lock() {
             Phase::Idle(since) => now.since(since) > timeout,
             Phase::Working => false,
             Phase::Sending { until, .. } => now > until,
@@ -180,7 +173,7 @@ impl RequestGuard {
 
     /// Records what the connection is waiting for.
     pub fn enter(&self, phase: Phase) {
-        *self.0.phase() = phase;
+        *self.0.phase.lock() = phase;
     }
 }
 

@@ -5,10 +5,11 @@
 //! each is indexed by the last time it was known to be busy. Eviction checks only the first entry,
 //! and reinserts it if that connection has been active since.
 use super::connection::Connection;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use troupe_types::Moment;
 
@@ -40,10 +41,6 @@ impl Slots {
         Arc::new(Self { max, taken: AtomicUsize::new(0), open: Mutex::default() })
     }
 
-    fn open(&self) -> MutexGuard<'_, BTreeMap<EvictionKey, Weak<Connection>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a slot, evicting another connection if necessary. Returns `None` if all are busy.
     pub(super) fn take(self: &Arc<Self>, now: Moment) -> Option<Slot> {
         let grown = |taken: usize| (taken < self.max).then_some(taken + 1);
@@ -64,12 +61,12 @@ impl Slots {
     /// Registers a new connection.
     pub(super) fn note(&self, now: Moment, connection: &Arc<Connection>) {
         let address = Arc::as_ptr(connection) as usize;
-        self.open().insert((now, address), Arc::downgrade(connection));
+        self.open.lock().insert((now, address), Arc::downgrade(connection));
     }
 
     /// Evicts the connection that has kept the node waiting longest. Returns `false` if none has.
     fn evict_one(&self, now: Moment) -> bool {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         while let Some(first) = open.first_entry().filter(|first| first.key().0 <= now) {
             let ((noted, address), weak) = first.remove_entry();
             let Some(connection) = weak.upgrade() else { continue };
@@ -85,13 +82,13 @@ impl Slots {
 
     /// Returns the number of slots held by `client`.
     pub(super) fn of_client(&self, client: Option<IpAddr>) -> usize {
-        let open = self.open();
+        let open = self.open.lock();
         let connections = open.values().filter_map(Weak::upgrade);
         connections.filter(|it| it.client() == client && !it.is_evicted()).count()
     }
 
     /// Removes closed connections, and those for which `ends` returns true.
     pub(super) fn sweep(&self, ends: impl Fn(&Connection) -> bool) {
-        self.open().retain(|_, connection| connection.upgrade().is_some_and(|it| !ends(&it)));
+        self.open.lock().retain(|_, connection| connection.upgrade().is_some_and(|it| !ends(&it)));
     }
 }

@@ -1,8 +1,9 @@
 //! Tracks clients that hold memory while the node waits for them to send a body or read a response.
 //! When memory runs out, the client that has kept the node waiting longest is evicted.
 use super::connection::Connection;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_types::Moment;
@@ -24,14 +25,10 @@ struct Client {
 pub(super) struct Waiting(Mutex<BTreeMap<WaitKey, Client>>);
 
 impl Waiting {
-    fn clients(&self) -> MutexGuard<'_, BTreeMap<WaitKey, Client>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Evicts the client that has stalled longest. Returns `false` if none is eligible.
     pub(super) fn cut_off(&self, now: Moment) -> bool {
         let longest = {
-            let mut clients = self.clients();
+            let mut clients = self.0.lock();
             let Some(first) = clients.first_entry() else { return false };
             let (since, _) = *first.key();
             if now.since(since) < EVICTION_GRACE {
@@ -65,13 +62,13 @@ impl Wait {
             return None;
         }
         let since = (since, Arc::as_ptr(memory) as usize);
-        waiting.clients().insert(since, Client { memory: memory.clone(), connection });
+        waiting.0.lock().insert(since, Client { memory: memory.clone(), connection });
         Some(Self { waiting: waiting.clone(), since })
     }
 }
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        self.waiting.clients().remove(&self.since);
+        self.waiting.0.lock().remove(&self.since);
     }
 }

@@ -28,14 +28,15 @@ use crate::error::StorageError;
 use crate::failure::StorageCall;
 use bytes::Bytes;
 use collect::Garbage;
+use parking_lot::Mutex;
 use rocksdb::{
     ColumnFamily, DB, DBPinnableSlice, DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Range,
     ReadOptions, ReadTier, WriteOptions, properties,
 };
 use snapshot::OwnedSnapshot;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::{KeyRange, Timestamp};
 
@@ -102,13 +103,9 @@ impl RocksEngine {
         handle(&self.db, cf)
     }
 
-    fn lock_records(&self) -> MutexGuard<'_, Vec<KeyRange>> {
-        self.records_lock.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Like [`RocksEngine::write_buffered`], for batches that depend on stored records.
     fn write_conditional(&self, batch: WriteBatch) -> Result<(), StorageError> {
-        let _guard = self.lock_records();
+        let _guard = self.records_lock.lock();
         let batch = batch.resolve_conditions(|key| Ok(self.get(Cf::Write, key)?.is_some()))?;
         self.write_buffered(batch)
     }

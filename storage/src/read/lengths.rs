@@ -10,9 +10,9 @@
 use super::read;
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
+use parking_lot::{Mutex, MutexGuard};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use troupe_types::command::{SMALL_READ, SMALL_VALUE};
 use troupe_types::txn::TxnValue;
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
@@ -86,7 +86,7 @@ impl Lengths {
         let mut hasher = DefaultHasher::new();
         (&range.start, &range.end).hash(&mut hasher);
         let place = hasher.finish() as usize % CACHE_SLOTS;
-        self.0[place].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[place].lock()
     }
 }
 

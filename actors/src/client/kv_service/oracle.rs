@@ -2,7 +2,8 @@
 use super::region_client::RegionClient;
 use super::{CallOptions, ServiceError};
 use crate::runtime::trace;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::Consistency;
@@ -36,11 +37,11 @@ impl Oracle {
             .await?
         {
             PdReply::Timestamps { last, .. } => {
-                let mut newest = self.newest();
+                let mut newest = self.newest.lock();
                 if newest.is_none_or(|newest| newest.ts < last) {
                     *newest =
                         Some(Newest { ts: last, requested_at, received_at: self.client.now() });
-                    *self.observed() = None;
+                    *self.observed.lock() = None;
                 }
                 Ok(last)
             }
@@ -58,7 +59,7 @@ impl Oracle {
         // A read at a future timestamp would not be repeatable.
         // No replica has resolved one, so a stale read need not ask.
         let is_past = matches!(options.consistency, Consistency::Stale { .. })
-            || self.newest().is_some_and(|newest| at <= newest.ts);
+            || self.newest.lock().is_some_and(|newest| at <= newest.ts);
         if is_past || at <= self.timestamp(options).await? {
             return Ok(at);
         }
@@ -70,7 +71,7 @@ impl Oracle {
     /// Estimates the oracle's time from the latest timestamp received.
     pub(super) fn cluster_time(&self) -> UnixMillis {
         let env = &self.client.env;
-        match *self.newest() {
+        match *self.newest.lock() {
             Some(newest) => {
                 UnixMillis(newest.ts.physical_ms() + ms_between(newest.received_at, env.now()))
             }
@@ -80,21 +81,21 @@ impl Oracle {
 
     /// Like [`Oracle::cluster_time`], but errs on the late side. Returns `None` before the first timestamp.
     pub(super) fn latest_time(&self) -> Option<UnixMillis> {
-        let own = self.newest().map(|it| (it.ts.physical_ms(), it.requested_at))?;
+        let own = self.newest.lock().map(|it| (it.ts.physical_ms(), it.requested_at))?;
         let advance = |(ms, at): (u64, Moment)| ms + ms_between(at, self.client.now());
-        Some(UnixMillis(advance(own).max(self.observed().map_or(0, advance))))
+        Some(UnixMillis(advance(own).max(self.observed.lock().map_or(0, advance))))
     }
 
     /// Takes note of `ts`, which another node has received. It reveals a jump of the oracle's clock.
     pub(super) fn observe(&self, ts: Timestamp) {
         if self.latest_time().is_some_and(|now| now.get() < ts.physical_ms()) {
-            *self.observed() = Some((ts.physical_ms(), self.client.now()));
+            *self.observed.lock() = Some((ts.physical_ms(), self.client.now()));
         }
     }
 
     /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.
     pub(super) fn has_reached(&self, end: UnixMillis) -> Option<bool> {
-        self.newest().and_then(|newest| newest.has_reached(end, self.client.now()))
+        self.newest.lock().and_then(|newest| newest.has_reached(end, self.client.now()))
     }
 
     /// Returns whether the expiry time `end` has passed. Queries the oracle only if `end` is near,
@@ -112,14 +113,6 @@ impl Oracle {
             Ok(now) => end.get() <= now.physical_ms(),
             Err(_) => end <= self.cluster_time(),
         }
-    }
-
-    fn observed(&self) -> MutexGuard<'_, Option<(u64, Moment)>> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn newest(&self) -> MutexGuard<'_, Option<Newest>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,7 +5,8 @@ use super::region_client::{
 };
 use super::resolver::{LockResolver, ReadContext};
 use super::{CallOptions, ScanOptions, ScanPage, ServedBy, ServiceError, TxnScanPage};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use troupe_types::request::Consistency;
 use troupe_types::txn::{LockInfo, TxnRow, TxnValue};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
@@ -129,8 +130,7 @@ impl SnapshotReader {
         quota: Quota,
         options: &CallOptions,
     ) -> Result<Group<TxnRow>, ServiceError> {
-        let known = || known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut context = known().clone();
+        let mut context = known.lock().clone();
         let (mut read, mut causes) = (Group::unread(left), Causes::default());
         while let Some(first) = read.left.first()
             && !read.is_full
@@ -160,7 +160,7 @@ impl SnapshotReader {
             }
             if !locks.is_empty() {
                 self.resolver.unblock_read(&locks, &mut context, options).await?;
-                known().learn(&context);
+                known.lock().learn(&context);
             }
         }
         Ok(read)

@@ -111,7 +111,7 @@ async fn follows_hints_and_remembers_the_leader() {
     let service = world.service();
     // The cached route still points to Store 2.
     let stale = region(2, "", "", 1);
-    service.client.cache.write().unwrap().insert(stale, Some(peer(2)));
+    service.client.cache.write().insert(stale, Some(peer(2)));
     let o = options(&service, 2000);
     assert!(service.raw_get(key("a"), &o).await.unwrap().0.is_none());
     assert!(service.raw_get(key("a"), &o).await.is_ok());

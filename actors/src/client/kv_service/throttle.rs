@@ -1,6 +1,6 @@
 //! A rate limit for background work that many requests may trigger.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::Moment;
 
@@ -9,10 +9,6 @@ use troupe_types::Moment;
 pub(super) struct Throttle<T>(Mutex<BTreeMap<T, Moment>>);
 
 impl<T: Clone + Ord> Throttle<T> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<T, Moment>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns whether work on `item` may start now. Admits up to `max_count` distinct items per `interval`.
     pub(super) fn try_start(
         &self,
@@ -21,7 +17,7 @@ impl<T: Clone + Ord> Throttle<T> {
         interval: Duration,
         now: Moment,
     ) -> bool {
-        let mut recent = self.lock();
+        let mut recent = self.0.lock();
         if recent.get(item).is_some_and(|until| *until > now) {
             return false;
         }
@@ -35,6 +31,6 @@ impl<T: Clone + Ord> Throttle<T> {
 
     /// Allows `item` again immediately.
     pub(super) fn forget(&self, item: &T) {
-        self.lock().remove(item);
+        self.0.lock().remove(item);
     }
 }

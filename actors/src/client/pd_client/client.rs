@@ -6,7 +6,8 @@ use crate::runtime::env::{Env, Rng};
 use crate::transport::{Transport, TransportError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::Moment;
@@ -184,11 +185,11 @@ impl Inner {
     }
 
     fn remembered(&self) -> Option<Target> {
-        self.leader.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.leader.lock().clone()
     }
 
     fn remember(&self, target: &Target, leads: bool) {
-        let mut leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leader = self.leader.lock();
         if leads {
             if leader.as_ref() != Some(target) {
                 *leader = Some(target.clone());
@@ -200,7 +201,7 @@ impl Inner {
 
     /// Returns a random 50–100% of `wait`, so callers do not all retry at the same time.
     fn spread(&self, wait: Duration) -> Duration {
-        let mut jitter = self.jitter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jitter = self.jitter.lock();
         let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX).max(2);
         Duration::from_nanos(jitter.between(nanos / 2, nanos))
     }

@@ -10,8 +10,8 @@
 //!
 //! The record is a row in the engine (see [`troupe_storage::region_state::may_expire`]). Without
 //! it, every restart would scan all raw rows.
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::{RegionId, UnixMillis, to_millis};
 
@@ -63,17 +63,17 @@ impl Due {
 impl ExpirySchedule {
     /// Records that `region` holds a value that expires at `expires_at`.
     pub fn note(&self, region: RegionId, expires_at: UnixMillis) {
-        self.known().schedule(region, later(expires_at, GRACE));
+        self.0.lock().schedule(region, later(expires_at, GRACE));
     }
 
     /// Schedules a scan of `region` because its contents are unknown.
     pub fn note_unknown(&self, region: RegionId) {
-        self.known().schedule(region, UnixMillis(0));
+        self.0.lock().schedule(region, UnixMillis(0));
     }
 
     /// Removes `region` from the schedule.
     pub fn forget(&self, region: RegionId) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.update(region, |due| due.first = None);
         known.regions.remove(&region);
     }
@@ -81,7 +81,7 @@ impl ExpirySchedule {
     /// Takes the most overdue Region at `now`. The caller must scan the rows as of this call or
     /// later, and report what remains.
     pub fn take_due(&self, now: UnixMillis) -> Option<RegionId> {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.follow_clock(now);
         let (at, region) = known.by_time.first().copied()?;
         if at > now {
@@ -102,7 +102,7 @@ impl ExpirySchedule {
         result: ExpiryScanResult,
     ) {
         let rest = MIN_SCAN_INTERVAL.max(took.saturating_mul(SCAN_INTERVAL_FACTOR));
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.update(region, |due| due.not_before = later(now, rest));
         match result {
             ExpiryScanResult::NextExpiry(at) => known.schedule(region, later(at, GRACE)),
@@ -116,12 +116,8 @@ impl ExpirySchedule {
     /// Returns `true`, once, if Apply must record that no value in `region` expires. Apply calls
     /// this between writes, when it has noted every expiring value stored so far.
     pub fn take_none_expire(&self, region: RegionId) -> bool {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.regions.get_mut(&region).is_some_and(|due| std::mem::take(&mut due.none_to_record))
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! Hashing starts only on request, so an entry that is replayed after a restart, or applied long
 //! after its check gave up, costs no scan.
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use troupe_storage::engine::KvSnapshot;
 use troupe_types::{LogIndex, RegionId};
 
@@ -24,7 +25,7 @@ impl PinnedSnapshots {
     /// Keeps `snapshot`, in which `region` has applied exactly the entries up to `index`. Drops the
     /// oldest snapshot if there are too many.
     pub fn pin(&self, region: RegionId, index: LogIndex, snapshot: Arc<dyn KvSnapshot>) {
-        let mut pins = self.pins();
+        let mut pins = self.0.lock();
         if pins.len() == MAX_PINS {
             pins.pop_front();
         }
@@ -33,23 +34,19 @@ impl PinnedSnapshots {
 
     /// Removes and returns the snapshot of the entry at `index`.
     pub fn take(&self, region: RegionId, index: LogIndex) -> Option<Arc<dyn KvSnapshot>> {
-        let mut pins = self.pins();
+        let mut pins = self.0.lock();
         let at = pins.iter().position(|pin| pin.entry == (region, index))?;
         pins.remove(at).map(|pin| pin.snapshot)
     }
 
     /// Drops the snapshots that were already there at the previous call.
     pub(super) fn sweep(&self) {
-        self.pins().retain_mut(|pin| !std::mem::replace(&mut pin.has_been_swept, true));
-    }
-
-    fn pins(&self) -> MutexGuard<'_, VecDeque<Pin>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain_mut(|pin| !std::mem::replace(&mut pin.has_been_swept, true));
     }
 }
 
 impl std::fmt::Debug for PinnedSnapshots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.pins().iter().map(|pin| pin.entry)).finish()
+        f.debug_list().entries(self.0.lock().iter().map(|pin| pin.entry)).finish()
     }
 }

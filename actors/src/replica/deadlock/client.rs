@@ -5,7 +5,8 @@ use crate::runtime::env::Env;
 use crate::transport::Transport;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::{Moment, RegionEpoch, RegionError, SYSTEM_REGION, StoreId};
@@ -115,10 +116,10 @@ impl Inner {
     }
 
     fn remembered(&self) -> Option<StoreId> {
-        *self.leader.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.leader.lock()
     }
 
     fn remember(&self, store: Option<StoreId>) {
-        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = store;
+        *self.leader.lock() = store;
     }
 }

@@ -1,6 +1,6 @@
 //! Hosts the wait-for graph on the Store that leads the system Region.
 use super::core::{Detector, DetectorOptions};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::{Moment, Term, UnixMillis};
 
@@ -16,7 +16,7 @@ impl DetectorHost {
         (now, at): (Moment, UnixMillis),
         request: DetectRequest,
     ) -> DetectReply {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         if held.0 != term {
             *held = (term, Detector::new(DetectorOptions::default()));
         }

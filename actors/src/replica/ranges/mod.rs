@@ -12,7 +12,8 @@ mod map;
 
 pub use map::{Holder, Neighbours, Phase, RangeMap};
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use troupe_types::RegionId;
 
 /// A Store's [`RangeMap`]. Only Apply changes it.
@@ -28,7 +29,7 @@ impl Ranges {
 
     /// Locks the map. Never hold the lock during disk work.
     pub fn lock(&self) -> MutexGuard<'_, RangeMap> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

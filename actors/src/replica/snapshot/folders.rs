@@ -1,13 +1,14 @@
 //! Manages a Store's snapshot directories: naming, creation, usage tracking and cleanup.
 use super::core::{GENERATED, RECEIVED};
 use crate::runtime::env::Env;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, KvEngine, delay_after_freeing};
 use troupe_storage::region_state::ReplicaState;
@@ -173,24 +174,20 @@ impl FoldersInUse {
     pub fn hold(&self, folder: &Path) -> Hold {
         let name = folder.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.unwrap_or_default();
-        self.names().insert(name.clone());
+        self.0.lock().insert(name.clone());
         Hold { all: self.clone(), name }
     }
 
     /// Returns the names of all held directories.
     #[must_use]
     pub fn list(&self) -> BTreeSet<String> {
-        self.names().clone()
-    }
-
-    fn names(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.all.names().remove(&self.name);
+        self.all.0.lock().remove(&self.name);
     }
 }
 

@@ -13,8 +13,9 @@ use crate::runtime::env::{Env, Worker, essential};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, start_service};
 use crate::runtime::trace;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use troupe_storage::engine::{KvEngine, Survey};
@@ -69,14 +70,7 @@ pub struct SplitCheckParts {
 }
 
 /// The Regions whose meters were used since the last tick.
-#[derive(Clone, Default)]
-struct Used(Arc<Mutex<BTreeSet<RegionId>>>);
-
-impl Used {
-    fn regions(&self) -> MutexGuard<'_, BTreeSet<RegionId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+type Used = Arc<Mutex<BTreeSet<RegionId>>>;
 
 struct Shared {
     slot: MailboxSlot<SplitChecker>,
@@ -134,7 +128,7 @@ impl SplitCheckHandle {
 
     fn mark_used(&self, region: RegionId, meter: &Meter) {
         if meter.mark_used() {
-            self.0.used.regions().insert(region);
+            self.0.used.lock().insert(region);
         }
     }
 
@@ -243,7 +237,7 @@ impl SplitChecker {
     }
 
     fn read_meters(&self) -> BTreeMap<RegionId, Activity> {
-        let used = std::mem::take(&mut *self.used.regions());
+        let used = std::mem::take(&mut *self.used.lock());
         let read = |region| Some((region, self.parts.router.get(region)?.view.meter.take()));
         used.into_iter().filter_map(read).collect()
     }

@@ -6,9 +6,10 @@
 use super::core::{Activity, Figures, SAMPLES_PER_TICK, Sample, Written};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_types::command::{RawRow, TxnChange};
 use troupe_types::key::decode_ordered;
 use troupe_types::txn::{TxnRow, TxnValue};
@@ -121,14 +122,10 @@ impl Meter {
         if every == 0 || !scramble(self.candidates.fetch_add(1, Relaxed)).is_multiple_of(every) {
             return;
         }
-        let mut samples = self.samples();
+        let mut samples = self.samples.lock();
         if samples.len() < MAX_SAMPLES {
             samples.extend(keys());
         }
-    }
-
-    fn samples(&self) -> MutexGuard<'_, Vec<Sample>> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the activity since the last call.
@@ -144,7 +141,7 @@ impl Meter {
                 rows: take(&self.written_rows),
                 deleted_ranges: take(&self.deleted_ranges),
             },
-            samples: std::mem::take(&mut self.samples()),
+            samples: std::mem::take(&mut self.samples.lock()),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Each sample, about a second apart, moves the score halfway towards the share of sync time that was
 //! spent in slow syncs. One hiccup therefore cannot reach
 //! [`SLOW_SCORE`](troupe_types::pd::schedule::SLOW_SCORE), but three slow seconds in a row do.
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use troupe_types::Moment;
 
@@ -36,19 +36,15 @@ impl Syncs {
 pub struct SlowDisk(Mutex<Syncs>);
 
 impl SlowDisk {
-    fn syncs(&self) -> MutexGuard<'_, Syncs> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the start of a sync of `bytes`.
     pub fn begin(&self, bytes: u64, now: Moment) {
         let allowed = SLOW_SYNC + Duration::from_millis(bytes.saturating_mul(1000) / MIN_RATE);
-        self.syncs().running = Some((now, now.after(allowed)));
+        self.0.lock().running = Some((now, now.after(allowed)));
     }
 
     /// Records the end of that sync.
     pub fn end(&self, now: Moment) {
-        let mut syncs = self.syncs();
+        let mut syncs = self.0.lock();
         if let Some(sync) = syncs.running.take() {
             syncs.count(sync, now);
         }
@@ -56,7 +52,7 @@ impl SlowDisk {
 
     /// Updates and returns the score, from 0 to 100. Without syncs, it decays slowly.
     pub fn sample(&self, now: Moment) -> u8 {
-        let mut syncs = self.syncs();
+        let mut syncs = self.0.lock();
         if let Some(sync) = syncs.running.filter(|(_, slow_from)| now > *slow_from) {
             syncs.count(sync, now);
         }

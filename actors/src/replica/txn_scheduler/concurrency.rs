@@ -19,10 +19,10 @@
 //! stored lock or the commit. All four accesses are sequentially consistent.
 //!
 //! A lock with an unknown outcome stays until the replica stops serving its term; see `flights.rs`.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView};
 use troupe_types::{Key, KeyRange, Timestamp};
 
@@ -60,7 +60,7 @@ impl ConcurrencyManager {
 
     /// Publishes `locks`, replacing any published locks on the same keys.
     pub fn publish(&self, locks: impl IntoIterator<Item = LockInfo>) {
-        let mut published = self.lock();
+        let mut published = self.locks.lock();
         for lock in locks {
             published.insert(lock.key.clone(), lock);
         }
@@ -69,7 +69,7 @@ impl ConcurrencyManager {
 
     /// Atomically replaces the published locks on `keys` with `locks`.
     pub fn replace(&self, keys: &[Key], locks: Vec<LockInfo>) {
-        let mut published = self.lock();
+        let mut published = self.locks.lock();
         for key in keys {
             published.remove(key);
         }
@@ -88,7 +88,7 @@ impl ConcurrencyManager {
         if self.count.load(Ordering::SeqCst) == 0 {
             return None;
         }
-        self.lock().get(key).filter(|lock| blocks(lock, view)).cloned()
+        self.locks.lock().get(key).filter(|lock| blocks(lock, view)).cloned()
     }
 
     /// Returns the first published lock in `range` (the last, if `reverse`) that blocks `view`.
@@ -106,7 +106,7 @@ impl ConcurrencyManager {
             true => Bound::Unbounded,
             false => Bound::Excluded(range.end.clone()),
         };
-        let published = self.lock();
+        let published = self.locks.lock();
         let mut inside = published.range((Bound::Included(range.start.clone()), end));
         let is_in_the_way = |entry: &(&Key, &LockInfo)| blocks(entry.1, view);
         let found = if reverse { inside.rfind(is_in_the_way) } else { inside.find(is_in_the_way) };
@@ -117,17 +117,13 @@ impl ConcurrencyManager {
     #[must_use]
     pub fn keys_blocking(&self, ts: Timestamp) -> Vec<Key> {
         let is_blocking = |lock: &&LockInfo| lock.start_ts <= ts && lock.min_commit_ts <= ts;
-        self.lock().values().filter(is_blocking).map(|lock| lock.key.clone()).collect()
+        self.locks.lock().values().filter(is_blocking).map(|lock| lock.key.clone()).collect()
     }
 
     /// Returns the number of published locks.
     #[must_use]
     pub fn published(&self) -> usize {
         self.count.load(Ordering::SeqCst)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, LockInfo>> {
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

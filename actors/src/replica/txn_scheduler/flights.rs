@@ -14,8 +14,9 @@
 //! After that, no command can execute here in that term, and no reader can take a snapshot.
 use super::concurrency::ConcurrencyManager;
 use super::core::CommandId;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use troupe_types::{Key, RegionId, Term};
 
@@ -51,7 +52,7 @@ pub struct Flight(Arc<Flights>, u64);
 
 impl Drop for Flight {
     fn drop(&mut self) {
-        self.0.lock().flying.remove(&self.1);
+        self.0.state.lock().flying.remove(&self.1);
         self.0.landed.notify_waiters();
     }
 }
@@ -60,7 +61,7 @@ impl Flights {
     /// Registers a new flight.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Flight {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
         state.flying.insert(number);
@@ -69,13 +70,13 @@ impl Flights {
 
     /// Marks a command as in doubt. Must be called before its [`Flight`] is dropped.
     pub fn doubt(&self, doubt: InDoubtCommand) {
-        self.lock().doubts.push(doubt);
+        self.state.lock().doubts.push(doubt);
     }
 
     /// Returns whether any command is in doubt.
     #[must_use]
     pub fn has_doubts(&self) -> bool {
-        !self.lock().doubts.is_empty()
+        !self.state.lock().doubts.is_empty()
     }
 
     /// Removes the in-doubt commands whose term `is_over`, withdraws their locks and returns their ids.
@@ -84,7 +85,7 @@ impl Flights {
         concurrency: &ConcurrencyManager,
         is_over: impl Fn(RegionId, Term) -> bool,
     ) -> Vec<CommandId> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let all = std::mem::take(&mut state.doubts);
         let (over, open): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|doubt| is_over(doubt.region, doubt.term));
@@ -99,7 +100,7 @@ impl Flights {
     /// Returns the in-doubt commands.
     #[must_use]
     pub fn doubts(&self) -> BTreeSet<CommandId> {
-        self.lock().doubts.iter().map(|doubt| doubt.id).collect()
+        self.state.lock().doubts.iter().map(|doubt| doubt.id).collect()
     }
 
     /// Waits until nothing is in flight.
@@ -109,7 +110,7 @@ impl Flights {
 
     /// Waits for the current flights to finish, ignoring any that start later.
     pub async fn until_earlier_drained(&self) {
-        let next = self.lock().next;
+        let next = self.state.lock().next;
         self.until(|state| state.flying.first().is_none_or(|first| *first >= next)).await;
     }
 
@@ -117,14 +118,10 @@ impl Flights {
         loop {
             // Register before checking, so a concurrent completion is not missed.
             let landed = self.landed.notified();
-            if condition(&self.lock()) {
+            if condition(&self.state.lock()) {
                 return;
             }
             landed.await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! The in-flight table: forwarded requests that are awaiting a response.
 use crate::transport::TransportError;
 use crate::transport::link::core::Attempt;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use troupe_types::request::RegionResult;
 
@@ -31,23 +32,18 @@ pub struct PendingCall {
 }
 
 impl Calls {
-    fn table(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
-        // Poisoning is harmless: no operation leaves the map partly updated.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a new request.
     pub fn open(self: &Arc<Self>) -> PendingCall {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
         let (reply, answer) = oneshot::channel();
-        self.table().insert(id, Waiting { sent_on: None, reply });
+        self.waiting.lock().insert(id, Waiting { sent_on: None, reply });
         PendingCall { calls: self.clone(), id, answer }
     }
 
     /// Marks a request as about to be sent on connection `attempt`. Returns `false` if the caller has
     /// stopped waiting, in which case the request must not be sent.
     pub fn mark_sent(&self, id: u64, attempt: Attempt) -> bool {
-        match self.table().get_mut(&id) {
+        match self.waiting.lock().get_mut(&id) {
             Some(waiting) => {
                 waiting.sent_on = Some(attempt);
                 true
@@ -72,7 +68,7 @@ impl Calls {
     }
 
     fn end(&self, id: u64, result: CallResult) {
-        let waiting = self.table().remove(&id);
+        let waiting = self.waiting.lock().remove(&id);
         if let Some(waiting) = waiting {
             let _ = waiting.reply.send(result);
         }
@@ -81,7 +77,7 @@ impl Calls {
     /// Fails every request sent on the lost connection `attempt`. Their outcomes are unknown.
     pub fn break_sent(&self, attempt: Attempt, why: &str) {
         let lost: Vec<Waiting> = {
-            let mut table = self.table();
+            let mut table = self.waiting.lock();
             let sent = table.iter().filter(|(_, call)| call.sent_on == Some(attempt));
             let ids: Vec<u64> = sent.map(|(id, _)| *id).collect();
             ids.into_iter().filter_map(|id| table.remove(&id)).collect()
@@ -93,7 +89,7 @@ impl Calls {
 
     /// Fails all requests because the link has stopped.
     pub fn break_all(&self, why: &str) {
-        for waiting in std::mem::take(&mut *self.table()).into_values() {
+        for waiting in std::mem::take(&mut *self.waiting.lock()).into_values() {
             let why = why.to_owned();
             let error = match waiting.sent_on {
                 Some(_) => TransportError::Broken { why },
@@ -106,7 +102,7 @@ impl Calls {
     /// Returns the number of pending requests.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.table().len()
+        self.waiting.lock().len()
     }
 
     /// Returns whether no requests are pending.
@@ -119,14 +115,14 @@ impl Calls {
 impl PendingCall {
     /// Stops waiting. Returns whether the remote node may still be working on the request.
     pub fn abandon(&self) -> bool {
-        let waiting = self.calls.table().remove(&self.id);
+        let waiting = self.calls.waiting.lock().remove(&self.id);
         waiting.is_some_and(|waiting| waiting.sent_on.is_some())
     }
 
     /// Stops waiting and returns an error that shows whether the request was sent.
     #[must_use]
     pub fn give_up(&self, why: &str) -> TransportError {
-        let waiting = self.calls.table().remove(&self.id);
+        let waiting = self.calls.waiting.lock().remove(&self.id);
         let why = why.to_owned();
         match waiting {
             Some(Waiting { sent_on: None, .. }) => TransportError::Unreachable { why },

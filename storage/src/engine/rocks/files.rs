@@ -190,14 +190,14 @@ pub(super) struct Replacing<'a> {
 
 impl<'a> Replacing<'a> {
     pub(super) fn begin(engine: &'a RocksEngine, range: &'a KeyRange) -> Self {
-        engine.lock_records().push(range.clone());
+        engine.records_lock.lock().push(range.clone());
         Self { engine, range }
     }
 }
 
 impl Drop for Replacing<'_> {
     fn drop(&mut self) {
-        let mut all = self.engine.lock_records();
+        let mut all = self.engine.records_lock.lock();
         if let Some(at) = all.iter().position(|one| one == self.range) {
             all.swap_remove(at);
         }

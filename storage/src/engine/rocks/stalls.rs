@@ -18,7 +18,6 @@ use rocksdb::properties::SIZE_ALL_MEM_TABLES;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::PoisonError;
 
 /// RocksDB's defaults.
 const LIMITS: [(&str, &str); 5] = [
@@ -43,7 +42,7 @@ impl RocksEngine {
     /// bytes; see [`crate::engine::KvEngine::adapt_to_disk`].
     pub(super) fn adapt_stalls(&self) -> Result<u64, StorageError> {
         // Called from several threads. Hold the lock until the options match the flag.
-        let mut is_lifted = self.stalls_lifted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_lifted = self.stalls_lifted.lock();
         let (lifts, wanted) = self.space_to_compact()?;
         if *is_lifted == lifts {
             return Ok(wanted);

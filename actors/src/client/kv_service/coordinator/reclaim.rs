@@ -5,8 +5,9 @@ use crate::client::kv_service::resolver::{LockFilter, LockResolver, group_by_txn
 use crate::client::kv_service::throttle::Throttle;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::{LockInfo, LockKind};
 use troupe_types::{Key, KeyRange, Timestamp};
@@ -29,19 +30,15 @@ const MAX_WORKERS: usize = 4096;
 struct ResumeKeys(Mutex<BTreeMap<Key, Key>>);
 
 impl ResumeKeys {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Key>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the key at which the next search of `range` starts.
     fn next(&self, range: &KeyRange) -> Key {
-        let stop = self.lock().get(&range.end).filter(|stop| range.contains(stop)).cloned();
+        let stop = self.0.lock().get(&range.end).filter(|stop| range.contains(stop)).cloned();
         stop.unwrap_or_else(|| range.start.clone())
     }
 
     /// Records that a search of `range` stopped with `rest` remaining.
     fn record(&self, range: &KeyRange, rest: Option<KeyRange>) {
-        let mut stops = self.lock();
+        let mut stops = self.0.lock();
         stops.remove(&range.end);
         let Some(rest) = rest else { return };
         if stops.len() >= MAX_SEARCHES {

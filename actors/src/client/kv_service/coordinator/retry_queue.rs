@@ -3,8 +3,9 @@
 //! When optimistic transactions write a key concurrently, one commits and the rest retry. Hundreds of
 //! them would flood the nodes with doomed attempts. After a conflict, a transaction therefore waits
 //! for its turn on the key, so each node has one retry in flight however many clients there are.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use troupe_types::{Key, Moment};
 
@@ -17,7 +18,7 @@ impl RetryQueues {
     pub(crate) async fn wait(self: &Arc<Self>, key: Key) -> Turn {
         let mut turn = Turn { queues: self.clone(), key, permit: None };
         let queue = {
-            let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut keys = self.0.lock();
             let queue = keys.entry(turn.key.clone());
             queue.or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
         };
@@ -28,7 +29,7 @@ impl RetryQueues {
     /// Returns the number of keys that have a queue.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.0.lock().unwrap().len()
+        self.0.lock().len()
     }
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.permit = None;
-        let mut keys = self.queues.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.queues.0.lock();
         // Each waiter also holds a reference.
         if keys.get(&self.key).is_some_and(|queue| Arc::strong_count(queue) == 1) {
             keys.remove(&self.key);
@@ -57,24 +58,20 @@ pub(crate) struct HeldTurn(Arc<Mutex<Option<(Turn, Moment)>>>);
 
 impl HeldTurn {
     pub(super) fn is_at(&self, key: &Key) -> bool {
-        self.lock().as_ref().is_some_and(|(turn, _)| turn.key == *key)
+        self.0.lock().as_ref().is_some_and(|(turn, _)| turn.key == *key)
     }
 
     pub(crate) fn since(&self) -> Option<Moment> {
-        self.lock().as_ref().map(|(_, since)| *since)
+        self.0.lock().as_ref().map(|(_, since)| *since)
     }
 
     pub(super) fn set(&self, turn: Turn, since: Moment) {
-        *self.lock() = Some((turn, since));
+        *self.0.lock() = Some((turn, since));
     }
 
     /// Releases the turn to the next waiter.
     pub(super) fn release(&self) {
         // Drop the turn outside the lock.
-        let _turn = self.lock().take();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(Turn, Moment)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let _turn = self.0.lock().take();
     }
 }

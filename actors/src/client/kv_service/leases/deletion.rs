@@ -8,8 +8,9 @@ use crate::client::kv_service::coordinator::{
 use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::txn::session::{
@@ -60,11 +61,11 @@ pub(super) struct FailedRegions(Mutex<BTreeSet<RegionId>>);
 
 impl FailedRegions {
     fn has(&self, region: RegionId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&region)
+        self.0.lock().contains(&region)
     }
 
     fn add(&self, region: RegionId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(region);
+        self.0.lock().insert(region);
     }
 }
 

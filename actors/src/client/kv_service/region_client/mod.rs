@@ -42,8 +42,9 @@ use crate::client::memory::MemoryLimit;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::{Env, Rng};
 use crate::transport::Transport;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::request::Consistency;
 use troupe_types::{Moment, StoreId, TraceTags};
@@ -100,7 +101,7 @@ impl RegionClient {
         }
         let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX).max(2);
         let spread = {
-            let mut jitter = self.jitter.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut jitter = self.jitter.lock();
             Duration::from_nanos(nanos / 2 + jitter.between(0, nanos))
         };
         let env = &self.env;

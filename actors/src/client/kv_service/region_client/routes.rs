@@ -1,12 +1,12 @@
 //! Looks up routes in the cache, falling back to PD.
 use super::RegionClient;
-use super::core::cache::{RegionCache, Route};
+use super::core::cache::Route;
 use super::core::causes::Causes;
 use super::core::retry::{RetryAction, RetryBackoff};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use crate::runtime::trace;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use troupe_types::key::key_just_below;
 use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId, StoreId};
@@ -22,14 +22,6 @@ const MAX_KEY_BYTES_PER_COMMAND: usize = 1 << 20;
 pub(super) struct NoRoute;
 
 impl RegionClient {
-    pub(super) fn cache(&self) -> RwLockReadGuard<'_, RegionCache> {
-        self.cache.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn cache_mut(&self) -> RwLockWriteGuard<'_, RegionCache> {
-        self.cache.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the route of the Region that contains `key`.
     pub(super) async fn route(
         &self,
@@ -37,14 +29,14 @@ impl RegionClient {
         deadline: Moment,
         causes: &mut Causes,
     ) -> Result<Arc<Route>, NoRoute> {
-        let known = self.cache().lookup(key);
+        let known = self.cache.read().lookup(key);
         if let Some(route) = known {
             return Ok(route);
         }
         let range = KeyRange::new(key.clone(), Key::new());
         self.fetch_routes(PdRequest::Regions { range, limit: ROUTES_PER_FETCH }, deadline, causes)
             .await?;
-        let found = self.cache().lookup(key);
+        let found = self.cache.read().lookup(key);
         found.ok_or_else(|| {
             causes.no_region();
             NoRoute
@@ -138,7 +130,7 @@ impl RegionClient {
         deadline: Moment,
         causes: &mut Causes,
     ) -> Result<Arc<Route>, NoRoute> {
-        let known = self.cache().lookup_below(end);
+        let known = self.cache.read().lookup_below(end);
         if let Some(route) = known {
             return Ok(route);
         }
@@ -161,7 +153,7 @@ impl RegionClient {
         deadline: Moment,
         causes: &mut Causes,
     ) -> Result<Option<Region>, NoRoute> {
-        let known = self.cache().by_id(id);
+        let known = self.cache.read().by_id(id);
         if let Some(route) = known {
             return Ok(Some(route.region.clone()));
         }
@@ -189,14 +181,14 @@ impl RegionClient {
                 return Err(NoRoute);
             }
         };
-        let mut cache = self.cache_mut();
+        let mut cache = self.cache.write();
         for route in &routes {
             cache.insert(route.region.clone(), route.leader);
         }
         Ok(routes)
     }
 
-    /// See [`RegionCache::replace`].
+    /// See [`RegionCache::replace`](super::core::cache::RegionCache::replace).
     pub(super) fn replace_route(
         &self,
         stale: &Region,
@@ -204,14 +196,14 @@ impl RegionClient {
         leader_store: Option<StoreId>,
     ) {
         let regions = std::iter::once(current).chain(siblings).cloned().collect();
-        self.cache_mut().replace(stale, regions, leader_store);
+        self.cache.write().replace(stale, regions, leader_store);
     }
 
     pub(super) fn learn_leader(&self, region: RegionId, leader: Option<Peer>) {
-        self.cache_mut().set_leader(region, leader);
+        self.cache.write().set_leader(region, leader);
     }
 
     pub(super) fn forget_route(&self, region: RegionId, epoch: RegionEpoch) {
-        self.cache_mut().invalidate(region, epoch);
+        self.cache.write().invalidate(region, epoch);
     }
 }

@@ -6,7 +6,7 @@ use super::core::retry::RetryAction;
 use super::read::Read;
 use super::send::Failure;
 use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::request::{Consistency, RegionBody, RegionReply};
 use troupe_types::txn::{ReadIsolation, TxnValue};
@@ -52,7 +52,7 @@ impl RegionClient {
     pub(super) fn stale_route(&self, key: &Key, options: &CallOptions) -> Option<Arc<Route>> {
         let is_stale = matches!(options.consistency, Consistency::Stale { .. });
         let (_, local) = is_stale.then(|| self.local_route(key))??;
-        let (cached, version) = (self.cache().lookup(key), local.region.epoch.version);
+        let (cached, version) = (self.cache.read().lookup(key), local.region.epoch.version);
         match cached.as_ref().map(|it| &it.region) {
             Some(cached) if cached.epoch.version > version => return None,
             Some(cached) if cached.epoch.version < version => {
@@ -81,7 +81,7 @@ impl RegionClient {
 
     /// Returns the replicas in order of preference: local ones, then by distance, then followers.
     pub(super) fn replicas(&self, route: &Route) -> Vec<Peer> {
-        let distances = self.distances.lock().unwrap_or_else(PoisonError::into_inner);
+        let distances = self.distances.lock();
         let mut peers = route.region.peers.clone();
         peers.sort_by_key(|peer| {
             let distance = distances.get(&peer.store).map_or(0, |it| it.as_millis() / GRAIN_MS);
@@ -106,7 +106,7 @@ impl RegionClient {
         let result = self.send_to_peer(route, peer, body, options).await;
         if !self.local.has_store(peer.store) {
             let took = self.now().since(began);
-            let mut distances = self.distances.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut distances = self.distances.lock();
             // The others fade, so that a Store that was slow once is tried again some day.
             for other in &route.region.peers {
                 distances.entry(other.store).and_modify(|it| *it -= *it / 1024);

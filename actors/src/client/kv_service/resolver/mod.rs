@@ -31,7 +31,8 @@ use self::core::cache::OutcomeCache;
 use super::oracle::Oracle;
 use super::region_client::RegionClient;
 use super::throttle::Throttle;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use troupe_types::{RegionId, Timestamp};
 
 /// Finds out what became of the transaction behind a lock, and commits or rolls back the lock.
@@ -55,6 +56,6 @@ impl LockResolver {
 
     /// Returns the cache of known outcomes.
     pub(super) fn outcomes(&self) -> MutexGuard<'_, OutcomeCache> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcomes.lock()
     }
 }

@@ -144,7 +144,7 @@ fn deletes_succeed_without_space_to_compact() {
     drop(engine);
     let engine = RocksEngine::open(&folder.join("kv"), &options).unwrap();
     (40..45).for_each(|n| delete(&engine, n));
-    assert!(*engine.stalls_lifted.lock().unwrap());
+    assert!(*engine.stalls_lifted.lock());
     assert!(engine.adapt_to_disk().unwrap() > 8 << 20, "the engine requests space to compact");
     // Level 0 is compacted once space is available.
     std::fs::remove_file(ballast).unwrap();
@@ -194,7 +194,7 @@ fn concurrent_disk_checks_keep_the_limits_consistent() {
             std::thread::sleep(Duration::from_millis(1));
             leave(after << 20);
         });
-        let stopped = if *engine.stalls_lifted.lock().unwrap() { Cf::ALL.len() } else { 0 };
+        let stopped = if *engine.stalls_lifted.lock() { Cf::ALL.len() } else { 0 };
         assert_eq!(without_compactions(&path), stopped);
     }
 }
