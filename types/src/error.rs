@@ -18,177 +18,87 @@ pub enum Class {
     Fatal,
 }
 
-/// Stable API error codes. They are never renamed, and each is documented in `docs/ERRORS.md`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Code {
-    BadJson,
-    UnknownField,
-    BadEncoding,
-    BadRange,
-    BadCursor,
-    BadConsistency,
-    BadParameter,
-    BadHost,
-    IdempotencyUnsupported,
-    ConfirmationNeeded,
-    KeyNotFound,
-    RegionNotFound,
-    StoreNotFound,
-    NotFound,
-    MethodNotAllowed,
-    OperatorConflict,
-    StoreNotEmpty,
-    CasMismatch,
-    TooLarge,
-    NotUtf8,
-    ServerBusy,
-    RegionUnavailable,
-    NoQuorum,
-    DiskFull,
-    PdUnavailable,
-    NotReady,
-    RequestTimeout,
-    Internal,
-    ActorCrashed,
-    Corruption,
-    NotSupported,
-    DeadlineExceeded,
-    OutcomeUnknown,
-    SnapshotGone,
-    TxnNotFound,
-    LeaseNotFound,
-    TxnExpired,
-    WriteConflict,
-    Deadlock,
-    LockWaitTimeout,
-    AlreadyExists,
-    AssertionFailed,
-    CommitTsExpired,
-    TxnRolledBack,
-    IdempotentInProgress,
-    IdempotencyMismatch,
-    NotAnInteger,
-    DataNotReady,
-    TxnOutcomeUnknown,
-    TxnCommitted,
-    OperatorRunning,
+/// Defines [`Code`], [`Code::ALL`] and [`Code::as_str`] from one list.
+macro_rules! codes {
+    ($($variant:ident = $name:literal,)*) => {
+        /// Stable API error codes. They are never renamed, and each is documented in `docs/ERRORS.md`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+        pub enum Code {
+            $($variant,)*
+        }
+
+        impl Code {
+            /// All codes, in order of declaration.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+
+            /// Returns the code as it appears in responses, e.g. `KEY_NOT_FOUND`.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+// Add new codes at the end: nodes exchange and store codes by position.
+codes! {
+    BadJson = "BAD_JSON",
+    UnknownField = "UNKNOWN_FIELD",
+    BadEncoding = "BAD_ENCODING",
+    BadRange = "BAD_RANGE",
+    BadCursor = "BAD_CURSOR",
+    BadConsistency = "BAD_CONSISTENCY",
+    BadParameter = "BAD_PARAMETER",
+    BadHost = "BAD_HOST",
+    IdempotencyUnsupported = "IDEMPOTENCY_UNSUPPORTED",
+    ConfirmationNeeded = "CONFIRMATION_NEEDED",
+    KeyNotFound = "KEY_NOT_FOUND",
+    RegionNotFound = "REGION_NOT_FOUND",
+    StoreNotFound = "STORE_NOT_FOUND",
+    NotFound = "NOT_FOUND",
+    MethodNotAllowed = "METHOD_NOT_ALLOWED",
+    OperatorConflict = "OPERATOR_CONFLICT",
+    StoreNotEmpty = "STORE_NOT_EMPTY",
+    CasMismatch = "CAS_MISMATCH",
+    TooLarge = "TOO_LARGE",
+    NotUtf8 = "NOT_UTF8",
+    ServerBusy = "SERVER_BUSY",
+    RegionUnavailable = "REGION_UNAVAILABLE",
+    NoQuorum = "NO_QUORUM",
+    DiskFull = "DISK_FULL",
+    PdUnavailable = "PD_UNAVAILABLE",
+    NotReady = "NOT_READY",
+    RequestTimeout = "REQUEST_TIMEOUT",
+    Internal = "INTERNAL",
+    ActorCrashed = "ACTOR_CRASHED",
+    Corruption = "CORRUPTION",
+    NotSupported = "NOT_SUPPORTED",
+    DeadlineExceeded = "DEADLINE_EXCEEDED",
+    OutcomeUnknown = "OUTCOME_UNKNOWN",
+    SnapshotGone = "SNAPSHOT_GONE",
+    TxnNotFound = "TXN_NOT_FOUND",
+    LeaseNotFound = "LEASE_NOT_FOUND",
+    TxnExpired = "TXN_EXPIRED",
+    WriteConflict = "WRITE_CONFLICT",
+    Deadlock = "DEADLOCK",
+    LockWaitTimeout = "LOCK_WAIT_TIMEOUT",
+    AlreadyExists = "ALREADY_EXISTS",
+    AssertionFailed = "ASSERTION_FAILED",
+    CommitTsExpired = "COMMIT_TS_EXPIRED",
+    TxnRolledBack = "TXN_ROLLED_BACK",
+    IdempotentInProgress = "IDEMPOTENT_IN_PROGRESS",
+    IdempotencyMismatch = "IDEMPOTENCY_MISMATCH",
+    NotAnInteger = "NOT_AN_INTEGER",
+    DataNotReady = "DATA_NOT_READY",
+    TxnOutcomeUnknown = "TXN_OUTCOME_UNKNOWN",
+    TxnCommitted = "TXN_COMMITTED",
+    OperatorRunning = "OPERATOR_RUNNING",
 }
 
 impl Code {
-    /// All codes, in order of declaration.
-    pub const ALL: [Self; 51] = [
-        Self::BadJson,
-        Self::UnknownField,
-        Self::BadEncoding,
-        Self::BadRange,
-        Self::BadCursor,
-        Self::BadConsistency,
-        Self::BadParameter,
-        Self::BadHost,
-        Self::IdempotencyUnsupported,
-        Self::ConfirmationNeeded,
-        Self::KeyNotFound,
-        Self::RegionNotFound,
-        Self::StoreNotFound,
-        Self::NotFound,
-        Self::MethodNotAllowed,
-        Self::OperatorConflict,
-        Self::StoreNotEmpty,
-        Self::CasMismatch,
-        Self::TooLarge,
-        Self::NotUtf8,
-        Self::ServerBusy,
-        Self::RegionUnavailable,
-        Self::NoQuorum,
-        Self::DiskFull,
-        Self::PdUnavailable,
-        Self::NotReady,
-        Self::RequestTimeout,
-        Self::Internal,
-        Self::ActorCrashed,
-        Self::Corruption,
-        Self::NotSupported,
-        Self::DeadlineExceeded,
-        Self::OutcomeUnknown,
-        Self::SnapshotGone,
-        Self::TxnNotFound,
-        Self::LeaseNotFound,
-        Self::TxnExpired,
-        Self::WriteConflict,
-        Self::Deadlock,
-        Self::LockWaitTimeout,
-        Self::AlreadyExists,
-        Self::AssertionFailed,
-        Self::CommitTsExpired,
-        Self::TxnRolledBack,
-        Self::IdempotentInProgress,
-        Self::IdempotencyMismatch,
-        Self::NotAnInteger,
-        Self::DataNotReady,
-        Self::TxnOutcomeUnknown,
-        Self::TxnCommitted,
-        Self::OperatorRunning,
-    ];
-
-    /// Returns the code as it appears in responses, e.g. `KEY_NOT_FOUND`.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::BadJson => "BAD_JSON",
-            Self::UnknownField => "UNKNOWN_FIELD",
-            Self::BadEncoding => "BAD_ENCODING",
-            Self::BadRange => "BAD_RANGE",
-            Self::BadCursor => "BAD_CURSOR",
-            Self::BadConsistency => "BAD_CONSISTENCY",
-            Self::BadParameter => "BAD_PARAMETER",
-            Self::BadHost => "BAD_HOST",
-            Self::IdempotencyUnsupported => "IDEMPOTENCY_UNSUPPORTED",
-            Self::ConfirmationNeeded => "CONFIRMATION_NEEDED",
-            Self::KeyNotFound => "KEY_NOT_FOUND",
-            Self::RegionNotFound => "REGION_NOT_FOUND",
-            Self::StoreNotFound => "STORE_NOT_FOUND",
-            Self::NotFound => "NOT_FOUND",
-            Self::MethodNotAllowed => "METHOD_NOT_ALLOWED",
-            Self::OperatorConflict => "OPERATOR_CONFLICT",
-            Self::OperatorRunning => "OPERATOR_RUNNING",
-            Self::StoreNotEmpty => "STORE_NOT_EMPTY",
-            Self::CasMismatch => "CAS_MISMATCH",
-            Self::TooLarge => "TOO_LARGE",
-            Self::NotUtf8 => "NOT_UTF8",
-            Self::ServerBusy => "SERVER_BUSY",
-            Self::RegionUnavailable => "REGION_UNAVAILABLE",
-            Self::NoQuorum => "NO_QUORUM",
-            Self::DiskFull => "DISK_FULL",
-            Self::PdUnavailable => "PD_UNAVAILABLE",
-            Self::NotReady => "NOT_READY",
-            Self::RequestTimeout => "REQUEST_TIMEOUT",
-            Self::Internal => "INTERNAL",
-            Self::ActorCrashed => "ACTOR_CRASHED",
-            Self::Corruption => "CORRUPTION",
-            Self::NotSupported => "NOT_SUPPORTED",
-            Self::DeadlineExceeded => "DEADLINE_EXCEEDED",
-            Self::OutcomeUnknown => "OUTCOME_UNKNOWN",
-            Self::SnapshotGone => "SNAPSHOT_GONE",
-            Self::TxnNotFound => "TXN_NOT_FOUND",
-            Self::LeaseNotFound => "LEASE_NOT_FOUND",
-            Self::TxnExpired => "TXN_EXPIRED",
-            Self::WriteConflict => "WRITE_CONFLICT",
-            Self::Deadlock => "DEADLOCK",
-            Self::LockWaitTimeout => "LOCK_WAIT_TIMEOUT",
-            Self::AlreadyExists => "ALREADY_EXISTS",
-            Self::AssertionFailed => "ASSERTION_FAILED",
-            Self::CommitTsExpired => "COMMIT_TS_EXPIRED",
-            Self::TxnRolledBack => "TXN_ROLLED_BACK",
-            Self::IdempotentInProgress => "IDEMPOTENT_IN_PROGRESS",
-            Self::IdempotencyMismatch => "IDEMPOTENCY_MISMATCH",
-            Self::NotAnInteger => "NOT_AN_INTEGER",
-            Self::DataNotReady => "DATA_NOT_READY",
-            Self::TxnOutcomeUnknown => "TXN_OUTCOME_UNKNOWN",
-            Self::TxnCommitted => "TXN_COMMITTED",
-        }
-    }
-
     /// Returns a one-sentence, human-readable summary.
     #[must_use]
     pub const fn title(self) -> &'static str {
