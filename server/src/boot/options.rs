@@ -23,9 +23,9 @@ pub(super) fn cells(config: &Config) -> CellOptions {
     CellOptions {
         mailbox_messages: config.actors.mailbox_messages,
         mailbox_bytes: config.actors.mailbox_bytes.as_usize(),
-        yield_after_messages: config.actors.yield_after_messages,
         recorder_inputs: config.actors.recorder_inputs,
         recorder_bytes: config.actors.recorder_bytes.as_usize(),
+        ..CellOptions::default()
     }
 }
 
@@ -111,11 +111,9 @@ fn store(config: &Config) -> StoreOptions {
         policy: Policy {
             restarts: config.actors.restarts,
             window: config.actors.restart_window,
-            backoff_min: config.actors.backoff_min,
-            backoff_max: config.actors.backoff_max,
+            ..Policy::default()
         },
         storm_min: usize::try_from(config.actors.storm_min).unwrap_or(usize::MAX),
-        storm_window: config.actors.storm_window,
         orphan_after: election * 5,
         max_waking: MAX_WAKING,
         space_of,
@@ -127,7 +125,7 @@ fn store(config: &Config) -> StoreOptions {
         check_interval: config.regions.check_interval,
         collect: CollectOptions {
             rest: Duration::from_secs(1),
-            again_after: config.gc.compact_interval,
+            again_after: Duration::from_secs(600),
         },
         split: split(config),
     }

@@ -367,7 +367,6 @@ impl Plan {
                 ..Policy::default()
             },
             storm_min: 20,
-            storm_window: Duration::from_secs(60),
             orphan_after: TICK * 50,
             max_waking: self.max_waking,
             space_of: self.space_of,

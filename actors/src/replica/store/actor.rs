@@ -40,6 +40,9 @@ const REPORTS_PER_CALL: usize = 512;
 /// Requests wait behind the ticks of one turn, so thousands of replicas are not ticked at once.
 const TICKS_PER_TURN: usize = 256;
 
+/// Period over which replica crashes are counted for `storm_min`.
+const STORM_WINDOW: Duration = Duration::from_secs(60);
+
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
 const WAKE: u64 = 3;
@@ -445,7 +448,7 @@ fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
         id: parts.ident.store,
         options: options.core,
         policy: options.policy,
-        storm: Mutex::new(CrashRateMeter::new(options.storm_min, options.storm_window)),
+        storm: Mutex::new(CrashRateMeter::new(options.storm_min, STORM_WINDOW)),
         engine: parts.engine.clone(),
         log: parts.log.clone(),
         wake_reads: parts.wake_reads.clone(),

@@ -60,11 +60,9 @@ pub struct StoreOptions {
     pub support: Duration,
     /// How often a replica may crash and be restarted.
     pub policy: Policy,
-    /// The process aborts if the replica crashes within `storm_window` exceed both this number and
+    /// The process aborts if the replica crashes within a minute exceed both this number and
     /// 1% of the replicas.
     pub storm_min: usize,
-    /// See `storm_min`.
-    pub storm_window: Duration,
     /// How long a replica may be leaderless before the Store checks its membership with PD.
     pub orphan_after: Duration,
     /// The number of places in the [wake queue](super::wake).

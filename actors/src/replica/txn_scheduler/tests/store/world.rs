@@ -127,7 +127,6 @@ pub(super) fn store_options() -> StoreOptions {
         times,
         policy: Policy::default(),
         storm_min: 20,
-        storm_window: Duration::from_secs(60),
         orphan_after: long,
         max_waking: crate::replica::store::wake::MAX_WAKING,
         space_of: |_| Some((DISK, FREE.get())),
