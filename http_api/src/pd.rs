@@ -24,13 +24,9 @@ async fn ask(call: &Call, request: PdRequest) -> Result<PdReply, Problem> {
 /// Like [`ask`], for a request whose reply may be large.
 async fn list(call: &Call, request: PdRequest, deadline: Moment) -> Result<PdReply, Problem> {
     let (service, env) = (call.service().clone(), &call.state.parts.env);
-    let turn = tokio::select! {
-        biased;
-        turn = call.state.pd_lists.clone().acquire_owned() => turn,
-        () = env.spawner.sleep(deadline.since(env.now())) => {
-            let what = "requests for lists from the Placement Driver";
-            return Err(call.state.admission.refuse(what, MAX_LISTS as u64));
-        }
+    let Some(turn) = env.within(deadline, call.state.pd_lists.clone().acquire_owned()).await else {
+        let what = "requests for lists from the Placement Driver";
+        return Err(call.state.admission.refuse(what, MAX_LISTS as u64));
     };
     // PD goes on working if the client disconnects, so the turn lasts until PD has replied.
     let asked = actix_web::rt::spawn(async move { (service.pd(request, deadline).await, turn).0 });

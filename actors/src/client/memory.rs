@@ -218,11 +218,8 @@ impl MemoryShare {
             return self.grow(bytes);
         }
         let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_wait());
-        tokio::select! {
-            biased;
-            room = self.room(bytes, env) => room,
-            () = env.spawner.sleep(deadline.since(env.now())) => Err(self.limit.full()),
-        }
+        let room = env.within(deadline, self.room(bytes, env)).await;
+        room.unwrap_or_else(|| Err(self.limit.full()))
     }
 
     async fn room(&self, bytes: u64, env: &Env) -> Result<(), String> {
@@ -259,11 +256,7 @@ impl MemoryShare {
         if by_others.saturating_add(bytes) > self.limit.max {
             return Err(self.limit.full());
         }
-        tokio::select! {
-            biased;
-            () = returned.notified() => {}
-            () = env.spawner.sleep(POLL_INTERVAL) => {}
-        }
+        env.timeout(POLL_INTERVAL, returned.notified()).await;
         Ok(())
     }
 

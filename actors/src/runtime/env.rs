@@ -6,6 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Notify;
 use troupe_types::{Moment, RegionId, UnixMillis};
 
@@ -89,7 +90,7 @@ pub trait Spawner: Send + Sync + 'static {
     }
 
     /// Completes after `duration`.
-    fn sleep(&self, duration: std::time::Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
 /// A point at which tests can inject a fault.
@@ -230,5 +231,23 @@ impl Env {
     #[must_use]
     pub fn now(&self) -> Moment {
         self.clock.now()
+    }
+
+    /// Runs `work`, and returns `None` if it takes longer than `limit`. The work wins a tie.
+    pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.spawner.sleep(limit) => None,
+        }
+    }
+
+    /// Like [`Env::timeout`], with a deadline.
+    pub fn within<T>(
+        &self,
+        deadline: Moment,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
+        self.timeout(deadline.since(self.now()), work)
     }
 }

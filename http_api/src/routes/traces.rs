@@ -134,13 +134,9 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
         return Ok(ui::redirect(&format!("#/trace/{id:016x}")));
     }
     let (env, deadline) = (&call.state.parts.env, call.deadline());
-    let turn = tokio::select! {
-        biased;
-        turn = call.state.trace_views.clone().acquire_owned() => turn,
-        () = env.spawner.sleep(deadline.since(env.now())) => {
-            return Err(Problem::new(Code::ServerBusy, "other traces kept the node busy until the deadline"));
-        }
-    };
+    let turn = env.within(deadline, call.state.trace_views.clone().acquire_owned()).await;
+    let busy = "other traces kept the node busy until the deadline";
+    let turn = turn.ok_or_else(|| Problem::new(Code::ServerBusy, busy))?;
     let (spans, silent) = call.service().gather(id, deadline).await?;
     if spans.is_empty() {
         let detail = "no reachable node has spans for this trace; nodes keep only recent traces";

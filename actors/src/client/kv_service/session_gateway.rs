@@ -121,12 +121,7 @@ impl SessionGateway {
             // The caller may be gone.
             let _ = sender.send(this.send_to_owner(&rollback, &options).await);
         });
-        let env = &self.client.env;
-        let ended = tokio::select! {
-            biased;
-            ended = receiver => ended.ok(),
-            () = env.spawner.sleep(options.deadline.since(env.now())) => None,
-        };
+        let ended = self.client.env.within(options.deadline, receiver).await.and_then(Result::ok);
         let (code, what) = match ended {
             Some(Ok(_)) => (Code::TxnRolledBack, "was"),
             Some(Err(error)) if error.code == Code::TxnCommitted => return error,

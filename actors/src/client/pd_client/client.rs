@@ -167,13 +167,8 @@ impl Inner {
         };
         // The target should honour the deadline, but an unresponsive one must not stall the search.
         let grace = until.since(env.now()) + Duration::from_millis(100);
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = env.spawner.sleep(grace) => {
-                Err(TransportError::Broken { why: "the request timed out".to_owned() })
-            }
-        }
+        let timed_out = || Err(TransportError::Broken { why: "the request timed out".to_owned() });
+        env.timeout(grace, answer).await.unwrap_or_else(timed_out)
     }
 
     /// Returns the addresses of the first `nodes` nodes and of the bootstrap nodes, in the order to try

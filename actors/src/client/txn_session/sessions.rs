@@ -101,14 +101,12 @@ impl SessionService for Sessions {
                 }
                 Err((Refused::Down { .. }, _)) => return Err(starting),
             }
-            tokio::select! {
-                biased;
-                answer = answer => answer.map_err(|_| RegionError::OutcomeUnknown {
-                    why: UnknownReason::ActorCrashed,
-                }),
-                () = env.spawner.sleep(deadline.since(env.now()) + GRACE) => {
-                    Err(RegionError::OutcomeUnknown { why: UnknownReason::Deadline })
+            match env.timeout(deadline.since(env.now()) + GRACE, answer).await {
+                Some(Ok(answer)) => Ok(answer),
+                Some(Err(_)) => {
+                    Err(RegionError::OutcomeUnknown { why: UnknownReason::ActorCrashed })
                 }
+                None => Err(RegionError::OutcomeUnknown { why: UnknownReason::Deadline }),
             }
         }
         .boxed()

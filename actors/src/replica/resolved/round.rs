@@ -24,11 +24,7 @@ impl StoreHandle {
     pub(crate) async fn resolve(&self, ts: Timestamp) {
         self.concurrency.raise(ts);
         if self.concurrency.published() > 0 {
-            tokio::select! {
-                biased;
-                () = self.scheduler.until_drained(&self.env) => {}
-                () = self.env.spawner.sleep(PATIENCE) => {}
-            }
+            self.env.timeout(PATIENCE, self.scheduler.until_drained(&self.env)).await;
         }
         // Locks come before leases: a leader that loses its term withdraws locks that may yet commit.
         let mut again = self.locked_regions(ts);

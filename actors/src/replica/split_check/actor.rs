@@ -246,11 +246,8 @@ impl SplitChecker {
 impl SplitCheckParts {
     async fn survey(self, region: RegionId, range: KeyRange) -> Input {
         let deadline = self.env.now().after(APPLY_TIMEOUT);
-        let missed_writes = tokio::select! {
-            biased;
-            applied = self.until_applied(region, deadline) => applied.is_none(),
-            () = self.env.spawner.sleep(APPLY_TIMEOUT) => true,
-        };
+        let applied = self.env.timeout(APPLY_TIMEOUT, self.until_applied(region, deadline)).await;
+        let missed_writes = applied.flatten().is_none();
         let (began, engine) = (self.env.now(), self.engine.clone());
         let (reply, survey) = ReplyTo::<Survey>::channel();
         self.worker.run(essential("the survey of a Region", move || match engine.survey(&range) {

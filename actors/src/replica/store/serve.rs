@@ -13,7 +13,6 @@ use crate::replica::router::PeerHandle;
 use crate::runtime::cell::{Refused, ReplyTo};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use futures::future::BoxFuture;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -197,19 +196,10 @@ impl StoreHandle {
         outcome: Outcome,
         region: RegionId,
     ) -> Result<T, RegionError> {
-        match self.within(deadline, answer).await {
+        match self.env.within(deadline, answer).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(outcome.after_crash(region)),
             None => Err(outcome.after_deadline()),
-        }
-    }
-
-    async fn within<T>(&self, deadline: Moment, answer: impl Future<Output = T>) -> Option<T> {
-        let left = deadline.since(self.env.now());
-        tokio::select! {
-            biased;
-            answer = answer => Some(answer),
-            () = self.env.spawner.sleep(left) => None,
         }
     }
 
@@ -402,7 +392,7 @@ impl StoreHandle {
         let room = self.point_read_budget.clone().try_acquire_many_owned(SMALL_READ as u32);
         let room = room.map_err(|_| busy(BusyReason::ReadPool))?;
         let found = rows::fetch(view, region, &*self.point_reads, room);
-        let found = self.within(deadline, found).await.ok_or(RegionError::DeadlineExceeded)?;
+        let found = self.env.within(deadline, found).await.ok_or(RegionError::DeadlineExceeded)?;
         found.map_err(|_| Outcome::NoEffect.after_crash(region))
     }
 

@@ -70,13 +70,9 @@ impl KvService {
         deadline: Moment,
     ) -> Result<(Vec<WireSpan>, Vec<(NodeId, String)>), ServiceError> {
         let client = &self.client;
-        let _permit = tokio::select! {
-            biased;
-            permit = self.trace_permits.acquire() => permit,
-            () = client.env.spawner.sleep(deadline.since(client.env.now())) => {
-                let detail = "other traces kept the node busy until the deadline";
-                return Err(ServiceError::new(Code::ServerBusy, detail));
-            }
+        let Some(_permit) = client.env.within(deadline, self.trace_permits.acquire()).await else {
+            let detail = "other traces kept the node busy until the deadline";
+            return Err(ServiceError::new(Code::ServerBusy, detail));
         };
         let directory = client.directory.load();
         let local = directory.stores.iter().find(|(store, _)| client.local.has_store(**store));

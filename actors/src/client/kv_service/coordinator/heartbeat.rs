@@ -49,10 +49,8 @@ impl Coordinator {
             } else {
                 Duration::from_millis(heartbeat.ttl_ms / 3)
             };
-            tokio::select! {
-                biased;
-                done = &mut work => return done,
-                () = self.client.env.spawner.sleep(pause) => {}
+            if let Some(done) = self.client.env.timeout(pause, &mut work).await {
+                return done;
             }
             let (this, primary, start_ts) =
                 (self.clone(), heartbeat.primary.clone(), heartbeat.start_ts);

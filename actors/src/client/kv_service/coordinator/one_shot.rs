@@ -154,11 +154,9 @@ impl Coordinator {
             return self.client.back_off(delay, options.deadline).await;
         }
         turn.release();
-        let time_left = options.deadline.since(self.client.now());
-        tokio::select! {
-            biased;
-            granted = self.retry_queues.wait(key.clone()) => turn.set(granted, self.client.now()),
-            () = self.client.env.spawner.sleep(time_left) => {}
+        let queued = self.retry_queues.wait(key.clone());
+        if let Some(granted) = self.client.env.within(options.deadline, queued).await {
+            turn.set(granted, self.client.now());
         }
     }
 
@@ -184,10 +182,8 @@ impl Coordinator {
         let mut work = std::pin::pin!(work);
         if let Some(since) = turn.since() {
             let left = MAX_TURN_DURATION.saturating_sub(self.client.now().since(since));
-            tokio::select! {
-                biased;
-                done = &mut work => return done,
-                () = self.client.env.spawner.sleep(left) => {}
+            if let Some(done) = self.client.env.timeout(left, &mut work).await {
+                return done;
             }
             turn.release();
         }

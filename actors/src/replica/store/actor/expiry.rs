@@ -140,12 +140,7 @@ impl Walk {
             self.peer.mailbox.tell_by(message, deadline).ok()?;
             answers.push(answer);
         }
-        let all = futures::future::join_all(answers);
-        let answers = tokio::select! {
-            biased;
-            answers = all => answers,
-            () = self.env.spawner.sleep(STEP_TIMEOUT) => return None,
-        };
+        let answers = self.env.timeout(STEP_TIMEOUT, futures::future::join_all(answers)).await?;
         answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))).then_some(())
     }
 }

@@ -75,7 +75,7 @@ impl StoreHandle {
             return Err(RegionError::NotReady { region, why: NotReadyReason::SafePointUnknown });
         }
         let landed = self.scheduler.until_drained(&self.env);
-        self.within(deadline, landed).await.ok_or(RegionError::DeadlineExceeded)?;
+        self.env.within(deadline, landed).await.ok_or(RegionError::DeadlineExceeded)?;
         Ok(Timestamp(safe_point.get().saturating_sub(1)))
     }
 }

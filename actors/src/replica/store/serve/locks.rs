@@ -51,7 +51,7 @@ impl StoreHandle {
         let told = self.scheduler.port.tell_by(ask, deadline);
         let region = region.unwrap_or_default();
         told.map_err(|(refused, _)| refused_by(refused, region))?;
-        match self.within(deadline, answer).await {
+        match self.env.within(deadline, answer).await {
             Some(Ok(remembered)) => Ok(remembered),
             Some(Err(_)) => Err(Outcome::NoEffect.after_crash(region)),
             None => Err(RegionError::DeadlineExceeded),

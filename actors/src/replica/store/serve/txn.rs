@@ -234,7 +234,7 @@ impl StoreHandle {
         let told =
             self.scheduler.port.tell_by(SchedulerMessage::LockWaitsQuery { reply }, deadline);
         told.map_err(|(refused, _)| refused_by(refused, target.region))?;
-        let waits = match self.within(deadline, answer).await {
+        let waits = match self.env.within(deadline, answer).await {
             Some(Ok(waits)) => waits,
             Some(Err(_)) => return Err(Outcome::NoEffect.after_crash(target.region)),
             None => return Err(RegionError::DeadlineExceeded),
