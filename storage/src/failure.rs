@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
-use troupe_types::{UnixMillis, to_millis};
+use troupe_types::{RegionError, UnixMillis, to_millis};
 
 mod hook;
 mod mark;
@@ -45,6 +45,15 @@ pub fn set_mark_dir(folder: PathBuf) {
 /// Aborts the process because of an unrecoverable storage error.
 pub fn fatal(error: &crate::StorageError) -> ! {
     abort_process(&crate::error::with_causes(error))
+}
+
+/// Returns [`RegionError::Malformed`] for a deterministic error, and aborts the process on any other.
+#[must_use]
+pub fn malformed_or_fatal(error: crate::StorageError) -> RegionError {
+    if !error.is_deterministic() {
+        fatal(&error);
+    }
+    RegionError::Malformed { what: error.to_string() }
 }
 
 /// Writes the panic mark, prints one line to stderr and aborts. The mark is logged at the next start,

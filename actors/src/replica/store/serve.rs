@@ -482,13 +482,7 @@ fn queued_bytes(command: &ReadCommand) -> u32 {
 
 /// An engine that fails to read is damaged, so the process aborts and other replicas take over.
 fn finish(result: Result<troupe_types::ReadReply, StorageError>) -> RegionResult {
-    match result {
-        Ok(reply) => Ok(RegionReply::Read(reply)),
-        Err(error) if error.is_deterministic() => {
-            Err(RegionError::Malformed { what: error.to_string() })
-        }
-        Err(error) => failure::fatal(&error),
-    }
+    result.map(RegionReply::Read).map_err(failure::malformed_or_fatal)
 }
 
 fn busy(what: BusyReason) -> RegionError {
@@ -496,7 +490,7 @@ fn busy(what: BusyReason) -> RegionError {
 }
 
 /// Converts a mailbox rejection into an error that tells the sender the request had no effect.
-fn refused_by(refused: Refused, region: RegionId) -> RegionError {
+pub(crate) fn refused_by(refused: Refused, region: RegionId) -> RegionError {
     match refused {
         Refused::Full { .. } => busy(BusyReason::Mailbox),
         Refused::Down { .. } => RegionError::NotReady { region, why: NotReadyReason::Restarting },

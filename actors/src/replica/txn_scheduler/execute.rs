@@ -21,9 +21,10 @@ use super::messages::Waiter;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::router::{PeerHandle, Router};
+use crate::replica::store::serve::refused_by;
 use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{SafePointRefusal, TxnSafePoint};
-use crate::runtime::cell::{Port, Refused, ReplyTo};
+use crate::runtime::cell::{Port, ReplyTo};
 use crate::runtime::env::Env;
 use crate::runtime::supervision::life::panic_message;
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
@@ -34,7 +35,7 @@ use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_storage::error::StorageError;
 use troupe_storage::failure;
 use troupe_storage::txn::{Executed, TxnContext};
-use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
+use troupe_types::error::{NotReadyReason, UnknownReason};
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::{
@@ -203,14 +204,8 @@ impl Executor {
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),
             gc_safe_point: self.safe_point.gc(),
         };
-        let mut executed = match (self.execute)(command, &context) {
-            Ok(executed) => executed,
-            Err(error) if error.is_deterministic() => {
-                let error = RegionError::Malformed { what: error.to_string() };
-                return Err(Refusal::Region(error));
-            }
-            Err(error) => failure::fatal(&error),
-        };
+        let mut executed =
+            (self.execute)(command, &context).map_err(failure::malformed_or_fatal)?;
         // Check after reading the engine, since GC may have removed versions in the meantime.
         self.check_safe_point(job)?;
         if !knows_gc && relies_on_absence(command, &executed) {
@@ -357,18 +352,7 @@ impl Executor {
         let waiter = ReplyTo::calling(move |outcome| completion.on_outcome(outcome, answer));
         let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
         if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
-            proposal.reject(self.refused(refused, task.target.region));
-        }
-    }
-
-    fn refused(&self, refused: Refused, region: troupe_types::RegionId) -> RegionError {
-        match refused {
-            Refused::Full { .. } => {
-                RegionError::ServerIsBusy { what: BusyReason::Mailbox, backoff_ms: 10 }
-            }
-            Refused::Down { .. } => {
-                RegionError::NotReady { region, why: NotReadyReason::Restarting }
-            }
+            proposal.reject(refused_by(refused, task.target.region));
         }
     }
 }
@@ -420,7 +404,6 @@ impl PendingCompletion {
             return;
         }
         let region = self.effects.region;
-        let executor = self.executor.clone();
         let replica = handle.clone();
         let waiter = ReplyTo::calling(move |permit| match permit {
             Some(Ok(_)) => match self.executor.check_tenure(&replica, tenure) {
@@ -435,7 +418,7 @@ impl PendingCompletion {
         });
         let query = PeerMessage::ReadIndexQuery { deadline, waiter };
         if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
-            query.reject(executor.refused(refused, region));
+            query.reject(refused_by(refused, region));
         }
     }
 }

@@ -511,13 +511,7 @@ fn apply_normal(
         if !command.is_inside(&region.range) {
             return Err(RegionError::KeyNotInRegion { region: region.id });
         }
-        match batch.apply(command) {
-            Ok(reply) => Ok(RegionReply::Write(reply)),
-            Err(error) if error.is_deterministic() => {
-                Err(RegionError::Malformed { what: error.to_string() })
-            }
-            Err(error) => failure::fatal(&error),
-        }
+        batch.apply(command).map(RegionReply::Write).map_err(failure::malformed_or_fatal)
     };
     commands.iter().map(one).for_each(result);
 }
