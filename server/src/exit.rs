@@ -46,10 +46,7 @@ impl Exit {
     /// build, as it can be with a newer server.
     #[must_use]
     pub fn of_problem(code: &str, status: u16) -> Self {
-        match Code::ALL.into_iter().find(|known| known.as_str() == code) {
-            Some(code) => Self::of_code(code),
-            None => Self::of_status(status),
-        }
+        Code::parse(code).map_or_else(|| Self::of_status(status), Self::of_code)
     }
 
     fn of_code(code: Code) -> Self {

@@ -99,6 +99,12 @@ codes! {
 }
 
 impl Code {
+    /// The inverse of [`Code::as_str`]. Returns `None` for a code that this build does not know.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|code| code.as_str() == name)
+    }
+
     /// Returns a one-sentence, human-readable summary.
     #[must_use]
     pub const fn title(self) -> &'static str {

@@ -67,7 +67,7 @@ fn statuses_match_the_published_table() {
     let mut listed = 0;
     for (status, codes) in table {
         for name in codes.split(' ') {
-            let code = Code::ALL.into_iter().find(|code| code.as_str() == name).unwrap();
+            let code = Code::parse(name).unwrap();
             assert_eq!(status_of(code).as_u16(), status, "{name}");
             listed += 1;
         }

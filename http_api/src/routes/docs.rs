@@ -123,7 +123,7 @@ async fn all_errors(_call: Call) -> HandlerResult {
 
 async fn one_error(request: HttpRequest, _call: Call) -> HandlerResult {
     let name = request.match_info().get("code").unwrap_or_default();
-    let code = Code::ALL.into_iter().find(|code| code.as_str() == name);
+    let code = Code::parse(name);
     let missing = || {
         let known: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
         Problem { code: Code::NotFound, ..not_one_of("code", name, &known) }

@@ -67,7 +67,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = Code::ALL.into_iter().find(|known| known.as_str() == self.code);
+        let known = Code::parse(&self.code);
         let Self { title, code, .. } = self;
         match (known, self.detail.as_ref().filter(|detail| !detail.is_empty())) {
             // The detail of `CONFIRMATION_NEEDED` only says which HTTP request to send.

@@ -96,7 +96,6 @@ fn core(config: &Config) -> CoreOptions {
 }
 
 fn store(config: &Config) -> StoreOptions {
-    let election = config.raft.tick * config.raft.election_ticks;
     StoreOptions {
         core: core(config),
         times: ChoreTimes {
@@ -114,7 +113,7 @@ fn store(config: &Config) -> StoreOptions {
             ..Policy::default()
         },
         storm_min: usize::try_from(config.actors.storm_min).unwrap_or(usize::MAX),
-        orphan_after: election * 5,
+        orphan_after: config.raft.election_timeout() * 5,
         max_waking: MAX_WAKING,
         space_of,
         reserve_bytes: config.storage.reserve.bytes(),
