@@ -160,9 +160,8 @@ const fn advice_on(code: Code) -> Advice {
              taken effect: read before you write again.",
         ),
         Code::ActorCrashed => advice(
-            "The actor handling the request crashed and was restarted. A write may or may not have \
-             taken effect.",
-            "Read the keys to find out. GET /v1/actors/restarts shows the crash message: please report it.",
+            "This code is reserved, and no operation returns it.",
+            "Handle it like OUTCOME_UNKNOWN: a write may have taken effect.",
         ),
         Code::Corruption => advice(
             "Stored data has been corrupted by a disk fault or a bug. Corrupt data is not served.",

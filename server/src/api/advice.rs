@@ -48,10 +48,6 @@ pub(super) fn advice(code: Code) -> &'static str {
              disk usage."
         }
         Code::NotReady => "Retry, or choose another node with --url.",
-        Code::ActorCrashed => {
-            "Read the keys to see whether a write took effect. `troupe ctl restarts` shows the \
-             crash message: please report it."
-        }
         Code::DeadlineExceeded => "Retry, with a longer --timeout if the cluster is slow.",
         Code::SnapshotGone => {
             "Read at or after the safe point, which `troupe ctl gc` shows. Set a barrier to keep \

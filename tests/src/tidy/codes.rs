@@ -63,7 +63,7 @@ pub const fn provoked(code: Code) -> Provoked {
         Code::TxnCommitted => By(TXNS, "an_interactive_transaction_commits_exactly_once"),
         Code::TxnExpired => By(SESSIONS, "an_open_transaction_expires_when_its_owner_crashes"),
         Code::DataNotReady => By(CODES, "data_not_ready_says_that_no_replica_meets_the_bound"),
-        Code::NotSupported => Nowhere,
+        Code::ActorCrashed | Code::NotSupported => Nowhere,
         Code::BadHost
         | Code::RegionNotFound
         | Code::StoreNotFound
@@ -79,7 +79,6 @@ pub const fn provoked(code: Code) -> Provoked {
         | Code::NotReady
         | Code::RequestTimeout
         | Code::Internal
-        | Code::ActorCrashed
         | Code::Corruption
         | Code::OutcomeUnknown => Elsewhere,
     }
