@@ -6,19 +6,11 @@
 //!
 //! The first test pauses and isolates a leader for two to five lease periods, writes elsewhere, and
 //! reads as soon as it resumes. The second reads continuously with clock drift near the allowed
-//! limit. The third pauses a reader between its two lease checks.
+//! limit. `actors/src/replica/router/tests.rs` pauses a reader between its two lease checks.
 use super::cluster::{Cluster, KEY, LEASE, SECOND, in_cluster, millis, plan, sleep};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::Instant;
-use troupe_actors::replica::region_peer::core::Delegate;
-use troupe_actors::replica::router::RegionView;
-use troupe_actors::runtime::env::Clock;
-use troupe_storage::engine::memory::MemoryEngine;
 use troupe_types::request::Consistency;
-use troupe_types::{
-    KeyRange, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, UnixMillis,
-};
 
 async fn sleep_through(cluster: &Rc<Cluster>, round: u32) {
     let region = cluster.region_of(KEY).await;
@@ -84,49 +76,4 @@ fn a_slow_clock_does_not_stretch_a_lease_into_the_next_leaders_time() {
             watch.stop();
         });
     }
-}
-
-/// A clock that jumps forward a minute after `leap_at` readings.
-struct JumpingClock {
-    looks: AtomicU32,
-    leap_at: u32,
-}
-
-impl Clock for JumpingClock {
-    fn now(&self) -> Moment {
-        let look = self.looks.fetch_add(1, Ordering::SeqCst);
-        Moment(if look >= self.leap_at { 60_000_000_000 } else { 1_000 })
-    }
-
-    fn unix(&self) -> UnixMillis {
-        UnixMillis(0)
-    }
-}
-
-#[test]
-fn a_lease_read_fails_if_the_lease_expires_between_checks() {
-    let me = Peer::voter(PeerId(101), StoreId(1));
-    let region = Region {
-        id: RegionId(7),
-        range: KeyRange::raw_space(),
-        epoch: RegionEpoch::INITIAL,
-        peers: vec![me],
-        merge: Merge::None,
-    };
-    let view = RegionView::default();
-    view.publish(Delegate {
-        region: region.into(),
-        term: Term(6),
-        leader: Some(me),
-        may_serve: true,
-        halted: false,
-    });
-    view.set_lease(Moment(2_000));
-    let read = |leap_at| {
-        let clock = JumpingClock { looks: AtomicU32::new(0), leap_at };
-        view.lease_snapshot(&MemoryEngine::new(), &clock).is_some()
-    };
-    assert!(!read(0), "paused before the first check");
-    assert!(!read(1), "paused between the checks");
-    assert!(read(2), "not paused before either check");
 }

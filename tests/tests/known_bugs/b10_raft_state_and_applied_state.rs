@@ -20,10 +20,9 @@ use troupe_actors::replica::apply::install::{Installation, install};
 use troupe_actors::replica::store::find_replicas;
 use troupe_actors::replica::store::recovery::{Recovered, recover};
 use troupe_actors::testing::create_replicas;
-use troupe_storage::StorageError;
+use troupe_storage::engine::KvEngine;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
-use troupe_storage::engine::{Cf, KvEngine};
 use troupe_storage::raft_log::engine::{EngineRaftLog, RaftLogOptions};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
@@ -308,19 +307,4 @@ fn real_engines_recover_from_a_crash_during_snapshot_installation() {
         let (engine, log) = open(&image);
         check_snapshot((&engine, &log), folder.path(), dies_at > INTENT);
     }
-}
-
-/// The entries in the gap are lost permanently, so the replica must not serve.
-#[test]
-fn a_log_that_starts_after_the_applied_index_is_rejected() {
-    let (memory, memory_log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-    let (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>) = (memory.clone(), memory_log.clone());
-    run_until(&engine, &log, End::Applied(LAST));
-    log.compact(&[(REGION, (LogIndex(FLUSHED + 1), Term(6)))]).unwrap();
-    log.append(LogBatch::default()).unwrap();
-    memory.crash();
-    memory_log.crash();
-    assert!(engine.get(Cf::Default, &raw_key(0, b"counter")).unwrap().is_some());
-    let found = recover(REGION, (STORE, None), &*engine, &*log);
-    assert!(matches!(found, Err(StorageError::Inconsistent { .. })), "{found:?}");
 }

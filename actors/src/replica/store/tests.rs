@@ -347,14 +347,16 @@ fn a_log_superseded_by_a_snapshot_is_reset() {
     }
 }
 
-/// The entries between the applied index and the start of the log cannot be recovered locally.
+/// B10: the entries between the applied index and the start of the log cannot be recovered locally.
 #[test]
 fn a_log_that_starts_after_the_applied_index_is_rejected() {
-    let disks = Disks::new();
-    disks.log(21..=25, 6, state(6, 0, 25));
-    disks.applied(8, 6, Durability::Synced);
-    let error = disks.restart().unwrap_err();
-    assert!(matches!(error, StorageError::Inconsistent { .. }), "{error}");
+    for applied in [8, 19] {
+        let disks = Disks::new();
+        disks.log(21..=25, 6, state(6, 0, 25));
+        disks.applied(applied, 6, Durability::Synced);
+        let error = disks.restart().unwrap_err();
+        assert!(matches!(error, StorageError::Inconsistent { .. }), "{applied}: {error}");
+    }
 }
 
 #[test]

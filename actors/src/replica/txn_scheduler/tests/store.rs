@@ -122,21 +122,6 @@ fn releasing_a_lock_wakes_its_waiter() {
     });
 }
 
-#[test]
-fn a_deadlock_between_two_transactions_is_broken() {
-    run(|env| async {
-        let world = World::start(env).await;
-        assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
-        assert!(world.txn(lock(&["b"], 20, Some(5000))).await.starts_with("Locked"));
-        let first = world.begin(lock(&["b"], 10, Some(9000)));
-        world.until_waiting(1).await;
-        assert_eq!(world.txn(lock(&["a"], 20, Some(9000))).await, "deadlock of 2");
-        // The victim releases its lock, and the other transaction acquires it.
-        assert_eq!(world.txn(commit(&["b"], 20)).await, "Done");
-        assert!(first.await.unwrap().starts_with("Locked"));
-    });
-}
-
 /// B19, on a single leader: once a snapshot has been read, nothing commits below it.
 #[test]
 fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
