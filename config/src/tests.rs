@@ -270,9 +270,5 @@ fn the_sample_file_with_every_key_uncommented_holds_the_defaults() {
 #[test]
 fn the_committed_sample_file_is_fresh() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("troupe.sample.toml");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, sample()).unwrap();
-    }
-    let committed = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(committed == sample(), "troupe.sample.toml is stale: run `make golden-update`");
+    troupe_golden::check_file(path, &sample());
 }

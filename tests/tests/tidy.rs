@@ -119,14 +119,9 @@ fn every_message_is_documented_and_handled() {
 #[test]
 fn the_message_list_matches_the_sources() {
     let all = sources(&root());
-    let (path, expected) = (root().join("docs/MESSAGES.md"), messages::markdown(&all));
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &expected).expect("docs/MESSAGES.md can be written");
-    }
     let rows = messages::actors(&all).0.values().map(|actor| actor.messages.len()).sum::<usize>();
     assert!(rows > 30, "found only {rows} messages: has the form of their `impl` changed?");
-    let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(found == expected, "docs/MESSAGES.md is stale: run `make golden-update`");
+    troupe_golden::check_file(root().join("docs/MESSAGES.md"), &messages::markdown(&all));
 }
 
 #[test]

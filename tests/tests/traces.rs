@@ -90,11 +90,7 @@ fn the_trace_of_a_write_lists_its_steps_in_order() {
             assert!(span.parent.is_none_or(|parent| parent < span.id), "{span:?}");
             assert!(span.sent_us <= span.began_us && span.began_us <= span.done_us, "{span:?}");
         }
-        let found = steps(&trace, roles);
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write(GOLDEN, &found).unwrap();
-        }
-        assert_eq!(found, std::fs::read_to_string(GOLDEN).unwrap(), "run `make golden-update`");
+        troupe_golden::check_file(GOLDEN, &steps(&trace, roles));
     });
 }
 

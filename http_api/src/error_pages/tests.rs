@@ -6,12 +6,7 @@ use troupe_types::Code;
 #[test]
 fn the_document_is_fresh() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/ERRORS.md");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, markdown()).unwrap();
-    }
-    let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(found == markdown(), "docs/ERRORS.md is stale: run `make golden-update`");
+    troupe_golden::check_file(path, &markdown());
 }
 
 #[test]

@@ -55,8 +55,5 @@ async fn errors_name_the_cause_and_the_remedy() {
     }
     assert!(refused >= 40);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/testdata/problems.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &printed).unwrap();
-    }
-    assert_eq!(printed, std::fs::read_to_string(path).unwrap(), "run `make golden-update`");
+    troupe_golden::check_file(path, &printed);
 }

@@ -11,4 +11,4 @@ pub use problem::Problem;
 pub use request::{ApiRequest, Body, path_segment};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

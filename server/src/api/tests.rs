@@ -9,6 +9,20 @@ use troupe_types::Code;
 
 const NODE: &str = "http://127.0.0.1:20180";
 
+/// Checks the curl line of each command in `src/GROUP/testdata/curl.txt`. `request` receives the
+/// words that follow `troupe GROUP`.
+pub(crate) fn check_curl(group: &str, request: impl Fn(&str) -> ApiRequest) {
+    let path = format!("{}/src/{group}/testdata/curl.txt", env!("CARGO_MANIFEST_DIR"));
+    let golden = std::fs::read_to_string(&path).unwrap();
+    let prompt = format!("$ troupe {group} ");
+    let mut printed = String::new();
+    for words in golden.lines().filter_map(|line| line.strip_prefix(prompt.as_str())) {
+        let curl = curl_line("http://n:1", &request(words));
+        printed.push_str(&format!("{prompt}{words}\n{curl}\n\n"));
+    }
+    troupe_golden::check_file(path, &printed);
+}
+
 #[test]
 fn urls_escape_reserved_characters() {
     let request = ApiRequest::get("/v1/raw/scan")

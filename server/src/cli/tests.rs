@@ -105,8 +105,5 @@ fn transaction_help_matches_the_golden_file() {
         printed.push_str(&format!("{line}\n{own}\n"));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cli/testdata/help.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &printed).unwrap();
-    }
-    assert_eq!(printed, std::fs::read_to_string(path).unwrap(), "run `make golden-update`");
+    troupe_golden::check_file(path, &printed);
 }

@@ -1,6 +1,6 @@
 //! Tests for each command's `--show-curl` output and for how outcomes are reported.
 use super::{outcome, question, request, safe_point_note, tables};
-use crate::api::curl_line;
+use crate::api::tests::check_curl;
 use crate::cli::{Cli, Command, CtlCommand};
 use crate::exit::Exit;
 use crate::output::table;
@@ -17,17 +17,7 @@ fn parse(words: &str) -> CtlCommand {
 
 #[test]
 fn each_command_is_one_documented_request() {
-    let golden = include_str!("testdata/curl.txt");
-    let mut printed = String::new();
-    for command in golden.lines().filter_map(|line| line.strip_prefix("$ troupe ctl ")) {
-        let curl = curl_line("http://n:1", &request(&parse(command)).unwrap());
-        printed.push_str(&format!("$ troupe ctl {command}\n{curl}\n\n"));
-    }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/ctl/testdata/curl.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &printed).unwrap();
-    }
-    assert_eq!(printed, std::fs::read_to_string(path).unwrap(), "run `make golden-update`");
+    check_curl("ctl", |words| request(&parse(words)).unwrap());
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Tests that each command's `--show-curl` output matches the documented API.
 use super::history::locked;
 use super::{print, request};
-use crate::api::{Reply, curl_line};
+use crate::api::Reply;
+use crate::api::tests::check_curl;
 use crate::cli::{Cli, Command, KvArgs, OutputFormat};
 use crate::exit::Exit;
 use clap::Parser;
@@ -13,23 +14,9 @@ fn parse(words: &[&str]) -> KvArgs {
     args
 }
 
-fn curl(words: &[&str]) -> String {
-    curl_line("http://n:1", &request(&parse(words)).unwrap())
-}
-
 #[test]
 fn each_command_is_one_documented_request() {
-    let golden = include_str!("testdata/curl.txt");
-    let mut printed = String::new();
-    for command in golden.lines().filter_map(|line| line.strip_prefix("$ troupe kv ")) {
-        let words: Vec<&str> = command.split(' ').collect();
-        printed.push_str(&format!("$ troupe kv {command}\n{}\n\n", curl(&words)));
-    }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kv/testdata/curl.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &printed).unwrap();
-    }
-    assert_eq!(printed, std::fs::read_to_string(path).unwrap(), "run `make golden-update`");
+    check_curl("kv", |words| request(&parse(&words.split(' ').collect::<Vec<_>>())).unwrap());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests for each command's `--show-curl` output and for how outcomes map to exit codes.
 use super::{outcome, request};
-use crate::api::curl_line;
+use crate::api::tests::check_curl;
 use crate::cli::{Cli, Command, TxnCommand};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -25,17 +25,7 @@ fn file(_: &Path) -> Result<String, CliError> {
 
 #[test]
 fn each_command_is_one_documented_request() {
-    let golden = include_str!("testdata/curl.txt");
-    let mut printed = String::new();
-    for command in golden.lines().filter_map(|line| line.strip_prefix("$ troupe txn ")) {
-        let curl = curl_line("http://n:1", &request(&parse(command), &file).unwrap());
-        printed.push_str(&format!("$ troupe txn {command}\n{curl}\n\n"));
-    }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/txn/testdata/curl.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &printed).unwrap();
-    }
-    assert_eq!(printed, std::fs::read_to_string(path).unwrap(), "run `make golden-update`");
+    check_curl("txn", |words| request(&parse(words), &file).unwrap());
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! the output of the block's commands, or "ok" if there is none
 //! ```
 //! Write the commands and the `---`, run `make golden-update`, and check the output by reading it.
+//! [`check_file`] compares any other generated text with a committed file.
 //!
 //! The format is a subset of that of the `goldenscript` crate. Depending on that crate would turn on
 //! a feature of `memchr` in test builds only, so most of the workspace would be compiled twice.
@@ -41,6 +42,22 @@ pub fn run_scripts<R: Runner>(source_file: &str) {
         }
     }
     assert!(failures.is_empty(), "\n{failures}run `make golden-update` to see the whole diff");
+}
+
+/// Checks that the file at `path` contains `actual`. If `UPDATE_GOLDEN` is set, writes it first.
+///
+/// # Panics
+/// Panics if the file differs or cannot be read.
+#[track_caller]
+pub fn check_file(path: impl AsRef<Path>, actual: &str) {
+    let path = path.as_ref();
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        fs::write(path, actual).expect("the golden file is writable");
+    }
+    let expected = fs::read_to_string(path).expect("the golden file is readable");
+    if let Some(difference) = first_difference(&expected, actual) {
+        panic!("\n{}:{difference}\nrun `make golden-update` to see the whole diff", path.display());
+    }
 }
 
 fn scripts(source_file: &str) -> Vec<PathBuf> {
