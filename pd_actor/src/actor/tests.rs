@@ -1,6 +1,7 @@
 //! Tests the real actor on paused time. Two nodes share an in-memory system Region.
 use crate::core::rows::RowChange;
-use crate::{BootstrapPlan, PdHandle, PdOptions, PdParts, start};
+use crate::core::tests::{bootstrap_plan, node};
+use crate::{PdHandle, PdOptions, PdParts, start};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,9 +19,9 @@ use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
-    ClusterId, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, ReadCommand,
-    ReadReply, Region, RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
-    WriteCommand, WriteReply,
+    Key, KeyRange, LogIndex, Merge, Moment, Peer, PeerId, ReadCommand, ReadReply, Region,
+    RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis, WriteCommand,
+    WriteReply,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -156,29 +157,6 @@ impl RegionService for LocalRegions {
     }
 }
 
-fn node(id: u64) -> NodeInfo {
-    NodeInfo {
-        id: NodeId(id),
-        grpc_address: format!("n{id}:1"),
-        http_address: format!("n{id}:2"),
-        version: "test".to_owned(),
-    }
-}
-
-fn plan() -> BootstrapPlan {
-    BootstrapPlan {
-        cluster: ClusterId(7),
-        name: "test".to_owned(),
-        node: node(1),
-        stores: vec![(StoreId(1), 1001, Vec::new())],
-        replicas: 3,
-        pd_replicas: 3,
-        bootstrap_stores: 3,
-        bootstrap_regions: 4,
-        split_keys: Vec::new(),
-    }
-}
-
 struct Node {
     pd: PdHandle,
     env: Env,
@@ -198,7 +176,7 @@ impl Node {
             transport: Arc::new(FakeTransport::default()),
             directory: directory.clone(),
             options: PdOptions::for_tick(TICK),
-            bootstrap: (id == 1).then(plan),
+            bootstrap: (id == 1).then(|| bootstrap_plan(3, 4)),
         };
         Self { pd: start(parts, ActorId(0)), env, directory }
     }

@@ -100,7 +100,7 @@ struct Bench {
     copied: Vec<(String, Vec<Region>)>,
 }
 
-fn node(id: u64) -> NodeInfo {
+pub(crate) fn node(id: u64) -> NodeInfo {
     NodeInfo {
         id: NodeId(id),
         grpc_address: format!("n{id}:1"),
@@ -109,7 +109,7 @@ fn node(id: u64) -> NodeInfo {
     }
 }
 
-fn bootstrap_plan(stores: u32, regions: u32) -> BootstrapPlan {
+pub(crate) fn bootstrap_plan(stores: u32, regions: u32) -> BootstrapPlan {
     BootstrapPlan {
         cluster: ClusterId(7),
         name: "test".to_owned(),

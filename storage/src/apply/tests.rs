@@ -1,10 +1,11 @@
 //! Tests each command on its own and as part of a batch.
 use super::*;
+use crate::engine::counting::CountingSnapshot;
 use crate::engine::memory::MemoryEngine;
-use crate::engine::{Durability, KvEngine, Visit};
+use crate::engine::{Durability, KvEngine};
 use proptest::prelude::*;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 const NOW: UnixMillis = UnixMillis(1_000);
 
@@ -278,26 +279,6 @@ proptest! {
     }
 }
 
-/// A snapshot that counts its point reads.
-struct Counting(Arc<dyn KvSnapshot>, AtomicUsize);
-
-impl KvSnapshot for Counting {
-    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.get(cf, key)
-    }
-
-    fn scan(
-        &self,
-        cf: Cf,
-        range: &KeyRange,
-        reverse: bool,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StorageError> {
-        self.0.scan(cf, range, reverse, visit)
-    }
-}
-
 fn large(fill: &str) -> String {
     fill.repeat(SMALL_VALUE as usize + 1)
 }
@@ -311,7 +292,7 @@ fn swap_by_hash(expect: RawExpectation, change: RawChange) -> WriteCommand {
 fn failing_conditions_read_a_large_value_once_per_batch() {
     let engine = MemoryEngine::new();
     apply(&engine, &[write("k", set(&large("a")))]);
-    let snapshot = Arc::new(Counting(engine.snapshot(), AtomicUsize::new(0)));
+    let snapshot = Arc::new(CountingSnapshot::new(engine.snapshot()));
     let base = || snapshot.clone() as Arc<dyn KvSnapshot>;
     let mut batch = ApplyBatch::new(&base);
     let hash = value_hash(large("a").as_bytes());
@@ -324,7 +305,7 @@ fn failing_conditions_read_a_large_value_once_per_batch() {
     ] {
         assert_eq!(batch.apply(&swap_by_hash(expect, set("x"))).unwrap(), refused);
     }
-    assert_eq!(snapshot.1.load(Ordering::Relaxed), 1);
+    assert_eq!(snapshot.gets.load(Ordering::Relaxed), 1);
 }
 
 #[test]

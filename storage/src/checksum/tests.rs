@@ -1,13 +1,12 @@
 //! Tests that the checksum ignores garbage and nothing else.
 use super::*;
 use crate::engine::contract::buffered;
+use crate::engine::counting::CountingSnapshot;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::rocks::{RocksEngine, RocksOptions};
-use crate::engine::{KvEngine, Modify, Visit};
+use crate::engine::{KvEngine, Modify};
 use crate::mvcc::keys::Ordered;
 use proptest::prelude::*;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use troupe_types::UnixMillis;
 use troupe_types::key::{raw_key, txn_key};
 use troupe_types::txn::WriteKind;
@@ -164,37 +163,17 @@ fn a_cancelled_scan_yields_no_partial_checksum() {
     assert_eq!(found.unwrap(), None);
 }
 
-/// A snapshot that counts its point reads and scans.
-struct Seeks(Arc<dyn KvSnapshot>, AtomicUsize);
-
-impl KvSnapshot for Seeks {
-    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.1.fetch_add(1, Relaxed);
-        self.0.get(cf, key)
-    }
-
-    fn scan(
-        &self,
-        cf: Cf,
-        range: &KeyRange,
-        reverse: bool,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StorageError> {
-        self.1.fetch_add(1, Relaxed);
-        self.0.scan(cf, range, reverse, visit)
-    }
-}
-
 #[test]
 fn long_values_are_read_in_a_few_scans_whatever_garbage_lies_between_them() {
     let engine = MemoryEngine::new();
     let live = (0..=255).flat_map(|key| (200..210).flat_map(move |ms| version(key, ms, 1)));
     let garbage = (1..200).flat_map(|ms| version(7, ms, 1));
     buffered(&engine, live.chain(garbage).collect());
-    let snapshot = Seeks(engine.snapshot(), AtomicUsize::new(0));
+    let snapshot = CountingSnapshot::new(engine.snapshot());
     let found = sum(&snapshot, &KeyRange::txn_space(), 200);
     assert_eq!(found.rows, 2 * 2560);
-    assert_eq!(snapshot.1.into_inner(), 6, "locks, records, three batches, and one seek");
+    let reads = snapshot.gets.into_inner() + snapshot.scans.into_inner();
+    assert_eq!(reads, 6, "locks, records, three batches, and one seek");
     assert_eq!(collect(&engine, 200), 199);
     assert_eq!(txn_sum(&engine, 200), found);
 }

@@ -32,23 +32,6 @@ pub fn is_acknowledged(record: &Record) -> bool {
     }
 }
 
-fn leaves(record: &Record) -> Option<u64> {
-    match record.op {
-        Op::Put(value) | Op::Cas { new: value, .. } => Some(value),
-        Op::Get | Op::Delete => None,
-    }
-}
-
-/// Returns the latest time at which `record` can take effect; unbounded if its outcome is unknown.
-fn over(record: &Record) -> u64 {
-    match record.outcome {
-        Outcome::Unknown => u64::MAX,
-        Outcome::Read(_) | Outcome::Done | Outcome::Swapped { .. } | Outcome::Failed => {
-            record.returned.unwrap_or(u64::MAX)
-        }
-    }
-}
-
 /// Checks all operations on one key against its final read.
 #[must_use]
 pub fn fate(records: &[Record]) -> LostWrites {
@@ -60,13 +43,13 @@ pub fn fate(records: &[Record]) -> LostWrites {
     });
     let Some((read_at, value)) = reads.max_by_key(|(invoked, _)| *invoked) else { return fate };
     let could_leave = |record: &&Record| {
-        let writes = record.op != Op::Get && leaves(record) == value;
+        let writes = record.op != Op::Get && record.written_value() == value;
         writes && (is_acknowledged(record) || record.outcome == Outcome::Unknown)
     };
-    let writer = records.iter().filter(could_leave).map(over).max();
+    let writer = records.iter().filter(could_leave).map(Record::latest_effect).max();
     fate.is_ghost = value.is_some() && writer.is_none();
     let since = writer.unwrap_or(0);
-    let is_lost = |record: &&&Record| record.invoked > since && over(record) < read_at;
+    let is_lost = |record: &&&Record| record.invoked > since && record.latest_effect() < read_at;
     fate.lost = acknowledged.iter().filter(is_lost).map(|record| **record).collect();
     fate
 }

@@ -46,6 +46,24 @@ pub struct Record {
     pub outcome: Outcome,
 }
 
+impl Record {
+    /// Returns the value that the operation writes if it takes effect.
+    #[must_use]
+    pub fn written_value(&self) -> Option<Value> {
+        match self.op {
+            Op::Put(value) | Op::Cas { new: value, .. } => Some(value),
+            Op::Get | Op::Delete => None,
+        }
+    }
+
+    /// Returns the latest time at which the operation can take effect; unbounded if its outcome is
+    /// unknown.
+    #[must_use]
+    pub fn latest_effect(&self) -> u64 {
+        self.returned.filter(|_| self.outcome != Outcome::Unknown).unwrap_or(u64::MAX)
+    }
+}
+
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let returned = self.returned.map_or_else(|| "never".to_owned(), |at| at.to_string());

@@ -7,9 +7,8 @@
 //! The test transfers leadership 1,000 times while a writer increments a counter and every replica
 //! gets a lease read each millisecond. A lease holder must never send `MsgTimeoutNow`, leases must
 //! not overlap, and no read may miss an acknowledged write.
-use super::cluster::{Cluster, KEY, in_cluster, millis, plan, sleep};
+use super::cluster::{Cluster, KEY, count_up, in_cluster, millis, plan, sleep};
 use raft::eraftpb::MessageType;
-use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use troupe_tests::sim::filters::Verdict;
 use troupe_types::{NodeId, RegionId};
@@ -30,24 +29,13 @@ fn record_timeout_now(cluster: &Cluster, region: RegionId) -> Arc<Mutex<Vec<bool
     orders
 }
 
-async fn count_up(cluster: Rc<Cluster>, watch: Rc<super::cluster::Watch>, region: RegionId) {
-    for value in 1.. {
-        if let Some(leader) = cluster.newest_leader(region)
-            && cluster.write_at(leader, region, (KEY, value)).await.is_ok()
-        {
-            watch.acknowledged.set(value);
-        }
-        sleep(millis(1)).await;
-    }
-}
-
 #[test]
 fn a_leader_drops_its_lease_before_sending_timeout_now() {
     in_cluster(plan(1_201), |cluster| async move {
         let region = cluster.region_of(KEY).await;
         let orders = record_timeout_now(&cluster, region);
         let watch = cluster.watch(region, KEY);
-        let writer = actix_rt::spawn(count_up(cluster.clone(), watch.clone(), region));
+        let writer = actix_rt::spawn(count_up(cluster.clone(), watch.clone(), region, millis(1)));
         let mut leaders = 0;
         while orders.lock().unwrap().len() < TRANSFERS {
             let Some(leader) = cluster.newest_leader(region) else {

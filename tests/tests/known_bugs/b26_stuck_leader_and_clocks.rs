@@ -8,9 +8,8 @@
 //! *Clocks.* If PD's clock jumps back an hour, PD must neither repeat a timestamp nor stall for an
 //! hour. Compare-and-swap judges expiry by the time recorded in the entry, so that replicas agree
 //! even if their clocks are an hour apart or one replays its log much later.
-use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
+use super::cluster::{Cluster, KEY, SECOND, count_up, in_cluster, millis, plan, sleep};
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use troupe_tests::sim::world::World;
 use troupe_types::command::{RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::pd::{PdReply, PdRequest};
@@ -18,26 +17,14 @@ use troupe_types::{NodeId, SYSTEM_REGION, Timestamp, UnixMillis};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Writes increasing values to the current leader.
-async fn count_up(cluster: Rc<Cluster>, watch: Rc<super::cluster::Watch>) {
-    let region = cluster.region_of(KEY).await;
-    for value in 1.. {
-        if let Some(leader) = cluster.newest_leader(region)
-            && cluster.write_at(leader, region, (KEY, value)).await.is_ok()
-        {
-            watch.acknowledged.set(value);
-        }
-        sleep(millis(5)).await;
-    }
-}
-
 #[test]
 fn a_leader_stuck_in_a_sync_transfers_leadership_and_serves_no_stale_read() {
     for seed in 2_601..=2_604 {
         in_cluster(plan(seed), |cluster| async move {
             let region = cluster.region_of(KEY).await;
             let watch = cluster.watch(region, KEY);
-            let writer = actix_rt::spawn(count_up(cluster.clone(), watch.clone()));
+            let writer =
+                actix_rt::spawn(count_up(cluster.clone(), watch.clone(), region, millis(5)));
             sleep(SECOND).await;
             let stuck = cluster.wait_for_leader(region).await;
             let holds = cluster.world.with_node(stuck, |node| node.holds.clone());

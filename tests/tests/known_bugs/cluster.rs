@@ -302,6 +302,18 @@ impl Cluster {
     }
 }
 
+/// Writes increasing values of [`KEY`] to the current leader, and reports them to `watch`.
+pub async fn count_up(cluster: Rc<Cluster>, watch: Rc<Watch>, region: RegionId, pause: Duration) {
+    for value in 1.. {
+        if let Some(leader) = cluster.newest_leader(region)
+            && cluster.write_at(leader, region, (KEY, value)).await.is_ok()
+        {
+            watch.acknowledged.set(value);
+        }
+        sleep(pause).await;
+    }
+}
+
 impl Watch {
     fn look(&self, probes: &[Probe], key: u32) {
         let least = self.acknowledged.get();

@@ -12,6 +12,7 @@ use super::core::{
     Task, Tenure,
 };
 use std::time::Duration;
+use troupe_storage::mvcc::Lock;
 use troupe_types::key::txn_key;
 use troupe_types::request::{RegionReply, RegionTarget};
 use troupe_types::txn::deadlock::WaitChange;
@@ -48,6 +49,26 @@ fn lock_on(name: &str, start_ts: u64) -> LockInfo {
         min_commit_ts: Timestamp(0),
         use_async_commit: false,
         secondaries: Vec::new(),
+    }
+}
+
+fn new_lock(kind: LockKind, start_ts: Timestamp, min_commit_ts: Timestamp) -> Lock {
+    Lock {
+        kind,
+        primary: key("p"),
+        start_ts,
+        ttl_ms: 3000,
+        short_value: None,
+        expires_at: None,
+        for_update_ts: Timestamp(0),
+        txn_size: 1,
+        min_commit_ts,
+        use_async_commit: false,
+        secondaries: Vec::new(),
+        rollbacks: Vec::new(),
+        generation: 0,
+        locked_with_conflict: false,
+        readers_wait_until: Timestamp::ZERO,
     }
 }
 

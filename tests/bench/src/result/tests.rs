@@ -1,5 +1,6 @@
 //! Tests for reading, writing and validating results.
 use super::*;
+use crate::groups::tests::{repetition, result};
 
 fn cell(operations: u64, errors: u64) -> Cell {
     Cell {
@@ -18,34 +19,19 @@ fn cell(operations: u64, errors: u64) -> Cell {
     }
 }
 
-fn repetition(cells: Vec<Cell>) -> Repetition {
-    Repetition {
-        target: TargetName::Troupe,
-        protocol: Protocol::Http,
-        number: 1,
-        value_bytes: 256,
-        void: None,
-        disk_sync_us: 100.0,
-        load_average: 0.1,
-        verified: 10,
-        wrong: 0,
-        cells,
-    }
-}
-
 #[test]
 fn few_errors_are_tolerated_many_make_a_repetition_void() {
-    let mut few = repetition(vec![cell(10_000, 1), cell(10_000, 2)]);
+    let mut few = repetition(TargetName::Troupe, vec![cell(10_000, 1), cell(10_000, 2)]);
     few.judge();
     assert_eq!(few.void, None);
-    let mut many = repetition(vec![cell(10_000, 0), cell(1_000, 12)]);
+    let mut many = repetition(TargetName::Troupe, vec![cell(10_000, 0), cell(1_000, 12)]);
     many.judge();
     assert_eq!(many.void.as_deref(), Some("12 of 11000 requests failed: refused"));
 }
 
 #[test]
 fn a_lost_write_makes_a_repetition_void() {
-    let mut lost = repetition(vec![cell(10_000, 0)]);
+    let mut lost = repetition(TargetName::Troupe, vec![cell(10_000, 0)]);
     lost.wrong = 1;
     lost.judge();
     assert_eq!(lost.void.as_deref(), Some("1 of 10 keys read back wrong"));
@@ -55,19 +41,8 @@ fn a_lost_write_makes_a_repetition_void() {
 fn a_result_round_trips_and_other_schemas_are_rejected() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("r.json");
-    let mut result = RunResult {
-        schema: SCHEMA.to_owned(),
-        started: 5,
-        command: "troupe-bench run".to_owned(),
-        machine: Machine::default(),
-        versions: BTreeMap::from([("troupe".to_owned(), "1".to_owned())]),
-        keys: 10,
-        regions: 1,
-        route: Route::Any,
-        warm_up_seconds: 0.5,
-        ceilings: Vec::new(),
-        repetitions: vec![repetition(vec![cell(10, 0)])],
-    };
+    let mut result = result(vec![repetition(TargetName::Troupe, vec![cell(10, 0)])]);
+    result.versions.insert("troupe".to_owned(), "1".to_owned());
     result.write(&path).expect("the file is writable");
     assert_eq!(RunResult::read(&path).expect("a valid result file"), result);
     result.schema = "something-else/9".to_owned();

@@ -71,15 +71,8 @@ fn assert_unique(records: &[Record]) {
         Outcome::Failed | Outcome::Swapped { succeeded: false, .. } => false,
         Outcome::Read(_) | Outcome::Done | Outcome::Swapped { .. } | Outcome::Unknown => true,
     };
-    for value in records.iter().filter(perhaps_wrote).filter_map(|record| written_by(record.op)) {
+    for value in records.iter().filter(perhaps_wrote).filter_map(Record::written_value) {
         assert!(written.insert(value), "two operations write the value {value}");
-    }
-}
-
-fn written_by(op: Op) -> Option<Value> {
-    match op {
-        Op::Put(value) | Op::Cas { new: value, .. } => Some(value),
-        Op::Get | Op::Delete => None,
     }
 }
 
@@ -113,20 +106,16 @@ impl Step {
 fn relevant(records: &[Record]) -> Vec<Step> {
     let seen = seen(records);
     let step = |record: &Record| {
-        let returned = match record.outcome {
-            Outcome::Unknown => u64::MAX,
-            Outcome::Read(_) | Outcome::Done | Outcome::Swapped { .. } | Outcome::Failed => {
-                record.returned.unwrap_or(u64::MAX)
-            }
-        };
-        let by = written_by(record.op).and_then(|value| seen.get(&value)).copied();
+        let by = record.written_value().and_then(|value| seen.get(&value)).copied();
         let end = match (record.op, record.outcome) {
             (_, Outcome::Failed) | (Op::Get, Outcome::Unknown) => return None,
             (Op::Put(_) | Op::Cas { .. }, Outcome::Unknown) => by?,
             (Op::Delete, Outcome::Unknown)
-            | (_, Outcome::Read(_) | Outcome::Done | Outcome::Swapped { .. }) => returned,
+            | (_, Outcome::Read(_) | Outcome::Done | Outcome::Swapped { .. }) => {
+                record.latest_effect()
+            }
         };
-        let writes = written_by(record.op).filter(|value| seen.contains_key(value));
+        let writes = record.written_value().filter(|value| seen.contains_key(value));
         Some(Step { record: *record, end, writes: writes.unwrap_or(UNSEEN) })
     };
     records.iter().filter_map(step).collect()

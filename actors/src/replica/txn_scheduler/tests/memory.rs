@@ -1,26 +1,10 @@
 //! Tests of in-memory pessimistic locks.
 use super::*;
 use crate::replica::txn_scheduler::core::memory_locks::MemoryLocks;
-use troupe_storage::mvcc::Lock;
 
 fn held(start_ts: u64) -> Lock {
-    Lock {
-        kind: LockKind::Pessimistic,
-        primary: key("p"),
-        start_ts: Timestamp(start_ts),
-        ttl_ms: 3000,
-        short_value: None,
-        expires_at: None,
-        for_update_ts: Timestamp(start_ts),
-        txn_size: 1,
-        min_commit_ts: Timestamp(0),
-        use_async_commit: false,
-        secondaries: Vec::new(),
-        rollbacks: Vec::new(),
-        generation: 0,
-        locked_with_conflict: false,
-        readers_wait_until: Timestamp::ZERO,
-    }
+    let start_ts = Timestamp(start_ts);
+    Lock { for_update_ts: start_ts, ..new_lock(LockKind::Pessimistic, start_ts, Timestamp(0)) }
 }
 
 fn starts(locks: &MemoryLocks, names: &[&str]) -> (Term, Vec<u64>) {

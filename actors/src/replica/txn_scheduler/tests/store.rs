@@ -41,7 +41,6 @@ use std::sync::{Arc, Mutex};
 use troupe_storage::StorageError;
 use troupe_storage::engine::Cf;
 use troupe_storage::engine::memory::MemoryEngine;
-use troupe_storage::mvcc::Lock;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::region_state::StoreIdent;
 use troupe_storage::txn::{Executed, TxnContext};

@@ -215,7 +215,7 @@ impl Search {
         let concerns = |other: &&Step| {
             let is_under_way = other.record.invoked <= step.end && other.end >= step.record.invoked;
             let saw = there.is_some() && other.saw() == there;
-            is_under_way || saw || super::written_by(other.record.op) == there.or(step.saw())
+            is_under_way || saw || other.record.written_value() == there.or(step.saw())
         };
         let lines: Vec<_> =
             self.steps.iter().filter(concerns).map(|other| other.record.to_string()).collect();

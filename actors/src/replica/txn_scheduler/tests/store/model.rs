@@ -31,26 +31,6 @@ pub(super) fn put(key: &Key, lock: Option<&Lock>) -> TxnChange {
     }
 }
 
-pub(super) fn new_lock(kind: LockKind, start_ts: Timestamp, min_commit_ts: Timestamp) -> Lock {
-    Lock {
-        kind,
-        primary: key("p"),
-        start_ts,
-        ttl_ms: 3000,
-        short_value: None,
-        expires_at: None,
-        for_update_ts: Timestamp(0),
-        txn_size: 1,
-        min_commit_ts,
-        use_async_commit: false,
-        secondaries: Vec::new(),
-        rollbacks: Vec::new(),
-        generation: 0,
-        locked_with_conflict: false,
-        readers_wait_until: Timestamp::ZERO,
-    }
-}
-
 pub(super) fn prewrite_model(
     p: &Prewrite,
     context: &TxnContext<'_>,
