@@ -55,6 +55,6 @@ is_swept() { get /v1/kv/history/soon && expect '.versions == null or .versions[0
 wait_until 60 "the value is deleted" is_swept
 post /v1/gc '{"safe_point":"-1ms"}'
 expect_status 200
-is_gone() { get /v1/kv/history/soon && expect_status 404; }
-wait_until 90 "the history is gone" is_gone
+has_no_history() { get /v1/kv/history/soon && expect_status 404; }
+wait_until 90 "the history is gone" has_no_history
 step "done"
