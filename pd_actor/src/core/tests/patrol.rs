@@ -1,6 +1,10 @@
 //! Tests which sleeping leaders PD wakes by asking them for a report.
+use super::operators::{cluster, views};
+use super::placement::send_heartbeats;
+use super::schedule::whole_space;
 use super::world::{STORES, World};
 use super::*;
+use troupe_types::key::raw_key;
 use troupe_types::pd::OperatorRequest;
 
 /// Creates a cluster whose Regions have all reported long ago.
@@ -105,7 +109,7 @@ fn a_region_that_could_not_report_the_loss_of_its_majority_is_not_repaired() {
     last.down = vec![last.region.peer_on(StoreId(3)).unwrap().id];
     super::operators::send(last, &mut world.pd);
     wait(&mut world, ticks_in(options.schedule.replace_down_after) + 2, &[2, 3]);
-    assert_eq!(super::operators::views(&mut world.pd), []);
+    assert_eq!(views(&mut world.pd), []);
 }
 
 #[test]
@@ -132,4 +136,46 @@ fn operators_whose_regions_report_do_not_hide_the_others() {
     let (last, others) = regions.split_last().unwrap();
     others.iter().for_each(|region| drop(world.peek(*region)));
     assert_eq!(wait(&mut world, 1, &[]), [*last]);
+}
+
+/// Regression: the patrol found no room in the checkers' queue, and repairs waited for hours.
+#[test]
+fn a_large_change_of_rules_does_not_delay_the_repair_of_a_dead_store() {
+    const DEAD: StoreId = StoreId(5);
+    let report_of = |id: u64, stores: &[u64]| {
+        let range =
+            KeyRange::new(raw_key(0, &id.to_be_bytes()), raw_key(0, &(id + 1).to_be_bytes()));
+        report(&region(id, range, stores), 1)
+    };
+    let misplaced = (10..30_000).map(|id| report_of(id, &[1, 2, 3]));
+    let mut sleeping: BTreeMap<RegionId, RegionReport> =
+        (30_000..31_000).map(|id| (RegionId(id), report_of(id, &[1, 2, DEAD.get()]))).collect();
+    let mut pd = cluster(5);
+    send_heartbeats(&mut pd, 1..=5);
+    let reports = misplaced.chain(sleeping.values().cloned()).collect();
+    pd.ask(PdRequest::RegionHeartbeat { reports }).unwrap();
+
+    // With one round per tick, the checkers fall behind as they do with a thousand Stores.
+    let options = PdOptions { round_gap: TICK, ..PdOptions::for_tick(TICK) };
+    let overdue = options.silent_after + options.schedule.replace_down_after + TICK;
+    pd.step(Input::Configure(options.into()));
+    pd.schedule(ScheduleRequest::SetRule(whole_space(3, "zone=nowhere")));
+    pd.tick(true);
+
+    pd.pass(overdue);
+    send_heartbeats(&mut pd, 1..=4);
+    for report in sleeping.values_mut() {
+        report.down = vec![report.region.peer_on(DEAD).unwrap().id];
+    }
+    // The patrol asks for 256 reports per tick.
+    for _ in 0..5 {
+        pd.tick(true);
+        let woken = std::mem::take(&mut pd.woken);
+        let reports = woken.iter().filter_map(|id| sleeping.remove(id)).collect();
+        pd.ask(PdRequest::RegionHeartbeat { reports }).unwrap();
+    }
+    let is_repairing = views(&mut pd)
+        .iter()
+        .any(|view| matches!(view.request, OperatorRequest::MovePeer { from: DEAD, .. }));
+    assert_eq!((sleeping.len(), is_repairing), (0, true));
 }
