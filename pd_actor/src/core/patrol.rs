@@ -98,13 +98,13 @@ impl Serving {
         self.patrol.timed_out = self.visit((&page, size), &mut requests, turn).unwrap_or(cursor);
         let lost = self.lost_stores(turn.now);
         self.patrol.lost.retain(|store, _| lost.contains(store));
-        // Regions that cannot be repaired return again and again, and must not crowd out the others.
-        let suspects = self.controller.room_for_suspects() / (lost.len() + 1);
         let first = usize::try_from(self.patrol.ticks).unwrap_or(0) % lost.len().max(1);
         for &store in lost.iter().cycle().skip(first).take(lost.len()) {
             let cursor = self.patrol.lost.get(&store).copied().unwrap_or_default();
-            let size = LOST_ROUTES_PER_TICK.div_ceil(lost.len()).min(suspects.max(1));
-            let size = size.min(self.controller.room_for_suspects());
+            let is_degraded = self.view(turn.now).is_silent(store);
+            let room = self.controller.room_for_suspects(is_degraded);
+            // Regions that cannot be repaired return again and again, and must not crowd out the others.
+            let size = LOST_ROUTES_PER_TICK.div_ceil(lost.len()).min(room.div_ceil(lost.len() + 1));
             let regions =
                 self.routes.on(store).into_iter().flat_map(|it| it.replicas.range(cursor.next()..));
             let page: Vec<RegionId> = regions.take(size).copied().collect();

@@ -199,6 +199,11 @@ impl<'a> View<'a> {
         })
     }
 
+    /// Returns whether a replica is down, or is on a silent Store and may not be reported as down yet.
+    pub(super) fn is_degraded(self, route: &RegionRoute) -> bool {
+        !route.down.is_empty() || route.region.peers.iter().any(|peer| self.is_silent(peer.store))
+    }
+
     /// Returns whether the replica on `store` is down or cannot write.
     pub(super) fn has_failed(self, report: &RegionReport, store: StoreId) -> bool {
         report.region.peer_on(store).is_some_and(|peer| report.down.contains(&peer.id))

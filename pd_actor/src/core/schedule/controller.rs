@@ -16,9 +16,9 @@ use troupe_types::pd::{MAX_PIN_BYTES, OperatorRequest, OperatorState, PdError, R
 use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key, KeyRange, Moment, RegionId, SYSTEM_REGION, StoreId, UnixMillis};
 
-/// The number of Regions that the checkers examine in one round.
+/// The number of Regions that a round takes from each [`Lane`].
 const REGIONS_PER_ROUND: usize = 256;
-/// The most Regions that wait for a checker. The patrol finds any others again.
+/// The most Regions in a [`Queue`]. The patrol finds any others again.
 const MAX_QUEUED: usize = 4096;
 /// Number of ticks between comparisons of the Stores. Events trigger one sooner.
 const COMPARE_TICKS: u32 = 5;
@@ -61,41 +61,60 @@ impl Queue {
     }
 }
 
-/// The Regions for one kind of checker.
+/// Regions of the same urgency.
 #[derive(Debug, Default)]
-struct Backlog {
+struct Lane {
     new: Queue,
     /// Examined, but held up by a limit.
     waiting: Queue,
-    /// How often a checker has stopped early.
-    early_stops: u64,
 }
 
-impl Backlog {
-    /// Takes the Regions for a round. Includes waiting Regions only if `with_waiting` is set.
-    /// Regions that timed out most recently come last.
-    fn take(&mut self, with_waiting: bool, timeouts: &RepairTimeouts) -> Arc<[RegionId]> {
+impl Lane {
+    fn take(&mut self, with_waiting: bool) -> BTreeSet<RegionId> {
         let waiting = std::iter::from_fn(|| self.waiting.pop());
         let mut regions: BTreeSet<_> =
             waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
         let room = REGIONS_PER_ROUND - regions.len();
         regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
-        let mut regions: Vec<RegionId> = regions.into_iter().collect();
-        regions.sort_by_key(|region| timeouts.latest(*region));
+        regions
+    }
+}
+
+/// The Regions for one kind of checker. Each round takes from both lanes, so neither a large change
+/// of rules nor a lost zone can crowd out the other work.
+#[derive(Debug, Default)]
+struct Backlog {
+    /// Regions with a replica that is down, or on a silent Store.
+    degraded: Lane,
+    others: Lane,
+    /// How often a checker has stopped early.
+    early_stops: u64,
+}
+
+impl Backlog {
+    fn lane(&mut self, is_degraded: bool) -> &mut Lane {
+        if is_degraded { &mut self.degraded } else { &mut self.others }
+    }
+
+    fn has_new(&self) -> bool {
+        !self.degraded.new.regions.is_empty() || !self.others.new.regions.is_empty()
+    }
+
+    /// Takes the Regions for a round. Includes waiting Regions only if `with_waiting` is set.
+    /// Degraded Regions come before the others, and those that timed out most recently come last.
+    fn take(&mut self, with_waiting: bool, timeouts: &RepairTimeouts) -> Arc<[RegionId]> {
+        let (degraded, others) = (self.degraded.take(with_waiting), self.others.take(with_waiting));
+        let mut regions: Vec<RegionId> =
+            degraded.iter().chain(others.difference(&degraded)).copied().collect();
+        regions.sort_by_key(|region| (*region != SYSTEM_REGION, timeouts.latest(*region)));
         // If checkers stop early, the same Regions must not always come last.
         let first = usize::from(regions.first() == Some(&SYSTEM_REGION));
         if self.early_stops > 0 && regions.len() > first {
-            let (others, hash) =
-                (&mut regions[first..], value_hash(&self.early_stops.to_le_bytes()));
-            others.rotate_left(usize::from(hash.to_le_bytes()[0]) % others.len());
+            let [low, high, ..] = value_hash(&self.early_stops.to_le_bytes()).to_le_bytes();
+            let offset = usize::from(u16::from_le_bytes([low, high])) % (regions.len() - first);
+            regions[first..].rotate_left(offset);
         }
         regions.into()
-    }
-
-    /// Queues the Regions that a checker has not reached.
-    fn put_back(&mut self, unexamined: &[RegionId]) {
-        self.early_stops += u64::from(!unexamined.is_empty());
-        unexamined.iter().for_each(|region| self.new.push(*region));
     }
 }
 
@@ -143,9 +162,10 @@ impl Controller {
         }
     }
 
-    /// Returns how many more Regions can wait for the checkers.
-    pub(in crate::core) fn room_for_suspects(&self) -> usize {
-        MAX_QUEUED.saturating_sub(self.suspects.new.regions.len())
+    /// Returns how many more Regions can wait for the checkers, among the degraded ones or the others.
+    pub(in crate::core) fn room_for_suspects(&self, is_degraded: bool) -> usize {
+        let lane = if is_degraded { &self.suspects.degraded } else { &self.suspects.others };
+        MAX_QUEUED.saturating_sub(lane.new.regions.len())
     }
 
     pub(in crate::core) fn repairs_wait(&self, now: Moment) -> bool {
@@ -180,13 +200,20 @@ impl Serving {
         let (view, Some(route)) = (self.view(now), self.routes.get(region)) else { return };
         let (is_suspect, may_merge) = (view.is_suspect(route), view.may_merge(route));
         if is_suspect {
-            self.controller.suspects.new.push(region);
+            self.lane(Scheduler::MissingReplicas, region, now).new.push(region);
         } else {
             self.troubles.timeouts.forget(region);
         }
         if may_merge {
-            self.controller.mergeable.new.push(region);
+            self.lane(Scheduler::MergeRegions, region, now).new.push(region);
         }
+    }
+
+    /// Returns the lane in which `region` waits for `checker` and for all that share its backlog.
+    fn lane(&mut self, checker: Scheduler, region: RegionId, now: Moment) -> &mut Lane {
+        let is_degraded = checker != Scheduler::MergeRegions
+            && self.routes.get(region).is_some_and(|route| self.view(now).is_degraded(route));
+        self.controller.backlog(checker).lane(is_degraded)
     }
 
     pub(in crate::core) fn on_schedule_tick(&mut self, now: Moment) {
@@ -202,7 +229,7 @@ impl Serving {
         }
         let has_progress = std::mem::take(&mut controller.has_progress);
         let compares = now >= controller.next_comparison;
-        let is_idle = |it: &Backlog| it.new.regions.is_empty() && !has_progress;
+        let is_idle = |it: &Backlog| !it.has_new() && !has_progress;
         if !compares && is_idle(&controller.suspects) && is_idle(&controller.mergeable) {
             return;
         }
@@ -254,7 +281,10 @@ impl Serving {
             if !self.is_on(scheduler, turn.unix) {
                 continue;
             }
-            self.controller.backlog(scheduler).put_back(&unexamined);
+            self.controller.backlog(scheduler).early_stops += u64::from(!unexamined.is_empty());
+            for region in unexamined {
+                self.lane(scheduler, region, turn.now).new.push(region);
+            }
             for proposal in proposals {
                 let region = proposal.region;
                 if let Err(PdError::Refused { code: Code::ServerBusy, .. }) =
@@ -279,7 +309,7 @@ impl Serving {
             *next = now.after(self.options.tick / 2).min(*next);
             return;
         }
-        regions.iter().for_each(|region| self.controller.backlog(scheduler).waiting.push(*region));
+        regions.iter().for_each(|region| self.lane(scheduler, *region, now).waiting.push(*region));
         if matches!(scheduler, Scheduler::MissingReplicas | Scheduler::MisplacedReplicas) {
             self.controller.repairs_first_until = until;
         }

@@ -5,20 +5,33 @@ use super::*;
 #[test]
 fn every_region_gets_its_turn_with_a_checker_that_stops_early() {
     const EXAMINED: usize = 13;
-    for count in [40, 512] {
+    for (count, degraded) in [(40_u64, 0_u64), (512, 0), (512, 256)] {
+        let push = |backlog: &mut Backlog, region: RegionId| {
+            backlog.lane(region.get() > count - degraded).new.push(region);
+        };
         let (mut backlog, mut timeouts) = (Backlog::default(), RepairTimeouts::default());
         timeouts.note(RegionId(7), Moment(1));
         let mut unseen: BTreeSet<RegionId> = (1..=count).map(RegionId).collect();
-        unseen.iter().for_each(|region| backlog.new.push(*region));
+        unseen.iter().for_each(|region| push(&mut backlog, *region));
         for _ in 0..1000 {
             let batch = backlog.take(false, &timeouts);
             assert_eq!(batch[0], SYSTEM_REGION);
             for region in &batch[..EXAMINED] {
                 unseen.remove(region);
-                backlog.new.push(*region);
             }
-            backlog.put_back(&batch[EXAMINED..]);
+            batch.iter().for_each(|region| push(&mut backlog, *region));
+            backlog.early_stops += 1;
         }
         assert_eq!(unseen, BTreeSet::new());
     }
+}
+
+#[test]
+fn degraded_regions_come_first_and_leave_room_for_the_others() {
+    let mut backlog = Backlog::default();
+    (1..10_000).for_each(|id| backlog.others.new.push(RegionId(id)));
+    (10_000..20_000).for_each(|id| backlog.degraded.new.push(RegionId(id)));
+    let expected: Vec<RegionId> =
+        (1..2).chain(10_000..10_256).chain(2..257).map(RegionId).collect();
+    assert_eq!(backlog.take(false, &RepairTimeouts::default()).to_vec(), expected);
 }
