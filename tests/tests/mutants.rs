@@ -20,6 +20,7 @@ mod ranges;
 
 use cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use std::time::Duration;
+use tokio::time::Instant;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
@@ -245,7 +246,9 @@ fn a_returning_leader_acknowledges_its_write() {
         }
         let new = cluster.wait_for_other_leader(region, old).await;
         cluster.world.net.heal();
+        let deadline = Instant::now() + 30 * SECOND;
         while cluster.holder(region) != Some(old) {
+            assert!(Instant::now() < deadline, "leadership did not return to node {old}");
             let _ = cluster.transfer(region, new, old).await;
             sleep(millis(100)).await;
         }

@@ -65,3 +65,6 @@ impl View<'_> {
         latest.is_some() && self.routes.reported(region) < latest
     }
 }
+
+#[cfg(test)]
+mod tests;

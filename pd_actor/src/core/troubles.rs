@@ -294,3 +294,6 @@ impl Serving {
         Some(AdminCommand::TransferLeader { to })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,8 +2,10 @@
 use super::disks::full_disk;
 use super::operators::{Group, cluster, send, views};
 use super::placement::{data, send_heartbeats};
+use super::schedule::whole_space;
 use super::*;
 use troupe_types::key::raw_key;
+use troupe_types::pd::rules::PlacementRule;
 use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{OperatorRequest, OperatorState};
 use troupe_types::range_change::SplitCause;
@@ -37,6 +39,10 @@ fn add_lagging_learner(pd: &mut Bench, groups: &mut [Group]) {
 
 fn states(pd: &mut Bench) -> Vec<OperatorState> {
     views(pd).iter().map(|view| view.state).collect()
+}
+
+fn has_timeouts(pd: &Bench, group: &Group) -> bool {
+    pd.core.view(pd.now).unwrap().troubles.timeouts.latest(group.region.id).is_some()
 }
 
 /// Regression: the same two repairs held the slots for ten minutes, and then got them again.
@@ -129,4 +135,48 @@ fn no_learner_is_kept_for_a_checker_that_is_switched_off() {
     groups[0].region.peers.push(Peer::learner(PeerId(999), StoreId(3)));
     run(&mut pd, &mut groups, 0, 620);
     assert_eq!(groups[0].stores(), [1, 2]);
+}
+
+#[test]
+fn a_series_of_timeouts_ends_when_pd_adds_a_replica() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    // The Region breaks this rule even after its repair.
+    pd.schedule(ScheduleRequest::SetRule(whole_space(4, "!ssd")));
+    run(&mut pd, &mut groups, 1, 15);
+    assert!(has_timeouts(&pd, &groups[0]));
+    run(&mut pd, &mut groups, 0, 5);
+    assert_eq!(groups[0].stores(), [1, 2, 3]);
+    assert!(!has_timeouts(&pd, &groups[0]));
+}
+
+#[test]
+fn a_series_of_timeouts_ends_when_the_region_meets_its_rule() {
+    let (mut pd, mut groups) = short_of_voters(1);
+    run(&mut pd, &mut groups, 1, 15);
+    assert!(has_timeouts(&pd, &groups[0]));
+    pd.schedule(ScheduleRequest::SetRule(whole_space(2, "!ssd")));
+    run(&mut pd, &mut groups, 1, 1);
+    assert!(!has_timeouts(&pd, &groups[0]));
+}
+
+#[test]
+fn a_scatter_skips_an_unresponsive_region() {
+    let mut pd = cluster(6);
+    // Regions that break their rule keep their timeouts.
+    let leaders = vec!["zone=nowhere".parse().unwrap()];
+    pd.schedule(ScheduleRequest::SetRule(PlacementRule { leaders, ..whole_space(3, "!ssd") }));
+    // Scattering waits this long for the Regions that never report here.
+    pd.pass(PdOptions::for_tick(TICK).silent_after * 11);
+    send_heartbeats(&mut pd, 1..=6);
+    for group in [data(10, &[1, 2, 3], 1), data(11, &[1, 2, 4], 1), data(12, &[1, 2, 4], 1)] {
+        send(group.to_report(), &mut pd);
+    }
+    pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
+    (0..40).for_each(|_| pd.tick(true));
+    pd.ask(PdRequest::UndrainStore { store: StoreId(3) }).unwrap();
+    assert_eq!(states(&mut pd), [OperatorState::TimedOut]);
+
+    pd.schedule(ScheduleRequest::Scatter(KeyRange::raw_space()));
+    let running = views(&mut pd).into_iter().filter(|view| view.state == OperatorState::Running);
+    assert_eq!(running.map(|view| view.region).min(), Some(RegionId(11)));
 }
