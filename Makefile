@@ -33,8 +33,11 @@ MUTANTS := --features troupe-tests/mutants
 # Optimising the unit tests would take far longer than running them.
 CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
+# clap checks the definition of a command line only if it has debug assertions.
+UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
+INTEGRATION := cargo test --locked --workspace $(MUTANTS)
 
-.PHONY: help setup run test test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test in-real-time simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
 
 help: ## print this list
@@ -47,9 +50,17 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
+test: setup fmt-check lint unit ## check formatting, then run clippy, all tests and all scenarios
+	$(INTEGRATION) --test '*' --no-run
+	@.ci/beside in-real-time simulated
+
 # The scenarios use the binaries that the integration tests have built.
-test: setup fmt-check lint unit integration ## check formatting, then run clippy, all tests and all scenarios
+in-real-time:
+	$(INTEGRATION) --test tidy --test command_line --test starts --test real
 	"$(TROUPE)" scenario run all
+
+simulated:
+	$(INTEGRATION) --test simulated --test sim_random
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
@@ -61,15 +72,22 @@ fmt-check:
 	cargo fmt --all --check
 
 lint:
-	cargo clippy --locked --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
-unit: ## run the unit tests, unoptimised: make unit [ARGS=lease]
-	cargo test --locked --workspace $(UNOPTIMISED) --lib --bins -- $(ARGS)
-	cargo test --locked --workspace $(UNOPTIMISED) --doc -- $(ARGS)
+unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
+ifdef CRATE
+	@# `--package` would change the features of dependencies, and build them again.
+	$(UNIT) --lib --no-run --message-format json-render-diagnostics \
+		| jq -er 'select(.manifest_path == "$(abspath $(CRATE))/Cargo.toml") | .executable // empty' \
+		| (read -r tests && cd "$(CRATE)" && "$$tests" $(ARGS))
+else
+	$(UNIT) --lib --bins -- $(ARGS)
+	$(UNIT) --doc -- $(ARGS)
+endif
 
 integration: ## run the integration tests, the simulator and the mutants: make integration [ARGS=zone]
-	cargo test --locked --workspace $(MUTANTS) --test '*' -- $(ARGS)
+	$(INTEGRATION) --test '*' -- $(ARGS)
 
 # The driver is installed next to the build output. No browser is downloaded.
 UI_TESTS := $(CARGO_TARGET_DIR)/ui-tests
@@ -93,15 +111,15 @@ scenario: ## run one scenario: make scenario NAME=cas-race
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
 sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 BALANCE=1 FIRST=1 RUNS=2 JSON=out.json]
-	SIM_BALANCE="$(BALANCE)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" cargo test --locked \
-		--workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
+	SIM_BALANCE="$(BALANCE)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" \
+		$(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 BALANCE=1]
-	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
+	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" $(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/placement.svg
-	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" cargo test --locked \
-		--workspace --test placement -- --nocapture story
+	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" \
+		$(INTEGRATION) --test simulated -- --nocapture placement::a_cluster_recovers_from_everything_in_the_story
 
 # Directories for the benchmark's server data and results.
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
@@ -150,7 +168,7 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each
-	cargo test --locked --workspace $(MUTANTS) --test mutants --test leases -- --nocapture --skip under_random_faults
+	$(INTEGRATION) --test simulated -- --nocapture mutants:: leases::planted::
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace

@@ -1,5 +1,5 @@
 //! Deliberate bugs, used to test that the simulator detects them. Compiled only with the `mutants`
-//! feature, which only `tests/tests/mutants.rs` requires.
+//! feature, which only `tests/tests/simulated/mutants.rs` requires.
 //!
 //! Each injection site checks `planted!(Name)`, which is the constant `false` without the feature.
 //! At most one mutant is active at a time, and only on the thread that planted it.
@@ -46,6 +46,8 @@ pub enum Mutant {
     ReadsForgotten,
     /// A prewrite retried after its transaction committed fails if another one holds the key.
     CommitOverlooked,
+    /// A coordinator takes a commit record that has been collected for a rollback.
+    CollectedMeansRolledBack,
     /// A read-only serializable transaction commits regardless of changes since its first read.
     ReadersUnvalidated,
     /// A leader keeps and renews its lease while a split is proposed but not applied.

@@ -1,7 +1,7 @@
 //! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
 //! of one seed, run `make sim-one SEED=42`. With `IDLE=1`, both run a mostly idle cluster.
 use troupe_tests::sim::campaign::{Campaign, serve};
-use troupe_tests::sim::run::{RunOptions, quiet_panics, run, try_run};
+use troupe_tests::sim::run::{RunOptions, run, try_run};
 use troupe_tests::sim::summary::Summary;
 
 fn number_of(variable: &str) -> Option<u64> {
@@ -14,7 +14,6 @@ fn cores() -> u64 {
 }
 
 fn one(options: RunOptions) {
-    quiet_panics();
     match try_run(RunOptions { is_printing: true, ..options }) {
         Ok(report) => println!("\n{report}"),
         Err(violation) => {

@@ -3,7 +3,7 @@
 //! Each child is this test binary with `SIM_CHILD` set. It reads seeds from stdin and writes one
 //! JSON line per seed. With two runs per seed, two different children run the seed and must
 //! produce identical events.
-use super::run::{Report, RunOptions, Violation, quiet_panics, try_run};
+use super::run::{Report, RunOptions, Violation, try_run};
 use super::summary::Summary;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -12,8 +12,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// Real-time limit per seed, after which the simulation is considered hung.
-const TIMEOUT: Duration = Duration::from_secs(180);
+/// Real-time limit per seed, after which the simulation is considered hung. A seed takes seconds,
+/// but `make test` runs it at the lowest priority.
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// Prefix that distinguishes a child's results from test harness output.
 const MARK: &str = "SIM ";
 
@@ -39,7 +40,6 @@ type SeedResult = (u64, Result<Value, String>);
 
 /// Runs each seed read from stdin. This is the entry point of a child process.
 pub fn serve(options_of: fn(u64) -> RunOptions) {
-    quiet_panics();
     for line in std::io::stdin().lines() {
         let seed: u64 = line.expect("the parent writes").trim().parse().expect("a seed");
         // Use a fresh thread so that no state leaks between worlds.

@@ -313,6 +313,11 @@ impl KvEngine for Mounted {
         Mounted::write(self, "engine flush", || self.disk.engine.make_durable())
     }
 
+    /// Does not flush, like RocksDB on a disk with plenty of space.
+    fn check_free_space(&self) -> Result<(), StorageError> {
+        Mounted::write(self, "check for space", || Ok(()))
+    }
+
     fn export(
         &self,
         snapshot: &dyn KvSnapshot,

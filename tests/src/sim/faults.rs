@@ -339,7 +339,11 @@ impl Draw {
             Kind::Drift => Fault::Drift(node, signed(rng, world.plan.drift_ppm)),
             Kind::Freeze if !world.plan.has_freezes() => return None,
             Kind::Freeze => Fault::Freeze(node, millis(rng.between(FREEZE_MS.0, FREEZE_MS.1))),
-            Kind::Step => Fault::Step(node, signed(rng, 3_600_000)),
+            Kind::Step => {
+                // Steps of a few seconds are the hardest to notice.
+                let ms = signed(rng, 3_600_000);
+                Fault::Step(node, if ms % 2 == 0 { ms } else { ms / 900 })
+            }
             Kind::FreezeWall => Fault::FreezeWall(node, seconds(rng, 10)),
             Kind::Transfer => return transfer(rng, world),
             Kind::Comeback => Fault::Comeback(busy_shape(rng, world)?),

@@ -1,12 +1,15 @@
 //! Tells the panics of the code under test from injected ones, and keeps and checks recordings.
 use super::world::World;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_hook};
 use std::path::PathBuf;
+use std::sync::Once;
 use troupe_actors::replica::region_peer::replay::{Ending, replay};
 use troupe_actors::runtime::observe::recording::{Archive, Recording};
 use troupe_actors::runtime::supervision::life::panic_message;
 
 thread_local! {
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
     /// Location of this thread's last panic.
     static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
     /// The first panic on this thread that the simulator did not cause. Supervision would hide it.
@@ -15,15 +18,25 @@ thread_local! {
     pub(super) static RECORDING: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
 }
 
-/// Silences panic output for this process, since panics are injected as faults. Violation reports
-/// still include the panic location.
-pub fn quiet_panics() {
-    std::panic::set_hook(Box::new(|info| {
-        LAST_PANIC.set(info.location().map(ToString::to_string));
-        if info.location().is_some_and(|place| !place.file().starts_with("tests/")) {
-            OWN_PANIC.set(OWN_PANIC.take().or_else(|| Some(info.to_string())));
-        }
-    }));
+/// Runs `work`, and returns the message if it panics. Meanwhile, this thread's panics are noted but
+/// not printed, because many are injected as faults.
+pub fn catch_quietly<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = take_hook();
+        set_hook(Box::new(move |info| if IS_QUIET.get() { note(info) } else { print(info) }));
+    });
+    let was_quiet = IS_QUIET.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    IS_QUIET.set(was_quiet);
+    result.map_err(|panic| panic_message(panic.as_ref()))
+}
+
+fn note(info: &PanicHookInfo<'_>) {
+    LAST_PANIC.set(info.location().map(ToString::to_string));
+    if info.location().is_some_and(|place| !place.file().starts_with("tests/")) {
+        OWN_PANIC.set(OWN_PANIC.take().or_else(|| Some(info.to_string())));
+    }
 }
 
 pub(super) fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {

@@ -10,7 +10,7 @@ use super::faults::Kind;
 use super::injector::FaultInjector;
 use super::log::Place;
 use super::net::millis;
-pub use super::panics::quiet_panics;
+pub use super::panics::catch_quietly;
 use super::panics::{OWN_PANIC, RECORDING, check_replays, verdict_of};
 use super::plan::Plan;
 use super::reshape::{Reshaper, Reshaping};
@@ -196,34 +196,37 @@ pub fn run(options: RunOptions) -> Report {
 
 /// Runs one seed, returning any violation as an error.
 pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
-    simulate(async move {
-        OWN_PANIC.set(None);
-        RECORDING.set(None);
-        let mut plan = Plan::wild(options.seed);
-        plan.balances = options.balances;
-        plan.records = options.is_printing || options.checks_replays;
-        plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
-        let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
-        let world = Rc::new(World::new(plan, options.is_printing));
-        let injector = FaultInjector::new(&world);
-        let result = AssertUnwindSafe(inside(&world, &injector, options)).catch_unwind().await;
-        let result = result.map_err(|panic| verdict_of(panic.as_ref()));
-        if result.is_err() && !world.up().is_empty() {
-            injector.note_plans().await;
-        }
-        world.end().await;
-        result.map_err(|verdict| {
-            let ledger = injector.ledger();
-            let line =
-                |(ms, what): &(u64, String)| format!("{:>5}.{:03} s  {what}", ms / 1000, ms % 1000);
-            Box::new(Violation {
-                seed: options.seed,
-                verdict,
-                faults: ledger.lines.iter().map(line).collect::<Vec<_>>().join("\n"),
-                plan: world.plan.clone(),
-                tail: world.log.tail(TAIL),
-                recording: RECORDING.take(),
-            })
+    catch_quietly(|| simulate(in_new_world(options)))
+        .unwrap_or_else(|why| panic!("seed {}: the simulator itself failed: {why}", options.seed))
+}
+
+async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
+    OWN_PANIC.set(None);
+    RECORDING.set(None);
+    let mut plan = Plan::wild(options.seed);
+    plan.balances = options.balances;
+    plan.records = options.is_printing || options.checks_replays;
+    plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
+    let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
+    let world = Rc::new(World::new(plan, options.is_printing));
+    let injector = FaultInjector::new(&world);
+    let result = AssertUnwindSafe(inside(&world, &injector, options)).catch_unwind().await;
+    let result = result.map_err(|panic| verdict_of(panic.as_ref()));
+    if result.is_err() && !world.up().is_empty() {
+        injector.note_plans().await;
+    }
+    world.end().await;
+    result.map_err(|verdict| {
+        let ledger = injector.ledger();
+        let line =
+            |(ms, what): &(u64, String)| format!("{:>5}.{:03} s  {what}", ms / 1000, ms % 1000);
+        Box::new(Violation {
+            seed: options.seed,
+            verdict,
+            faults: ledger.lines.iter().map(line).collect::<Vec<_>>().join("\n"),
+            plan: world.plan.clone(),
+            tail: world.log.tail(TAIL),
+            recording: RECORDING.take(),
         })
     })
 }

@@ -53,7 +53,7 @@ pub struct World {
 pub fn simulate<T>(work: impl Future<Output = T>) -> T {
     let runner = actix::System::with_tokio_rt(|| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.enable_all().start_paused(true).build().expect("a runtime starts")
+        builder.enable_time().start_paused(true).build().expect("a runtime starts")
     });
     intercept_abort(gate::end_current);
     runner.block_on(work)

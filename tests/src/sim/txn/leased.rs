@@ -5,6 +5,7 @@ use super::{CallOutcome, TxnClients, key};
 use crate::sim::net::millis;
 use bytes::Bytes;
 use std::time::Duration;
+use tokio::time::Instant;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::runtime::env::Clock;
 use troupe_types::pd::{PdReply, PdRequest};
@@ -14,6 +15,9 @@ use troupe_types::{Code, Key, Timestamp};
 /// Virtual time allowed for all leased keys to be deleted. Failed deletions are retried with
 /// exponential backoff.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The margin that `docs/TRANSACTIONS.md` tells holders to keep, besides one for clock drift.
+const MARGIN: Duration = Duration::from_secs(2);
 
 async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, ServiceError> {
     match service.pd(PdRequest::Timestamps { count: 1 }, o.deadline).await? {
@@ -25,7 +29,7 @@ async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, Service
 impl TxnClients {
     /// Attaches a key to a lease, renews the lease for a while, then abandons or revokes it.
     pub(super) async fn lease_step(&self, draw: &mut Draw) {
-        let ttl_ms = draw.one_of(&[500, 2_000, 6_000]);
+        let (ttl_ms, sent) = (draw.one_of(&[500, 2_000, 6_000]), Instant::now());
         let grant = |service: KvService, o: CallOptions| async move {
             service.grant_lease(ttl_ms, &o).await
         };
@@ -38,7 +42,7 @@ impl TxnClients {
             OneShot { then: vec![put], settings: self.settings(draw), ..OneShot::default() };
         let (fate, _) = self.send(draw, &request).await;
         self.book.borrow_mut().count(fate);
-        let mut alive_at = lease.id;
+        let mut alive_at = (lease.id, sent);
         for _ in 0..draw.below(6) {
             tokio::time::sleep(millis(ttl_ms / 3)).await;
             if !self.keep_alive((lease.id, ttl_ms), &mut alive_at, draw).await {
@@ -53,11 +57,12 @@ impl TxnClients {
         }
     }
 
-    /// Renews a lease last known to be alive at `alive_at`. Returns whether it may still be alive.
+    /// Renews a lease last known to be alive at `alive_at`, by the oracle and in true time.
+    /// Returns whether it may still be alive.
     async fn keep_alive(
         &self,
         (id, ttl_ms): (Timestamp, u64),
-        alive_at: &mut Timestamp,
+        alive_at: &mut (Timestamp, Instant),
         draw: &mut Draw,
     ) -> bool {
         let keep = |service: KvService, o: CallOptions| async move {
@@ -70,15 +75,18 @@ impl TxnClients {
                 Err(error) => Err(error),
             }
         };
+        let sent = Instant::now();
         let CallOutcome::Answer((is_alive, at)) = self.through(self.node(draw), draw, keep).await
         else {
             return true;
         };
         if is_alive {
-            *alive_at = at;
+            *alive_at = (at, sent);
         } else {
-            let lived_ms = at.physical_ms() - alive_at.physical_ms();
+            let lived_ms = at.physical_ms() - alive_at.0.physical_ms();
             assert!(lived_ms >= ttl_ms, "lease {id} of {ttl_ms} ms expired after {lived_ms} ms");
+            let (lived, safe) = (alive_at.1.elapsed(), millis(ttl_ms * 9 / 10));
+            assert!(lived + MARGIN >= safe, "lease {id} of {ttl_ms} ms lasted only {lived:?}");
         }
         is_alive
     }

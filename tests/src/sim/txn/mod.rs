@@ -46,7 +46,7 @@ use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_types::key::{COORDINATOR_KEYSPACE, LEASE_BINDINGS, txn_key};
 use troupe_types::request::Consistency;
-use troupe_types::txn::session::{TxnMode, TxnSettings};
+use troupe_types::txn::session::{TxnId, TxnMode, TxnSettings};
 use troupe_types::{Class, Key, NodeId, Timestamp};
 
 /// Key prefixes that place consecutive key numbers in different Regions.
@@ -54,6 +54,9 @@ const FIRST_BYTES: [u8; 4] = [0x30, 0x41, 0x7a, 0xc3];
 
 /// Number of clients that compete to insert the same keys.
 const SEAT_CLIENTS: u32 = 2;
+
+/// The timeout of some requests. It is long enough for their commit records to be collected.
+const PATIENT: Duration = Duration::from_secs(12);
 
 /// Returns key `number` for a kind of data. The number determines the initial Region.
 fn key(kind: &str, number: u32) -> Key {
@@ -103,6 +106,7 @@ pub struct TxnClients {
     forked: Cell<u32>,
     /// Number of keys attached to leases.
     leased: Cell<u32>,
+    committed_sessions: RefCell<Vec<TxnId>>,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: Cell<usize>,
     is_over: Cell<bool>,
@@ -153,6 +157,7 @@ impl TxnClients {
             mode,
             forked: Cell::new(0),
             leased: Cell::new(0),
+            committed_sessions: RefCell::default(),
             stale_reads: Cell::new(0),
             is_over: Cell::new(false),
             running: Cell::new(0),
@@ -188,6 +193,7 @@ impl TxnClients {
         while !self.is_over.get() {
             tokio::time::sleep(draw.ms(20, 500) * self.world.plan.pause_factor).await;
             match kind {
+                Kind::Lists if draw.percent(5) => self.commit_again(&mut draw).await,
                 Kind::Lists => self.list_step(&mut draw, &mut values).await,
                 Kind::Bank => self.bank_step(number, &mut draw).await,
                 Kind::Fork => self.fork_step(number, &mut draw).await,
@@ -228,7 +234,7 @@ impl TxnClients {
         draw: &mut Draw,
         call: impl FnOnce(KvService, CallOptions) -> F,
     ) -> CallOutcome<T> {
-        let patience = draw.ms(300, 3_000);
+        let patience = if draw.percent(10) { PATIENT } else { draw.ms(300, 3_000) };
         let leaves = match draw.percent(4) {
             true => draw.ms(1, 200),
             // A paused node, or one with a slow clock, may overrun its deadline.

@@ -70,6 +70,9 @@ impl TxnClients {
             return self.give_up(node, draw, record, &talk).await;
         }
         let (fate, commit_ts) = self.commit_session(draw, talk.id).await;
+        if fate == Fate::Committed {
+            self.committed_sessions.borrow_mut().push(talk.id);
+        }
         let reads = before.into_iter().map(|(list, seen)| ListStep::Read(list, seen));
         let appends = talk.appends.iter().map(|(list, value)| ListStep::Append(*list, *value));
         let steps = Some(reads.chain(appends).chain(own).collect());
@@ -179,6 +182,17 @@ impl TxnClients {
             tokio::time::sleep(draw.ms(1, 500)).await;
         }
         (Fate::Unknown, None)
+    }
+
+    /// Repeats the commit of an earlier transaction, whose owner and record may be gone by now.
+    pub(super) async fn commit_again(&self, draw: &mut Draw) {
+        let known = self.committed_sessions.borrow().clone();
+        if known.is_empty() {
+            return;
+        }
+        let id = draw.one_of(&known);
+        let (fate, _) = self.commit_session(draw, id).await;
+        assert_ne!(fate, Fate::Failed, "a commit is never denied: {}", id.start_ts);
     }
 
     pub(super) async fn talk(

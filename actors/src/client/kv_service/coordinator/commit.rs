@@ -201,7 +201,9 @@ impl Coordinator {
         let primary = plan.primary.clone();
         match self.resolver.force_outcome(&primary, start_ts, options).await {
             // It may have committed so long ago that its record has been collected.
-            Ok(Timestamp::ZERO) if error.code == Code::SnapshotGone => {
+            Ok(Timestamp::ZERO)
+                if error.code == Code::SnapshotGone && !planted!(CollectedMeansRolledBack) =>
+            {
                 let cleanup = Cleanup::RollBack { keys, start_ts };
                 Finished { outcome: Err(outcome_unknown(error)), cleanup }
             }

@@ -1,0 +1,74 @@
+//! After its disk fills, a replica needs entries that its leader has truncated and has no space for
+//! a snapshot, so it would lag forever. These tests check in a simulated cluster that PD replaces it.
+use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
+use troupe_storage::engine::KvEngine;
+use troupe_tests::sim::node::Plan;
+use troupe_tests::sim::world::World;
+use troupe_types::command::RawChange;
+use troupe_types::{NodeId, Peer, RegionId, StoreId};
+
+/// Writes a 200-byte value for each of `numbers`, all in one Region.
+async fn fill(cluster: &Cluster, node: NodeId, numbers: std::ops::Range<u32>) {
+    for number in numbers {
+        let put = RawChange::Put { value: vec![b'v'; 200].into(), expires_at: None };
+        let changes = vec![(World::key(KEY + 4 * number), put)];
+        let options = cluster.options(node, 5 * SECOND);
+        let (service, gate) = cluster.world.door(node).unwrap();
+        let outcome = gate.gated(service.raw_write(changes, &options)).await;
+        assert!(outcome.failed.is_empty(), "{:?}", outcome.failed);
+    }
+}
+
+/// Leaves a replica needing a snapshot, with space for only three quarters of it.
+async fn leave_behind(cluster: &Cluster) -> (RegionId, Peer) {
+    let world = &cluster.world;
+    let region = cluster.region_of(KEY).await;
+    let leader = cluster.wait_for_leader(region).await;
+    fill(cluster, leader, 0..100).await;
+    let shape = world.shapes().remove(&region).unwrap();
+    let old = *shape.peers.iter().find(|peer| peer.store != StoreId(leader.get())).unwrap();
+    let node = NodeId(old.store.get());
+    world.with_node(node, |node| node.set_room(Some(0)));
+    // Let PD learn the Region's size, and the leader that the disk is full.
+    sleep(10 * SECOND).await;
+    cluster.cut_off(node);
+    fill(cluster, leader, 100..130).await;
+    let is_behind = || world.left_behind().is_some_and(|all| all.contains(&(region, old.store)));
+    cluster.until("the log to be truncated", 20 * SECOND, is_behind).await;
+    let range = shape.range.data_range();
+    let bytes = world.with_node(leader, |node| node.disk.engine.approximate_bytes(&range));
+    world.with_node(node, |node| node.set_room(Some(bytes / 4 * 3)));
+    world.net.heal();
+    (region, old)
+}
+
+/// Waits until `old` has been replaced, and returns the Stores that then hold the Region.
+async fn until_replaced(cluster: &Cluster, region: RegionId, old: Peer) -> Vec<StoreId> {
+    let world = &cluster.world;
+    let is_replaced = || {
+        let shape = world.shapes().remove(&region);
+        shape.is_some_and(|shape| shape.peer(old.id).is_none()) && world.is_placed()
+    };
+    cluster.until("another replica", 120 * SECOND, is_replaced).await;
+    world.shapes()[&region].peers.iter().map(|peer| peer.store).collect()
+}
+
+#[test]
+fn a_replica_without_room_moves_to_a_store_that_has_it() {
+    let plan = Plan { nodes: 4, has_full_disks: true, ..plan(1_501) };
+    in_cluster(plan, |cluster| async move {
+        let (region, old) = leave_behind(&cluster).await;
+        let stores = until_replaced(&cluster, region, old).await;
+        assert!(!stores.contains(&old.store), "{stores:?}");
+    });
+}
+
+/// With three nodes, no other Store can take the replica.
+#[test]
+fn a_replica_without_space_is_rebuilt_in_place() {
+    in_cluster(Plan { has_full_disks: true, ..plan(1_502) }, |cluster| async move {
+        let (region, old) = leave_behind(&cluster).await;
+        let stores = until_replaced(&cluster, region, old).await;
+        assert!(stores.contains(&old.store), "{stores:?}");
+    });
+}

@@ -1,0 +1,20 @@
+//! Tests that do not depend on real time: simulated clusters, models and single cores.
+//! They share one binary, because each binary compiles its own copy of the client's futures.
+#![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+mod cluster;
+mod ranges;
+mod transactions;
+
+mod consistency;
+mod containment;
+mod known_bugs;
+mod leases;
+mod left_behind;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod placement;
+#[cfg(feature = "mutants")]
+mod replay;
+mod sessions;
+mod short_of_room;
+mod traces;

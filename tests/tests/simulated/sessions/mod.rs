@@ -1,0 +1,7 @@
+//! Interactive transactions in simulated clusters: requests through any node, owner crashes and lost
+//! commit replies.
+mod late_lock;
+mod lead_moves;
+mod owner_gone;
+mod steps;
+mod talk;
