@@ -32,10 +32,12 @@ BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 MUTANTS := --features troupe-tests/mutants
 # Optimising the unit tests would take far longer than running them.
 CRATES := types config storage actors pd-actor http-api server tests bench
-UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
+UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256
 # clap checks the definition of a command line only if it has debug assertions.
 UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
 INTEGRATION := cargo test --locked --workspace $(MUTANTS)
+REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real
+SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test in-real-time simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
@@ -51,16 +53,17 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	exec "$(TROUPE)" demo $(ARGS)
 
 test: setup fmt-check lint unit ## check formatting, then run clippy, all tests and all scenarios
-	$(INTEGRATION) --test '*' --no-run
+	$(INTEGRATION) $(REAL_TIME_TESTS) --no-run
 	@.ci/beside in-real-time simulated
 
-# The scenarios use the binaries that the integration tests have built.
+# The scenarios use the binaries that `test` has built. They come first, because cargo would wait
+# while the simulated tests are being built.
 in-real-time:
-	$(INTEGRATION) --test tidy --test command_line --test starts --test real
 	"$(TROUPE)" scenario run all
+	$(INTEGRATION) $(REAL_TIME_TESTS)
 
 simulated:
-	$(INTEGRATION) --test simulated --test sim_random
+	$(INTEGRATION) $(SIMULATED_TESTS)
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets

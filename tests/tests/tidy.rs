@@ -80,13 +80,13 @@ fn storage_has_no_async_runtime() {
 #[test]
 fn make_test_runs_every_test_binary() {
     let makefile = std::fs::read_to_string(root().join("Makefile")).expect("a Makefile");
-    let (_, recipes) = makefile.split_once("\nin-real-time:").expect("the target exists");
-    let (recipes, _) = recipes.split_once("\ncheck:").expect("the next target exists");
+    let lists = makefile.lines().filter_map(|line| line.split_once("_TESTS := "));
+    let listed: Vec<_> = lists.flat_map(|(_, list)| list.split_whitespace()).collect();
     for package in metadata()["packages"].as_array().expect("a list") {
         let targets = package["targets"].as_array().expect("a list");
         for test in targets.iter().filter(|target| target["kind"][0] == "test") {
             let name = test["name"].as_str().expect("a name");
-            assert!(recipes.split_whitespace().any(|word| word == name), "add `--test {name}`");
+            assert!(listed.contains(&name), "add `--test {name}` to the Makefile");
         }
     }
 }

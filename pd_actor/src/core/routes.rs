@@ -254,7 +254,7 @@ impl Routes {
         self.by_start.insert(range.start.clone(), id);
         self.index.update(&entry, true);
         self.regions.insert(id, Box::new(entry));
-        assert_eq!(self.regions.len(), self.by_start.len(), "indexes are out of sync");
+        debug_assert_eq!(self.regions.len(), self.by_start.len(), "indexes are out of sync");
     }
 
     fn remove(&mut self, id: RegionId) {

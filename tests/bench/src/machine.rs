@@ -43,17 +43,10 @@ impl Machine {
             memory_bytes: super::process::field(&info, "MemTotal:").unwrap_or(0) << 10,
             kernel: kernel.trim().to_owned(),
             file_system: file_system(&mounts, folder).unwrap_or_default(),
-            build: profile().to_owned(),
+            build: if cfg!(debug_assertions) { "dev" } else { "release" }.to_owned(),
             commit: commit().unwrap_or_default(),
         }
     }
-}
-
-/// Returns the Cargo profile that built this program, judging by its directory.
-fn profile() -> &'static str {
-    let is_release =
-        std::env::current_exe().is_ok_and(|path| path.ends_with("release/troupe-bench"));
-    if is_release { "release" } else { "dev" }
 }
 
 fn cpu_model(info: &str) -> Option<String> {

@@ -152,7 +152,7 @@ impl Serving {
         turn: &Turn<'_>,
     ) -> Result<OperatorView, PdError> {
         let region = report.region.id;
-        assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
+        debug_assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
         let id = self.take_ids(2);
         let (operator, record) = self.plan_operator(report, intent, (id, timeout), turn)?;
         let view = record.operator.clone();

@@ -40,7 +40,7 @@ pub(super) fn fingerprint(range: &KeyRange) -> u64 {
 
 fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
     let has_changed = if is_member { set.insert(item) } else { set.remove(&item) };
-    assert!(has_changed, "the index matches the routes");
+    debug_assert!(has_changed, "the index matches the routes");
 }
 
 impl Index {
