@@ -35,11 +35,13 @@ CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256
 # clap checks the definition of a command line only if it has debug assertions.
 UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
-INTEGRATION := cargo test --locked --workspace $(MUTANTS)
+# The simulator spends no time in these crates, and optimising for size halves their build time.
+SMALL := $(foreach crate,config http-api server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
+INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test in-real-time simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
 
 help: ## print this list
@@ -52,17 +54,19 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-test: setup fmt-check lint unit ## check formatting, then run clippy, all tests and all scenarios
+test: setup fmt-check ## check formatting, then run clippy, all tests and all scenarios
 	$(INTEGRATION) $(REAL_TIME_TESTS) --no-run
-	@.ci/beside in-real-time simulated
+	@.ci/beside test-foreground test-background
 
-# The scenarios use the binaries that `test` has built. They come first, because cargo would wait
-# while the simulated tests are being built.
-in-real-time:
+# The scenarios use the binaries that `test` has built. They come first, because cargo would have to
+# wait for the builds in the background.
+test-foreground:
 	"$(TROUPE)" scenario run all
+	$(MAKE) unit
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
-simulated:
+test-background: lint
+	$(UNIT) --lib --bins --no-run
 	$(INTEGRATION) $(SIMULATED_TESTS)
 
 check: ## quickly check that everything compiles

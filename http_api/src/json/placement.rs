@@ -84,6 +84,7 @@ pub struct PlacementBody {
     /// Where rules overlap, the one with the highest priority applies, and among those the innermost.
     /// Default: 0.
     #[serde(default)]
+    #[schema(format = Int64, maximum = 4_294_967_295_u32)]
     pub priority: u32,
     /// 1 to 7 voters in all, and at most 7 learners.
     #[schema(min_items = 1, max_items = 14)]
@@ -103,6 +104,7 @@ pub struct PlacementOut {
     pub name: String,
     /// Its `space` is `all` if the rule covers every key space.
     pub range: RangeOut,
+    #[schema(format = Int64)]
     pub priority: u32,
     pub replicas: Vec<Replicas>,
     /// The level at which no two voters may share a location.

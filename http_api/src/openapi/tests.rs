@@ -165,3 +165,17 @@ fn an_operation_with_a_body_lists_the_errors_of_reading_it() {
         assert!(responses["408"].is_object() && responses["413"].is_object(), "{path}");
     }
 }
+
+/// Regression: a rule's priority was documented as `int32`, but twice that range was accepted.
+#[test]
+fn a_small_integer_in_a_request_has_a_maximum() {
+    let document = json();
+    let schemas = document["components"]["schemas"].as_object().unwrap();
+    // Only requests reject unknown fields.
+    for (name, schema) in schemas.iter().filter(|(_, it)| it["additionalProperties"] == false) {
+        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+            let fits = schema["maximum"].as_f64().is_some_and(|it| it <= f64::from(i32::MAX));
+            assert!(schema["format"] != "int32" || fits, "{name}.{field}");
+        }
+    }
+}

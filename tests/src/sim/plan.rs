@@ -139,6 +139,8 @@ pub struct Plan {
     pub outdated: Vec<NodeId>,
     /// Whether PD balances, its rules and weights change at random, and Stores resolve timestamps.
     pub balances: bool,
+    /// Whether one coordinator is cut off for a long time, in the middle of a commit.
+    pub strands: bool,
     /// Whether replicas write tapes, which takes time and changes no event.
     pub records: bool,
 }
@@ -185,6 +187,7 @@ impl Plan {
             apply_threads: 1,
             outdated: Vec::new(),
             balances: false,
+            strands: false,
             records: true,
         }
     }

@@ -45,6 +45,8 @@ pub struct RunOptions {
     pub is_mostly_idle: bool,
     /// See [`Plan::balances`].
     pub balances: bool,
+    /// See [`Plan::strands`].
+    pub strands: bool,
     /// Whether to replay every replica's tape once a second.
     pub checks_replays: bool,
     /// Whether to print each event.
@@ -64,6 +66,7 @@ impl RunOptions {
             is_mostly_idle: false,
             // Such a seed takes more than twice as long.
             balances: seed.is_multiple_of(4),
+            strands: seed % 4 == 2,
             checks_replays: false,
             is_printing: false,
         }
@@ -204,7 +207,7 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     OWN_PANIC.set(None);
     RECORDING.set(None);
     let mut plan = Plan::wild(options.seed);
-    plan.balances = options.balances;
+    (plan.balances, plan.strands) = (options.balances, options.strands);
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };

@@ -43,6 +43,8 @@ enum World {
     Random(&'static [Kind]),
     /// Splits and merges in quick succession, with no faults other than those aimed at them.
     Reshaped(Reshaping),
+    /// A coordinator that is cut off for a long time, and few other faults.
+    Stranded,
     /// One fixed interleaving, for a bug that nearly all others hide.
     Script(fn()),
 }
@@ -60,11 +62,15 @@ fn raw(moves: &'static [Move], blows: &'static [Blow]) -> World {
 fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let running = std::thread::spawn(move || {
         plant(mutant);
-        let usual = RunOptions { balances: false, ..RunOptions::of_seed(seed) };
+        let usual = RunOptions { balances: false, strands: false, ..RunOptions::of_seed(seed) };
         let options = match world {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
             World::Reshaped(plan) => {
                 RunOptions { fault_phase: Duration::ZERO, reshaping: Some(plan), ..usual }
+            }
+            World::Stranded => {
+                let (likes, reshaping) = (&[Kind::Heal], Some(Reshaping::NONE));
+                RunOptions { likes, reshaping, strands: true, clients: 1, ..usual }
             }
             World::Script(script) => return catch_quietly(script).err(),
         };
@@ -266,7 +272,7 @@ fn commit_overlooked_is_caught() {
 /// has been collected.
 #[test]
 fn collected_means_rolled_back_is_caught() {
-    is_caught(Mutant::CollectedMeansRolledBack, World::Random(&[Kind::Isolate]), 60);
+    is_caught(Mutant::CollectedMeansRolledBack, World::Stranded, 100);
 }
 
 /// Needs an auditor to read one list without a lock and then lock others, while another transaction

@@ -130,11 +130,17 @@ impl TxnClients {
         let count = draw.one_of(&[1, 2, 2, 3]);
         let lists = draw.some(count, self.mix.lists);
         let Some(before) = self.snapshot_lists(draw, values.client, &lists).await else { return };
-        let order = self.order(draw, values, &lists, &before);
+        let mut order = self.order(draw, values, &lists, &before);
         let appends = order.appends.iter().map(|(list, value)| ListStep::Append(*list, *value));
         let id = self.list_txn(values.client, order.level, appends.collect());
         let node = self.node(draw);
-        let (fate, outcome) = self.send(draw, &order.request).await;
+        let (fate, outcome) = if self.should_strand() {
+            // This client never retries.
+            order.request.idempotency = None;
+            self.send_stranded(node, draw, order.request.clone()).await
+        } else {
+            self.send(draw, &order.request).await
+        };
         let end = outcome.map_or_else(ListEnd::default, |outcome| order.end(outcome));
         self.end_list(node, id, fate, end);
     }

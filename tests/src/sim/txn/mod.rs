@@ -13,6 +13,7 @@
 //! | `bank` | transfers between accounts |
 //! | `fork` | write-once keys |
 //! | `slow` | coordinators that stall, send late commands or disappear |
+//! | `strand` | a coordinator that is cut off for longer than records are kept |
 //! | `tell` | sending commands directly to a key's leader |
 //! | `end` | final checks: availability, leftover locks and the history |
 mod audit;
@@ -26,6 +27,7 @@ mod once;
 mod reads;
 mod session;
 mod slow;
+mod strand;
 mod tell;
 
 use super::checkers::txn::book::{Book, Counts};
@@ -41,6 +43,7 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::Instant;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::supervision::life::panic_message;
@@ -54,9 +57,6 @@ const FIRST_BYTES: [u8; 4] = [0x30, 0x41, 0x7a, 0xc3];
 
 /// Number of clients that compete to insert the same keys.
 const SEAT_CLIENTS: u32 = 2;
-
-/// The timeout of some requests. It is long enough for their commit records to be collected.
-const PATIENT: Duration = Duration::from_secs(12);
 
 /// Returns key `number` for a kind of data. The number determines the initial Region.
 fn key(kind: &str, number: u32) -> Key {
@@ -107,6 +107,8 @@ pub struct TxnClients {
     /// Number of keys attached to leases.
     leased: Cell<u32>,
     committed_sessions: RefCell<Vec<TxnId>>,
+    /// When the clients started, as long as a commit has yet to be stranded.
+    strand_since: Cell<Option<Instant>>,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: Cell<usize>,
     is_over: Cell<bool>,
@@ -158,6 +160,7 @@ impl TxnClients {
             forked: Cell::new(0),
             leased: Cell::new(0),
             committed_sessions: RefCell::default(),
+            strand_since: Cell::new(world.plan.strands.then(Instant::now)),
             stale_reads: Cell::new(0),
             is_over: Cell::new(false),
             running: Cell::new(0),
@@ -234,7 +237,7 @@ impl TxnClients {
         draw: &mut Draw,
         call: impl FnOnce(KvService, CallOptions) -> F,
     ) -> CallOutcome<T> {
-        let patience = if draw.percent(10) { PATIENT } else { draw.ms(300, 3_000) };
+        let patience = draw.ms(300, 3_000);
         let leaves = match draw.percent(4) {
             true => draw.ms(1, 200),
             // A paused node, or one with a slow clock, may overrun its deadline.
