@@ -38,7 +38,7 @@ UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.pack
 # The simulator spends no time in these crates, and optimising for size halves their build time.
 SMALL := $(foreach crate,config http-api server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
-REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real
+REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
@@ -79,11 +79,12 @@ fmt-check:
 	cargo fmt --all --check
 
 lint:
-	cargo clippy --locked --workspace -- -D warnings
+	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
+	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
 	@# `--package` would change the features of dependencies, and build them again.
 	$(UNIT) --lib --no-run --message-format json-render-diagnostics \
 		| jq -er 'select(.manifest_path == "$(abspath $(CRATE))/Cargo.toml") | .executable // empty' \

@@ -46,8 +46,10 @@ pub enum Mutant {
     ReadsForgotten,
     /// A prewrite retried after its transaction committed fails if another one holds the key.
     CommitOverlooked,
-    /// A coordinator takes a commit record that has been collected for a rollback.
+    /// A coordinator mistakes a collected commit record for a rollback.
     CollectedMeansRolledBack,
+    /// Leases get no grace period after an outage or a jump of the clock.
+    NoLeaseGrace,
     /// A read-only serializable transaction commits regardless of changes since its first read.
     ReadersUnvalidated,
     /// A leader keeps and renews its lease while a split is proposed but not applied.

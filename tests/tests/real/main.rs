@@ -2,4 +2,3 @@
 mod crashes;
 mod fsync_failure;
 mod full_disk;
-mod replace;

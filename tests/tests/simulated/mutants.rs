@@ -275,6 +275,12 @@ fn collected_means_rolled_back_is_caught() {
     is_caught(Mutant::CollectedMeansRolledBack, World::Stranded, 100);
 }
 
+/// Needs the oracle's clock to jump forward between two keepalives of a long lease.
+#[test]
+fn no_lease_grace_is_caught() {
+    is_caught(Mutant::NoLeaseGrace, World::Random(&[Kind::Step, Kind::Heal]), 50);
+}
+
 /// Needs an auditor to read one list without a lock and then lock others, while another transaction
 /// appends to both.
 #[test]

@@ -87,8 +87,9 @@ struct Backlog {
     /// Regions with a replica that is down, or on a silent Store.
     degraded: Lane,
     others: Lane,
-    /// How often a checker has stopped early.
-    early_stops: u64,
+    /// Whether a checker has ever stopped before the end of a batch.
+    stops_early: bool,
+    rounds: u64,
 }
 
 impl Backlog {
@@ -109,10 +110,14 @@ impl Backlog {
         regions.sort_by_key(|region| (*region != SYSTEM_REGION, timeouts.latest(*region)));
         // If checkers stop early, the same Regions must not always come last.
         let first = usize::from(regions.first() == Some(&SYSTEM_REGION));
-        if self.early_stops > 0 && regions.len() > first {
-            let [low, high, ..] = value_hash(&self.early_stops.to_le_bytes()).to_le_bytes();
-            let offset = usize::from(u16::from_le_bytes([low, high])) % (regions.len() - first);
-            regions[first..].rotate_left(offset);
+        let rest = &mut regions[first..];
+        self.rounds += 1;
+        if self.stops_early && !rest.is_empty() {
+            let [low, high, turn, ..] = value_hash(&self.rounds.to_le_bytes()).to_le_bytes();
+            let urgent = rest.iter().take_while(|region| degraded.contains(region)).count();
+            // Degraded Regions keep their lead in three rounds out of four.
+            let span = if urgent > 0 && turn % 4 > 0 { urgent } else { rest.len() };
+            rest[..span].rotate_left(usize::from(u16::from_le_bytes([low, high])) % span);
         }
         regions.into()
     }
@@ -281,7 +286,7 @@ impl Serving {
             if !self.is_on(scheduler, turn.unix) {
                 continue;
             }
-            self.controller.backlog(scheduler).early_stops += u64::from(!unexamined.is_empty());
+            self.controller.backlog(scheduler).stops_early |= !unexamined.is_empty();
             for region in unexamined {
                 self.lane(scheduler, region, turn.now).new.push(region);
             }

@@ -19,14 +19,13 @@ use crate::engine::{Cf, Collected, KvEngine, Modify, WriteBatch};
 use crate::error::StorageError;
 use crate::gc::{self, CleanupQueue, Verdict, WriteFilter, YoungRecords};
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, CompactionDecision, properties};
 use std::collections::VecDeque;
 use std::ffi::CStr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::{KeyRange, Timestamp};
 
@@ -93,13 +92,23 @@ impl Garbage {
     }
 
     pub(super) fn waiting(&self) -> u64 {
-        self.waiting.lock().len() as u64
+        self.keys().len() as u64
     }
 
     /// Queues a range that has not been scanned for garbage. `range` must be bounded.
     pub(super) fn queue_scan(&self, range: KeyRange) {
-        self.waiting.lock().add(range);
+        self.keys().add(range);
     }
+
+    fn keys(&self) -> MutexGuard<'_, CleanupQueue> {
+        lock(&self.waiting)
+    }
+}
+
+/// Never panics: the filter calls this from C++. `parking_lot` would hand the lock to a waiting
+/// compaction thread, which has a low priority and may not run for a while.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Creates a filter for each compaction.
@@ -141,7 +150,7 @@ impl CompactionFilter for Filter {
             }
             Verdict::Clean => {
                 if let Some(key) = gc::key_of_row(key) {
-                    self.garbage.waiting.lock().add_key(key);
+                    self.garbage.keys().add_key(key);
                 }
                 CompactionDecision::Keep
             }
@@ -156,7 +165,7 @@ impl CompactionFilter for Filter {
 impl Drop for Filter {
     fn drop(&mut self) {
         self.garbage.dropped.fetch_add(self.dropped, Ordering::Relaxed);
-        self.garbage.young_in_chunk.lock().merge(self.core.young(), u64::max);
+        lock(&self.garbage.young_in_chunk).merge(self.core.young(), u64::max);
     }
 }
 
@@ -200,12 +209,12 @@ impl RocksEngine {
     fn compact(&self, safe_point: Timestamp, chunk_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
         let all = KeyRange::prefix(&[TXN_PREFIX]);
-        let mut chunks = std::mem::take(&mut *garbage.chunks.lock());
+        let mut chunks = std::mem::take(&mut *lock(&garbage.chunks));
         let start = match chunks.pop_front() {
             Some(start) => start,
             None if self.is_compaction_worth_it(safe_point)? => {
                 garbage.fresh.store(0, Ordering::Relaxed);
-                *garbage.young.lock() = YoungRecords::default();
+                *lock(&garbage.young) = YoungRecords::default();
                 garbage.compacted_at.store(safe_point.get(), Ordering::Relaxed);
                 all.start.clone()
             }
@@ -224,7 +233,7 @@ impl RocksEngine {
             chunks.push_front(start);
         }
         let has_more = fits && !chunks.is_empty();
-        *garbage.chunks.lock() = chunks;
+        *lock(&garbage.chunks) = chunks;
         Ok(has_more)
     }
 
@@ -233,7 +242,7 @@ impl RocksEngine {
         let compacted_at = garbage.compacted_at.load(Ordering::Relaxed);
         let since = compacted_at.max(garbage.first_safe_point.load(Ordering::Relaxed));
         let waited = safe_point.physical_ms().saturating_sub(Timestamp(since).physical_ms());
-        let fresh = garbage.fresh.load(Ordering::Relaxed) + garbage.young.lock().due_after(waited);
+        let fresh = garbage.fresh.load(Ordering::Relaxed) + lock(&garbage.young).due_after(waited);
         if fresh == 0 || safe_point.get() <= compacted_at {
             return Ok(false);
         }
@@ -280,14 +289,14 @@ impl RocksEngine {
     /// Compacts the records from `start` to `end`, including those in the memtable.
     fn compact_records(&self, start: &[u8], end: &[u8]) {
         let garbage = &self.garbage;
-        *garbage.young_in_chunk.lock() = YoungRecords::default();
+        *lock(&garbage.young_in_chunk) = YoungRecords::default();
         let mut options = CompactOptions::default();
         // Let other compactions and flushes run concurrently.
         options.set_exclusive_manual_compaction(false);
         // Otherwise files already in the bottommost level would skip the filter.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(self.cf(Cf::Write), Some(start), Some(end), &options);
-        garbage.young.lock().merge(&garbage.young_in_chunk.lock(), u64::saturating_add);
+        lock(&garbage.young).merge(&lock(&garbage.young_in_chunk), u64::saturating_add);
     }
 
     /// Removes a bounded amount of garbage from the queued ranges. Returns whether any remain.
@@ -297,7 +306,7 @@ impl RocksEngine {
                 break;
             }
         }
-        Ok(!self.garbage.waiting.lock().is_empty())
+        Ok(!self.garbage.keys().is_empty())
     }
 
     /// Removes one batch of garbage and returns whether more can be done now. No record may change
@@ -307,7 +316,7 @@ impl RocksEngine {
         let snapshot = self.snapshot();
         let (mut changes, mut left, mut later) = (Vec::new(), MAX_RECORDS_PER_BATCH, Vec::new());
         while left >= MIN_RECORDS_PER_SCAN {
-            let Some(range) = self.garbage.waiting.lock().pop_first() else { break };
+            let Some(range) = self.garbage.keys().pop_first() else { break };
             // A delete would appear to shadow nothing if the key's older versions are in a file
             // that has not been ingested yet.
             if replaced.iter().any(|other| other.intersect(&range).is_some()) {
@@ -318,12 +327,12 @@ impl RocksEngine {
             changes.extend(found.garbage.into_iter().flatten());
             left -= found.records;
             if let Some(rest) = found.rest {
-                self.garbage.waiting.lock().add(rest);
+                self.garbage.keys().add(rest);
                 break;
             }
         }
         self.remove(changes)?;
-        let mut keys = self.garbage.waiting.lock();
+        let mut keys = self.garbage.keys();
         let has_more = !keys.is_empty();
         later.into_iter().for_each(|range| keys.add(range));
         Ok(has_more)

@@ -16,7 +16,7 @@ use troupe_types::{Code, Key, Timestamp};
 /// exponential backoff.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The margin that `docs/TRANSACTIONS.md` tells holders to keep, besides one for clock drift.
+/// The margin that `docs/TRANSACTIONS.md` tells holders to keep, excluding clock drift.
 const MARGIN: Duration = Duration::from_secs(2);
 
 async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, ServiceError> {
@@ -44,7 +44,7 @@ impl TxnClients {
         self.book.borrow_mut().count(fate);
         let mut alive_at = (lease.id, sent);
         for _ in 0..draw.below(6) {
-            tokio::time::sleep(millis(ttl_ms / 3)).await;
+            tokio::time::sleep(draw.ms(ttl_ms / 3, ttl_ms / 2)).await;
             if !self.keep_alive((lease.id, ttl_ms), &mut alive_at, draw).await {
                 return;
             }

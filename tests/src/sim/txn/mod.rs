@@ -107,7 +107,7 @@ pub struct TxnClients {
     /// Number of keys attached to leases.
     leased: Cell<u32>,
     committed_sessions: RefCell<Vec<TxnId>>,
-    /// When the clients started, as long as a commit has yet to be stranded.
+    /// When the clients started. `None` once no commit will be stranded.
     strand_since: Cell<Option<Instant>>,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: Cell<usize>,

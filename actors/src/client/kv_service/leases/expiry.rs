@@ -172,7 +172,8 @@ impl LeaseRounds {
             let shown = Duration::from_millis(unix.get().saturating_sub(unix_then.get()));
             shown > moment.since(then) * 11 / 10 + MAX_CLOCK_GAIN
         });
-        if has_jumped || now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
+        let had_outage = now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS;
+        if (has_jumped || had_outage) && !planted!(NoLeaseGrace) {
             self.since_ms = now_ms;
         }
         // `now_ms` may predate the jump, so the next check restarts the grace period. Do not start it at

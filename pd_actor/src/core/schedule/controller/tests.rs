@@ -20,7 +20,7 @@ fn every_region_gets_its_turn_with_a_checker_that_stops_early() {
                 unseen.remove(region);
             }
             batch.iter().for_each(|region| push(&mut backlog, *region));
-            backlog.early_stops += 1;
+            backlog.stops_early = true;
         }
         assert_eq!(unseen, BTreeSet::new());
     }
@@ -34,4 +34,17 @@ fn degraded_regions_come_first_and_leave_room_for_the_others() {
     let expected: Vec<RegionId> =
         (1..2).chain(10_000..10_256).chain(2..257).map(RegionId).collect();
     assert_eq!(backlog.take(false, &RepairTimeouts::default()).to_vec(), expected);
+}
+
+/// Regression: after one early stop, a few degraded Regions hardly ever came first.
+#[test]
+fn degraded_regions_mostly_come_first_although_checkers_stop_early() {
+    let mut backlog = Backlog { stops_early: true, ..Backlog::default() };
+    let comes_first = |_: &u32| {
+        (2..258).for_each(|id| backlog.others.new.push(RegionId(id)));
+        (1000..1005).for_each(|id| backlog.degraded.new.push(RegionId(id)));
+        backlog.take(false, &RepairTimeouts::default())[0] >= RegionId(1000)
+    };
+    let rounds = (0..200).filter(comes_first).count();
+    assert!((120..180).contains(&rounds), "first in {rounds} of 200 rounds");
 }

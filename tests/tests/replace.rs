@@ -1,5 +1,6 @@
 //! Runs four real nodes and kills one while it is receiving a replica. `make replace GIB=4` does the
-//! same with a large Region and also checks write latency.
+//! same with a large Region and also checks write latency. No write may fail, so this test has a
+//! binary to itself.
 use std::time::Duration;
 use troupe_tests::nemesis::cluster::built_troupe;
 use troupe_tests::replace::run::{RunOptions, run};
