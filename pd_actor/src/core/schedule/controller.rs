@@ -116,8 +116,12 @@ impl Backlog {
             let [low, high, turn, ..] = value_hash(&self.rounds.to_le_bytes()).to_le_bytes();
             let urgent = rest.iter().take_while(|region| degraded.contains(region)).count();
             // Degraded Regions keep their lead in three rounds out of four.
-            let span = if urgent > 0 && turn % 4 > 0 { urgent } else { rest.len() };
-            rest[..span].rotate_left(usize::from(u16::from_le_bytes([low, high])) % span);
+            let offset = usize::from(u16::from_le_bytes([low, high]));
+            if urgent == rest.len() || (urgent > 0 && turn % 4 > 0) {
+                rest[..urgent].rotate_left(offset % urgent);
+            } else {
+                rest.rotate_left(urgent + offset % (rest.len() - urgent));
+            }
         }
         regions.into()
     }
