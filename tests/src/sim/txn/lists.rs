@@ -137,7 +137,7 @@ impl TxnClients {
         let (fate, outcome) = if self.should_strand() {
             // This client never retries.
             order.request.idempotency = None;
-            self.send_stranded(node, draw, order.request.clone()).await
+            self.send_stranded(node, order.request.clone()).await
         } else {
             self.send(draw, &order.request).await
         };

@@ -1,55 +1,91 @@
 //! Cuts a coordinator off in the middle of a commit, for so long that the others may resolve the
 //! transaction, overwrite its keys and collect its records.
-use super::draw::Draw;
 use super::{CallOutcome, TxnClients, fate_of};
-use crate::sim::net::millis;
+use crate::sim::net::{CallVerdict, millis};
+use crate::sim::world::World;
 use crate::workload::txn::Fate;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::NodeId;
-use troupe_types::request::Consistency;
-use troupe_types::txn::session::{OneShot, OneShotOutcome};
+use troupe_types::request::{Consistency, RegionBody};
+use troupe_types::txn::session::{OneShot, OneShotOutcome, TxnOp};
+use troupe_types::txn::{Mutation, MutationOp, TxnCommand};
 
 /// Longer than garbage collection needs, and shorter than the fault phase.
-const OUTAGE: Duration = Duration::from_secs(18);
+const OUTAGE: Duration = Duration::from_secs(25);
 /// Leaves the coordinator time to find out what happened.
-const TIMEOUT: Duration = Duration::from_secs(28);
+const TIMEOUT: Duration = Duration::from_secs(35);
 /// An outage that began later than this could outlast the fault phase.
-const LATEST_START: Duration = Duration::from_secs(10);
+const LATEST_START: Duration = Duration::from_secs(4);
 
 impl TxnClients {
-    /// Returns whether to strand the next commit. That happens at most once per run.
+    /// Returns whether to try to strand the next commit.
     pub(super) fn should_strand(&self) -> bool {
-        self.strand_since.take().is_some_and(|since| since.elapsed() < LATEST_START)
+        self.strand_since.get().is_some_and(|since| since.elapsed() < LATEST_START)
     }
 
-    /// Sends `request` through `node`, and cuts that node off a few milliseconds later.
+    /// Sends `request` through `node`. If that node sends a prewrite to another, it loses the reply
+    /// and is cut off. That happens at most once per run.
     pub(super) async fn send_stranded(
         &self,
         node: NodeId,
-        draw: &mut Draw,
         request: OneShot,
     ) -> (Fate, Option<OneShotOutcome>) {
-        let (world, delay) = (self.world.clone(), draw.ms(0, 16));
-        actix_rt::spawn(async move {
-            sleep(delay).await;
-            world.log.note(node, format_args!("fault: cut off for {OUTAGE:?} during a commit"));
-            let end = Instant::now() + OUTAGE;
-            while Instant::now() < end {
-                // Other faults may heal the network.
-                world.set_isolated(node, true);
-                sleep(millis(10)).await;
+        let since = self.strand_since.take();
+        let (world, prewritten) = (self.world.clone(), self.lose_prewrite_reply(&request));
+        let outage = actix_rt::spawn(async move {
+            if prewritten.await.is_ok() {
+                cut_off(&world, node).await;
             }
-            world.set_isolated(node, false);
         });
         let call = |service: KvService, options: CallOptions| async move {
             service.txn_once(request, &options).await
         };
-        match self.call(node, (TIMEOUT, TIMEOUT), Consistency::Leader, call).await {
+        let outcome = self.call(node, (TIMEOUT, TIMEOUT), Consistency::Leader, call).await;
+        self.world.net.judge_calls(|_| CallVerdict::Deliver);
+        let _ = outage.await;
+        // After an outage, it is too late for another.
+        self.strand_since.set(since);
+        match outcome {
             CallOutcome::Answer(outcome) => (Fate::Committed, Some(outcome)),
             CallOutcome::Refused(error) => (fate_of(&error), None),
             CallOutcome::Lost => (Fate::Unknown, None),
         }
     }
+
+    /// Drops the reply to the first prewrite of `request`, which its unique values identify.
+    fn lose_prewrite_reply(&self, request: &OneShot) -> oneshot::Receiver<()> {
+        let ops = request.then.clone();
+        let is_ours = move |written: &Mutation| {
+            let MutationOp::Put { value: sent, .. } = &written.op else { return false };
+            ops.iter().any(|op| matches!(op, TxnOp::Put { value, .. } if value == sent))
+        };
+        let (tell, told) = oneshot::channel();
+        let mut tell = Some(tell);
+        self.world.net.judge_calls(move |call| {
+            if let RegionBody::Txn(command) = &call.body
+                && let TxnCommand::Prewrite(prewrite) = &**command
+                && prewrite.mutations.iter().any(&is_ours)
+                && let Some(tell) = tell.take()
+            {
+                let _ = tell.send(());
+                return CallVerdict::LoseAnswer;
+            }
+            CallVerdict::Deliver
+        });
+        told
+    }
+}
+
+async fn cut_off(world: &World, node: NodeId) {
+    world.log.note(node, format_args!("fault: cut off for {OUTAGE:?} during a commit"));
+    let end = Instant::now() + OUTAGE;
+    while Instant::now() < end {
+        // The first pause lets the prewrite arrive. The loop undoes any healing by other faults.
+        sleep(millis(10)).await;
+        world.set_isolated(node, true);
+    }
+    world.set_isolated(node, false);
 }
