@@ -269,7 +269,7 @@ fn commit_overlooked_is_caught() {
 }
 
 /// Needs a coordinator to lose the reply to a prewrite, and to be cut off until the commit record
-/// has been collected.
+/// has been collected. About one seed of twenty gets that far.
 #[test]
 fn collected_means_rolled_back_is_caught() {
     is_caught(Mutant::CollectedMeansRolledBack, World::Stranded, 100);
@@ -294,10 +294,15 @@ fn lease_kept_in_split_is_caught() {
     is_caught(Mutant::LeaseKeptInSplit, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
 }
 
-/// Needs a client with the parent's route to read a key that the child has changed elsewhere.
+/// Needs a client with the parent's route to read a key that the child has changed elsewhere. Random
+/// faults find that in about one seed of twenty.
 #[test]
 fn version_unchecked_is_caught() {
-    is_caught(Mutant::VersionUnchecked, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
+    is_caught(
+        Mutant::VersionUnchecked,
+        World::Script(b06::a_follower_that_lags_behind_a_split_serves_no_key_of_the_child),
+        1,
+    );
 }
 
 /// Needs the source's leader to renew its lease between Freeze and Absorb.

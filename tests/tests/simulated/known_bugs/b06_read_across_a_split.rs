@@ -52,7 +52,7 @@ fn a_leader_that_lags_behind_its_split_serves_no_key_of_the_child() {
 }
 
 #[test]
-fn a_follower_that_lags_behind_a_split_serves_no_key_of_the_child() {
+pub fn a_follower_that_lags_behind_a_split_serves_no_key_of_the_child() {
     in_cluster(plan(1_307), |cluster| async move {
         let slow = NodeId(2);
         split_behind(&cluster, (NodeId(1), slow)).await;
@@ -61,7 +61,8 @@ fn a_follower_that_lags_behind_a_split_serves_no_key_of_the_child() {
             sleep(millis(100)).await;
             cluster.world.with_node(slow, |node| node.holds.release("apply"));
         };
-        assert_eq!(tokio::join!(biased; read, release).0.unwrap(), 2);
+        let value = tokio::join!(biased; read, release).0.unwrap();
+        assert_eq!(value, 2, "a read with the parent's route is not linearizable");
         cluster.converge().await;
     });
 }
