@@ -1,5 +1,5 @@
 //! Deliberate bugs, used to test that the simulator detects them. Compiled only with the `mutants`
-//! feature, which only `tests/tests/simulated/mutants.rs` requires.
+//! feature, which only tests enable.
 //!
 //! Each injection site checks `planted!(Name)`, which is the constant `false` without the feature.
 //! At most one mutant is active at a time, and only on the thread that planted it.

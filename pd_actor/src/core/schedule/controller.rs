@@ -115,7 +115,7 @@ impl Backlog {
         if self.stops_early && !rest.is_empty() {
             let [low, high, turn, ..] = value_hash(&self.rounds.to_le_bytes()).to_le_bytes();
             let urgent = rest.iter().take_while(|region| degraded.contains(region)).count();
-            // Degraded Regions keep their lead in three rounds out of four.
+            // Degraded Regions come first in three rounds out of four.
             let offset = usize::from(u16::from_le_bytes([low, high]));
             if urgent == rest.len() || (urgent > 0 && turn % 4 > 0) {
                 rest[..urgent].rotate_left(offset % urgent);

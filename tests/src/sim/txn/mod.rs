@@ -107,7 +107,7 @@ pub struct TxnClients {
     /// Number of keys attached to leases.
     leased: Cell<u32>,
     committed_sessions: RefCell<Vec<TxnId>>,
-    /// When the clients started. `None` once no commit will be stranded.
+    /// When the clients started. `None` during an attempt to strand, or if this run makes none.
     strand_since: Cell<Option<Instant>>,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: Cell<usize>,

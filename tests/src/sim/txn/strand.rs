@@ -23,7 +23,7 @@ const LATEST_START: Duration = Duration::from_secs(4);
 impl TxnClients {
     /// Returns whether to try to strand the next commit.
     pub(super) fn should_strand(&self) -> bool {
-        self.strand_since.get().is_some_and(|since| since.elapsed() < LATEST_START)
+        is_early(self.strand_since.get())
     }
 
     /// Sends `request` through `node`. If that node sends a prewrite to another, it loses the reply
@@ -36,7 +36,8 @@ impl TxnClients {
         let since = self.strand_since.take();
         let (world, prewritten) = (self.world.clone(), self.lose_prewrite_reply(&request));
         let outage = actix_rt::spawn(async move {
-            if prewritten.await.is_ok() {
+            // A request that was held up may prewrite too late.
+            if prewritten.await.is_ok() && is_early(since) {
                 cut_off(&world, node).await;
             }
         });
@@ -62,21 +63,25 @@ impl TxnClients {
             let MutationOp::Put { value: sent, .. } = &written.op else { return false };
             ops.iter().any(|op| matches!(op, TxnOp::Put { value, .. } if value == sent))
         };
-        let (tell, told) = oneshot::channel();
-        let mut tell = Some(tell);
+        let (sender, receiver) = oneshot::channel();
+        let mut sender = Some(sender);
         self.world.net.judge_calls(move |call| {
             if let RegionBody::Txn(command) = &call.body
                 && let TxnCommand::Prewrite(prewrite) = &**command
                 && prewrite.mutations.iter().any(&is_ours)
-                && let Some(tell) = tell.take()
+                && let Some(sender) = sender.take()
             {
-                let _ = tell.send(());
+                let _ = sender.send(());
                 return CallVerdict::LoseAnswer;
             }
             CallVerdict::Deliver
         });
-        told
+        receiver
     }
+}
+
+fn is_early(since: Option<Instant>) -> bool {
+    since.is_some_and(|since| since.elapsed() < LATEST_START)
 }
 
 async fn cut_off(world: &World, node: NodeId) {
