@@ -35,8 +35,8 @@ CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256
 # clap checks the definition of a command line only if it has debug assertions.
 UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
-# The simulator spends no time in these crates, and optimising for size halves their build time.
-SMALL := $(foreach crate,config http-api server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
+# Requests spend hardly any time in these crates, and optimising for size shortens their build.
+SMALL := $(foreach crate,config server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random

@@ -34,7 +34,12 @@ wait_until 30 "the heat map shows the writes" heat_is_shown
 grep -q 'store-3' "$TROUPE_SCRATCH/top" || fail "troupe top does not list every disk"
 
 step "one stream follows several requests"
-events=$(curl -sN --max-time 20 "$BASE/v1/stream?topics=nodes,cluster" | sed -n 's/^data: //p;/"topic":"nodes"/q' || true)
+# The topics may arrive in either order.
+events=
+while read -r line; do
+    [[ $line != data:* ]] || events+=${line#data:}
+    [[ $events != *'"topic":"nodes"'* || $events != *'"topic":"cluster"'* ]] || break
+done < <(curl -sN --max-time 20 "$BASE/v1/stream?topics=nodes,cluster")
 jq -se 'map(.topic) | unique == ["cluster", "nodes"]' <<<"$events" >/dev/null || fail "the stream sent: $events"
 stop_load
 
