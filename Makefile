@@ -87,7 +87,7 @@ ifdef CRATE
 	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
 	@# `--package` would change the features of dependencies, and build them again.
 	$(UNIT) --lib --no-run --message-format json-render-diagnostics \
-		| jq -er 'select(.manifest_path == "$(abspath $(CRATE))/Cargo.toml") | .executable // empty' \
+		| jq -r 'select(.manifest_path == "$(abspath $(CRATE))/Cargo.toml") | .executable // empty' \
 		| (read -r tests && cd "$(CRATE)" && "$$tests" $(ARGS))
 else
 	$(UNIT) --lib --bins -- $(ARGS)
