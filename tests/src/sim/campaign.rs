@@ -12,9 +12,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// Real-time limit per seed, after which the simulation is considered hung. A seed takes seconds,
-/// but `make test` runs it at the lowest priority.
-const TIMEOUT: Duration = Duration::from_secs(600);
+/// Real-time limit per seed, after which the simulation is considered hung. Time spent waiting
+/// for a core does not count, because `make test` runs seeds at the lowest priority.
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Prefix that distinguishes a child's results from test harness output.
 const MARK: &str = "SIM ";
 
@@ -113,7 +113,7 @@ impl Worker {
         let input = self.child.stdin.as_mut().expect("stdin is piped");
         let asked = writeln!(input, "{seed}");
         let told = asked.map_err(|_| RecvTimeoutError::Disconnected);
-        let line = told.and_then(|()| self.lines.recv_timeout(TIMEOUT));
+        let line = told.and_then(|()| self.next_line());
         let line = line.map_err(|error| match error {
             RecvTimeoutError::Timeout => {
                 format!("VIOLATION in seed {seed}: timed out after {TIMEOUT:?} of real time")
@@ -127,6 +127,29 @@ impl Worker {
             Some(violation) => Err(violation.to_owned()),
             None => Ok(result),
         }
+    }
+
+    fn next_line(&self) -> Result<String, RecvTimeoutError> {
+        let (mut limit, mut excused) = (TIMEOUT, self.waited_for_cores());
+        loop {
+            let line = self.lines.recv_timeout(limit);
+            let waited = self.waited_for_cores();
+            limit = waited.saturating_sub(excused);
+            if line != Err(RecvTimeoutError::Timeout) || limit.is_zero() {
+                return line;
+            }
+            excused = waited;
+        }
+    }
+
+    /// Returns how long the child's threads have been ready to run without a core.
+    fn waited_for_cores(&self) -> Duration {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let nanos = threads.into_iter().flatten().flatten().filter_map(|thread| {
+            let figures = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            figures.split(' ').nth(1)?.parse::<u64>().ok()
+        });
+        Duration::from_nanos(nanos.sum())
     }
 
     fn end(mut self) {
