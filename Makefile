@@ -29,10 +29,10 @@ SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keep
 BUILD = cargo build --locked --workspace --bin troupe
 BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
-MUTANTS := --features troupe-tests/mutants
-# Optimising the unit tests would take far longer than running them.
+MUTANTS := --features troupe-simulated/mutants
+# Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
 CRATES := types config storage actors pd-actor http-api server tests bench
-UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256
+UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
 UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
 # Requests spend hardly any time in these crates, and optimising for size shortens their build.
@@ -55,7 +55,8 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	exec "$(TROUPE)" demo $(ARGS)
 
 test: setup fmt-check ## check formatting, then run clippy, all tests and all scenarios
-	$(INTEGRATION) $(REAL_TIME_TESTS) --no-run
+	@# Building the tests of the two binaries builds the binaries too.
+	$(INTEGRATION) --test command_line --no-run
 	@.ci/beside test-foreground test-background
 
 # The scenarios use the binaries that `test` has built. They come first, because cargo would have to
@@ -67,6 +68,7 @@ test-foreground:
 
 test-background: lint
 	$(UNIT) --lib --bins --no-run
+	$(INTEGRATION) --test '*' --no-run
 	$(INTEGRATION) $(SIMULATED_TESTS)
 
 check: ## quickly check that everything compiles
@@ -79,7 +81,6 @@ fmt-check:
 	cargo fmt --all --check
 
 lint:
-	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]

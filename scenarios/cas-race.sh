@@ -15,10 +15,12 @@ increment() {
     while ((done_count < INCREMENTS)); do
         post /v1/raw/cas "{\"key\": \"counter\", \"expect\": {\"value\": \"$seen\"}, \"put\": \"$((seen + 1))\"}"
         expect_status 200
-        if [ "$(jq -r .succeeded <<<"$BODY")" = true ]; then
+        # Starting jq would take longer than the request, and make races rarer.
+        if [[ $BODY == *'"succeeded":true'* ]]; then
             seen=$((seen + 1)) done_count=$((done_count + 1))
         else
-            seen=$(jq -r .previous <<<"$BODY") lost=$((lost + 1))
+            [[ $BODY =~ \"previous\":\"([0-9]+)\" ]] || fail "expected the previous value"
+            seen=${BASH_REMATCH[1]} lost=$((lost + 1))
         fi
     done
     printf '%s' "$lost" >"$TROUPE_SCRATCH/lost-$1"

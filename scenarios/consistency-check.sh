@@ -21,7 +21,7 @@ done
 step "all replicas agree, even while the rows are overwritten"
 (
     until [ -e "$TROUPE_SCRATCH/stop" ]; do
-        for space in kv raw; do post "/v1/$space/put" "${rows//xx/$RANDOM}"; done
+        for space in kv raw; do post "/v1/$space/put" "$(sed "s/xx/$RANDOM/g" <<<"$rows")"; done
     done
 ) &
 writer=$!

@@ -1,4 +1,4 @@
-//! Shared code for the test suites in `tests/tests/`.
+//! Shared code for the test suites in `tests/tests/` and `tests/simulated/`.
 pub mod leases;
 pub mod nemesis;
 pub mod placement;

@@ -113,7 +113,7 @@ impl Worker {
         let input = self.child.stdin.as_mut().expect("stdin is piped");
         let asked = writeln!(input, "{seed}");
         let told = asked.map_err(|_| RecvTimeoutError::Disconnected);
-        let line = told.and_then(|()| self.next_line());
+        let line = told.and_then(|()| next_line(&self.lines, TIMEOUT, || self.waited_for_cores()));
         let line = line.map_err(|error| match error {
             RecvTimeoutError::Timeout => {
                 format!("VIOLATION in seed {seed}: timed out after {TIMEOUT:?} of real time")
@@ -126,19 +126,6 @@ impl Worker {
         match result["violation"].as_str() {
             Some(violation) => Err(violation.to_owned()),
             None => Ok(result),
-        }
-    }
-
-    fn next_line(&self) -> Result<String, RecvTimeoutError> {
-        let (mut limit, mut excused) = (TIMEOUT, self.waited_for_cores());
-        loop {
-            let line = self.lines.recv_timeout(limit);
-            let waited = self.waited_for_cores();
-            limit = waited.saturating_sub(excused);
-            if line != Err(RecvTimeoutError::Timeout) || limit.is_zero() {
-                return line;
-            }
-            excused = waited;
         }
     }
 
@@ -156,6 +143,24 @@ impl Worker {
         drop(self.child.stdin.take());
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// Waits for a line for `limit`, plus the time by which `excused` grows meanwhile.
+fn next_line(
+    lines: &Receiver<String>,
+    mut limit: Duration,
+    mut excused: impl FnMut() -> Duration,
+) -> Result<String, RecvTimeoutError> {
+    let mut before = excused();
+    loop {
+        let line = lines.recv_timeout(limit);
+        let after = excused();
+        limit = after.saturating_sub(before);
+        if line != Err(RecvTimeoutError::Timeout) || limit.is_zero() {
+            return line;
+        }
+        before = after;
     }
 }
 
@@ -260,3 +265,6 @@ impl Progress {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

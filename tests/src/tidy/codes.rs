@@ -21,7 +21,7 @@ const TXNS: &str = "http_api/src/tests/txns.rs";
 const LEASES: &str = "http_api/src/tests/leases.rs";
 const KV: &str = "http_api/src/tests/kv.rs";
 const MALFORMED: &str = "http_api/src/tests/malformed.rs";
-const SESSIONS: &str = "tests/tests/simulated/sessions/owner_gone.rs";
+const SESSIONS: &str = "tests/simulated/sessions/owner_gone.rs";
 const VALUES: &str = "storage/src/txn/tests/values.rs";
 
 /// Returns how `code` is covered.

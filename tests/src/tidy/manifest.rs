@@ -3,7 +3,7 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 11] = [
+const LAYERS: [&str; 12] = [
     "troupe-golden",
     "troupe-types",
     "troupe-config",
@@ -15,6 +15,7 @@ const LAYERS: [&str; 11] = [
     "troupe-server",
     "troupe-bench",
     "troupe-tests",
+    "troupe-simulated",
 ];
 
 /// Crates that must not depend on an async runtime or the actor library.

@@ -66,7 +66,8 @@ fn finding(source: &Source, line: usize, problem: impl Into<String>) -> Finding 
 }
 
 fn is_test_code(source: &Source) -> bool {
-    source.name() == "tests.rs" || source.path.contains("/tests/")
+    let path = &source.path;
+    source.name() == "tests.rs" || path.contains("/tests/") || path.starts_with("tests/simulated/")
 }
 
 /// Returns whether this file must be pure.

@@ -1,4 +1,4 @@
-//! Tests of the checker's decisions. `tests/tests/simulated/consistency.rs` tests it on running Stores.
+//! Tests of the checker's decisions. `tests/simulated/consistency.rs` tests it on running Stores.
 use super::core::{Comparison, Inquiry, MAX_COMPARISONS, MAX_WAITING, Next, Schedule};
 use super::pins::{MAX_PINS, PinnedSnapshots};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests of one Store's support core. `tests/tests/simulated/leases/` attacks whole groups of them.
+//! Tests of one Store's support core. `tests/simulated/leases/` attacks whole groups of them.
 use super::core::{Input, Output, Promises, SupportCore, TICKS};
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;

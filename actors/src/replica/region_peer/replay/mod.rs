@@ -7,7 +7,7 @@
 //!             └─ the whole core, including raft-rs
 //! ```
 //! A field added to the core is saved with it. Anything new that the core reads from outside must be
-//! added to [`Event`]; `tests/tests/simulated/replay.rs` fails otherwise.
+//! added to [`Event`]; `tests/simulated/replay.rs` fails otherwise.
 mod describe;
 mod record;
 

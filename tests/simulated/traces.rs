@@ -12,8 +12,7 @@ use troupe_types::trace::{merge_trace, split_trace};
 use troupe_types::{NodeId, TraceTags};
 
 const TRACE: u64 = 77;
-const GOLDEN: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulated/testdata/trace_of_a_write.txt");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/trace_of_a_write.txt");
 
 /// Returns the leader of the key's Region and its two followers, and slows down the second one.
 async fn roles(cluster: &Cluster) -> [NodeId; 3] {

@@ -1,5 +1,5 @@
 //! Tests that do not depend on real time: simulated clusters, models and single cores.
-//! They share one binary, because each binary compiles its own copy of the client's futures.
+//! They are a crate of their own so that they can stay unoptimised, unlike the simulator they call.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 mod cluster;
 mod ranges;
