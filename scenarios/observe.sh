@@ -39,7 +39,7 @@ events=
 while read -r line; do
     [[ $line != data:* ]] || events+=${line#data:}
     [[ $events != *'"topic":"nodes"'* || $events != *'"topic":"cluster"'* ]] || break
-done < <(curl -sN --max-time 20 "$BASE/v1/stream?topics=nodes,cluster")
+done < <(curl -sN --max-time 20 "$BASE/v1/stream?topics=nodes,cluster" || true)
 jq -se 'map(.topic) | unique == ["cluster", "nodes"]' <<<"$events" >/dev/null || fail "the stream sent: $events"
 stop_load
 

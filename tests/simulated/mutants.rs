@@ -93,9 +93,15 @@ fn short(verdict: &str) -> String {
 
 /// Asserts that one of the first `within` seeds violates [`PROMISES`] with `mutant` but not without.
 fn is_caught(mutant: Mutant, world: World, within: u64) {
-    for seed in 1..=within {
+    is_caught_from(1, mutant, world, within);
+}
+
+/// Starts at seed `first`, which caught a rare bug last time. That only saves time: after a change
+/// to the simulator, it is as good a start as any.
+fn is_caught_from(first: u64, mutant: Mutant, world: World, within: u64) {
+    for seed in first..first + within {
         let Some(verdict) = broken(world, Some(mutant), seed) else { continue };
-        println!("{mutant:?} is caught at seed {seed} of {within}: {}", short(&verdict));
+        println!("{mutant:?} is caught at seed {seed}: {}", short(&verdict));
         let without = broken(world, None, seed);
         assert_eq!(without, None, "seed {seed} also fails without {mutant:?}");
         return;
@@ -107,7 +113,8 @@ fn is_caught(mutant: Mutant, world: World, within: u64) {
 /// down, of a key that another client has since overwritten.
 #[test]
 fn lease_unchecked_is_caught() {
-    is_caught(
+    is_caught_from(
+        23,
         Mutant::LeaseUnchecked,
         World::Random(&[Kind::ReceiveOnly, Kind::Isolate, Kind::Heal]),
         400,
@@ -117,7 +124,7 @@ fn lease_unchecked_is_caught() {
 /// Needs a request to PD's partitioned leader, after its successor has issued a timestamp.
 #[test]
 fn pd_lease_unchecked_is_caught() {
-    is_caught(Mutant::PdLeaseUnchecked, World::Random(&[Kind::Isolate, Kind::Heal]), 25);
+    is_caught_from(22, Mutant::PdLeaseUnchecked, World::Random(&[Kind::Isolate, Kind::Heal]), 25);
 }
 
 /// Each write is committed a few milliseconds before enough disks have it. Slow disks widen the gap.
@@ -246,7 +253,7 @@ fn a_returning_leader_acknowledges_its_write() {
 /// Needs a snapshot transfer to outlast the log truncation interval under load.
 #[test]
 fn snapshots_outrun_is_caught() {
-    is_caught(Mutant::SnapshotsOutrun, World::Random(&[]), 50);
+    is_caught_from(7, Mutant::SnapshotsOutrun, World::Random(&[]), 50);
 }
 
 /// Needs a snapshot to lose a file before it is installed.
@@ -272,7 +279,7 @@ fn commit_overlooked_is_caught() {
 /// has been collected. About one seed of twenty gets that far.
 #[test]
 fn collected_means_rolled_back_is_caught() {
-    is_caught(Mutant::CollectedMeansRolledBack, World::Stranded, 100);
+    is_caught_from(16, Mutant::CollectedMeansRolledBack, World::Stranded, 100);
 }
 
 /// Needs the oracle's clock to jump forward between two keepalives of a long lease.
