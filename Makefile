@@ -39,7 +39,6 @@ UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.pack
 SMALL := $(foreach crate,config server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
-SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
@@ -69,7 +68,8 @@ test-foreground:
 test-background: lint
 	$(UNIT) --lib --bins --no-run
 	$(INTEGRATION) --test '*' --no-run
-	$(INTEGRATION) $(SIMULATED_TESTS)
+	@# Together, because a few long tests at the end of `simulated` would leave a core idle.
+	$(INTEGRATION) --test sim_random & $(INTEGRATION) --test simulated; wait $$!
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets

@@ -297,9 +297,11 @@ impl World {
         let mut shapes = BTreeMap::new();
         for node in nodes.values().filter(|node| node.is_up()) {
             let Some(life) = &node.life else { continue };
+            let now = node.clock.now();
             for (region, handle) in life.store.router.list() {
-                let led = handle.view.delegate().filter(|_| handle.view.leads(node.clock.now()));
-                if let Some(delegate) = led {
+                if handle.view.leads(now)
+                    && let Some(delegate) = handle.view.delegate()
+                {
                     shapes.insert(region, Region::clone(&delegate.region));
                 }
             }
