@@ -34,7 +34,7 @@ MUTANTS := --features troupe-simulated/mutants
 CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
-UNIT := cargo test --locked --workspace $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
+UNIT := cargo test --locked $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
 # Requests spend hardly any time in these crates, and optimising for size shortens their build.
 SMALL := $(foreach crate,config server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
@@ -66,7 +66,7 @@ test-foreground:
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
 test-background: lint
-	$(UNIT) --lib --bins --no-run
+	$(UNIT) --workspace --lib --bins --no-run
 	$(INTEGRATION) --test '*' --no-run
 	@# Together, because a few long tests at the end of `simulated` would leave a core idle.
 	$(INTEGRATION) --test sim_random & $(INTEGRATION) --test simulated; wait $$!
@@ -86,13 +86,11 @@ lint:
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
 	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
-	@# `--package` would change the features of dependencies, and build them again.
-	$(UNIT) --lib --no-run --message-format json-render-diagnostics \
-		| jq -r 'select(.manifest_path == "$(abspath $(CRATE))/Cargo.toml") | .executable // empty' \
-		| (read -r tests && cd "$(CRATE)" && "$$tests" $(ARGS))
+	@# The other two have no library to test. Between them they use every dependency, which keeps its features.
+	$(UNIT) --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) --package troupe-simulated --package troupe-bench --lib -- $(ARGS)
 else
-	$(UNIT) --lib --bins -- $(ARGS)
-	$(UNIT) --doc -- $(ARGS)
+	$(UNIT) --workspace --lib --bins -- $(ARGS)
+	$(UNIT) --workspace --doc -- $(ARGS)
 endif
 
 integration: ## run the integration tests, the simulator and the mutants: make integration [ARGS=zone]
