@@ -47,13 +47,6 @@ impl Directory {
         self.in_order().map(entry).collect()
     }
 
-    /// Returns node `id` and its Stores.
-    #[must_use]
-    pub fn entry(&self, id: NodeId) -> Option<(NodeInfo, Vec<StoreId>)> {
-        let stores = self.stores.iter().filter(|(_, node)| **node == id).map(|(store, _)| *store);
-        Some((self.nodes.get(&id)?.clone(), stores.collect()))
-    }
-
     /// Returns all nodes, starting with those that run PD.
     pub fn in_order(&self) -> impl Iterator<Item = &NodeInfo> {
         self.order.iter().filter_map(|id| self.nodes.get(id))

@@ -100,8 +100,11 @@ impl Config {
 }
 
 fn node(node: &NodeConfig, findings: &mut Findings) {
-    address("node.http-address", &node.http_address, node.insecure, findings);
-    address("node.grpc-address", &node.grpc_address, node.insecure, findings);
+    let may_be_public = node.insecure || node.certs.is_some();
+    address("node.http-address", &node.http_address, may_be_public, findings);
+    address("node.grpc-address", &node.grpc_address, may_be_public, findings);
+    let is_both = node.insecure && node.certs.is_some();
+    findings.require(!is_both, "node.insecure", "cannot be combined with node.certs");
     let clash = node.http_address == node.grpc_address && port_of(&node.http_address) != Some(0);
     findings.require(!clash, "node.grpc-address", "must differ from node.http-address");
     advertised("node.advertise-http", &node.advertise_http, &node.http_address, findings);
@@ -112,15 +115,15 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
     findings.require(different.len() == node.data.len(), "node.data", problem);
 }
 
-fn address(key: &'static str, address: &str, insecure: bool, findings: &mut Findings) {
+fn address(key: &'static str, address: &str, may_be_public: bool, findings: &mut Findings) {
     if port_of(address).is_none() {
         return findings.require(false, key, format!("`{address}` is not of the form host:port"));
     }
     let problem = format!(
         "`{address}` can be reached from other machines, without encryption or authentication: \
-         use a loopback address such as 127.0.0.1, or set node.insecure = true (--insecure)"
+         set node.certs (--certs), use a loopback address such as 127.0.0.1, or set node.insecure = true (--insecure)"
     );
-    findings.require(insecure || is_loopback(address), key, problem);
+    findings.require(may_be_public || is_loopback(address), key, problem);
 }
 
 fn advertised(

@@ -318,6 +318,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::BadParameter
         | Code::IdempotencyUnsupported => StatusCode::BAD_REQUEST,
         Code::BadHost => StatusCode::MISDIRECTED_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::ConfirmationNeeded => StatusCode::FORBIDDEN,
         Code::KeyNotFound
         | Code::RegionNotFound

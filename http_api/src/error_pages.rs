@@ -58,6 +58,10 @@ const fn advice_on(code: Code) -> Advice {
              to `http.allowed-hosts`. A web application should send requests \
              from its own backend, not from the browser.",
         ),
+        Code::Unauthenticated => advice(
+            "The node uses TLS, and the client presented no certificate. Only /livez and /readyz work without one.",
+            "Present a certificate from the cluster's authority: pass `--certs` to troupe, or `--cert` and `--key` to curl.",
+        ),
         Code::IdempotencyUnsupported => advice(
             "The request has an Idempotency-Key, but this operation does not deduplicate requests. A \
              retry would be applied again and could overwrite a newer value.",

@@ -24,6 +24,7 @@ use utoipa::{PartialSchema, ToSchema};
 /// Codes that any operation may return.
 pub const COMMON_ERRORS: &[Code] = &[
     Code::BadHost,
+    Code::Unauthenticated,
     Code::BadParameter,
     Code::BadEncoding,
     Code::UnknownField,

@@ -13,13 +13,13 @@ use actix_web::dev::{
 };
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, middleware, web};
-use std::future::ready;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use troupe_actors::transport::tls::Port;
 
 /// Grace period for in-flight requests at shutdown.
 const STOP_SECONDS: u64 = 10;
@@ -100,12 +100,10 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
     let worker = move || {
-        let (connections, stopping) = (state.connections.clone(), stopping.clone());
+        let (shared, stopping) = (state.clone(), stopping.clone());
         let accept = fn_service(move |stream: TcpStream| {
-            // Responses to a long pipeline take several writes, which Nagle's algorithm would delay.
-            let _ = stream.set_nodelay(true);
-            let connection = connections.add(&stream).map_err(DispatchError::Io);
-            ready(connection.map(|connection| (Socket::new(stream, connection), None)))
+            let state = shared.clone();
+            async move { Ok((accept(&state, stream).await.map_err(DispatchError::Io)?, None)) }
         });
         let app = app(state.clone()).into_factory().map_err(|error| error.error_response());
         let serve = HttpService::build()
@@ -116,11 +114,28 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
                 let stopping = stopping.clone();
                 async move { stopping.notified().await }
             })
-            .on_connect_ext(|socket: &Socket, data| drop(data.insert(socket.connection.clone())))
+            .on_connect_ext(|socket: &Socket, data| {
+                data.insert(socket.connection.clone());
+                if let Some(certificate) = socket.stream.certificate() {
+                    data.insert(certificate.clone());
+                }
+            })
             .h1(map_config(app, |()| AppConfig::default()));
         accept.and_then(serve)
     };
     Ok(server.listen("http", listener, worker)?.run())
+}
+
+async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<Socket> {
+    // Responses to a long pipeline take several writes, which Nagle's algorithm would delay.
+    let _ = socket.set_nodelay(true);
+    // Added first, so that a slow handshake can be evicted like any idle connection.
+    let connection = state.connections.add(&socket)?;
+    let stream = match &state.parts.tls {
+        Some(tls) => tls.accept(socket, Port::Clients).await?,
+        None => socket.into(),
+    };
+    Ok(Socket::new(stream, connection))
 }
 
 /// Builds the application: all routes, wrapped in the gate. Tests drive it without a socket.

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, mpsc, watch};
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::Tls;
 use troupe_config::{Config, Layers};
 use troupe_types::pd::NodeInfo;
 use troupe_types::{ClusterId, Moment};
@@ -36,6 +37,8 @@ pub struct HttpParts {
     pub layers: Arc<Layers>,
     pub node: NodeInfo,
     pub cluster: ClusterId,
+    /// If set, connections are encrypted and clients need a certificate.
+    pub tls: Option<Tls>,
     pub ready: ReadyChecks,
     pub extra_metrics: ExtraMetrics,
     pub exporter: Option<Exporter>,

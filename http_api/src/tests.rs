@@ -1,4 +1,5 @@
 //! Tests of the whole gateway, against a service layer with in-memory Stores and PD.
+mod certificates;
 mod client;
 mod cluster;
 mod connections;

@@ -59,6 +59,7 @@ impl Exit {
             | Code::BadConsistency
             | Code::BadParameter
             | Code::BadHost
+            | Code::Unauthenticated
             | Code::IdempotencyUnsupported
             | Code::ConfirmationNeeded
             | Code::MethodNotAllowed

@@ -51,7 +51,8 @@ use std::process::ExitCode;
 /// Parses the command line and runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
-    run(Cli::parse()).unwrap_or_else(|error| error.report("troupe"))
+    let cli = Cli::parse();
+    run(Cli { client: cli.client.complete(), ..cli }).unwrap_or_else(|error| error.report("troupe"))
 }
 
 fn run(cli: Cli) -> Result<ExitCode, CliError> {
@@ -59,6 +60,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Start(args) => start::run(&args),
         Command::Demo(args) => {
             logs::init(&args.log_config()?)?;
+            sys::create_private_files();
             Ok(demo::run(args.into()))
         }
         Command::Init(args) => files::init(&args).map(|()| ExitCode::SUCCESS),

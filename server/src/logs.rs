@@ -55,7 +55,8 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     // Libraries log only warnings and errors, unless the filter names them.
     let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
-    EnvFilter::try_new(format!("{quiet},{level}"))
+    // actix logs an error for every malformed request, which anyone can send.
+    EnvFilter::try_new(format!("{quiet},actix_http::h1=off,{level}"))
 }
 
 /// Changes the log level of the running process.

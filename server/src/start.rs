@@ -17,6 +17,7 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
         eprintln!("troupe: the configuration is valid");
         return Ok(ExitCode::SUCCESS);
     }
+    crate::sys::create_private_files();
     logs::init(&boot.config.log)?;
     if boot.config.node.insecure {
         tracing::warn!("insecure: anyone who can reach this node can read and write all data");
@@ -57,7 +58,9 @@ pub fn file_and_environment(
 }
 
 fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {
+    let certs = args.certs.as_ref().map(|path| path.display().to_string());
     let single = [
+        ("--certs", "node.certs", &certs),
         ("--http", "node.http-address", &args.http),
         ("--grpc", "node.grpc-address", &args.grpc),
         ("--log-level", "log.level", &args.log_level),

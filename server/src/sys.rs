@@ -39,3 +39,8 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     let stat = unsafe { stat.assume_init() };
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
+
+/// Makes the files and directories that this process creates accessible only to their owner.
+pub(crate) fn create_private_files() {
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}

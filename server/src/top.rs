@@ -54,7 +54,7 @@ pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
     };
     let (nodes, hot) = (get("/v1/nodes", "actors"), get("/v1/regions/hot", "limit"));
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &nodes));
+        return write_line(&curl_line(client, &nodes));
     }
     if client.output != OutputFormat::Table {
         return print_object(client.output, &fetch(client, &nodes).await?);

@@ -96,6 +96,7 @@ codes! {
     TxnOutcomeUnknown = "TXN_OUTCOME_UNKNOWN",
     TxnCommitted = "TXN_COMMITTED",
     OperatorRunning = "OPERATOR_RUNNING",
+    Unauthenticated = "UNAUTHENTICATED",
 }
 
 impl Code {
@@ -117,6 +118,7 @@ impl Code {
             Self::BadConsistency => "The consistency parameters are invalid",
             Self::BadParameter => "A parameter has an invalid value",
             Self::BadHost => "The request's Host or Origin is not allowed",
+            Self::Unauthenticated => "The client has not proved who it is",
             Self::IdempotencyUnsupported => "This operation does not support Idempotency-Key",
             Self::ConfirmationNeeded => "This operation requires explicit confirmation",
             Self::KeyNotFound => "The key does not exist",
@@ -179,6 +181,7 @@ impl Code {
             | Self::BadConsistency
             | Self::BadParameter
             | Self::BadHost
+            | Self::Unauthenticated
             | Self::IdempotencyUnsupported
             | Self::ConfirmationNeeded
             | Self::KeyNotFound

@@ -8,10 +8,12 @@
 //! | `Transport` | [`FakeTransport`] |
 //! | `KvEngine` | [`FaultyEngine`] |
 //! | the data behind a `RegionService` | [`MemoryStore`] |
+//! | a certificate authority | [`Authority`] |
 //!
 //! The simulator has its own implementations, because a seed must decide all that they do.
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
+mod authority;
 mod clock;
 mod engine;
 mod faults;
@@ -20,6 +22,7 @@ mod store;
 mod transport;
 mod workers;
 
+pub use authority::{Authority, Holder};
 pub use clock::{PausedClock, run, run_with, until};
 pub use engine::{FaultyEngine, InjectedFailure};
 pub use faults::PlantedPanics;

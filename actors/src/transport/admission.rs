@@ -2,9 +2,11 @@
 //!
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
 //! send only small messages. Connections that have never carried a member's request are limited in
-//! number, and the oldest are closed first.
+//! number, and the oldest are closed first. With TLS, the headers must also fit the certificate.
+use super::sender::Sender;
 use super::server::ServerParts;
 use super::service::NodeService;
+use super::tls::{Certificate, Stream};
 use super::wire::proto::node_server::NodeServer;
 use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
 use parking_lot::Mutex;
@@ -15,11 +17,12 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
-use tonic::transport::server::TcpConnectInfo;
+use tonic::transport::server::Connected;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{StoreId, codec};
 
@@ -27,6 +30,24 @@ use troupe_types::{StoreId, codec};
 const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that have not yet carried a member's request.
 const MAX_UNVERIFIED: usize = 64;
+
+const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
+const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
+
+/// What is known about the other end of a connection.
+#[derive(Clone)]
+pub struct Remote {
+    address: Option<SocketAddr>,
+    certificate: Option<Certificate>,
+}
+
+impl Connected for Stream {
+    type ConnectInfo = Remote;
+
+    fn connect_info(&self) -> Remote {
+        Remote { address: self.socket().peer_addr().ok(), certificate: self.certificate().cloned() }
+    }
+}
 
 /// Connections that have not yet carried a member's request, oldest first. Each entry holds a
 /// duplicate handle to the socket.
@@ -51,7 +72,7 @@ impl UnverifiedConnections {
         Ok(())
     }
 
-    fn remove(&self, address: SocketAddr) {
+    pub(super) fn remove(&self, address: SocketAddr) {
         self.0.lock().retain(|(other, _)| *other != address);
     }
 }
@@ -80,9 +101,29 @@ impl Admission {
         let cluster = cluster.and_then(|cluster| cluster.to_str().ok()?.parse().ok());
         cluster.is_some_and(|cluster| self.parts.identity.is_ours(cluster))
     }
+
+    /// Returns the sender of `request`, or why it is refused.
+    fn authenticate(
+        &self,
+        request: &http::Request<Body>,
+        remote: &Remote,
+    ) -> Result<Sender, String> {
+        if self.parts.tls.is_none() {
+            return Ok(Sender::Unchecked);
+        }
+        let certificate = remote.certificate.as_ref().ok_or("the sender has no certificate")?;
+        let claim = sender_of(request);
+        if claim.is_some() && !self.is_member(request) {
+            return Err("the two nodes belong to different clusters".to_owned());
+        }
+        if claim.is_none() && request.uri().path() != PD_PATH {
+            return Err("the sender has not joined the cluster".to_owned());
+        }
+        Sender::check(certificate, claim, &self.parts.directory.load())
+    }
 }
 
-/// Returns the node that opens a Raft stream, and its Stores.
+/// Returns the sender's own description of its node and Stores.
 fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> {
     request.headers().get(SENDER_HEADER)?;
     let metadata = MetadataMap::from_headers(request.headers().clone());
@@ -102,15 +143,31 @@ impl Service<http::Request<Body>> for Admission {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        if !self.is_member(&request) {
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let remote = request.extensions_mut().remove::<Remote>();
+        let remote = remote.expect("invariant: tonic adds it to every request");
+        let sender = match self.authenticate(&request, &remote) {
+            Ok(sender) => sender,
+            Err(why) => {
+                if let Some((tls, from)) = self.parts.tls.as_ref().zip(remote.address) {
+                    tls.log_refusal(from, &why);
+                }
+                return Box::pin(std::future::ready(
+                    Ok(Status::permission_denied(why).into_http()),
+                ));
+            }
+        };
+        let is_member = self.is_member(&request) && !matches!(sender, Sender::Joining(_));
+        request.extensions_mut().insert(sender);
+        if !is_member {
             return self.non_members.call(request);
         }
-        let connection = request.extensions().get::<TcpConnectInfo>();
-        if let Some(address) = connection.and_then(TcpConnectInfo::remote_addr) {
+        if let Some(address) = remote.address {
             self.unverified.remove(address);
         }
-        if let Some((node, stores)) = sender_of(&request) {
+        if request.uri().path() == RAFT_PATH
+            && let Some((node, stores)) = sender_of(&request)
+        {
             self.parts.directory.introduce(node, stores);
         }
         self.members.call(request)

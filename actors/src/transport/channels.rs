@@ -1,7 +1,9 @@
 //! Connections for requests that do not use a link: PD, support, traces and snapshots.
+use super::link::actor::LinkParts;
 use super::link::stream::{client, connect, describe};
 use super::options::TransportOptions;
 use super::port::TransportError;
+use super::tls::Tls;
 use super::wire::proto::node_client::NodeClient;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,12 +13,13 @@ use tonic::transport::Channel;
 /// One connection per address, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
     options: TransportOptions,
+    tls: Option<Tls>,
     open: Mutex<BTreeMap<String, Channel>>,
 }
 
 impl Channels {
-    pub(super) fn new(options: TransportOptions) -> Self {
-        Self { options, open: Mutex::default() }
+    pub(super) fn new(parts: &LinkParts) -> Self {
+        Self { options: parts.options, tls: parts.tls.clone(), open: Mutex::default() }
     }
 
     /// Returns a client for `address`, connecting if necessary.
@@ -31,7 +34,7 @@ impl Channels {
         let channel = match known {
             Some(channel) => channel,
             None => {
-                let made = connect(address, &self.options).await;
+                let made = connect(address, &self.options, self.tls.as_ref()).await;
                 let channel = made.map_err(|why| TransportError::Unreachable { why })?;
                 self.open.lock().insert(address.to_owned(), channel.clone());
                 channel

@@ -50,6 +50,8 @@ counters! {
     wrong_cluster,
     /// Frames, messages and requests for a Store that is not on this node.
     wrong_store,
+    /// Raft messages in the name of a Store that their sender does not run.
+    wrong_sender,
     /// Frames and messages that could not be decoded.
     malformed,
     /// Connections established to other nodes.

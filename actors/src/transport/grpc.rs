@@ -79,14 +79,14 @@ impl GrpcTransport {
             }
             links.iter().for_each(ChildHandle::stop);
         }));
-        let channels = Arc::new(Channels::new(parts.options));
+        let channels = Arc::new(Channels::new(&parts));
         Arc::new(Self {
             timestamps: TimestampStreams::new(&parts, channels.clone()),
             // Snapshots use separate connections: a receiver waiting for its disk stops reading,
             // which blocks the whole connection.
-            snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(parts.options))),
+            snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(&parts))),
             channels,
-            support: Arc::new(Channels::new(parts.options)),
+            support: Arc::new(Channels::new(&parts)),
             links: DashMap::new(),
             opener,
             parts,
@@ -223,9 +223,10 @@ impl Transport for GrpcTransport {
             return self.run(deadline, self.timestamps.call(address.to_owned(), call));
         }
         let (channels, address) = (self.channels.clone(), address.to_owned());
+        let call = self.parts.identity.request(call);
         self.run(deadline, async move {
             let mut client = channels.client(&address).await?;
-            match client.pd(wire::request(call.cluster, call)).await {
+            match client.pd(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
                 Err(status) => Err(channels.failed(&address, &status)),
             }
@@ -244,10 +245,14 @@ impl Transport for GrpcTransport {
         };
         let (channels, address) = (self.support.clone(), node.grpc_address.clone());
         let (cluster, request) = (self.parts.identity.cluster().get(), wire::to_bytes(&request));
-        let call = proto::SupportCall { cluster, to_store: to.get(), request };
+        let call = self.parts.identity.request(proto::SupportCall {
+            cluster,
+            to_store: to.get(),
+            request,
+        });
         self.run(deadline, async move {
             let mut client = channels.client(&address).await?;
-            match client.support(wire::request(cluster, call)).await {
+            match client.support(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
                 Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
                 Err(status) => Err(channels.failed(&address, &status)),
@@ -267,10 +272,13 @@ impl Transport for GrpcTransport {
         };
         let (channels, address) = (self.channels.clone(), info.grpc_address.clone());
         let cluster = self.parts.identity.cluster().get();
+        let call = self
+            .parts
+            .identity
+            .request(proto::InspectCall { cluster, request: wire::to_bytes(&query) });
         self.run(deadline, async move {
             let mut client = channels.client(&address).await?;
-            let call = proto::InspectCall { cluster, request: wire::to_bytes(&query) };
-            match client.inspect(wire::request(cluster, call)).await {
+            match client.inspect(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
                 Err(status) => Err(channels.failed(&address, &status)),
             }

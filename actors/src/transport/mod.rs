@@ -14,6 +14,7 @@
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
 //! | [`server`], `admission`, `service`, `receive_snapshot` | the server side |
+//! | [`tls`], `sender` | certificates, and whom a connection may speak for |
 //! | [`runtime`] | network threads, node identity |
 //! | [`wire`] | frames of `proto/node.proto` |
 //! | [`options`], [`counters`] | limits, statistics |
@@ -31,9 +32,11 @@ mod reads;
 mod receive_snapshot;
 pub mod runtime;
 mod send_snapshot;
+mod sender;
 pub mod server;
 mod service;
 mod stream_pd;
+pub mod tls;
 pub mod wire;
 
 pub use counters::NetCounters;
@@ -42,7 +45,9 @@ pub use link::actor::LinkParts;
 pub use options::{LinkOptions, ServerOptions, TransportOptions};
 pub use port::{OutgoingSnapshot, Transport, TransportError};
 pub use runtime::{Identity, NetRuntime};
+pub use sender::wrong_host;
 pub use server::{ServerHandle, ServerParts, serve};
+pub use tls::Tls;
 
 #[cfg(test)]
 mod tests;

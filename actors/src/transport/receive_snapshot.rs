@@ -1,6 +1,7 @@
 //! Receives a snapshot into a directory of the Store. The files are verified and synced before the
 //! replica is notified.
 use super::port::OutgoingSnapshot;
+use super::sender::Sender;
 use super::server::ServerParts;
 use super::wire::{self, proto};
 use crate::replica::snapshot::core::RECEIVED;
@@ -52,6 +53,7 @@ struct Incoming {
 pub(super) async fn receive(
     parts: &ServerParts,
     slots: &Slots,
+    sender: &Sender,
     mut chunks: Streaming<proto::SnapshotChunk>,
 ) -> Result<(), Status> {
     let stall = parts.options.transport.snapshot_stall;
@@ -59,6 +61,7 @@ pub(super) async fn receive(
     let head = first.and_then(|chunk| chunk.head);
     let head = head.ok_or_else(|| Status::invalid_argument("the first chunk has no header"))?;
     let incoming = check(parts, head)?;
+    sender.check_runs(incoming.envelope.from.store)?;
     // Wait briefly for a slot, since a rejected sender backs off for seconds. Stay well below the
     // sender's timeout, `stall`.
     let Some(_slot) = slots.take(stall / 4).await else {

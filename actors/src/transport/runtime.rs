@@ -1,7 +1,9 @@
 //! The network runtime and the node's identity.
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use troupe_types::{ClusterId, NodeId};
+use super::wire::{CLUSTER_HEADER, SENDER_HEADER};
+use std::sync::{Arc, OnceLock};
+use tonic::metadata::BinaryMetadataValue;
+use troupe_types::pd::NodeInfo;
+use troupe_types::{ClusterId, NodeId, StoreId, codec};
 
 /// Runs all of a node's gRPC client and server work, on dedicated threads or on the actors' thread.
 ///
@@ -57,14 +59,16 @@ impl Drop for Place {
     }
 }
 
-/// This node's cluster and node ids, known only once it has joined. Cheap to clone.
+/// This node's ids and addresses, known only once it has joined. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Identity(Arc<Ids>);
+pub struct Identity(Arc<OnceLock<Ids>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Ids {
-    cluster: AtomicU64,
-    node: AtomicU64,
+    cluster: ClusterId,
+    node: NodeId,
+    /// The value of [`SENDER_HEADER`].
+    sender: BinaryMetadataValue,
 }
 
 impl Identity {
@@ -74,30 +78,32 @@ impl Identity {
         Self::default()
     }
 
-    /// Creates an identity with known ids.
-    #[must_use]
-    pub fn of(cluster: ClusterId, node: NodeId) -> Self {
-        let identity = Self::default();
-        identity.set(cluster, node);
-        identity
-    }
-
-    /// Sets both ids after the node has joined.
-    pub fn set(&self, cluster: ClusterId, node: NodeId) {
-        self.0.node.store(node.get(), Ordering::Release);
-        self.0.cluster.store(cluster.get(), Ordering::Release);
+    /// Sets the identity after the node has joined. Later calls have no effect.
+    pub fn set(&self, cluster: ClusterId, node: &NodeInfo, stores: &[StoreId]) {
+        let sender = BinaryMetadataValue::from_bytes(&codec::encode(&(node, stores)));
+        let _ = self.0.set(Ids { cluster, node: node.id, sender });
     }
 
     /// Returns the cluster id, or 0 if it is not known yet.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        ClusterId(self.0.cluster.load(Ordering::Acquire))
+        self.0.get().map_or(ClusterId(0), |ids| ids.cluster)
     }
 
     /// Returns the node id, or 0 if it is not known yet.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        NodeId(self.0.node.load(Ordering::Acquire))
+        self.0.get().map_or(NodeId(0), |ids| ids.node)
+    }
+
+    /// Wraps `message` in a request whose headers say who sends it.
+    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(ids) = self.0.get() {
+            request.metadata_mut().insert(CLUSTER_HEADER, ids.cluster.get().into());
+            request.metadata_mut().insert_bin(SENDER_HEADER, ids.sender.clone());
+        }
+        request
     }
 
     /// Returns whether `cluster` is this node's cluster. Always false before joining.

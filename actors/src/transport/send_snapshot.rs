@@ -80,9 +80,7 @@ impl SnapshotSender {
     ) -> Result<(), TransportError> {
         let mut client = self.channels.client(address).await?;
         let (chunks, queue) = mpsc::channel(CHUNKS_AHEAD);
-        let chunks_of_ours =
-            wire::request(self.identity.cluster().get(), ReceiverStream::new(queue));
-        let call = pin!(client.snapshot(chunks_of_ours));
+        let call = pin!(client.snapshot(self.identity.request(ReceiverStream::new(queue))));
         let feed = pin!(self.feed(to, snapshot, chunks));
         let answer = match select(call, feed).await {
             Either::Left((answer, _)) => answer,

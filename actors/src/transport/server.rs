@@ -5,18 +5,25 @@ use super::options::ServerOptions;
 use super::receive_snapshot::{MAX_WAITING, Slots};
 use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
+use super::tls::{Port, Stream, Tls};
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
 use crate::runtime::env::Env;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
-use tokio_stream::wrappers::TcpListenerStream;
+use tokio::task::JoinSet;
+
+/// The pause after a failure to accept, usually because the process has no file descriptor left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The server's request handlers and settings.
 pub struct ServerParts {
     pub env: Env,
     /// Until the identity is known, the server rejects everything except PD `Join` requests.
     pub identity: Identity,
+    /// Without it, senders are not authenticated.
+    pub tls: Option<Tls>,
     /// Learns of the nodes that connect.
     pub directory: SharedDirectory,
     /// Receives Raft messages and snapshots.
@@ -58,7 +65,7 @@ pub struct ServerHandle {
 impl ServerHandle {
     /// Stops accepting connections and requests, waits up to `timeout` for in-flight requests, then
     /// aborts any that remain.
-    pub async fn stop(mut self, env: &Env, timeout: std::time::Duration) {
+    pub async fn stop(mut self, env: &Env, timeout: Duration) {
         self.phase.send_replace(Phase::Draining);
         tokio::select! {
             _ = &mut self.task => {}
@@ -99,7 +106,7 @@ pub fn serve(
         let _inside = handle.enter();
         tokio::net::TcpListener::from_std(listener)?
     };
-    let options = parts.options.clone();
+    let (options, tls) = (parts.options.clone(), parts.tls.clone());
     let (phase, phases) = watch::channel(Phase::Serving);
     let draining = reached(phases.clone(), Phase::Draining);
     let slots = Arc::new(Slots::new(options.snapshots_in_flight));
@@ -115,12 +122,40 @@ pub fn serve(
         .http2_keepalive_interval(Some(transport.keepalive))
         .http2_keepalive_timeout(Some(transport.keepalive))
         .add_service(Admission::new(service, unverified.clone()));
-    let incoming = futures::StreamExt::map(TcpListenerStream::new(listener), move |accepted| {
-        let socket = accepted?;
-        socket.set_nodelay(true)?;
-        unverified.add(&socket)?;
-        Ok::<_, std::io::Error>(socket)
-    });
+    let incoming = incoming(listener, tls, unverified);
     let task = handle.spawn(server.serve_with_incoming_shutdown(incoming, draining));
     Ok(ServerHandle { address, phase, task })
+}
+
+/// Yields connections as their handshakes complete. `unverified` limits the handshakes in progress.
+fn incoming(
+    listener: tokio::net::TcpListener,
+    tls: Option<Tls>,
+    unverified: Arc<UnverifiedConnections>,
+) -> impl futures::Stream<Item = std::io::Result<Stream>> {
+    let open = move |socket: tokio::net::TcpStream, from| {
+        let added = socket.set_nodelay(true).and_then(|()| unverified.add(&socket));
+        let (tls, unverified) = (tls.clone(), unverified.clone());
+        async move {
+            added.ok()?;
+            let Some(tls) = tls else { return Some(Stream::from(socket)) };
+            tls.accept(socket, Port::Nodes).await.inspect_err(|_| unverified.remove(from)).ok()
+        }
+    };
+    futures::stream::unfold((listener, JoinSet::new(), open), |mut state| async move {
+        let (listener, handshakes, open) = &mut state;
+        let stream = loop {
+            tokio::select! {
+                biased;
+                Some(ended) = handshakes.join_next() => if let Ok(Some(stream)) = ended {
+                    break stream;
+                },
+                accepted = listener.accept() => match accepted {
+                    Ok((socket, from)) => drop(handshakes.spawn(open(socket, from))),
+                    Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+                },
+            }
+        };
+        Some((Ok(stream), state))
+    })
 }

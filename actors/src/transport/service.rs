@@ -2,6 +2,7 @@
 use super::counters::{add, count};
 use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
+use super::sender::Sender;
 use super::server::{Phase, ServerParts, reached};
 use super::wire::{self, proto};
 use crate::runtime::observe;
@@ -19,6 +20,7 @@ use troupe_types::command::{ReadCommand, SMALL_READ};
 use troupe_types::error::{BusyReason, RegionError};
 use troupe_types::pd::{PdError, PdRequest, PdResult};
 use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
+use troupe_types::support::SupportRequest;
 use troupe_types::txn::session::SessionRequest;
 use troupe_types::{Moment, StoreId, TraceTags};
 
@@ -89,9 +91,10 @@ impl proto::node_server::Node for NodeService {
         &self,
         request: Request<Streaming<proto::RaftFrame>>,
     ) -> Result<Response<proto::Ack>, Status> {
-        let mut frames = request.into_inner().take_until(self.reached(Phase::Draining));
+        let (sender, frames) = open(request);
+        let mut frames = frames.take_until(self.reached(Phase::Draining));
         while let Some(frame) = frames.next().await {
-            self.on_raft(frame?);
+            self.on_raft(&sender, frame?);
         }
         Ok(Response::new(proto::Ack {}))
     }
@@ -100,7 +103,8 @@ impl proto::node_server::Node for NodeService {
         &self,
         request: Request<Streaming<proto::SnapshotChunk>>,
     ) -> Result<Response<proto::Ack>, Status> {
-        let receiving = receive_snapshot::receive(&self.parts, &self.slots, request.into_inner());
+        let (sender, chunks) = open(request);
+        let receiving = receive_snapshot::receive(&self.parts, &self.slots, &sender, chunks);
         let received = tokio::select! {
             biased;
             received = receiving => received,
@@ -136,17 +140,22 @@ impl proto::node_server::Node for NodeService {
         &self,
         request: Request<proto::PdCall>,
     ) -> Result<Response<proto::PdAnswer>, Status> {
-        self.on_pd(request.into_inner()).await.map(Response::new)
+        let (sender, call) = open(request);
+        self.on_pd(&sender, call).await.map(Response::new)
     }
 
     async fn timestamps(
         &self,
         request: Request<Streaming<proto::PdCall>>,
     ) -> Result<Response<Self::TimestampsStream>, Status> {
-        let service = self.clone();
-        let answers = request.into_inner().then(move |call| {
-            let service = service.clone();
-            async move { service.on_pd(call?).await }
+        let (sender, calls) = open(request);
+        let shared = Arc::new((self.clone(), sender));
+        let answers = calls.then(move |call| {
+            let shared = shared.clone();
+            async move {
+                let (service, sender) = &*shared;
+                service.on_pd(sender, call?).await
+            }
         });
         Ok(Response::new(Box::pin(answers.take_until(self.reached(Phase::Draining)))))
     }
@@ -155,14 +164,15 @@ impl proto::node_server::Node for NodeService {
         &self,
         request: Request<proto::SupportCall>,
     ) -> Result<Response<proto::SupportAnswer>, Status> {
-        let call = request.into_inner();
+        let (sender, call) = open(request);
         self.check_cluster(call.cluster)?;
         // A slow request would cost the Store its leases. This leaves room for thousands of Stores.
         if call.request.len() > 16 << 10 {
             return Err(Status::invalid_argument("the request for support is too large"));
         }
-        let request = troupe_types::codec::decode(&call.request)
+        let request: SupportRequest = codec::decode(&call.request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        sender.check_runs(request.from)?;
         let answer = self.parts.inbox.answer_support(StoreId(call.to_store), request).await;
         let answer = answer.map_err(|_| Status::not_found("the Store is not ready"))?;
         Ok(Response::new(proto::SupportAnswer { answer: wire::to_bytes(&answer) }))
@@ -203,7 +213,7 @@ impl NodeService {
         self.parts.env.now().after(left)
     }
 
-    fn on_raft(&self, frame: proto::RaftFrame) {
+    fn on_raft(&self, sender: &Sender, frame: proto::RaftFrame) {
         let ServerParts { counters, identity, regions, inbox, .. } = &*self.parts;
         count(&counters.raft_frames_received);
         add(&counters.raft_messages_received, frame.items.len());
@@ -221,6 +231,7 @@ impl NodeService {
             match wire::unpack(item) {
                 Ok(envelope) if envelope.cluster != cluster => count(&counters.wrong_cluster),
                 Ok(envelope) if envelope.to.store != to => count(&counters.wrong_store),
+                Ok(envelope) if !sender.runs(envelope.from.store) => count(&counters.wrong_sender),
                 Ok(envelope) => messages.push(envelope),
                 Err(_) => count(&counters.malformed),
             }
@@ -343,11 +354,14 @@ impl NodeService {
         })
     }
 
-    async fn on_pd(&self, call: proto::PdCall) -> Result<proto::PdAnswer, Status> {
+    async fn on_pd(&self, sender: &Sender, call: proto::PdCall) -> Result<proto::PdAnswer, Status> {
         let request: PdRequest = codec::decode(&call.request).map_err(|error| {
             count(&self.parts.counters.malformed);
             Status::invalid_argument(format!("cannot decode the request: {error}"))
         })?;
+        if !sender.may_ask(&request) {
+            return Err(Status::permission_denied("a node may speak only for itself"));
+        }
         let is_joining = call.cluster == 0 && matches!(request, PdRequest::Join { .. });
         if !is_joining {
             self.check_cluster(call.cluster)?;
@@ -360,6 +374,12 @@ impl NodeService {
         let answer = self.parts.pd.call(request, self.deadline(call.timeout_us)).await;
         Ok(proto::PdAnswer { answer: wire::to_bytes(&answer) })
     }
+}
+
+/// Splits a request into its sender and its content.
+fn open<T>(mut request: Request<T>) -> (Sender, T) {
+    let sender = request.extensions_mut().remove();
+    (sender.expect("invariant: admission adds the sender"), request.into_inner())
 }
 
 /// Returns whether this is an interactive transaction request that may block on a lock.

@@ -5,7 +5,7 @@ use super::grpc::decode_answer;
 use super::link::actor::LinkParts;
 use super::port::TransportError;
 use super::runtime::{Identity, NetRuntime};
-use super::wire::{self, proto};
+use super::wire::proto;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -56,10 +56,10 @@ impl TimestampStreams {
         let (asks, queue) = mpsc::unbounded_channel();
         open.insert(address.to_owned(), asks.clone());
         let (channels, address) = (self.channels.clone(), address.to_owned());
-        let cluster = self.identity.cluster().get();
+        let identity = self.identity.clone();
         self.runtime
             .handle()
-            .spawn(async move { run(&channels, (&address, cluster), queue).await });
+            .spawn(async move { run(&channels, (&address, &identity), queue).await });
         asks
     }
 }
@@ -67,7 +67,7 @@ impl TimestampStreams {
 /// Runs one stream until it breaks, then fails all pending requests.
 async fn run(
     channels: &Channels,
-    (address, cluster): (&str, u64),
+    (address, identity): (&str, &Identity),
     mut queue: mpsc::UnboundedReceiver<(proto::PdCall, Reply)>,
 ) {
     let fail_all = |queue: &mut mpsc::UnboundedReceiver<(proto::PdCall, Reply)>, error| {
@@ -82,7 +82,7 @@ async fn run(
     };
     let (sender, frames) = mpsc::unbounded_channel();
     let frames = UnboundedReceiverStream::new(frames);
-    let mut answers = match client.timestamps(wire::request(cluster, frames)).await {
+    let mut answers = match client.timestamps(identity.request(frames)).await {
         Ok(answers) => answers.into_inner(),
         Err(status) => return fail_all(&mut queue, channels.failed(address, &status)),
     };

@@ -3,7 +3,7 @@ use super::link::stream;
 use super::wire::{self, MAX_MESSAGE_BYTES, proto};
 use super::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, OutgoingSnapshot, ServerHandle,
-    ServerOptions, ServerParts, Transport, TransportError, TransportOptions, serve,
+    ServerOptions, ServerParts, Tls, Transport, TransportError, TransportOptions, serve,
 };
 use crate::node::SupportReply;
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
@@ -37,6 +37,7 @@ use troupe_types::{
 };
 
 mod abandoned;
+mod certificates;
 mod non_members;
 mod raft;
 mod requests;
@@ -169,6 +170,7 @@ struct Net {
     address: String,
     /// The client's directory.
     directory: SharedDirectory,
+    directory_there: SharedDirectory,
     _folder: tempfile::TempDir,
 }
 
@@ -183,6 +185,15 @@ impl Net {
         theirs: ClusterId,
         edit: impl FnOnce(&mut TransportOptions, &mut ServerOptions),
     ) -> Self {
+        Self::between(identity(ours, node(1, ""), 1), theirs, [None, None], edit)
+    }
+
+    fn between(
+        ours: Identity,
+        theirs: ClusterId,
+        [tls_here, tls_there]: [Option<Tls>; 2],
+        edit: impl FnOnce(&mut TransportOptions, &mut ServerOptions),
+    ) -> Self {
         // The mailbox limit must not mask the network's limits.
         let cells = CellOptions { mailbox_bytes: 1 << 30, ..CellOptions::default() };
         let env = real_env(cells, 100);
@@ -193,10 +204,12 @@ impl Net {
         let (mut client, mut options) = (TransportOptions::default(), ServerOptions::default());
         edit(&mut client, &mut options);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let directory_there = SharedDirectory::default();
         let parts = ServerParts {
             env: env.clone(),
-            identity: Identity::of(theirs, NodeId(2)),
-            directory: SharedDirectory::default(),
+            identity: identity(theirs, node(2, ""), 2),
+            tls: tls_there,
+            directory: directory_there.clone(),
             inbox: there.clone(),
             regions: there.clone(),
             pd: there.clone(),
@@ -206,18 +219,13 @@ impl Net {
         let server = serve(&runtime, listener, parts).unwrap();
         let address = server.address.to_string();
         let directory = SharedDirectory::default();
-        let info = NodeInfo {
-            id: NodeId(2),
-            grpc_address: address.clone(),
-            http_address: String::new(),
-            version: String::new(),
-        };
-        directory.update(&[(info, vec![REMOTE, StoreId(3)])]);
+        directory.update(&[(node(2, &address), vec![REMOTE, StoreId(3)])]);
         let here = Arc::new(Probe::default());
         let parts = LinkParts {
             env: env.clone(),
             runtime,
-            identity: Identity::of(ours, NodeId(1)),
+            identity: ours,
+            tls: tls_here,
             directory: directory.clone(),
             inbox: here.clone(),
             options: client,
@@ -234,6 +242,7 @@ impl Net {
             server,
             address,
             directory,
+            directory_there,
             _folder: folder,
         }
     }
@@ -282,6 +291,17 @@ impl Net {
     }
 }
 
+fn node(id: u64, address: &str) -> NodeInfo {
+    let (grpc_address, http_address) = (address.to_owned(), String::new());
+    NodeInfo { id: NodeId(id), grpc_address, http_address, version: String::new() }
+}
+
+fn identity(cluster: ClusterId, node: NodeInfo, store: u64) -> Identity {
+    let identity = Identity::unknown();
+    identity.set(cluster, &node, &[StoreId(store)]);
+    identity
+}
+
 /// Waits a few seconds at most for `condition` to return true.
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1000 {
@@ -320,9 +340,10 @@ struct Lazy {
 impl Lazy {
     async fn of(net: &Net) -> Self {
         let options = TransportOptions::default();
-        let mut client = stream::client(stream::connect(&net.address, &options).await.unwrap());
+        let mut client =
+            stream::client(stream::connect(&net.address, &options, None).await.unwrap());
         let (calls, queue) = unbounded_channel();
-        let queue = wire::request(CLUSTER.get(), UnboundedReceiverStream::new(queue));
+        let queue = identity(CLUSTER, node(1, ""), 1).request(UnboundedReceiverStream::new(queue));
         let answers = client.regions(queue).await.unwrap().into_inner();
         Self { calls, answers, asked: 0, there: net.there.clone() }
     }

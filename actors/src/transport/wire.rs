@@ -30,16 +30,8 @@ const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The request header with the sender's cluster id, which the receiver checks before reading the body.
 pub const CLUSTER_HEADER: &str = "troupe-cluster";
-/// The header of a Raft stream with the sender's entry in the directory.
+/// The request header with the sender's entry in the directory.
 pub const SENDER_HEADER: &str = "troupe-sender-bin";
-
-/// Wraps `message` in a request with the cluster header set.
-#[must_use]
-pub fn request<T>(cluster: u64, message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert(CLUSTER_HEADER, cluster.into());
-    request
-}
 
 /// Packs an envelope, encoding its header and leaving the Raft message as is.
 #[must_use]

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 section! {
     /// This node: addresses, data directories, labels.
     NodeConfig as "node" {
-        /// Listen address of the JSON API, as `host:port`. A non-loopback host requires `insecure`.
+        /// Listen address of the JSON API, as `host:port`. A non-loopback host requires `certs` or `insecure`.
         http_address: String = "127.0.0.1:20180".to_owned(),
         /// Listen address for traffic from other nodes, as `host:port`. A non-loopback host
-        /// requires `insecure`.
+        /// requires `certs` or `insecure`.
         grpc_address: String = "127.0.0.1:20160".to_owned(),
         /// Advertised `host:port` of the JSON API. If empty, `http-address` is used. Required when
         /// `http-address` listens on all interfaces (`0.0.0.0`).
@@ -25,7 +25,12 @@ section! {
         /// Location labels, such as `{ zone = "a", rack = "7" }`. Replicas are spread by the labels in
         /// `schedule.location-labels`, and placement rules can refer to any label.
         labels: BTreeMap<String, String> = BTreeMap::new(),
-        /// Allow addresses that other machines can reach. There is no encryption or authentication.
+        /// Directory with `ca.crt`, `node.crt` and `node.key`. If set, both ports use TLS and require
+        /// a certificate from that authority. The files are reloaded when they change.
+        #[serde(with = "crate::units::empty_is_none")]
+        certs: Option<String> = None,
+        /// Allow addresses that other machines can reach, without `certs`. Anyone who can connect can
+        /// then read, change and destroy all data.
         insecure: bool = false,
     }
 }

@@ -40,6 +40,7 @@ fn statuses_match_the_published_table() {
             400,
             "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY BAD_PARAMETER IDEMPOTENCY_UNSUPPORTED",
         ),
+        (401, "UNAUTHENTICATED"),
         (403, "CONFIRMATION_NEEDED"),
         (
             404,

@@ -1,6 +1,6 @@
 //! The gate: a single middleware that wraps all handlers.
 //!
-//! In order: request id → Host and Origin → admission → handler (panics caught) → problem rendered
+//! In order: request id → Host and Origin → certificate → admission → handler (panics caught) → problem rendered
 //! → headers and metrics. They are combined because each middleware boxes a future per request.
 //!
 //! | file | subject |
@@ -51,7 +51,8 @@ use std::sync::Arc;
 use traceparent::TraceParent;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
-use troupe_types::{Moment, to_millis};
+use troupe_actors::transport::tls::Certificate;
+use troupe_types::{Code, Moment, to_millis};
 
 /// Set on every response.
 static REQUEST_ID: HeaderName = HeaderName::from_static("kv-request-id");
@@ -139,6 +140,7 @@ fn pass(
     lacks_slot: bool,
 ) -> Result<Arc<MemoryShare>, Problem> {
     state.hosts.check(request.head())?;
+    authenticate(request, state)?;
     if is_probe(request.path()) {
         return Ok(state.admission.memory.share());
     }
@@ -146,6 +148,16 @@ fn pass(
         return Err(state.admission.refuse("connections", state.connections.max as u64));
     }
     state.admission.admit()
+}
+
+/// Requires a client certificate if the node uses TLS. The handshake has already verified it.
+fn authenticate(request: &ServiceRequest, state: &HttpState) -> Result<(), Problem> {
+    // Load balancers and kubelets probe without one.
+    let is_open = state.parts.tls.is_none() || matches!(request.path(), "/livez" | "/readyz");
+    if is_open || request.conn_data::<Certificate>().is_some() {
+        return Ok(());
+    }
+    Err(Problem::new(Code::Unauthenticated, "this node requires a client certificate"))
 }
 
 /// Returns whether `path` is a probe, which must stay reachable on an overloaded node.
@@ -273,7 +285,7 @@ impl fmt::Display for Crashed {
 
 impl ResponseError for Crashed {
     fn status_code(&self) -> StatusCode {
-        status_of(troupe_types::Code::Internal)
+        status_of(Code::Internal)
     }
 
     fn error_response(&self) -> HttpResponse {

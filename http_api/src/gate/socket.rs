@@ -11,13 +11,13 @@
 //! actix flushes once it has handled its input and written its output, so the need for input is
 //! checked only after a flush.
 use super::connection::Connection;
-use actix_web::rt::net::TcpStream;
 use bytes::Bytes;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use troupe_actors::transport::tls::Stream;
 
 const VERSION: &[u8] = b"HTTP/1.";
 /// actix limits only the data of an unread body, but also keeps its chunk framing in memory.
@@ -25,7 +25,7 @@ const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
-    stream: TcpStream,
+    pub stream: Stream,
     pub connection: Arc<Connection>,
     credit: Credit,
     /// Input that was read but not passed on.
@@ -38,7 +38,7 @@ pub struct Socket {
 
 impl Socket {
     /// Wraps the stream of a new connection.
-    pub fn new(stream: TcpStream, connection: Arc<Connection>) -> Self {
+    pub fn new(stream: Stream, connection: Arc<Connection>) -> Self {
         Self {
             stream,
             connection,

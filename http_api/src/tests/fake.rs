@@ -391,6 +391,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         cluster: ClusterId(77),
         ready: Arc::new(|| vec![("store-1".to_owned(), Ok(()))]),
         extra_metrics: Arc::new(move || vec![sample()]),
+        tls: None,
         exporter: None,
         profiler: |_, _| {
             let mut profile = crate::profile::Profile::default();

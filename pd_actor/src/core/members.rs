@@ -44,6 +44,7 @@ impl Serving {
             );
         }
         node.id = self.joining_node(&distinct)?;
+        self.check_not_a_copy(&node)?;
         self.check_addresses(&node)?;
         self.check_store_count(node.id, distinct)?;
         let stores = identities.iter().map(|identity| self.join_store(node.id, *identity));
@@ -68,6 +69,34 @@ impl Serving {
         }
         let next = self.state.nodes.last_key_value().map_or(NodeId(1), |(last, _)| last.next());
         Ok(node.unwrap_or(next))
+    }
+
+    /// An interrupted node may retry at another address, but not once it has served. The request
+    /// then comes from an older copy of its directory, which lacks its votes and entries.
+    fn check_not_a_copy(&self, node: &NodeInfo) -> Result<(), PdError> {
+        let known = self.state.nodes.get(&node.id);
+        let Some(known) = known.filter(|it| it.grpc_address != node.grpc_address) else {
+            return Ok(());
+        };
+        self.check_all_reported()?;
+        let has_served = |id| self.heard.stats(id).is_some() || self.routes.tally(id).replicas != 0;
+        if !self.state.stores.values().any(|store| store.node == node.id && has_served(store.id)) {
+            return Ok(());
+        }
+        let detail = format!(
+            "this data directory is a copy from node {} at {}; join with an empty directory",
+            known.id, known.grpc_address
+        );
+        refuse(Code::BadParameter, detail)
+    }
+
+    /// Checks that PD knows which Stores hold replicas.
+    fn check_all_reported(&self) -> Result<(), PdError> {
+        if self.routes.are_complete(self.cluster()?.bootstrapped) {
+            return Ok(());
+        }
+        let why = "not all Regions have reported to the new leader of the Placement Driver yet; try again";
+        Err(PdError::Unavailable { why: why.to_owned() })
     }
 
     fn check_store_count(
@@ -199,10 +228,7 @@ impl Serving {
     /// Removes a Store once every Region has reported having no replica on it.
     pub(super) fn on_remove_store(&mut self, id: StoreId, now: Moment) -> PdResult {
         let store = self.state.live_store(id)?.clone();
-        if !self.routes.are_complete(self.cluster()?.bootstrapped) {
-            let why = "not all Regions have reported to the new leader of the Placement Driver yet; try again".to_owned();
-            return Err(PdError::Unavailable { why });
-        }
+        self.check_all_reported()?;
         let held = self.routes.tally(id).replicas.unsigned_abs();
         let said = self.heard.stats(id).map_or(0, |stats| stats.regions);
         let is_alive = self.heard.is_alive(id, now, self.options.silent_after);

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
+use troupe_actors::transport::tls;
 
 /// How long to wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,8 +57,19 @@ impl Client {
     pub fn new(args: &ClientArgs) -> Result<Self, CliError> {
         // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
         let connect = if args.urls.len() > 1 { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-        let http = reqwest::Client::builder().connect_timeout(connect).no_proxy().build();
-        let http = http.map_err(|error| CliError::Failed(error.to_string()))?;
+        let mut http = reqwest::Client::builder().connect_timeout(connect).no_proxy();
+        if let Some(folder) = &args.certs {
+            if let Some(url) = args.urls.iter().find(|url| !url.starts_with("https://")) {
+                let problem = format!(
+                    "{url} is not encrypted; use https://, or remove --certs and TROUPE_CERTS"
+                );
+                return Err(CliError::Usage(problem));
+            }
+            let config = tls::client_config(folder);
+            http = http
+                .use_preconfigured_tls(config.map_err(|error| CliError::Usage(error.to_string()))?);
+        }
+        let http = http.build().map_err(|error| CliError::Failed(error.to_string()))?;
         let (nodes, timeout) = (args.urls.clone(), args.timeout);
         Ok(Self { nodes, current: AtomicUsize::new(0), timeout, http })
     }
@@ -201,16 +213,23 @@ impl Client {
         request: &ApiRequest,
         error: &reqwest::Error,
     ) -> CliError {
-        let connected = !error.is_connect() && !error.is_builder();
+        let connected = !error.is_connect() && !error.is_builder() && !tls::is_rejection(error);
+        let tls_failure = tls::explain(error);
         let what = if connected {
             format!("{} {}", request.method, request.url(node))
+        } else if tls_failure.is_some() {
+            format!("cannot connect securely to {node} (see --certs)")
         } else {
             let is_only = self.nodes.len() == 1;
             let hint = if is_only { " (is one running? try `troupe demo`)" } else { "" };
             format!("cannot reach a node at {node}{hint}")
         };
         let outcome_unknown = connected && request.is_write();
-        CliError::Transport { what, reason: root_cause(error), outcome_unknown }
+        CliError::Transport {
+            what,
+            reason: tls_failure.unwrap_or_else(|| root_cause(error)),
+            outcome_unknown,
+        }
     }
 }
 

@@ -1,13 +1,21 @@
 //! Formats a request as an equivalent curl command.
 use super::request::{ApiRequest, Body};
+use crate::cli::ClientArgs;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Returns a curl command that sends `request` to the node at `base`.
+/// Returns a curl command that sends `request` to the first of the client's nodes.
 #[must_use]
-pub fn curl_line(base: &str, request: &ApiRequest) -> String {
+pub fn curl_line(client: &ClientArgs, request: &ApiRequest) -> String {
     let mut words = vec!["curl".to_owned(), "-sS".to_owned()];
+    if let Some(folder) = &client.certs {
+        for (flag, file) in
+            [("--cacert", "ca.crt"), ("--cert", "client.crt"), ("--key", "client.key")]
+        {
+            words.extend([flag.to_owned(), quote(&folder.join(file).display().to_string())]);
+        }
+    }
     let streamed = matches!(request.body, Body::File(_) | Body::Stdin);
     if streamed {
         words.push("-N".to_owned());
@@ -25,7 +33,7 @@ pub fn curl_line(base: &str, request: &ApiRequest) -> String {
         words.push(quote(&format!("{name}: {value}")));
     }
     words.extend(body(&request.body));
-    words.push(quote(&request.url(base)));
+    words.push(quote(&request.url(client.urls.first().map_or("", String::as_str))));
     words.join(" ")
 }
 

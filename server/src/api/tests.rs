@@ -9,6 +9,10 @@ use troupe_types::Code;
 
 const NODE: &str = "http://127.0.0.1:20180";
 
+pub(crate) fn curl_at(url: &str, request: &ApiRequest) -> String {
+    curl_line(&Cli::parse_from(["troupe", "--url", url, "top"]).client, request)
+}
+
 /// Checks the curl line of each command in `src/GROUP/testdata/curl.txt`. `request` receives the
 /// words that follow `troupe GROUP`.
 pub(crate) fn check_curl(group: &str, request: impl Fn(&str) -> ApiRequest) {
@@ -17,7 +21,7 @@ pub(crate) fn check_curl(group: &str, request: impl Fn(&str) -> ApiRequest) {
     let prompt = format!("$ troupe {group} ");
     let mut printed = String::new();
     for words in golden.lines().filter_map(|line| line.strip_prefix(prompt.as_str())) {
-        let curl = curl_line("http://n:1", &request(words));
+        let curl = curl_at("http://n:1", &request(words));
         printed.push_str(&format!("{prompt}{words}\n{curl}\n\n"));
     }
     troupe_golden::check_file(path, &printed);
@@ -68,7 +72,7 @@ fn curl_commands_are_equivalent_to_requests() {
         ),
     ];
     for (request, line) in cases {
-        assert_eq!(curl_line(NODE, &request), line);
+        assert_eq!(curl_at(NODE, &request), line);
     }
 }
 

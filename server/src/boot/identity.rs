@@ -16,16 +16,17 @@
 //! No replica runs before step 4 is done, so a directory marked `member` with no database or Raft
 //! log has lost data. Its node must not start: the replicas would come back under their old ids
 //! without their votes and entries, which could lose acknowledged writes.
-use super::BootError;
 use super::disks::{DATABASE, Disk};
 use super::files::{self, Saver};
+use super::seeds::{self, NoAnswer};
+use super::{BootConfig, BootError};
 use crate::node::first_start;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::node::{PdCaller, SharedDirectory};
 use troupe_actors::runtime::env::Env;
-use troupe_actors::transport::Transport;
+use troupe_actors::transport::{Tls, Transport, wrong_host};
 use troupe_config::Config;
 use troupe_storage::region_state::{StoreIdent, read_replica_state};
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
@@ -41,6 +42,22 @@ pub(super) struct Membership {
     pub idents: Vec<StoreIdent>,
     /// The known nodes and their Stores.
     pub directory: Vec<(NodeInfo, Vec<StoreId>)>,
+}
+
+impl Membership {
+    pub(super) fn stores(&self) -> Vec<StoreId> {
+        self.idents.iter().map(|ident| ident.store).collect()
+    }
+
+    /// Rejects a data directory that was copied from another host. The other nodes would too.
+    pub(super) fn check_host(&self, tls: &Tls) -> Result<(), BootError> {
+        match self.directory.iter().find(|(node, _)| node.id == self.node) {
+            Some((known, _)) if !tls.names(&known.grpc_address) => {
+                Err(BootError::WrongHost { why: wrong_host(self.node, &known.grpc_address) })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 /// Describes this node to others. `id` is 0 until one is assigned.
@@ -124,17 +141,18 @@ fn write_idents(
 /// Requests ids from the cluster at `config.cluster.join`. An interrupted node gets the same ids on
 /// its next attempt, because PD recognises its directories by their `identity`.
 pub(super) async fn join(
-    config: &Config,
+    boot: &BootConfig,
     env: &Env,
     transport: Arc<dyn Transport>,
     disks: &[Disk],
 ) -> Result<Membership, BootError> {
+    let config = &boot.config;
     check_not_half_created(disks)?;
     let identities = identities(env, disks)?;
     let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
     while env.now() < deadline {
-        match grpc_addresses(&config.cluster.join).await {
+        match seeds::grpc_addresses(boot).await {
             Ok(seeds) => {
                 let node = node_info(config, NodeId(0));
                 let address = node.grpc_address.clone();
@@ -154,7 +172,8 @@ pub(super) async fn join(
                     Err(error) => last = error.to_string(),
                 }
             }
-            Err(why) => last = why,
+            Err(NoAnswer { why, is_final: true }) => return Err(BootError::Untrusted { why }),
+            Err(NoAnswer { why, .. }) => last = why,
         }
         tracing::info!(why = %last, "the cluster has not accepted this node yet; retrying");
         env.spawner.sleep(Duration::from_millis(500)).await;
@@ -220,40 +239,6 @@ fn identities(env: &Env, disks: &[Disk]) -> Result<Vec<u64>, BootError> {
     disks.iter().map(&mut one).collect()
 }
 
-/// Fetches the cluster's gRPC addresses from any node's `GET /v1/cluster`.
-async fn grpc_addresses(http: &[String]) -> Result<Vec<String>, String> {
-    let cluster = ask_any(http, "/v1/cluster").await?;
-    let nodes = cluster["nodes"].as_array().into_iter().flatten();
-    let addresses: Vec<_> =
-        nodes.filter_map(|node| node["grpc"].as_str().map(str::to_owned)).collect();
-    if addresses.is_empty() {
-        Err("the cluster reported no nodes".to_owned())
-    } else {
-        Ok(addresses)
-    }
-}
-
-/// Returns the first successful response to `GET path` from the nodes at `http`.
-pub(super) async fn ask_any(http: &[String], path: &str) -> Result<serde_json::Value, String> {
-    let client = reqwest::Client::builder()
-        .timeout(Duration::from_secs(3))
-        .build()
-        .map_err(|error| error.to_string())?;
-    let mut last = "no address was given".to_owned();
-    for address in http {
-        let base = address.trim_end_matches('/');
-        let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
-        let answer = async {
-            client.get(format!("{base}{path}")).send().await?.error_for_status()?.json().await
-        };
-        match answer.await {
-            Ok(answer) => return Ok(answer),
-            Err(why) => last = format!("{base}: {why}"),
-        }
-    }
-    Err(last)
-}
-
 /// Nodes and their Stores, as reported by PD.
 type DirectoryList = Vec<(NodeInfo, Vec<StoreId>)>;
 
@@ -279,20 +264,12 @@ pub(super) async fn remember_directory(env: Env, folder: PathBuf, shared: Shared
     let (saver, mut saved) = (Saver::start(directory_file(&folder)), 0);
     loop {
         let directory = shared.load();
-        if directory.nodes.len() > 1 && directory.version != saved {
+        if directory.version != saved {
             saver.save(&directory.to_list());
             saved = directory.version;
         }
         env.spawner.sleep(Duration::from_millis(500)).await;
     }
-}
-
-/// Returns the gRPC addresses of the cluster in `cluster.join`, for a node with no saved list.
-pub(super) async fn known_addresses(config: &Config) -> Vec<String> {
-    if config.cluster.join.is_empty() {
-        return Vec::new();
-    }
-    grpc_addresses(&config.cluster.join).await.unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `server.rs` | the steps above |
 //! | `disks.rs`, `files.rs` | data directories, and the small files in them |
-//! | `identity.rs` | creating and joining a cluster |
+//! | `identity.rs`, `seeds.rs` | creating and joining a cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
 //! | `settings.rs` | the cluster's settings |
@@ -22,11 +22,13 @@ mod identity;
 mod late;
 mod options;
 mod otlp;
+mod seeds;
 mod server;
 mod settings;
 
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
+pub(crate) use settings::certificates;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -112,6 +114,12 @@ pub enum BootError {
         code: &'static str,
         detail: String,
     },
+    /// This node and the cluster do not accept each other's certificates.
+    #[error("cannot join the cluster through {why}")]
+    Untrusted { why: String },
+    /// The data directory belongs to a node on another host.
+    #[error("this data directory belongs elsewhere: {why}")]
+    WrongHost { why: String },
     /// No node in the cluster responded in time.
     #[error(
         "cannot join the cluster through {addresses}: {last}; are these HTTP addresses of running nodes?"
@@ -139,10 +147,10 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let config = boot.config.clone();
         let env = environment(&config);
         let listeners = listen(&config)?;
-        let http = config.node.reachable_http().to_owned();
+        let url = boot.url(config.node.reachable_http());
         let marks = config.node.data.first().cloned();
         let server = Server::start(env.clone(), boot, listeners).await?;
-        tracing::info!(url = %format!("http://{http}"), "listening");
+        tracing::info!(%url, "listening");
         let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);
         shutdown_signal().await;
@@ -169,6 +177,8 @@ pub fn run(boot: BootConfig) -> ExitCode {
                 | BootError::MixedDirectories
                 | BootError::BadIdentity { .. }
                 | BootError::JoinRejected { .. }
+                | BootError::Untrusted { .. }
+                | BootError::WrongHost { .. }
                 | BootError::JoinFailed { .. }
                 | BootError::CrashLoop { .. } => ExitCode::FAILURE,
             }

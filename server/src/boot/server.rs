@@ -2,7 +2,7 @@
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
-use super::{BootConfig, BootError, health, options, otlp, settings};
+use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use troupe_actors::node::SharedDirectory;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::{
-    GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, serve,
+    GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, Tls,
+    serve,
 };
 use troupe_config::Config;
 use troupe_http_api::{HttpParts, HttpServer};
@@ -45,18 +46,21 @@ impl Server {
         boot: BootConfig,
         listeners: Listeners,
     ) -> Result<Self, BootError> {
-        let BootConfig { config, layers } = boot.clone();
+        let BootConfig { config, layers, tls } = boot.clone();
         let disks = disks::open(&config, &env)?;
-        let network = Network::start(&env, &config)?;
+        let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::from_disks(&disks)? {
             Some(known) => known,
             None if config.cluster.join.is_empty() => identity::found(&env, &disks)?,
-            None => identity::join(&config, &env, network.transport.clone(), &disks).await?,
+            None => identity::join(&boot, &env, network.transport.clone(), &disks).await?,
         };
+        if let Some(tls) = &tls {
+            membership.check_host(tls)?;
+            tls.keep_reloading();
+        }
         identity::mark_as_served(&disks, &membership.idents)?;
-        network.identity.set(membership.cluster, membership.node);
-
-        let parts = node_parts(&env, &config, &network, &disks, &membership).await;
+        let parts = node_parts(&env, &boot, &network, &disks, &membership).await;
+        network.identity.set(membership.cluster, &parts.info, &membership.stores());
         if let Some(first) = disks.first() {
             let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());
             let remember = identity::remember_directory(env.clone(), folder, directory);
@@ -74,6 +78,7 @@ impl Server {
             layers,
             node: parts.info,
             cluster: membership.cluster,
+            tls,
             ready: health::checks(stores.clone(), progress.clone()),
             extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
             exporter: otlp::exporter(),
@@ -95,17 +100,22 @@ impl Server {
 /// Gathers the node's ports, and adds the node to its own directory.
 async fn node_parts(
     env: &Env,
-    config: &Config,
+    boot: &BootConfig,
     network: &Network,
     disks: &[Disk],
     membership: &Membership,
 ) -> NodeParts {
+    let config = &boot.config;
     let info = identity::node_info(config, membership.node);
     let mut nodes = membership.directory.clone();
     nodes.retain(|(node, _)| node.id != info.id);
-    nodes.push((info.clone(), membership.idents.iter().map(|ident| ident.store).collect()));
+    nodes.push((info.clone(), membership.stores()));
     network.directory.update(&nodes);
-    let seeds = if nodes.len() > 1 { Vec::new() } else { identity::known_addresses(config).await };
+    let seeds = if nodes.len() > 1 {
+        Vec::new()
+    } else {
+        seeds::grpc_addresses(boot).await.unwrap_or_default()
+    };
     let data = disks.iter().zip(&membership.idents).map(|(disk, ident)| DataDirectory {
         ident: ident.clone(),
         disks: disk.disks.clone(),
@@ -126,6 +136,7 @@ async fn node_parts(
 struct Network {
     runtime: NetRuntime,
     identity: Identity,
+    tls: Option<Tls>,
     directory: SharedDirectory,
     stores: Arc<LateStores>,
     counters: Arc<NetCounters>,
@@ -133,7 +144,7 @@ struct Network {
 }
 
 impl Network {
-    fn start(env: &Env, config: &Config) -> Result<Self, BootError> {
+    fn start(env: &Env, config: &Config, tls: Option<Tls>) -> Result<Self, BootError> {
         let runtime =
             NetRuntime::start(config.actors.network_threads).map_err(BootError::Network)?;
         let identity = Identity::unknown();
@@ -144,13 +155,14 @@ impl Network {
             env: env.clone(),
             runtime: runtime.clone(),
             identity: identity.clone(),
+            tls: tls.clone(),
             directory: directory.clone(),
             inbox: stores.clone(),
             options: options::transport(config),
             counters: counters.clone(),
         };
         let transport = GrpcTransport::start(parts, ROOT);
-        Ok(Self { runtime, identity, directory, stores, counters, transport })
+        Ok(Self { runtime, identity, tls, directory, stores, counters, transport })
     }
 
     /// Routes traffic from other nodes to `node`.
@@ -164,6 +176,7 @@ impl Network {
         let parts = ServerParts {
             env: node.env.clone(),
             identity: self.identity,
+            tls: self.tls,
             directory: self.directory,
             inbox: Arc::new(node.stores.clone()),
             regions: Arc::new(node.stores.clone()),

@@ -1,6 +1,6 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
 use super::files::Saver;
-use super::{identity, options};
+use super::{options, seeds};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
-use troupe_config::{Combined, Config, ConfigError, Layers};
+use troupe_actors::transport::Tls;
+use troupe_config::{Combined, Config, ConfigError, Finding, Layers};
 use troupe_types::pd::settings::Settings;
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,13 +22,14 @@ pub struct BootConfig {
     /// Includes the cluster's settings, as the node last saw them.
     pub config: Arc<Config>,
     pub(super) layers: Arc<Layers>,
+    pub(super) tls: Option<Tls>,
 }
 
 impl BootConfig {
     /// Combines the node's own `layers` with the settings in its data directory.
     ///
     /// # Errors
-    /// Fails if the node's own configuration is invalid.
+    /// Fails if the node's own configuration or its certificates are invalid.
     pub fn load(layers: Layers) -> Result<Self, ConfigError> {
         let own = layers.clone().load()?.config;
         own.validate()?;
@@ -37,7 +39,13 @@ impl BootConfig {
         Ok(Self {
             config: Arc::new(layers.combine(&saved)?.loaded.config),
             layers: Arc::new(layers),
+            tls: certificates(&own)?,
         })
+    }
+
+    /// Returns the URL of the node whose JSON API is at `address`. All nodes use TLS, or none.
+    pub(super) fn url(&self, address: &str) -> String {
+        format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
     }
 
     /// Adds the cluster's settings if the node is about to join and has none. If the cluster does not
@@ -46,7 +54,7 @@ impl BootConfig {
         if settings_file(&self.config).exists() {
             return self;
         }
-        let Ok(list) = identity::ask_any(&self.config.cluster.join, "/v1/config").await else {
+        let Ok(list) = seeds::ask(&self, "/v1/config").await else {
             return self;
         };
         let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
@@ -56,6 +64,16 @@ impl BootConfig {
         let Ok(Combined { loaded, .. }) = self.layers.combine(&values) else { return self };
         Self { config: Arc::new(loaded.config), ..self }
     }
+}
+
+/// Loads and checks the node's certificates, if it has any.
+pub(crate) fn certificates(config: &Config) -> Result<Option<Tls>, ConfigError> {
+    let Some(folder) = &config.node.certs else { return Ok(None) };
+    let tls =
+        Tls::load(folder.as_ref(), &[config.node.reachable_grpc(), config.node.reachable_http()]);
+    tls.map(Some).map_err(|error| {
+        ConfigError::Invalid(vec![Finding { key: "node.certs", problem: error.to_string() }])
+    })
 }
 
 fn settings_file(config: &Config) -> PathBuf {

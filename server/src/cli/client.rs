@@ -1,5 +1,6 @@
 //! Connection and output options shared by the client commands.
 use clap::{Args, ValueEnum, ValueHint};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Connection and output options.
@@ -15,9 +16,12 @@ pub struct ClientArgs {
         value_delimiter = ',',
         value_parser = node_url,
         value_hint = ValueHint::Url,
-        default_value = "http://127.0.0.1:20180"
+        default_value = "127.0.0.1:20180"
     )]
     pub urls: Vec<String>,
+    /// Connect with TLS, using ca.crt, client.crt and client.key from this directory [env: TROUPE_CERTS]
+    #[arg(long, global = true, value_name = "DIR")]
+    pub certs: Option<PathBuf>,
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
@@ -33,10 +37,17 @@ pub struct ClientArgs {
 }
 
 impl ClientArgs {
-    /// Returns the URL of the node to try first.
+    /// Applies `TROUPE_CERTS`, and gives each address a scheme. If clap read that variable, it would
+    /// also reach `troupe start`, which needs a node's files instead.
     #[must_use]
-    pub fn url(&self) -> &str {
-        self.urls.first().map_or("", String::as_str)
+    pub fn complete(mut self) -> Self {
+        let variable = std::env::var_os("TROUPE_CERTS").filter(|folder| !folder.is_empty());
+        self.certs = self.certs.or(variable.map(PathBuf::from));
+        let scheme = if self.certs.is_some() { "https://" } else { "http://" };
+        for url in self.urls.iter_mut().filter(|url| !url.contains("://")) {
+            url.insert_str(0, scheme);
+        }
+        self
     }
 }
 

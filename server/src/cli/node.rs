@@ -25,7 +25,10 @@ pub struct StartArgs {
     /// Location label, e.g. zone=a; may be repeated [node.labels]
     #[arg(long, value_name = "NAME=VALUE")]
     pub label: Vec<String>,
-    /// Allow addresses that other machines can reach, without encryption [node.insecure]
+    /// Use TLS, with ca.crt, node.crt and node.key from this directory [node.certs]
+    #[arg(long, value_name = "DIR")]
+    pub certs: Option<PathBuf>,
+    /// Allow non-loopback addresses without TLS; anyone who can connect has full access [node.insecure]
     #[arg(long)]
     pub insecure: bool,
     /// Log level or filter, e.g. debug [log.level]

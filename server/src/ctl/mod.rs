@@ -40,7 +40,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     let request =
         request.with_timeout(client.timeout).with_optional("format", is_text.then_some("text"));
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &request));
+        return write_line(&curl_line(client, &request));
     }
     if let Some(question) = question(&args.command) {
         require_confirmation(client, &question)?;

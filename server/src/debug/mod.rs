@@ -20,7 +20,7 @@ pub async fn run(client: &ClientArgs, command: &DebugCommand) -> Result<(), CliE
             .with_optional("format", folded.then_some("folded")),
     };
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &request));
+        return write_line(&curl_line(client, &request));
     }
     let reply = Client::new(client)?.send(&request).await?;
     if matches!(command, DebugCommand::Profile { .. }) {

@@ -88,8 +88,8 @@ pub fn checks(config: &Config) -> Vec<Check> {
 }
 
 fn validity(config: &Config) -> Check {
-    match config.validate() {
-        Ok(()) => Check::ok("configuration", "valid"),
+    match config.validate().and_then(|()| crate::boot::certificates(config)) {
+        Ok(_) => Check::ok("configuration", "valid"),
         Err(error) => Check::fail("configuration", error.to_string(), "change these keys"),
     }
 }

@@ -7,6 +7,7 @@ fn every_api_code_has_an_exit_code() {
     let expected = [
         (Exit::Usage, "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY"),
         (Exit::Usage, "BAD_PARAMETER BAD_HOST IDEMPOTENCY_UNSUPPORTED CONFIRMATION_NEEDED"),
+        (Exit::Usage, "UNAUTHENTICATED"),
         (Exit::Usage, "METHOD_NOT_ALLOWED TOO_LARGE NOT_AN_INTEGER IDEMPOTENCY_MISMATCH"),
         (
             Exit::NotFound,

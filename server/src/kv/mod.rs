@@ -25,7 +25,7 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
     let request = request(args)?.with_timeout(client.timeout);
     let request = if args.trace { request.with_header("Kv-Trace", "1") } else { request };
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &request));
+        return write_line(&curl_line(client, &request));
     }
     confirm(client, &args.command)?;
     let sender = Client::new(client)?;

@@ -18,7 +18,7 @@ const KEYS: &[Column] = &[column("KEY", "/key", Cell::Plain)];
 pub async fn run(client: &ClientArgs, args: &LeaseArgs) -> Result<(), CliError> {
     let request = request(&args.command).with_timeout(client.timeout);
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &request));
+        return write_line(&curl_line(client, &request));
     }
     print(client.output, &args.command, &fetch(client, &request).await?)
 }

@@ -1,13 +1,13 @@
 //! Tests for each command's `--show-curl` output.
 use super::request;
-use crate::api::curl_line;
+use crate::api::tests::curl_at;
 use crate::cli::{Cli, Command};
 use clap::Parser;
 
 fn curl(words: &str) -> String {
     let all = ["troupe", "lease"].into_iter().chain(words.split(' '));
     let Command::Lease(args) = Cli::try_parse_from(all).unwrap().command else { panic!("{words}") };
-    curl_line("http://n:1", &request(&args.command))
+    curl_at("http://n:1", &request(&args.command))
 }
 
 #[test]

@@ -153,6 +153,7 @@ async fn count_ready(urls: &[String]) -> usize {
             output: OutputFormat::Json,
             show_curl: false,
             yes: false,
+            certs: None,
             timeout: None,
         };
         let Ok(client) = Client::new(&args) else { continue };

@@ -73,6 +73,7 @@ fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Res
         .arg(&scenario.path)
         .env_remove("TROUPE_CONFIG")
         .env_remove("TROUPE_URL")
+        .env_remove("TROUPE_CERTS")
         .env("TROUPE_URLS", cluster.urls().join(" "))
         .env("TROUPE_CONTROL", &cluster.control)
         .env("TROUPE_BIN", &cluster.program)

@@ -1,4 +1,6 @@
 //! Tests for building a configuration from the `troupe start` command line.
+use super::layers;
+use crate::boot::BootConfig;
 use crate::cli::{Cli, Command, StartArgs};
 use crate::exit::Exit;
 use clap::Parser;
@@ -52,13 +54,18 @@ fn explicit_settings_override_the_fast_clock() {
 }
 
 #[test]
-fn an_address_that_others_can_reach_needs_insecure() {
+fn an_address_that_others_can_reach_needs_certificates_or_insecure() {
     let open = load(&args("--http 10.0.0.1:1"), []).unwrap();
     let error: crate::CliError = open.config.validate().unwrap_err().into();
     assert_eq!(error.exit(), Exit::Config);
     assert!(error.to_string().contains("--insecure"), "{error}");
     let allowed = load(&args("--http 10.0.0.1:1 --insecure"), []).unwrap();
     allowed.config.validate().unwrap();
+    let both = load(&args("--certs certs --insecure"), []).unwrap();
+    assert!(both.config.validate().is_err());
+    let secure = layers(&args("--http 10.0.0.1:1 --certs /nowhere"), []).unwrap();
+    let error = BootConfig::load(secure).err().unwrap().to_string();
+    assert!(error.contains("/nowhere/ca.crt cannot be read"), "{error}");
 }
 
 #[test]

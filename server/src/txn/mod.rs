@@ -24,7 +24,7 @@ const OPEN: &[Column] = &[
 pub async fn run(client: &ClientArgs, args: &TxnArgs) -> Result<(), CliError> {
     let request = request(&args.command, &request::read)?.with_timeout(client.timeout);
     if client.show_curl {
-        return write_line(&curl_line(client.url(), &request));
+        return write_line(&curl_line(client, &request));
     }
     let answer = fetch(client, &request).await?;
     print(client.output, &args.command, &answer)?;

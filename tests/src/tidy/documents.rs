@@ -4,7 +4,8 @@ use super::source::Source;
 use std::collections::BTreeSet;
 
 /// Documents whose backquoted function names are checked.
-const DOCUMENTS: [&str; 5] = [
+const DOCUMENTS: [&str; 6] = [
+    "docs/SECURITY.md",
     "docs/reliability.md",
     "docs/INVARIANTS.md",
     "docs/known-bugs.md",

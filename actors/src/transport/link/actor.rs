@@ -12,6 +12,7 @@ use crate::runtime::trace::{self, TraceHeader};
 use crate::transport::counters::{NetCounters, add, count};
 use crate::transport::options::TransportOptions;
 use crate::transport::runtime::{Identity, NetRuntime};
+use crate::transport::tls::Tls;
 use crate::transport::wire::{self, MAX_CALL_BYTES, proto};
 use std::sync::Arc;
 use troupe_types::raft_message::RaftEnvelope;
@@ -24,6 +25,8 @@ pub struct LinkParts {
     /// Runs the streams.
     pub runtime: NetRuntime,
     pub identity: Identity,
+    /// Without it, connections are neither encrypted nor authenticated.
+    pub tls: Option<Tls>,
     pub directory: SharedDirectory,
     /// Receives reports of unreachable Stores.
     pub inbox: Arc<dyn RaftInbox>,
@@ -87,8 +90,8 @@ impl PeerLink {
         };
         let plan = Plan {
             address: info.grpc_address.clone(),
-            cluster: self.parts.identity.cluster(),
-            sender: directory.entry(self.parts.identity.node()).as_ref().map(wire::to_bytes),
+            identity: self.parts.identity.clone(),
+            tls: self.parts.tls.clone(),
             options: self.parts.options,
             calls: self.calls.clone(),
             counters: self.parts.counters.clone(),

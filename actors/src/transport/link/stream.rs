@@ -5,29 +5,32 @@ use super::messages::LinkEvent;
 use crate::runtime::env::Env;
 use crate::transport::counters::{NetCounters, count};
 use crate::transport::options::TransportOptions;
-use crate::transport::runtime::NetRuntime;
+use crate::transport::runtime::{Identity, NetRuntime};
+use crate::transport::tls::{self, Tls};
 use crate::transport::wire::proto::node_client::NodeClient;
 use crate::transport::wire::{self, MAX_MESSAGE_BYTES, proto};
+use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
-use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::codegen::Service;
+use tonic::transport::{Channel, Endpoint, Uri};
 use troupe_storage::error::with_causes;
+use troupe_types::KeyRange;
 use troupe_types::command::ReadCommand;
 use troupe_types::request::{RegionBody, RegionRequest};
 use troupe_types::txn::session::SessionRequest;
-use troupe_types::{ClusterId, KeyRange};
 
 /// Where to connect and where to deliver responses.
 pub(super) struct Plan {
     pub(super) address: String,
-    pub(super) cluster: ClusterId,
-    /// This node's entry in the directory, encoded.
-    pub(super) sender: Option<bytes::Bytes>,
+    pub(super) identity: Identity,
+    pub(super) tls: Option<Tls>,
     pub(super) options: TransportOptions,
     pub(super) calls: Arc<Calls>,
     pub(super) counters: Arc<NetCounters>,
@@ -180,21 +183,18 @@ async fn run(
     calls: Frames<proto::RegionCalls>,
     events: &(dyn Fn(LinkEvent) + Send + Sync),
 ) -> String {
-    let channel = match connect(&plan.address, &plan.options).await {
+    let channel = match connect(&plan.address, &plan.options, plan.tls.as_ref()).await {
         Ok(channel) => channel,
         Err(error) => return error,
     };
-    let (mut client, cluster) = (client(channel), plan.cluster.get());
+    let mut client = client(channel);
     let mut raft_client = client.clone();
-    let answers = match client.regions(wire::request(cluster, calls)).await {
+    let answers = match client.regions(plan.identity.request(calls)).await {
         Ok(answers) => answers.into_inner(),
         Err(status) => return describe(&status),
     };
     events(LinkEvent::Connected);
-    let mut request = wire::request(cluster, raft);
-    if let Some(sender) = &plan.sender {
-        request.metadata_mut().insert_bin(wire::SENDER_HEADER, MetadataValue::from_bytes(sender));
-    }
+    let request = plan.identity.request(raft);
     let raft = async move {
         match raft_client.raft(request).await {
             Ok(_) => "the remote node closed the Raft stream".to_owned(),
@@ -251,6 +251,7 @@ pub(in crate::transport) fn client(channel: Channel) -> NodeClient<Channel> {
 pub(in crate::transport) async fn connect(
     address: &str,
     options: &TransportOptions,
+    tls: Option<&Tls>,
 ) -> Result<Channel, String> {
     let uri = format!("http://{address}");
     let endpoint =
@@ -263,9 +264,44 @@ pub(in crate::transport) async fn connect(
         .http2_keep_alive_interval(options.keepalive)
         .keep_alive_timeout(options.keepalive)
         .keep_alive_while_idle(true);
-    let connected = endpoint.connect().await;
-    // The error alone says only "transport error".
-    connected.map_err(|e| format!("cannot connect to {address}: {}", with_causes(&e)))
+    let connected = match tls.cloned() {
+        Some(tls) => {
+            endpoint.connect_with_connector(Connector { tls, address: address.to_owned() }).await
+        }
+        None => endpoint.connect().await,
+    };
+    connected.map_err(|error| {
+        // The error alone says only "transport error".
+        let why = tls::explain(&error).unwrap_or_else(|| with_causes(&error));
+        format!("cannot connect to {address}: {why}")
+    })
+}
+
+/// Opens a channel's connections, each with the certificates that are current by then.
+struct Connector {
+    tls: Tls,
+    address: String,
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<tls::Stream>;
+    type Error = std::io::Error;
+    type Future = BoxFuture<'static, std::io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (tls, address) = (self.tls.clone(), self.address.clone());
+        // Unlike `TcpStream`, it tries a host's other addresses while the first does not respond.
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        Box::pin(async move {
+            let socket = tcp.call(uri).await.map_err(std::io::Error::other)?;
+            tls.connect(socket.into_inner(), &address).await.map(TokioIo::new)
+        })
+    }
 }
 
 /// Formats a gRPC status as its code and message.

@@ -5,7 +5,7 @@ use troupe_types::Term;
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 
 /// Creates a snapshot with its files in `folder`.
-fn snapshot(folder: &Path, contents: &[&[u8]]) -> OutgoingSnapshot {
+pub(super) fn snapshot(folder: &Path, contents: &[&[u8]]) -> OutgoingSnapshot {
     let mut files = Vec::new();
     for (number, content) in contents.iter().enumerate() {
         std::fs::write(folder.join(number.to_string()), content).unwrap();

@@ -2,7 +2,7 @@
 use super::*;
 use troupe_types::Term;
 
-fn request() -> SupportRequest {
+pub(super) fn request() -> SupportRequest {
     let (length, misses) = (Duration::from_secs(3), vec![StoreId(8)]);
     SupportRequest { from: StoreId(5), length, hears_you: true, is_stalled: false, misses }
 }

@@ -5,6 +5,7 @@ use crate::tests::fake::parts;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::net::TcpStream;
 use troupe_config::Config;
 use troupe_types::Moment;
 
@@ -28,7 +29,7 @@ async fn connect(input: &str) -> (TcpStream, Socket) {
     let (stream, _) = listener.accept().await.unwrap();
     let connections = Connections::new(&Config::default().http, parts(Config::default()).0.env);
     let connection = connections.add(&stream).unwrap();
-    (client, Socket::new(stream, connection))
+    (client, Socket::new(stream.into(), connection))
 }
 
 /// Regression: sixty connections with 4,800 pipelined requests each took 2 GB.
@@ -51,7 +52,7 @@ async fn an_evicted_connection_stops_before_the_next_request() {
     let mut buffer = [0; 4096];
     assert_eq!(socket.read(&mut buffer).await.unwrap(), REQUEST.len());
     client.write_all(format!("end of body {REQUEST}").as_bytes()).await.unwrap();
-    socket.stream.peek(&mut buffer).await.unwrap();
+    socket.stream.socket().peek(&mut buffer).await.unwrap();
     socket.connection.evict_if_waiting(Moment::NEVER, Moment::NEVER).unwrap();
     socket.write_all(b"response").await.unwrap();
     socket.flush().await.unwrap();

@@ -14,9 +14,32 @@ fn join(grpc: &str, http: &str, identities: &[u64]) -> PdRequest {
     PdRequest::Join { node, identities: identities.to_vec() }
 }
 
+fn report_system(pd: &mut Bench, stores: &[u64]) {
+    let reports = vec![report(&region(1, KeyRange::system(), stores), 1)];
+    pd.ask(PdRequest::RegionHeartbeat { reports }).unwrap();
+}
+
+#[test]
+fn a_copy_from_before_a_node_joined_cannot_take_its_place() {
+    let mut pd = Bench::first(3, 4);
+    let copy = |pd: &mut Bench| pd.ask(join("b:1", "b:2", &[5])).unwrap_err().to_string();
+    report_system(&mut pd, &[1]);
+    assert_eq!(pd.code(join("a:1", "a:2", &[5])), "ok");
+    pd.heartbeat(2, false);
+    assert!(copy(&mut pd).contains("a copy from node 2 at a:1"));
+
+    // The next leader never hears from node 2.
+    let mut pd = Bench::new(1, &pd.rows, None);
+    pd.lead();
+    assert!(copy(&mut pd).contains("not all Regions have reported"));
+    report_system(&mut pd, &[1, 2]);
+    assert!(copy(&mut pd).contains("a copy from node 2 at a:1"));
+}
+
 #[test]
 fn joining_again_gives_the_same_ids() {
     let mut pd = Bench::first(3, 4);
+    report_system(&mut pd, &[1]);
     let first = pd.ask(join("a:1", "a:2", &[5, 6]));
     let Ok(PdReply::Joined { cluster, node, stores, directory }) = &first else { panic!("joined") };
     assert_eq!((*cluster, *node), (ClusterId(7), NodeId(2)));

@@ -74,6 +74,7 @@ async fn send(urls: [&str; 2], request: ApiRequest) -> Exit {
         output: OutputFormat::Table,
         show_curl: false,
         yes: false,
+        certs: None,
         timeout: None,
     };
     let sent = Client::new(&args).unwrap().send(&request).await;

@@ -1,0 +1,154 @@
+//! Tests of loading certificates, and of the handshake.
+use super::*;
+use crate::testing::{Authority, Holder};
+use std::fs;
+use tempfile::{TempDir, tempdir};
+use tokio::net::TcpListener;
+
+const HOST: &str = "127.0.0.1";
+
+fn issued(authority: &Authority, holder: Holder, hosts: &[&str]) -> TempDir {
+    let folder = tempdir().unwrap();
+    authority.issue(folder.path(), holder, hosts);
+    folder
+}
+
+fn load_error(folder: &TempDir) -> String {
+    let error = Tls::load(folder.path(), &["127.0.0.1:1"]).err().expect("loading fails");
+    error.to_string().replace(&format!("{}/", folder.path().display()), "")
+}
+
+/// Connects to `server` with the client's files in `folder`. Returns the errors of both sides.
+async fn connect(server: &Tls, folder: &TempDir) -> Result<Certificate, [String; 2]> {
+    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+    let client = async {
+        let socket = TcpStream::connect(listener.local_addr()?).await?;
+        let connector = TlsConnector::from(Arc::new(client_config(folder.path()).unwrap()));
+        connector.connect(HOST.try_into().unwrap(), socket).await?.read_u8().await
+    };
+    let server = async {
+        let mut stream = server.accept(listener.accept().await?.0, Port::Nodes).await?;
+        stream.write_u8(1).await?;
+        stream.flush().await?;
+        io::Result::Ok(stream.certificate().cloned())
+    };
+    match tokio::join!(server, client) {
+        (Ok(certificate), Ok(_)) => Ok(certificate.unwrap()),
+        (server, client) => {
+            let errors = [server.unwrap_err(), client.unwrap_err()];
+            Err(errors.map(|error| explain(&error).unwrap()))
+        }
+    }
+}
+
+#[test]
+fn a_node_rejects_its_own_certificate_if_others_would() {
+    let ours = Authority::new("ours");
+    let error = |holder, host| load_error(&issued(&ours, holder, &[host]));
+    assert_eq!(error(Holder::ExpiredNode, HOST), "node.crt has expired");
+    assert!(error(Holder::Client, HOST).starts_with("node.crt is not meant for this use"));
+    assert!(error(Holder::Node, "10.0.0.9").contains("does not name the host of 127.0.0.1:1"));
+
+    let foreign = issued(&Authority::new("other"), Holder::Node, &[HOST]);
+    let with = |name: &str, content: &[u8]| {
+        let folder = issued(&ours, Holder::Node, &[HOST]);
+        fs::write(folder.path().join(name), content).unwrap();
+        load_error(&folder)
+    };
+    let foreign = |name| fs::read(foreign.path().join(name)).unwrap();
+    assert_eq!(
+        with("ca.crt", &foreign("ca.crt")),
+        "node.crt was not signed by an authority in ca.crt"
+    );
+    assert_eq!(with("node.key", &foreign("node.key")), "node.key is not the key of node.crt");
+    assert_eq!(with("ca.crt", b""), "ca.crt is not a certificate in PEM format");
+    assert_eq!(with("node.key", b"secret"), "node.key is not an unencrypted key in PEM format");
+    assert!(load_error(&tempdir().unwrap()).starts_with("ca.crt cannot be read"));
+}
+
+#[test]
+fn a_certificate_names_hosts_but_not_ports() {
+    let tls = Authority::new("ours").node(tempdir().unwrap().path(), &["db1.example", "::1", HOST]);
+    for address in ["db1.example:1", "DB1.example:2", "[::1]:3", "127.0.0.1:4"] {
+        assert!(tls.names(address), "{address}");
+    }
+    for address in ["db2.example:1", "db1.example", "127.0.0.2:4", "localhost:1", ":1", ""] {
+        assert!(!tls.names(address), "{address}");
+    }
+}
+
+#[tokio::test]
+async fn both_sides_learn_why_a_certificate_was_rejected() {
+    let ours = Authority::new("ours");
+    let server = ours.node(tempdir().unwrap().path(), &[HOST]);
+    let errors = async |authority: &Authority, holder| {
+        let folder = issued(authority, holder, &[HOST]);
+        fs::write(folder.path().join("ca.crt"), &ours.pem).unwrap();
+        connect(&server, &folder).await.unwrap_err()
+    };
+    let [server, client] = errors(&ours, Holder::ExpiredNode).await;
+    assert_eq!(server, "its certificate has expired");
+    assert_eq!(client, "it rejected our certificate, which has expired or is not valid yet");
+    for (name, reason) in [("other", "does not trust"), ("ours", "has an invalid signature")] {
+        let [server, client] = errors(&Authority::new(name), Holder::Node).await;
+        assert_eq!(server, "its certificate was not signed by an authority in ca.crt");
+        assert!(client.ends_with(reason), "{client}");
+    }
+}
+
+#[tokio::test]
+async fn a_reload_changes_whom_a_node_trusts_unless_the_files_are_invalid() {
+    let (old, new, folder) = (Authority::new("old"), Authority::new("new"), tempdir().unwrap());
+    let server = old.node(folder.path(), &[HOST]);
+    let [old_client, new_client] = [&old, &new].map(|it| issued(it, Holder::Client, &[]));
+    assert_eq!(server.reload(), Ok(false));
+
+    new.issue(folder.path(), Holder::ExpiredNode, &[HOST]);
+    assert!(server.reload().is_err());
+    assert!(connect(&server, &old_client).await.is_ok());
+
+    new.issue(folder.path(), Holder::Node, &[HOST]);
+    assert_eq!(server.reload(), Ok(true));
+    assert!(connect(&server, &new_client).await.is_ok());
+    fs::write(old_client.path().join("ca.crt"), &new.pem).unwrap();
+    assert!(connect(&server, &old_client).await.is_err());
+}
+
+#[tokio::test]
+async fn a_silent_client_is_dropped() {
+    let server = Authority::new("ours").node(tempdir().unwrap().path(), &[HOST]);
+    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+    let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (socket, _) = listener.accept().await.unwrap();
+    tokio::time::pause();
+    let error = server.accept(socket, Port::Clients).await.err().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn a_long_chain_is_not_searched() {
+    let ours = Authority::new("ours");
+    let server = ours.node(tempdir().unwrap().path(), &[HOST]);
+    let client = issued(&ours, Holder::Client, &[]);
+    let path = client.path().join("client.crt");
+    let own = fs::read_to_string(&path).unwrap();
+    fs::write(&path, own.clone() + &ours.pem.repeat(short_chain::MAX_INTERMEDIATES)).unwrap();
+    assert!(connect(&server, &client).await.is_ok());
+    let large = fs::read_to_string(
+        issued(&ours, Holder::Node, &["a.example"; 500]).path().join("node.crt"),
+    );
+    for intermediates in [ours.pem.repeat(short_chain::MAX_INTERMEDIATES + 1), large.unwrap()] {
+        fs::write(&path, own.clone() + &intermediates).unwrap();
+        let [why, _] = connect(&server, &client).await.unwrap_err();
+        assert!(why.contains("at most 4 intermediates"), "{why}");
+    }
+}
+
+#[test]
+fn a_certificate_cannot_make_a_reason_long() {
+    let defect = rustls::CertificateError::UnsupportedSignatureAlgorithmContext {
+        signature_algorithm_id: vec![0xff; 32 << 10],
+        supported_algorithms: Vec::new(),
+    };
+    assert!(explain(&rustls::Error::InvalidCertificate(defect)).unwrap().len() < 300);
+}
