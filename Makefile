@@ -39,6 +39,7 @@ UNIT := cargo test --locked $(UNOPTIMISED) --config profile.dev.package.clap_bui
 SMALL := $(foreach crate,config server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
+SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
@@ -69,7 +70,7 @@ test-background: lint
 	$(UNIT) --workspace --lib --bins --no-run
 	$(INTEGRATION) --test '*' --no-run
 	@# Together, because a few long tests at the end of `simulated` would leave a core idle.
-	$(INTEGRATION) --test sim_random & $(INTEGRATION) --test simulated; wait $$!
+	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 $(INTEGRATION)
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
