@@ -97,14 +97,8 @@ impl Run<'_> {
 
     async fn start_asleep(&self, regions: u32, folder: &Path) -> Result<Servers, CliError> {
         let servers = self.start(regions, folder).await?;
-        self.wait_until_asleep(&servers, regions).await?;
+        wait_for(&servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
         Ok(servers)
-    }
-
-    /// Among many Regions, the daily consistency check always keeps a few replicas awake.
-    async fn wait_until_asleep(&self, servers: &Servers, regions: u32) -> Result<u64, CliError> {
-        let replicas = u64::from(self.replicas(regions));
-        wait_for(&servers.addresses, ASLEEP, replicas - replicas / 1000).await
     }
 
     #[expect(clippy::cast_precision_loss, reason = "far below 2^53")]
@@ -185,7 +179,7 @@ impl Run<'_> {
         self.record("restart: ready", began.elapsed().as_secs_f64(), "s");
         wait_for(&servers.addresses, LEADERS, regions.into()).await?;
         self.record("restart: every Region has a leader", began.elapsed().as_secs_f64(), "s");
-        self.wait_until_asleep(&servers, regions).await?;
+        wait_for(&servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
         Ok(servers)
     }
 
