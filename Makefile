@@ -82,6 +82,7 @@ fmt-check:
 	cargo fmt --all --check
 
 lint:
+	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
