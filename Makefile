@@ -19,6 +19,7 @@ IDLE ?=
 SEED ?= 1
 EVENTS ?= 60
 GIB ?= 0.1
+CASES ?= 20000
 NAME ?= hello
 ARGS ?=
 
@@ -42,7 +43,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
+	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -179,6 +180,9 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 mutants: ## plant bugs one at a time and check that the simulator finds each
 	$(INTEGRATION) --test simulated -- --nocapture mutants:: leases::planted::
 
+fuzz: ## send damaged input to both listeners: make fuzz CASES=100000
+	PROPTEST_CASES="$(CASES)" $(UNIT) --workspace --lib --bins -- fuzz_the_
+
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace
 
@@ -186,5 +190,5 @@ doctor: ## check this machine: ports, file limits, clock, disk sync latency
 	$(BUILD)
 	"$(TROUPE)" doctor
 
-deny: ## check licences, advisories and sources of dependencies (needs cargo-deny)
-	cargo deny --locked check
+supply-chain: setup ## check the licences, advisories and sources of dependencies, and write an SBOM
+	.ci/supply-chain

@@ -12,6 +12,8 @@
 #   join_node [ARGS]                   starts another node, which gets the next number
 #   ctl ARGS                           runs `troupe ctl`; sets BODY to its JSON output
 #   start_load · stop_load             starts the writers of load.py · stops them and checks their writes
+#   use_certs DIR                      sends later requests with TLS, and the client certificate in DIR
+#   fails_with REASON ARGS             checks that `troupe ARGS` fails for this reason
 #   wait_ready SECONDS N…              waits until these nodes are ready
 set -Eeuo pipefail
 
@@ -47,6 +49,14 @@ trap 'fail "a command failed: $BASH_COMMAND"' ERR
 url() { printf '%s' "${NODE_URLS[$1 - 1]}"; }
 use_node() { BASE=$(url "$1"); }
 
+# Set IDENTITY to other arguments for curl to be someone else, or no one.
+use_certs() {
+    export TROUPE_CERTS=$1
+    IDENTITY=(--cert "$1/client.crt" --key "$1/client.key")
+    curl() { command curl --noproxy '*' --cacert "$TROUPE_CERTS/ca.crt" "${IDENTITY[@]}" "$@"; }
+}
+[ -z "${TROUPE_CERTS:-}" ] || use_certs "$TROUPE_CERTS"
+
 # METHOD PATH [curl arguments]. STATUS is 000 if there was no response.
 request() {
     local method=$1 path=$2 answer
@@ -81,7 +91,8 @@ wait_until() {
         if ((SECONDS - began >= limit)); then
             fail "timed out after $limit s waiting until $what; last output: $output"
         fi
-        sleep 0.1
+        # Each attempt starts several programs, which in a long wait would take half a core.
+        if ((SECONDS - began < 4)); then sleep 0.1; else sleep 0.4; fi
     done
 }
 
@@ -179,6 +190,12 @@ join_node() {
 ctl() {
     LAST_REQUEST="troupe ctl $*" STATUS=
     BODY=$("$TROUPE_BIN" --url "$BASE" --output json ctl "$@" 2>&1) || fail "the command failed"
+}
+
+fails_with() {
+    local output
+    if output=$("$TROUPE_BIN" "${@:2}" 2>&1); then fail "the command succeeded"; fi
+    [[ $output == *"$1"* ]] || fail "expected '$1', got: $output"
 }
 
 # ROWS BYTES: imports raw rows with values of this size, spread evenly over the key space.

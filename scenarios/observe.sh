@@ -59,6 +59,8 @@ BODY=$(<"$HERE/../config/monitoring/grafana.json")
 expect '.panels | length > 0 and all(.targets | length > 0 and all(.expr | contains("troupe_")))'
 get /metrics
 for metric in $(grep -oh 'troupe_[a-z_]*' "$HERE"/../config/monitoring/* | sort -u); do
+    # This one exists only with TLS; real-machines checks it.
+    [ "$metric" != troupe_certificate_expiry_seconds ] || continue
     grep -q "^$metric[{ ]" <<<"$BODY" || fail "no metric is called $metric"
 done
 

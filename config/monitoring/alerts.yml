@@ -60,3 +60,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Garbage collection has not finished a round for three hours. See /v1/gc.
+      - alert: TroupeCertificateExpiring
+        expr: troupe_certificate_expiry_seconds - time() < 14 * 24 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of node {{ $labels.instance }} expires within two weeks. See its log.

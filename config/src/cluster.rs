@@ -25,7 +25,7 @@ impl Scope {
         match key.split_once('.').unwrap_or_default() {
             ("schedule", _)
             | ("cluster", "replicas" | "pd-replicas")
-            | ("pd", "operator-timeout")
+            | ("pd", "operator-timeout" | "certificate-lifetime")
             | ("log", "level") => Self::Online,
             ("regions", name) if name != "check-interval" => Self::Online,
             // Leases are safe only if all nodes agree on these, which a rolling restart would break.
@@ -48,6 +48,7 @@ impl Config {
         config.cluster.replicas = new.cluster.replicas;
         config.cluster.pd_replicas = new.cluster.pd_replicas;
         config.pd.operator_timeout = new.pd.operator_timeout;
+        config.pd.certificate_lifetime = new.pd.certificate_lifetime;
         config.log.level.clone_from(&new.log.level);
         config
     }

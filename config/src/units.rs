@@ -124,6 +124,11 @@ pub mod duration {
     /// Formats a duration without spaces, such as `1m30s`.
     #[must_use]
     pub fn to_text(duration: Duration) -> String {
+        // humantime's months have 30.44 days.
+        let days = duration.as_secs() / 86_400;
+        if days > 30 && duration == Duration::from_secs(days * 86_400) {
+            return format!("{days}d");
+        }
         humantime::format_duration(duration).to_string().replace(' ', "")
     }
 

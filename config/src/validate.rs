@@ -121,7 +121,7 @@ fn address(key: &'static str, address: &str, may_be_public: bool, findings: &mut
     }
     let problem = format!(
         "`{address}` can be reached from other machines, without encryption or authentication: \
-         set node.certs (--certs), use a loopback address such as 127.0.0.1, or set node.insecure = true (--insecure)"
+         set up TLS with `troupe init`, --token or --certs, use a loopback address such as 127.0.0.1, or set node.insecure = true (--insecure)"
     );
     findings.require(may_be_public || is_loopback(address), key, problem);
 }
@@ -353,6 +353,8 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     findings.timer("pd.region-heartbeat", pd.region_heartbeat);
     findings.at_least("pd.operator-timeout", pd.operator_timeout, Duration::from_secs(10));
     findings.at_most_a_year("pd.operator-timeout", pd.operator_timeout);
+    findings.at_least("pd.certificate-lifetime", pd.certificate_lifetime, Duration::from_secs(10));
+    findings.at_most_a_year("pd.certificate-lifetime", pd.certificate_lifetime);
     let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
@@ -411,6 +413,7 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
 
 fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.within("http.workers", http.workers, 1..=256);
+    findings.within("http.anonymous-per-second", http.anonymous_per_second, 0..=1_000_000);
     findings.count("http.max-connections", http.max_connections);
     findings.at_least("http.header-timeout", http.header_timeout, Duration::from_millis(100));
     for host in &http.allowed_hosts {

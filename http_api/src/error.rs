@@ -174,6 +174,9 @@ impl Problem {
         let mut reply = HttpResponse::build(status_of(self.code));
         reply.insert_header((header::CONTENT_TYPE, "application/problem+json"));
         reply.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
+        if self.code == Code::Unauthenticated {
+            reply.insert_header((header::WWW_AUTHENTICATE, "Bearer"));
+        }
         if let Some(seconds) = self.retry_after_seconds() {
             reply.insert_header((header::RETRY_AFTER, HeaderValue::from(seconds)));
         }
@@ -183,7 +186,7 @@ impl Problem {
 
     fn retry_after_seconds(&self) -> Option<u64> {
         let asked = self.retry_after_ms.map(|ms| ms.div_ceil(1000).max(1));
-        asked.or_else(|| (status_of(self.code) == StatusCode::SERVICE_UNAVAILABLE).then_some(1))
+        asked.or_else(|| matches!(status_of(self.code).as_u16(), 429 | 503).then_some(1))
     }
 }
 
@@ -319,7 +322,8 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::IdempotencyUnsupported => StatusCode::BAD_REQUEST,
         Code::BadHost => StatusCode::MISDIRECTED_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::ConfirmationNeeded => StatusCode::FORBIDDEN,
+        Code::ConfirmationNeeded | Code::Forbidden | Code::PrefixForbidden => StatusCode::FORBIDDEN,
+        Code::RateLimited => StatusCode::TOO_MANY_REQUESTS,
         Code::KeyNotFound
         | Code::RegionNotFound
         | Code::StoreNotFound

@@ -59,8 +59,24 @@ const fn advice_on(code: Code) -> Advice {
              from its own backend, not from the browser.",
         ),
         Code::Unauthenticated => advice(
-            "The node uses TLS, and the client presented no certificate. Only /livez and /readyz work without one.",
-            "Present a certificate from the cluster's authority: pass `--certs` to troupe, or `--cert` and `--key` to curl.",
+            "The client sent no credentials, a token that is unknown, expired or revoked, or a certificate \
+             whose user does not exist. A new node gets this error for an invalid join token.",
+            "Send `Authorization: Bearer TOKEN`, or present a client certificate. An administrator creates \
+             tokens with `troupe auth token create` and `troupe join-token`.",
+        ),
+        Code::Forbidden => advice(
+            "None of the user's roles allows this operation, or the lease belongs to another user.",
+            "GET /v1/auth/whoami lists the user's permissions. An administrator changes them with `troupe auth`.",
+        ),
+        Code::PrefixForbidden => advice(
+            "The request names a key that the user may not read or write, or a range that extends beyond a \
+             granted prefix. The whole request is refused; a range is never shortened.",
+            "Stay within the prefixes that GET /v1/auth/whoami lists. Send one scan for each prefix.",
+        ),
+        Code::RateLimited => advice(
+            "The user or one of its roles has reached a limit on requests, bytes or connections on this node, \
+             or the client's address has made too many attempts without valid credentials.",
+            "Wait for `retry.after_ms`, then retry. GET /v1/auth/whoami lists the limits.",
         ),
         Code::IdempotencyUnsupported => advice(
             "The request has an Idempotency-Key, but this operation does not deduplicate requests. A \
@@ -99,7 +115,7 @@ const fn advice_on(code: Code) -> Advice {
             "The change is unsafe or impossible. For example, the Region would be left with too few replicas; the Store already has a \
              replica, is down or is low on disk space; the replica is not in quarantine, or failed a consistency check; \
              or the Regions to be merged are not neighbours.",
-            "The message says what prevents the change. Fix that first, or choose another Store or Region.",
+            "The message says what prevents the change. Fix that first.",
         ),
         Code::OperatorRunning => advice(
             "Another operator is running on this Region, which allows only one change at a time.",

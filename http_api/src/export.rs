@@ -70,6 +70,7 @@ struct Export {
 
 impl Export {
     async fn next_lines(&mut self) -> Result<Bytes, Problem> {
+        self.call.pace().await?;
         let page = self.next_page().await?;
         let (mut sum, shown) =
             (self.sum, RowFormat { enc: self.scan.enc, keys_only: self.scan.keys_only() });

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::client::memory::MemoryShare;
+use troupe_types::access::{Level, Need};
 use troupe_types::command::{RawChange, RawChecksum, RawRow};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::raw_value::value_hash;
@@ -238,6 +239,10 @@ impl Import {
             if self.batch.rows.len() >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
                 self.send().await?;
             }
+            if !self.call.pause().is_zero() {
+                self.drain().await?;
+                self.call.pace().await.map_err(|problem| self.stopped(problem))?;
+            }
         }
         Ok(())
     }
@@ -248,6 +253,8 @@ impl Import {
         self.line += 1;
         let Some(line) = read.map_err(|problem| self.stopped(problem))? else { return Ok(false) };
         if line.iter().all(u8::is_ascii_whitespace) {
+            let allowed = self.call.caller().check(Need::AnyKey(Level::Write));
+            allowed.map_err(|error| self.stopped(error.into()))?;
             return Ok(true);
         }
         self.take(line).await.map_err(|problem| self.stopped(problem))?;
@@ -287,6 +294,8 @@ impl Import {
         };
         let now = self.space.now(&self.call);
         let row = imported(&self.call, self.space, row, now)?;
+        // The service checks again, but by then later batches may be on their way.
+        self.call.caller().check(Need::Key(Level::Write, &row.key))?;
         self.read.add(&row.key[PREFIX_LEN..], &row.value);
         if row.expires_at.is_some_and(|end| end <= now) {
             self.expired += 1;

@@ -5,7 +5,9 @@ use crate::error::status_of;
 use crate::gate::body::BodyKind;
 use crate::gate::call::CONSISTENCIES;
 use crate::json::formats::{Duration, Time};
-use crate::routes::operation::{Content, Operation, Param, ParamType, Place, Verb, header, schema};
+use crate::routes::operation::{
+    Audience, Content, Operation, Param, ParamType, Place, Verb, header, schema,
+};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use troupe_types::Code;
@@ -15,6 +17,7 @@ use utoipa::openapi::path::{
 };
 use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
 use utoipa::openapi::schema::{ComponentsBuilder, ObjectBuilder, SchemaType, Type};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{
     ContentBuilder, InfoBuilder, License, OpenApi, OpenApiBuilder, Ref, RefOr, Required, Response,
     ResponseBuilder, Schema,
@@ -25,6 +28,9 @@ use utoipa::{PartialSchema, ToSchema};
 pub const COMMON_ERRORS: &[Code] = &[
     Code::BadHost,
     Code::Unauthenticated,
+    Code::Forbidden,
+    Code::RateLimited,
+    Code::NotReady,
     Code::BadParameter,
     Code::BadEncoding,
     Code::UnknownField,
@@ -37,7 +43,7 @@ const DATA_ERRORS: &[Code] = &[
     Code::RegionUnavailable,
     Code::NoQuorum,
     Code::DataNotReady,
-    Code::NotReady,
+    Code::PrefixForbidden,
     Code::DeadlineExceeded,
 ];
 /// Codes that any write may return.
@@ -51,20 +57,23 @@ const TRACE: ParamType = ParamType::Like("^(1|true|0|false|[0-9a-fA-F]{16})?$");
 const OUTCOME: &str = "Whether the write took effect. For a commit, or a request with an Idempotency-Key, \
                        this also covers earlier attempts.";
 
+const TOKEN: &str = "A token from `troupe auth token create`. A client certificate works too. Only nodes with TLS require either.";
+
 const ABOUT: &str = "A distributed key-value database. In JSON, a string stands for its UTF-8 bytes; other bytes \
                      are `{\"b64\":…}` or `{\"hex\":…}`. Unknown fields and parameters are errors. Errors are \
                      `application/problem+json` with a stable `code`; `type` links to its explanation. 64-bit \
                      numbers that may exceed 2^53 are decimal strings. Durations look like `250ms`, `30s` or \
                      `5m`.";
 
-/// Builds the OpenAPI document for this server version.
+/// Builds the OpenAPI document for this server version. Without TLS, credentials are optional.
 #[must_use]
-pub fn document(version: &str) -> OpenApi {
+pub fn document(version: &str, has_tls: bool) -> OpenApi {
     let mut schemas = Schemas::new();
     schema::<ProblemBody>(&mut schemas);
     let mut paths: BTreeMap<String, PathItem> = BTreeMap::new();
     for operation in crate::routes::all() {
-        let item = PathItem::new(method(operation.verb), described(operation, &mut schemas));
+        let described = described(operation, &mut schemas).securities(security(operation, has_tls));
+        let item = PathItem::new(method(operation.verb), described);
         match paths.get_mut(&shown_path(operation.path)) {
             Some(known) => known.merge_operations(item),
             None => {
@@ -74,6 +83,8 @@ pub fn document(version: &str) -> OpenApi {
     }
     let all = paths.into_iter().fold(PathsBuilder::new(), |all, (path, item)| all.path(path, item));
     let schemas = merge::merge(&schemas.into_iter().collect());
+    let token = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).description(Some(TOKEN)).build();
+    let components = ComponentsBuilder::new().security_scheme("token", SecurityScheme::Http(token));
     OpenApiBuilder::new()
         .info(
             InfoBuilder::new()
@@ -84,8 +95,24 @@ pub fn document(version: &str) -> OpenApi {
                 .build(),
         )
         .paths(all)
-        .components(Some(ComponentsBuilder::new().schemas_from_iter(schemas).build()))
+        .components(Some(components.schemas_from_iter(schemas).build()))
         .build()
+}
+
+fn security(operation: &Operation, has_tls: bool) -> Option<[SecurityRequirement; 1]> {
+    let is_required = has_tls && operation.audience != Audience::Anyone;
+    is_required.then(|| [SecurityRequirement::new("token", [""; 0])])
+}
+
+fn audience(operation: &Operation) -> &'static str {
+    match operation.audience {
+        Audience::Anyone => "Needs no credentials.",
+        Audience::Users if operation.data => "For users with permission for the keys.",
+        Audience::Users => "For all users.",
+        Audience::KeyAdmins => "For users who may administer the keys.",
+        Audience::Monitors => "For users who may monitor the cluster.",
+        Audience::Admins => "For administrators.",
+    }
 }
 
 /// Converts a route to an OpenAPI path by removing the pattern from its tail segment.
@@ -120,7 +147,11 @@ fn described(operation: &Operation, schemas: &mut Schemas) -> OperationBuilder {
         .operation_id(Some(operation.name))
         .tag(operation.tag)
         .summary(Some(operation.summary))
-        .description(Some(format!("{}\n\n```sh\n{example}\n```", operation.about)))
+        .description(Some(format!(
+            "{} {}\n\n```sh\n{example}\n```",
+            operation.about,
+            audience(operation)
+        )))
         .request_body(request_body(operation, schemas))
         .extensions(Some(curl));
     for param in operation.params.iter().chain(&common_params(operation.data)) {
@@ -226,6 +257,7 @@ pub(crate) fn problems(operation: &Operation) -> BTreeMap<u16, Vec<Code>> {
     // A key path with an unusual spelling is reported as not found.
     codes.extend(operation.path.ends_with("{key:.*}").then_some(Code::NotFound));
     codes.extend(operation.rejects_idempotency_key().then_some(Code::IdempotencyUnsupported));
+    codes.extend((operation.audience == Audience::KeyAdmins).then_some(Code::PrefixForbidden));
     codes.sort_unstable();
     codes.dedup();
     let mut by_status: BTreeMap<u16, Vec<Code>> = BTreeMap::new();

@@ -2,6 +2,7 @@
 use crate::error::Problem;
 use crate::gate::call::Call;
 use bytes::Bytes;
+use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{
     ClusterView, KeepTogether, OperatorRequest, OperatorView, PdReply, PdRequest, RangeEvent,
@@ -122,6 +123,16 @@ pub async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleR
         false => list(call, request.into(), call.deadline()).await?,
     };
     let PdReply::Schedule(reply) = reply else { return Err(other()) };
+    Ok(reply)
+}
+
+/// Sends a request about users or nodes' certificates.
+pub async fn access(call: &Call, request: AccessRequest) -> Result<AccessReply, Problem> {
+    let reply = match request {
+        AccessRequest::Get => list(call, request.into(), call.deadline()).await?,
+        _ => ask(call, request.into()).await?,
+    };
+    let PdReply::Access(reply) = reply else { return Err(other()) };
     Ok(reply)
 }
 

@@ -127,6 +127,11 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
 }
 
 async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<Socket> {
+    let from = socket.peer_addr()?;
+    if let Some(tls) = state.parts.tls.as_ref().filter(|_| !state.strangers.admit(from.ip())) {
+        tls.log_refusal(from, "its address has exceeded http.anonymous-per-second");
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
     // Responses to a long pipeline take several writes, which Nagle's algorithm would delay.
     let _ = socket.set_nodelay(true);
     // Added first, so that a slow handshake can be evicted like any idle connection.

@@ -1,5 +1,6 @@
 //! State shared by a node's handlers. Nothing is global, because a process can host several nodes.
 use crate::gate::admission::Admission;
+use crate::gate::audit::SignIns;
 use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
 use crate::gate::record::{self, Finished};
@@ -9,6 +10,7 @@ use crate::scrapes::Scrapes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, mpsc, watch};
+use troupe_actors::client::access::{SharedAccess, Strangers};
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Tls;
@@ -37,8 +39,9 @@ pub struct HttpParts {
     pub layers: Arc<Layers>,
     pub node: NodeInfo,
     pub cluster: ClusterId,
-    /// If set, connections are encrypted and clients need a certificate.
+    /// If set, connections are encrypted and clients must sign in.
     pub tls: Option<Tls>,
+    pub access: SharedAccess,
     pub ready: ReadyChecks,
     pub extra_metrics: ExtraMetrics,
     pub exporter: Option<Exporter>,
@@ -66,6 +69,8 @@ pub struct HttpState {
     pub admission: Arc<Admission>,
     pub connections: Arc<Connections>,
     pub hosts: HostRule,
+    pub(crate) strangers: Strangers,
+    pub(crate) sign_ins: SignIns,
     /// The document at `/openapi.json`.
     pub openapi: bytes::Bytes,
     seed: u64,
@@ -81,8 +86,10 @@ impl HttpState {
         let limits = &parts.config.limits;
         let admission =
             Admission::new(limits, parts.service.memory().clone(), parts.env.clone()).into();
-        let document = crate::openapi::document(&parts.node.version);
+        let document = crate::openapi::document(&parts.node.version, parts.tls.is_some());
         let openapi = document.to_json().expect("invariant: the document is plain data") + "\n";
+        let anonymous =
+            if parts.tls.is_some() { parts.config.http.anonymous_per_second } else { 0 };
         let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
         Ok(Arc::new(Self {
             streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
@@ -98,6 +105,8 @@ impl HttpState {
             admission,
             connections: Connections::new(&parts.config.http, parts.env.clone()).into(),
             hosts: HostRule::new(&parts.config, &parts.node),
+            strangers: Strangers::new(anonymous, parts.env.clock.clone()),
+            sign_ins: SignIns::default(),
             openapi: openapi.into(),
             seed: parts.env.rngs.rng("http").next_u64(),
             requests: AtomicU64::new(0),

@@ -1,11 +1,12 @@
 //! Tests of the whole gateway, against a service layer with in-memory Stores and PD.
-mod certificates;
+mod access;
 mod client;
 mod cluster;
 mod connections;
 mod cut;
 mod delete_range;
 pub mod fake;
+mod fuzz;
 mod greedy;
 mod kv;
 mod large;
@@ -13,8 +14,10 @@ mod leases;
 mod live;
 mod malformed;
 mod node;
+mod permissions;
 mod placement;
 mod problems;
+mod quotas;
 mod ranges;
 mod raw;
 mod reads;

@@ -2,9 +2,10 @@
 import { render } from "./vendor/preact.js";
 import { useEffect, useErrorBoundary, useState } from "./vendor/hooks.js";
 import { time } from "./format.js";
-import { toggleHold, useConnection } from "./live.js";
+import { toggleHold, useConnection, useFetch } from "./live.js";
 import { Dialog, Facts, Field, Heading, html } from "./parts.js";
 import { currentRoute, search } from "./route.js";
+import { switchTo, token } from "./token.js";
 import { Actors } from "./pages/actors.js";
 import { Data } from "./pages/data.js";
 import { KeySpace } from "./pages/keyspace.js";
@@ -13,6 +14,7 @@ import { Overview } from "./pages/overview.js";
 import { Placement } from "./pages/placement.js";
 import { Region, Regions } from "./pages/region.js";
 import { Settings } from "./pages/settings.js";
+import { SignIn } from "./pages/signin.js";
 import { Trace, Traces } from "./pages/trace.js";
 import { Transactions } from "./pages/transactions.js";
 
@@ -80,7 +82,9 @@ function Page({ component, route }) {
 function App() {
   const [route, setRoute] = useState(currentRoute);
   const [hasHelp, setHelp] = useState(false);
-  const { lostSince, stale, isHeld } = useConnection();
+  const { lostSince, stale, isHeld, refusal } = useConnection();
+  const whoami = useFetch("/v1/auth/whoami");
+  const signInProblem = refusal ?? (whoami.status === 401 && whoami.problem);
   useEffect(() => addEventListener("hashchange", () => setRoute(currentRoute())), []);
   useShortcuts(() => setHelp(true));
   const [section, component] = DETAILS.get(route.page) ?? [route.page, PAGES.find(([page]) => page === route.page)?.[3]];
@@ -94,11 +98,14 @@ function App() {
       <${Field} label=${innerWidth < 1250 ? "Search" : "Key, Region, actor, trace"} onEnter=${(text) => text && (location.hash = search(text))} />
       <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : stale ? "▲ Stale" : "● Live"}</button>
       <button aria-label="Switch between light and dark" onClick=${toggleTheme}>◐</button>
+      ${token && whoami.data && html`<button title="Sign out ${whoami.data.user}" aria-label="Sign out" onClick=${() => switchTo("")}>⏻</button>`}
       <button aria-label="Keyboard shortcuts" onClick=${() => setHelp(true)}>?</button>
     </header>
     ${lostSince && html`<p class="lost" role="alert">✕ No connection since ${time(lostSince)}. Trying again.</p>`}
     ${!lostSince && stale && html`<p class="stale" role="alert">▲ Some figures have not been updated since ${time(stale.failedAt)}: ${stale.problem.detail}</p>`}
-    <main tabindex="-1"><${Page} key=${route.page + route.id} component=${component} route=${route} /></main>
+    <main tabindex="-1">
+      ${signInProblem ? html`<${SignIn} problem=${signInProblem} />` : html`<${Page} key=${route.page + route.id} component=${component} route=${route} />`}
+    </main>
     ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
     <svg class="unseen" aria-hidden="true">
       <pattern id="hatch" width="5" height="5" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">

@@ -66,9 +66,12 @@ export function cause({ activity, node, place }) {
 }
 
 /** Returns the shell command that sends the same request. */
-export function curl(origin, { method = "GET", path, body, headers = {} }) {
+export function curl(origin, { method = "GET", path, body, headers = {} }, hasToken) {
   const quote = (text) => (/^[\w./:=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
   const parts = ["curl"];
+  if (origin.startsWith("https:")) parts.push('--cacert "$TROUPE_CERTS/ca.crt"');
+  if (hasToken) parts.push('-H "Authorization: Bearer $TROUPE_TOKEN"');
+  else if (origin.startsWith("https:")) parts.push('--cert "$TROUPE_CERTS/client.crt" --key "$TROUPE_CERTS/client.key"');
   if (method !== (body ? "POST" : "GET")) parts.push("-X", method);
   if (/[[{]/.test(path)) parts.push("-g");
   parts.push(quote(origin + path));

@@ -1,21 +1,23 @@
 // Gets data from the node: live topics through the worker's stream, and single requests.
 import { useEffect, useRef, useState } from "./vendor/hooks.js";
+import { authorization, token } from "./token.js";
 
 const RENEW_MS = 5000;
 const HISTORY = 120;
 
-const port = window.SharedWorker ? new SharedWorker("worker.js").port : new Worker("worker.js");
+// Only tabs with the same token share a worker.
+const port = window.SharedWorker ? new SharedWorker("worker.js", { name: token.slice(0, 15) }).port : new Worker("worker.js");
 /** For each topic: its latest result, and the functions that want to hear of a new one. */
 const topics = new Map();
 const watchers = new Set();
-/** `stale` is a topic whose figures are still shown although its updates fail. */
-let connection = { lostSince: null, stale: null, isHeld: false };
+/** `stale` is a topic whose figures are still shown although its updates fail. `refusal` asks for a sign-in. */
+let connection = { lostSince: null, stale: null, isHeld: false, refusal: null };
 let pending;
 
 const result = (status, body) => (status < 400 ? { data: body } : { problem: body });
 
 function announce() {
-  port.postMessage(document.hidden ? [] : [...topics.keys()]);
+  port.postMessage({ topics: document.hidden ? [] : [...topics.keys()], authorization });
 }
 
 /** A page's topics arrive one by one, and should cause only one new stream. */
@@ -42,6 +44,7 @@ function findStale() {
 
 port.onmessage = ({ data: event }) => {
   if (!event.topic) return event.lostSince !== connection.lostSince && setConnection(event);
+  if (event.status === 401) return setConnection({ refusal: event.body });
   const topic = topics.get(event.topic);
   if (!topic) return;
   // Figures stay on the page when an update fails.
@@ -51,7 +54,7 @@ port.onmessage = ({ data: event }) => {
   findStale();
 };
 document.addEventListener("visibilitychange", announce);
-addEventListener("pagehide", () => port.postMessage([]));
+addEventListener("pagehide", () => port.postMessage({ topics: [], authorization }));
 setInterval(announce, RENEW_MS);
 
 /** Freezes the page, or lets it go on. */
@@ -96,7 +99,7 @@ export function useTopic(name) {
 /** Sends a request. Returns `{data, problem}` as above, with `status`, `headers` and `text`. */
 export async function send({ path, method, headers, body }) {
   try {
-    const response = await fetch(path, { method, headers, body: body || undefined });
+    const response = await fetch(path, { method, headers: { ...authorization, ...headers }, body: body || undefined });
     const text = await response.text();
     const isJson = /[/+]json/.test(response.headers.get("content-type"));
     const parsed = isJson && text ? JSON.parse(text) : { title: text };
@@ -104,6 +107,15 @@ export async function send({ path, method, headers, body }) {
   } catch (error) {
     return { problem: { title: "The node did not respond", detail: error.message } };
   }
+}
+
+/** Saves the response at `path` as a file. A link could not carry the token. */
+export async function download(path, name) {
+  const { text, problem } = await send({ path });
+  if (problem) return alert(problem.detail ?? problem.title);
+  const href = URL.createObjectURL(new Blob([text]));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), RENEW_MS);
 }
 
 /** Gets `path`, unless it is empty, and again whenever `version` changes. */

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from "./vendor/hooks.js";
 import htm from "./vendor/htm.js";
 import { capital, curl, most } from "./format.js";
 import { send } from "./live.js";
+import { token } from "./token.js";
 
 export const html = htm.bind(h);
 
@@ -105,7 +106,7 @@ export const Legend = ({ items }) => html`<ul class="legend">
 </ul>`;
 
 export function Curl({ request }) {
-  const line = curl(location.origin, request);
+  const line = curl(location.origin, request, Boolean(token));
   const [copied, setCopied] = useState();
   const copy = () => navigator.clipboard.writeText(line).then(() => setCopied(line), () => {});
   return html`<div class="row">

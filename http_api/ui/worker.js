@@ -4,12 +4,14 @@
 const TOPICS_PER_STREAM = 24;
 const SILENCE_MS = 6000;
 const RETRY_MS = 1000;
+const RETRY_REFUSED_MS = 10000;
 /** A tab repeats its topics more often than this, unless it has crashed. */
 const TAB_TIMEOUT_MS = 15000;
 
 const tabs = new Map();
 const latest = new Map();
-let sources = [];
+let streams = new AbortController();
+let headers = {};
 let subscribed = "";
 let lostSince = null;
 let timer;
@@ -26,18 +28,39 @@ function after(millis, action) {
 }
 
 function fail() {
-  sources.forEach((source) => source.close());
+  streams.abort();
   setLost(lostSince ?? Date.now());
   after(RETRY_MS, connect);
 }
 
-function receive({ data }) {
-  setLost(null);
-  after(SILENCE_MS, fail);
-  if (!data) return refresh();
-  const event = JSON.parse(data);
+function publish(event) {
   latest.set(event.topic, event);
   for (const [port, { topics }] of tabs) if (topics.includes(event.topic)) port.postMessage(event);
+}
+
+function receive(data) {
+  setLost(null);
+  after(SILENCE_MS, fail);
+  if (data) publish(JSON.parse(data));
+  else refresh();
+}
+
+/** Reads one stream. `EventSource` cannot send a token. */
+async function follow(topics, signal) {
+  const response = await fetch(`/v1/stream?topics=${encodeURIComponent(topics)}`, { headers, signal });
+  if ([401, 403].includes(response.status)) {
+    const body = await response.json();
+    topics.forEach((topic) => publish({ topic, status: response.status, body }));
+    setLost(null);
+    return after(RETRY_REFUSED_MS, connect);
+  }
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = "", chunk; response.ok && !(chunk = await reader.read()).done; ) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop();
+    for (const line of lines) if (line.startsWith("data:")) receive(line.slice(5));
+  }
+  throw new Error("the stream has ended");
 }
 
 function wanted() {
@@ -47,15 +70,13 @@ function wanted() {
 
 function connect() {
   const topics = wanted();
-  sources.forEach((source) => source.close());
-  [sources, subscribed] = [[], topics.join()];
+  streams.abort();
+  [streams, subscribed] = [new AbortController(), topics.join()];
+  const { signal } = streams;
   for (const topic of latest.keys()) if (!topics.includes(topic)) latest.delete(topic);
   clearTimeout(timer);
   while (topics.length) {
-    const source = new EventSource(`/v1/stream?topics=${encodeURIComponent(topics.splice(0, TOPICS_PER_STREAM))}`);
-    for (const name of ["message", "alive"]) source.addEventListener(name, receive);
-    source.onerror = fail;
-    sources.push(source);
+    follow(topics.splice(0, TOPICS_PER_STREAM), signal).catch(() => signal.aborted || fail());
     after(SILENCE_MS, fail);
   }
 }
@@ -65,7 +86,8 @@ function refresh() {
 }
 
 function serve(port) {
-  port.onmessage = ({ data: topics }) => {
+  port.onmessage = ({ data: { topics, authorization } }) => {
+    headers = authorization;
     const added = topics.filter((topic) => !tabs.get(port)?.topics.includes(topic));
     tabs.set(port, { topics, seen: Date.now() });
     port.postMessage({ lostSince });

@@ -14,9 +14,11 @@ use troupe_actors::node::{RegionService, SharedDirectory};
 use troupe_actors::runtime::cell::{ActorBehavior, Cx, Delivery, Message, ReplyTo};
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
-use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
+use troupe_actors::transport::tls::authority::{self, Holder};
+use troupe_types::pd::access::AccessReply;
+use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
-use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term, codec};
+use troupe_types::{Code, RegionEpoch, SYSTEM_REGION, StoreId, Term, UnixMillis, codec};
 
 /// The tokens of the two timers.
 const TICK: u64 = 0;
@@ -185,7 +187,7 @@ impl PdActor {
             }
             Output::Reply { id, result } => {
                 if let Some(reply) = self.waiting.remove(&id) {
-                    reply.send(result);
+                    reply.send(result.and_then(|reply| signed(reply, cx.env().clock.unix())));
                 }
             }
             Output::RequestReport { store, target } => {
@@ -254,6 +256,17 @@ impl PdActor {
             });
         }
     }
+}
+
+/// Signs the certificate in `reply`, if it has one. The authority's key goes no further than this.
+fn signed(reply: PdReply, now: UnixMillis) -> PdResult {
+    let PdReply::Access(AccessReply::Unsigned { authority, node, key, lifetime }) = reply else {
+        return Ok(reply);
+    };
+    let chain =
+        authority::sign(&authority, Holder::Node(&key.hosts), &key.public_key, (now, lifetime));
+    let chain = chain.map_err(|detail| PdError::Refused { code: Code::BadParameter, detail })?;
+    Ok(PdReply::Access(AccessReply::Certificate { node, chain, authority: authority.certificate }))
 }
 
 impl ActorBehavior for PdActor {

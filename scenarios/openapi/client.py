@@ -3,9 +3,11 @@
 Usage: python3 client.py URL, with the package troupe_client in PYTHONPATH.
 """
 
+import os
+import ssl
 import sys
 
-from troupe_client import Client
+from troupe_client import AuthenticatedClient
 from troupe_client.api.kv import kv_batch_get, kv_scan_post
 from troupe_client.api.txn import txn, txns_begin, txns_commit, txns_ops
 from troupe_client.models import (
@@ -27,6 +29,8 @@ from troupe_client.models import (
     ValueIs,
 )
 from troupe_client.types import UNSET
+
+TLS = ssl.create_default_context(cafile=os.path.join(os.environ["TROUPE_CERTS"], "ca.crt"))
 
 
 def one_request(client):
@@ -77,7 +81,7 @@ def step_by_step(client):
     assert [item.missing for item in found.items] == [UNSET, True], found
 
 
-with Client(base_url=sys.argv[1]) as connection:
+with AuthenticatedClient(base_url=sys.argv[1], token=os.environ["TROUPE_TOKEN"], verify_ssl=TLS) as connection:
     one_request(connection)
     other_branch(connection)
     step_by_step(connection)

@@ -27,6 +27,8 @@ pub enum Exit {
     Committed = 9,
     /// Reading or writing a file failed, or stored data is corrupt.
     InputOutput = 74,
+    /// The credentials are missing or invalid, or the user lacks permission.
+    Denied = 77,
     /// The configuration is invalid.
     Config = 78,
     /// Stopped by Ctrl-C.
@@ -59,7 +61,6 @@ impl Exit {
             | Code::BadConsistency
             | Code::BadParameter
             | Code::BadHost
-            | Code::Unauthenticated
             | Code::IdempotencyUnsupported
             | Code::ConfirmationNeeded
             | Code::MethodNotAllowed
@@ -86,7 +87,9 @@ impl Exit {
             | Code::CommitTsExpired
             | Code::TxnRolledBack
             | Code::IdempotentInProgress => Self::Conflict,
+            Code::Unauthenticated | Code::Forbidden | Code::PrefixForbidden => Self::Denied,
             Code::ServerBusy
+            | Code::RateLimited
             | Code::RegionUnavailable
             | Code::NoQuorum
             | Code::DiskFull
@@ -106,6 +109,7 @@ impl Exit {
 
     fn of_status(status: u16) -> Self {
         match status {
+            401 | 403 => Self::Denied,
             404 | 410 => Self::NotFound,
             409 | 412 => Self::Conflict,
             408 | 429 | 503 => Self::Unavailable,

@@ -7,6 +7,7 @@
 //! | [`kv`] | `troupe kv`: keys and values |
 //! | [`txn`] | `troupe txn`: transactions |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
+//! | [`auth`], `certs` | `troupe auth` and `join-token`; `troupe init` and `cert` |
 //! | [`top`] | `troupe top`: live figures in the terminal |
 //! | [`debug`], [`profile`] | `troupe debug`: recordings and profiles; the sampling behind profiles |
 //! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
@@ -20,7 +21,9 @@
 //!
 //! Data goes to stdout; progress and diagnostics go to stderr.
 pub mod api;
+pub mod auth;
 pub mod boot;
+mod certs;
 pub mod cli;
 pub mod clock;
 pub mod ctl;
@@ -29,7 +32,6 @@ pub mod demo;
 pub mod doctor;
 mod error;
 pub mod exit;
-mod files;
 pub mod kv;
 pub mod lease;
 pub mod logs;
@@ -63,7 +65,12 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
             sys::create_private_files();
             Ok(demo::run(args.into()))
         }
-        Command::Init(args) => files::init(&args).map(|()| ExitCode::SUCCESS),
+        Command::Init(args) => privately(|| certs::init(&args)),
+        Command::Cert(command) => privately(|| certs::run(&cli.client, &command)),
+        Command::JoinToken(args) => in_runtime(auth::join_token(&cli.client, &args)),
+        Command::Auth(command) => in_runtime(auth::run(&cli.client, &command)),
+        Command::SampleConfig => output::write_stdout(troupe_config::sample::sample().as_bytes())
+            .map(|()| ExitCode::SUCCESS),
         Command::Kv(args) => in_runtime(kv::run(&cli.client, &args)),
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
@@ -74,6 +81,11 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),
     }
+}
+
+fn privately(write_files: impl FnOnce() -> Result<(), CliError>) -> Result<ExitCode, CliError> {
+    sys::create_private_files();
+    write_files().map(|()| ExitCode::SUCCESS)
 }
 
 fn in_runtime(work: impl Future<Output = Result<(), CliError>>) -> Result<ExitCode, CliError> {

@@ -2,17 +2,30 @@
 use crate::boot::BootConfig;
 use crate::cli::StartArgs;
 use crate::error::CliError;
-use crate::{boot, logs};
-use std::path::Path;
+use crate::{boot, certs, logs};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use troupe_config::{Config, Layers};
+use troupe_actors::transport::tls::{Certificate, host_of};
+use troupe_config::{Config, Layers, Origin};
+use troupe_http_api::json::joining::JoinToken;
+
+pub(crate) const HTTP_PORT: u16 = 20180;
+const GRPC_PORT: u16 = 20160;
 
 /// Runs a node until it receives a stop signal.
 ///
 /// # Errors
 /// Fails if the configuration is invalid or logging cannot be set up.
 pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
-    let boot = BootConfig::load(layers(args, std::env::vars())?)?;
+    let invalid = || {
+        CliError::Usage(
+            "--token is not a join token; copy all of it from `troupe join-token`".to_owned(),
+        )
+    };
+    let token =
+        args.token.as_deref().map(|text| JoinToken::parse(text).ok_or_else(invalid)).transpose()?;
+    let boot = BootConfig::load(layers(args, std::env::vars())?, token)?;
     if args.check_config {
         eprintln!("troupe: the configuration is valid");
         return Ok(ExitCode::SUCCESS);
@@ -39,7 +52,68 @@ pub fn layers(
     }
     file_and_environment(&mut layers, args.config.as_deref(), environment)?;
     flags(&mut layers, args)?;
+    implied_by_certificate(&mut layers, args.token.is_some())?;
     Ok(layers)
+}
+
+/// Lets a node that has a certificate in its data directory, or is about to get one, start without
+/// further options. Sets only what the user has not.
+fn implied_by_certificate(layers: &mut Layers, has_token: bool) -> Result<(), CliError> {
+    let loaded = layers.clone().load()?;
+    let node = &loaded.config.node;
+    let Some(data) = node.data.first() else { return Ok(()) };
+    let folder = node.certs.as_ref().map_or_else(|| certs::of_node(data), PathBuf::from);
+    let pem = std::fs::read(folder.join("node.crt")).ok();
+    let seed = loaded.config.cluster.join.first();
+    if has_token && seed.is_none() {
+        return Err(CliError::Usage("--token needs --join with the address of a node".to_owned()));
+    }
+    if !has_token && pem.is_none() && folder.join("ca.crt").exists() {
+        return Err(CliError::Usage(format!(
+            "{}/node.crt is missing; {}",
+            folder.display(),
+            certs::HOW_TO_REPLACE
+        )));
+    }
+    if !has_token && (node.certs.is_some() || pem.is_none()) {
+        return Ok(());
+    }
+    let origin = if pem.is_some() { "certs/node.crt" } else { "--token" };
+    let is_default = |key| loaded.origin(key) == Origin::Default;
+    if node.certs.is_none() {
+        layers.flag(origin, "node.certs", &folder.display().to_string())?;
+    }
+    let ports = [
+        ("node.http-address", "node.advertise-http", HTTP_PORT, node.reachable_http()),
+        ("node.grpc-address", "node.advertise-grpc", GRPC_PORT, node.reachable_grpc()),
+    ];
+    let chosen = ports
+        .iter()
+        .filter(|(listen, advertise, ..)| !is_default(listen) || !is_default(advertise));
+    let chosen =
+        chosen.filter_map(|(.., address)| Some(host_of(address)?.to_str().into_owned())).next();
+    let certified = || Certificate::from_pem(pem.as_deref()?)?.key.hosts.first().cloned();
+    let routed = || Some(certs::own_address(seed?).ok()?.to_string());
+    let unknown = || {
+        CliError::Usage(
+            "cannot find this node's own address; check --join, or pass --http".to_owned(),
+        )
+    };
+    let host = chosen.or_else(certified).or_else(routed).ok_or_else(unknown)?;
+    for (listen, advertise, port, _) in ports.into_iter().filter(|(listen, ..)| is_default(listen))
+    {
+        // A name may resolve to a loopback address on its own machine.
+        let is_local = is_default(advertise) && host.parse::<IpAddr>().is_ok();
+        layers.flag(
+            origin,
+            listen,
+            &certs::address(if is_local { &host } else { "0.0.0.0" }, port),
+        )?;
+        if !is_local && is_default(advertise) {
+            layers.flag(origin, advertise, &certs::address(&host, port))?;
+        }
+    }
+    Ok(())
 }
 
 /// Applies the file and environment layers, which all commands that read a configuration share.
@@ -72,9 +146,13 @@ fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {
         }
     }
     let data = args.data.iter().map(|path| path.display().to_string()).collect::<Vec<_>>();
+    let with_port = |seed: &str| {
+        if seed.contains(':') { seed.to_owned() } else { certs::address(seed, HTTP_PORT) }
+    };
+    let join = args.join.iter().flat_map(|list| list.split(',')).map(with_port).collect();
     let lists = [
         ("--data", "node.data", &data),
-        ("--join", "cluster.join", &args.join),
+        ("--join", "cluster.join", &join),
         ("--label", "node.labels", &args.label),
     ];
     for (flag, key, values) in lists {

@@ -253,15 +253,15 @@ fn show_curl_sends_nothing() {
 }
 
 #[test]
-fn init_writes_a_file_that_start_accepts_and_does_not_overwrite() {
+fn sample_config_prints_a_file_that_start_accepts() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("troupe.toml");
     let path = file.to_str().unwrap();
-    assert_eq!(code(&troupe(&["init", path])), 0);
+    let output = troupe(&["sample-config"]);
+    assert_eq!(code(&output), 0);
+    std::fs::write(&file, output.stdout).unwrap();
     assert_eq!(code(&troupe(&["start", "--config", path, "--check-config"])), 0);
     assert_eq!(code(&troupe(&["ctl", "config", "check", path])), 0);
-    assert_eq!(code(&troupe(&["init", path])), 74);
-    assert_eq!(code(&troupe(&["init", path, "--force"])), 0);
 }
 
 #[test]

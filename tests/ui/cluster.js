@@ -40,6 +40,10 @@ export class Cluster {
     return this;
   }
 
+  /** Runs `troupe auth` as the administrator of a cluster with `--tls`, and returns its output. */
+  auth = (...args) =>
+    execFileSync(process.env.TROUPE_BIN, ["--url", this.url, "--certs", path.join(this.#folder, "data/certs"), "auth", ...args], { encoding: "utf8" }).trim();
+
   async request(method, path, body, headers) {
     const response = await fetch(this.url + path, { method, headers, body: typeof body === "object" ? JSON.stringify(body) : body });
     return Object.assign(await response.json(), { response });

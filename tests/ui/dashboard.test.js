@@ -15,7 +15,7 @@ const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement
 
 let browser;
 let complaints = [];
-before(async () => (browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" })));
+before(async () => (browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--ignore-certificate-errors"] })));
 after(() => browser.close());
 afterEach(async () => {
   await Promise.all(browser.contexts().map((context) => context.close()));
@@ -25,7 +25,7 @@ afterEach(async () => {
 });
 
 async function newWindow({ width = 1440, colorScheme = "light" } = {}) {
-  const context = await browser.newContext({ viewport: { width, height: 700 }, colorScheme });
+  const context = await browser.newContext({ viewport: { width, height: 700 }, colorScheme, ignoreHTTPSErrors: true });
   context.on("console", (message) => ["error", "warning"].includes(message.type()) && complaints.push(message.text()));
   context.on("weberror", (error) => complaints.push(error.error().stack));
   return context;
@@ -307,6 +307,30 @@ describe("a shop on three nodes", () => {
     await page.getByRole("button", { name: "● Live" }).waitFor();
     cluster.signal(2, "SIGKILL");
     await page.getByText("Some figures have not been updated since").waitFor();
+  });
+});
+
+describe("a cluster with TLS", () => {
+  const cluster = new Cluster();
+  before(() => cluster.start("--tls"));
+  after(() => cluster.stop());
+
+  test("a tab signs in with a token, and is signed out once that is revoked", async () => {
+    const page = await (await newWindow()).newPage();
+    const signIn = async (token) => {
+      await page.getByLabel("Token").fill(token);
+      await page.getByRole("button", { name: "Sign in" }).click();
+    };
+    await page.goto(`${cluster.url}/ui/#/regions`);
+    await signIn("troupe_wrong");
+    await page.getByText("The token is unknown").waitFor();
+    await picture(page, "sign-in");
+    await signIn(cluster.auth("token", "create", "admin"));
+    await page.waitForSelector("main table");
+    assert.deepEqual(await page.context().cookies(), []);
+    cluster.auth("token", "revoke", JSON.parse(cluster.auth("token", "list", "-o", "json")).items[0].id);
+    await heading(page, "Sign in");
+    complaints = complaints.filter((text) => !text.includes("status of 401"));
   });
 });
 

@@ -97,6 +97,9 @@ codes! {
     TxnCommitted = "TXN_COMMITTED",
     OperatorRunning = "OPERATOR_RUNNING",
     Unauthenticated = "UNAUTHENTICATED",
+    Forbidden = "FORBIDDEN",
+    PrefixForbidden = "PREFIX_FORBIDDEN",
+    RateLimited = "RATE_LIMITED",
 }
 
 impl Code {
@@ -119,6 +122,9 @@ impl Code {
             Self::BadParameter => "A parameter has an invalid value",
             Self::BadHost => "The request's Host or Origin is not allowed",
             Self::Unauthenticated => "The client has not proved who it is",
+            Self::Forbidden => "The user may not do this",
+            Self::PrefixForbidden => "The user has no permission for these keys",
+            Self::RateLimited => "The client has reached one of its limits",
             Self::IdempotencyUnsupported => "This operation does not support Idempotency-Key",
             Self::ConfirmationNeeded => "This operation requires explicit confirmation",
             Self::KeyNotFound => "The key does not exist",
@@ -182,6 +188,8 @@ impl Code {
             | Self::BadParameter
             | Self::BadHost
             | Self::Unauthenticated
+            | Self::Forbidden
+            | Self::PrefixForbidden
             | Self::IdempotencyUnsupported
             | Self::ConfirmationNeeded
             | Self::KeyNotFound
@@ -212,6 +220,7 @@ impl Code {
             | Self::TxnCommitted
             | Self::IdempotentInProgress => Class::Conflict,
             Self::ServerBusy
+            | Self::RateLimited
             | Self::RegionUnavailable
             | Self::NoQuorum
             | Self::DiskFull

@@ -17,10 +17,12 @@
 //! | [`txn`] | transactions: commands, locks, rows, safe points, interactive transactions |
 //! | [`error`] | error classes, stable codes, region errors |
 //! | [`pd`] | Placement Driver requests and replies |
+//! | [`access`] | users, roles and tokens, and what they allow |
 //! | [`raft_message`] | Raft messages between Stores |
 //! | [`trace`] | trace context carried by messages |
 //! | [`footprint`] | memory use estimates |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
+pub mod access;
 pub mod check;
 pub mod codec;
 pub mod command;

@@ -10,6 +10,7 @@ use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
+pub mod access;
 mod ranges;
 pub mod rules;
 pub mod schedule;
@@ -388,6 +389,8 @@ pub enum PdRequest {
     Schedule(Box<schedule::ScheduleRequest>),
     /// Gives a page of the leader's routes to a node that may succeed it. Returns [`PdReply::Done`].
     CopyRoutes { regions: Vec<Region> },
+    /// Returns [`PdReply::Access`].
+    Access(Box<access::AccessRequest>),
 }
 
 impl PdRequest {
@@ -396,6 +399,7 @@ impl PdRequest {
     pub fn is_change(&self) -> bool {
         match self {
             Self::Schedule(request) => request.is_change(),
+            Self::Access(request) => request.is_change(),
             Self::AddOperator { .. }
             | Self::DrainStore { .. }
             | Self::UndrainStore { .. }
@@ -510,6 +514,7 @@ pub enum PdReply {
     /// All rules, ordered by prefix.
     KeepTogether(Vec<KeepTogether>),
     Schedule(schedule::ScheduleReply),
+    Access(access::AccessReply),
 }
 
 /// An error from PD.

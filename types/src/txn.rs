@@ -132,6 +132,13 @@ pub struct LockInfo {
     pub secondaries: Vec<Key>,
 }
 
+impl LockInfo {
+    /// Returns every key that the lock names.
+    pub fn keys_mut(&mut self) -> impl Iterator<Item = &mut Key> {
+        [&mut self.key, &mut self.primary].into_iter().chain(&mut self.secondaries)
+    }
+}
+
 /// Returns whether a transaction's TTL has elapsed at the oracle timestamp `now`. Both the sender
 /// and the executor of a status check must use this rule; if they disagreed, they would loop.
 ///

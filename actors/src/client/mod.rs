@@ -5,7 +5,9 @@
 //! | [`kv_service`] | one function per command; routing, retries and the transaction coordinator |
 //! | [`txn_session`] | interactive transactions, one actor each |
 //! | [`pd_client`] | locates and calls the PD leader |
+//! | [`access`] | credentials, permissions and limits of users |
 //! | [`memory`] | memory limits for requests |
+pub mod access;
 pub mod kv_service;
 pub mod memory;
 pub mod pd_client;

@@ -15,6 +15,7 @@
 
 mod authority;
 mod clock;
+mod damage;
 mod engine;
 mod faults;
 mod replicas;
@@ -24,6 +25,7 @@ mod workers;
 
 pub use authority::{Authority, Holder};
 pub use clock::{PausedClock, run, run_with, until};
+pub use damage::{Edit, damaged};
 pub use engine::{FaultyEngine, InjectedFailure};
 pub use faults::PlantedPanics;
 pub use replicas::{create_replicas, executor};

@@ -38,7 +38,7 @@ const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
 #[derive(Clone)]
 pub struct Remote {
     address: Option<SocketAddr>,
-    certificate: Option<Certificate>,
+    certificate: Option<Arc<Certificate>>,
 }
 
 impl Connected for Stream {

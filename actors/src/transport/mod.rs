@@ -45,6 +45,7 @@ pub use link::actor::LinkParts;
 pub use options::{LinkOptions, ServerOptions, TransportOptions};
 pub use port::{OutgoingSnapshot, Transport, TransportError};
 pub use runtime::{Identity, NetRuntime};
+pub(crate) use sender::REVOKED;
 pub use sender::wrong_host;
 pub use server::{ServerHandle, ServerParts, serve};
 pub use tls::Tls;

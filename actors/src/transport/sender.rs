@@ -2,9 +2,15 @@
 //! advertises, which its certificate must name.
 use super::tls::Certificate;
 use crate::node::Directory;
+use std::sync::Arc;
+use troupe_types::pd::access::AccessRequest;
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{NodeInfo, PdRequest};
 use troupe_types::{NodeId, StoreId};
+
+/// Says why a removed node is refused.
+pub(crate) const REVOKED: &str =
+    "the certificate belongs to a node that was removed from the cluster";
 
 /// The sender of a request.
 #[derive(Clone, Debug)]
@@ -12,7 +18,7 @@ pub(super) enum Sender {
     /// This node does not use TLS, so it cannot check.
     Unchecked,
     /// A node that has no id yet, and may only ask to join.
-    Joining(Certificate),
+    Joining(Arc<Certificate>),
     Member {
         node: NodeInfo,
         stores: Vec<StoreId>,
@@ -22,11 +28,14 @@ pub(super) enum Sender {
 impl Sender {
     /// Checks what the holder of `certificate` says about itself. The error says why it is refused.
     pub(super) fn check(
-        certificate: &Certificate,
+        certificate: &Arc<Certificate>,
         claim: Option<(NodeInfo, Vec<StoreId>)>,
         directory: &Directory,
     ) -> Result<Self, String> {
-        if !certificate.is_of_node() {
+        if certificate.is_revoked {
+            return Err(REVOKED.to_owned());
+        }
+        if !certificate.is_of_node {
             return Err("the certificate is a client's, not a node's".to_owned());
         }
         let Some((node, stores)) = claim else { return Ok(Self::Joining(certificate.clone())) };
@@ -78,6 +87,12 @@ impl Sender {
             }
             (_, PdRequest::Schedule(request)) => match **request {
                 ScheduleRequest::ReportHealth { store, .. } => self.runs(store),
+                _ => true,
+            },
+            (Self::Member { node: own, .. }, PdRequest::Access(request)) => match **request {
+                AccessRequest::Poll { node, .. } | AccessRequest::Renew { node, .. } => {
+                    node == own.id
+                }
                 _ => true,
             },
             (Self::Member { .. }, _) => true,

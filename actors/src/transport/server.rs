@@ -6,6 +6,7 @@ use super::receive_snapshot::{MAX_WAITING, Slots};
 use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
 use super::tls::{Port, Stream, Tls};
+use crate::client::access::{SharedAccess, Strangers};
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
 use crate::runtime::env::Env;
 use std::net::{SocketAddr, TcpListener};
@@ -17,6 +18,9 @@ use tokio::task::JoinSet;
 /// The pause after a failure to accept, usually because the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
+/// How many handshakes per second one address may fail or leave unfinished.
+const STRANGERS_PER_SECOND: u64 = 20;
+
 /// The server's request handlers and settings.
 pub struct ServerParts {
     pub env: Env,
@@ -26,6 +30,8 @@ pub struct ServerParts {
     pub tls: Option<Tls>,
     /// Learns of the nodes that connect.
     pub directory: SharedDirectory,
+    /// Gets the changes to users and roles that other nodes publish.
+    pub access: SharedAccess,
     /// Receives Raft messages and snapshots.
     pub inbox: Arc<dyn RaftInbox>,
     /// Serves forwarded requests.
@@ -107,6 +113,7 @@ pub fn serve(
         tokio::net::TcpListener::from_std(listener)?
     };
     let (options, tls) = (parts.options.clone(), parts.tls.clone());
+    let strangers = Arc::new(Strangers::new(STRANGERS_PER_SECOND, parts.env.clock.clone()));
     let (phase, phases) = watch::channel(Phase::Serving);
     let draining = reached(phases.clone(), Phase::Draining);
     let slots = Arc::new(Slots::new(options.snapshots_in_flight));
@@ -122,7 +129,7 @@ pub fn serve(
         .http2_keepalive_interval(Some(transport.keepalive))
         .http2_keepalive_timeout(Some(transport.keepalive))
         .add_service(Admission::new(service, unverified.clone()));
-    let incoming = incoming(listener, tls, unverified);
+    let incoming = incoming(listener, tls, (strangers, unverified));
     let task = handle.spawn(server.serve_with_incoming_shutdown(incoming, draining));
     Ok(ServerHandle { address, phase, task })
 }
@@ -131,15 +138,24 @@ pub fn serve(
 fn incoming(
     listener: tokio::net::TcpListener,
     tls: Option<Tls>,
-    unverified: Arc<UnverifiedConnections>,
+    (strangers, unverified): (Arc<Strangers>, Arc<UnverifiedConnections>),
 ) -> impl futures::Stream<Item = std::io::Result<Stream>> {
-    let open = move |socket: tokio::net::TcpStream, from| {
-        let added = socket.set_nodelay(true).and_then(|()| unverified.add(&socket));
-        let (tls, unverified) = (tls.clone(), unverified.clone());
+    let open = move |socket: tokio::net::TcpStream, from: SocketAddr| {
+        let is_added = (tls.is_none() || strangers.admit(from.ip()))
+            && socket.set_nodelay(true).and_then(|()| unverified.add(&socket)).is_ok();
+        let (tls, strangers, unverified) = (tls.clone(), strangers.clone(), unverified.clone());
         async move {
-            added.ok()?;
+            let socket = is_added.then_some(socket)?;
             let Some(tls) = tls else { return Some(Stream::from(socket)) };
-            tls.accept(socket, Port::Nodes).await.inspect_err(|_| unverified.remove(from)).ok()
+            let stream = tls
+                .accept(socket, Port::Nodes)
+                .await
+                .inspect_err(|_| unverified.remove(from))
+                .ok()?;
+            if stream.certificate().is_some_and(|it| it.is_of_node && !it.is_revoked) {
+                strangers.forgive(from.ip());
+            }
+            Some(stream)
         }
     };
     futures::stream::unfold((listener, JoinSet::new(), open), |mut state| async move {

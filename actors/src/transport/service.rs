@@ -18,11 +18,12 @@ use tonic::{Request, Response, Status, Streaming};
 use troupe_types::codec;
 use troupe_types::command::{ReadCommand, SMALL_READ};
 use troupe_types::error::{BusyReason, RegionError};
-use troupe_types::pd::{PdError, PdRequest, PdResult};
+use troupe_types::pd::access::AccessRequest;
+use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
 use troupe_types::support::SupportRequest;
 use troupe_types::txn::session::SessionRequest;
-use troupe_types::{Moment, StoreId, TraceTags};
+use troupe_types::{Code, Moment, StoreId, TraceTags};
 
 /// The request handlers, shared by all connections.
 #[derive(Clone)]
@@ -371,8 +372,30 @@ impl NodeService {
             let answer: PdResult = Err(PdError::Unavailable { why });
             return Ok(proto::PdAnswer { answer: wire::to_bytes(&answer) });
         }
-        let answer = self.parts.pd.call(request, self.deadline(call.timeout_us)).await;
+        let answer = match self.answer_here(&request) {
+            Some(answer) => answer,
+            None => self.parts.pd.call(request, self.deadline(call.timeout_us)).await,
+        };
         Ok(proto::PdAnswer { answer: wire::to_bytes(&answer) })
+    }
+
+    /// Answers the requests that must not reach PD.
+    fn answer_here(&self, request: &PdRequest) -> Option<PdResult> {
+        let PdRequest::Access(request) = request else { return None };
+        match &**request {
+            AccessRequest::Publish(access) => {
+                self.parts.access.advance(access.clone());
+                Some(Ok(PdReply::Done))
+            }
+            // A planted authority would outlast a switch to TLS, or the replacement of a stolen key.
+            AccessRequest::SetAuthority(authority)
+                if !self.parts.tls.as_ref().is_some_and(|tls| tls.trusts(authority)) =>
+            {
+                let detail = "the authority is not in ca.crt on PD's leader".to_owned();
+                Some(Err(PdError::Refused { code: Code::Forbidden, detail }))
+            }
+            _ => None,
+        }
     }
 }
 

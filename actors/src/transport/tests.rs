@@ -38,6 +38,7 @@ use troupe_types::{
 
 mod abandoned;
 mod certificates;
+mod fuzz;
 mod non_members;
 mod raft;
 mod requests;
@@ -210,6 +211,7 @@ impl Net {
             identity: identity(theirs, node(2, ""), 2),
             tls: tls_there,
             directory: directory_there.clone(),
+            access: crate::client::access::SharedAccess::default(),
             inbox: there.clone(),
             regions: there.clone(),
             pd: there.clone(),

@@ -21,6 +21,9 @@ section! {
         /// Memory for recording the last steps of all Region replicas on a node, so that they can be
         /// replayed. Such recordings contain keys and values. 0 turns them off.
         recorder_bytes: ByteSize = ByteSize::mib(64),
+        /// A node with TLS makes those recordings only if this is set. Otherwise it records only the
+        /// names and times of inputs.
+        record_data: bool = false,
         /// Number of trace spans that a node keeps; the oldest are overwritten. 0 keeps none.
         trace_spans: usize = 65_536,
         /// Trace one in this many requests, and a few more each second while some are slow. 0 traces

@@ -89,6 +89,10 @@ section! {
         /// is idle or whose client has stalled for a second. If all are busy, 16 more are accepted,
         /// 4 per address; beyond that, only `/livez`, `/readyz` and `/metrics` are served.
         max_connections: usize = 1024,
+        /// With TLS: how many connections and requests per second one address may make without valid
+        /// credentials. Ten seconds' worth may arrive at once. 0 means no limit; use that if all clients
+        /// come through one proxy.
+        anonymous_per_second: u64 = 50,
         /// How long an idle connection stays open.
         #[serde(with = "crate::units::duration")]
         keep_alive: Duration = Duration::from_secs(15),

@@ -25,8 +25,9 @@ section! {
         /// Location labels, such as `{ zone = "a", rack = "7" }`. Replicas are spread by the labels in
         /// `schedule.location-labels`, and placement rules can refer to any label.
         labels: BTreeMap<String, String> = BTreeMap::new(),
-        /// Directory with `ca.crt`, `node.crt` and `node.key`. If set, both ports use TLS and require
-        /// a certificate from that authority. The files are reloaded when they change.
+        /// Directory with `ca.crt`, `node.crt` and `node.key`. If set, both ports use TLS, and clients
+        /// must sign in. If empty, `certs` in the first data directory is used if it holds a certificate.
+        /// The files are reloaded when they change.
         #[serde(with = "crate::units::empty_is_none")]
         certs: Option<String> = None,
         /// Allow addresses that other machines can reach, without `certs`. Anyone who can connect can

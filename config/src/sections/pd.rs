@@ -23,5 +23,9 @@ section! {
         /// an extra second per 8 MiB.
         #[serde(with = "crate::units::duration")]
         operator_timeout: Duration = Duration::from_secs(600),
+        /// Lifetime of the certificates that the cluster's own authority issues to nodes. A node renews
+        /// its certificate after a third of this time. 10s to 365d.
+        #[serde(with = "crate::units::duration")]
+        certificate_lifetime: Duration = Duration::from_secs(90 * 24 * 3600),
     }
 }

@@ -10,7 +10,7 @@ fn the_status_matches_the_class() {
     for code in Code::ALL {
         let status = status_of(code);
         let fits = match code.class() {
-            Class::Retry => matches!(status.as_u16(), 408 | 503 | 504),
+            Class::Retry => matches!(status.as_u16(), 408 | 429 | 503 | 504),
             Class::Conflict => matches!(status.as_u16(), 409 | 410 | 412),
             Class::BadInput => status.is_client_error() || code == Code::NotSupported,
             Class::Unknown => matches!(status.as_u16(), 500 | 504),
@@ -41,7 +41,7 @@ fn statuses_match_the_published_table() {
             "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY BAD_PARAMETER IDEMPOTENCY_UNSUPPORTED",
         ),
         (401, "UNAUTHENTICATED"),
-        (403, "CONFIRMATION_NEEDED"),
+        (403, "CONFIRMATION_NEEDED FORBIDDEN PREFIX_FORBIDDEN"),
         (
             404,
             "KEY_NOT_FOUND REGION_NOT_FOUND STORE_NOT_FOUND NOT_FOUND TXN_NOT_FOUND LEASE_NOT_FOUND",
@@ -57,6 +57,7 @@ fn statuses_match_the_published_table() {
         (413, "TOO_LARGE"),
         (421, "BAD_HOST"),
         (422, "NOT_UTF8 NOT_AN_INTEGER IDEMPOTENCY_MISMATCH"),
+        (429, "RATE_LIMITED"),
         (500, "INTERNAL ACTOR_CRASHED CORRUPTION"),
         (501, "NOT_SUPPORTED"),
         (

@@ -2,10 +2,11 @@
 //!
 //! Each `Kv-…` header has an equivalent query parameter for browsers, which takes precedence.
 use crate::error::Problem;
-use crate::gate::RequestContext;
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::{Body, BodyKind};
+use crate::gate::connection::Connection;
 use crate::gate::traceparent::TraceParent;
+use crate::gate::{RequestContext, audit, auth};
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, hex64, not_one_of, shortened, unknown};
 use crate::routes::operation::{Param, ParamType};
@@ -19,7 +20,9 @@ use futures::future::{Either, LocalBoxFuture, Ready, ready};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, Staleness};
 use troupe_actors::runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_config::units::duration;
@@ -57,6 +60,7 @@ pub struct Call {
     pub query: Query,
     /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
+    connection: Weak<Connection>,
     timeout: Duration,
     /// `None` stands for `stale`.
     consistency: Option<Consistency>,
@@ -67,6 +71,8 @@ impl Call {
         let (state, context) = (state_of(request), context_of(request));
         let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
         let placed = placed.ok_or_else(|| Problem::internal("the handler has no operation"))?;
+        auth::authorize(&state, &context.credential, placed.operation)?;
+        context.audit.replace(audit::Pending::begin(&state, request, &context, placed.operation));
         let query = read_query(request.query_string(), placed.operation)?;
         check_param_types(&query, placed.operation)?;
         check_headers(request.headers())?;
@@ -84,21 +90,39 @@ impl Call {
             Some((trace, open))
         }));
         context.admitted.set(state.parts.env.now());
-        Ok(Self { state, context, query, writes: placed.operation.writes, timeout, consistency })
+        let connection = request.conn_data().map_or_else(Weak::new, Arc::downgrade);
+        Ok(Self {
+            state,
+            context,
+            query,
+            connection,
+            writes: placed.operation.writes,
+            timeout,
+            consistency,
+        })
     }
 
     /// Creates a call to a read-only `operation` that the node makes on behalf of a stream.
     pub(crate) fn internal(
         state: &web::Data<HttpState>,
-        operation: &Operation,
-        query: &str,
+        credential: Credential,
+        (operation, query): (&Operation, &str),
         timeout: Duration,
     ) -> Result<Self, Problem> {
         let query = read_query(query, operation)?;
         check_param_types(&query, operation)?;
-        let context = RequestContext::new(0, state.parts.env.now(), state.admission.admit()?);
+        let context =
+            RequestContext::new(0, state.parts.env.now(), state.admission.admit()?, credential);
         let consistency = Some(Consistency::Leader);
-        Ok(Self { state: state.clone(), context, query, writes: false, timeout, consistency })
+        Ok(Self {
+            state: state.clone(),
+            context,
+            query,
+            connection: Weak::new(),
+            writes: false,
+            timeout,
+            consistency,
+        })
     }
 
     /// Returns the service that executes data requests.
@@ -123,7 +147,42 @@ impl Call {
             consistency: self.consistency.unwrap_or_default(),
             tags,
             memory: self.context.memory.clone(),
+            caller: self.caller(),
         }
+    }
+
+    /// Returns the client with its current permissions, which may change during a long request.
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        auth::caller(&self.state, &self.context.credential).unwrap_or(Caller::Anonymous)
+    }
+
+    /// Returns how long the client must pause to stay within its limits on bytes.
+    pub(crate) fn pause(&self) -> Duration {
+        let Caller::User(account) = self.caller() else { return Duration::ZERO };
+        // Otherwise, once its limits have changed, the bytes would go to a meter that no one reads.
+        if let Some(connection) = self.connection.upgrade() {
+            connection.follow(&account);
+        }
+        account.pause(self.state.parts.env.now())
+    }
+
+    /// Waits until the client is within its limits on bytes. They may be raised meanwhile.
+    pub(crate) async fn pace(&self) -> Result<(), Problem> {
+        let Caller::User(account) = self.caller() else { return Ok(()) };
+        let mut place = None;
+        while let Some(pause) = Some(self.pause()).filter(|pause| !pause.is_zero()) {
+            if place.is_none() {
+                place = Some(account.start_pause()?);
+            }
+            self.state.parts.env.spawner.sleep(pause.min(Duration::from_secs(1))).await;
+        }
+        Ok(())
+    }
+
+    /// Says in the audit log what exactly the request changes. The text must hold no keys or secrets.
+    pub(crate) fn note_for_audit(&self, detail: &str) {
+        self.context.audit.borrow_mut().iter_mut().for_each(|pending| pending.describe(detail));
     }
 
     /// Returns whether the request asks for `consistency=stale`.

@@ -14,8 +14,9 @@ use std::io;
 use std::net::{IpAddr, Shutdown};
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use troupe_actors::client::access::{Account, Exceeded, Seat};
 use troupe_actors::runtime::env::Env;
 use troupe_config::HttpConfig;
 use troupe_types::Moment;
@@ -31,6 +32,9 @@ const MAX_PROBING: usize = 32;
 /// Spare slots for clients that did not cause the overload: in total, and per address.
 const MAX_SPARE: usize = 16;
 const MAX_SPARE_EACH: usize = 4;
+
+/// How much of a refused body is read for a stranger, or for a user with limits.
+const MAX_DISCARDED_BYTES: u64 = 1 << 20;
 
 /// What a connection is waiting for.
 #[derive(Clone, Copy, Debug)]
@@ -63,9 +67,74 @@ pub struct Connection {
     is_extra: bool,
     /// `None` once the connection has been evicted.
     place: Mutex<Option<Slot>>,
+    /// Counts the connection against the limits of the user who sent the latest request.
+    seat: Mutex<Option<Seat>>,
+    /// Bytes that arrived before it was known whose request they belong to.
+    uncharged: AtomicU64,
+    /// Whether the latest request came from a stranger, or from a user with limits.
+    is_limited: AtomicBool,
+    /// A number for the latest valid credential that it has carried; 0 before the first.
+    credential: AtomicU64,
 }
 
 impl Connection {
+    /// Makes `account` the connection's user.
+    pub(super) fn seat(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
+        self.is_limited.store(account.is_some_and(|it| it.is_limited()), Ordering::Relaxed);
+        let mut seat = self.seat.lock();
+        let is_new = seat.as_ref().map(|it| Arc::as_ptr(it.account())) != account.map(Arc::as_ptr);
+        if is_new {
+            *seat = None;
+            *seat = account.map(Seat::take).transpose()?;
+        }
+        let bytes = self.uncharged.swap(0, Ordering::Relaxed);
+        if let Some(account) = account {
+            account.charge_bytes(bytes, self.env.now());
+        }
+        Ok(())
+    }
+
+    /// Moves the connection to a newer version of its user, even if that has no seat left.
+    pub(super) fn follow(&self, account: &Arc<Account>) {
+        if let Some(seat) =
+            self.seat.lock().as_mut().filter(|seat| !Arc::ptr_eq(seat.account(), account))
+        {
+            *seat = Seat::force(account);
+        }
+    }
+
+    pub(super) fn leave_seat(&self) {
+        *self.seat.lock() = None;
+        self.uncharged.store(0, Ordering::Relaxed);
+        self.is_limited.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the rest of a refused body is not worth reading.
+    pub(super) fn has_discarded_enough(&self) -> bool {
+        self.uncharged.load(Ordering::Relaxed) > MAX_DISCARDED_BYTES
+            && self.is_limited.load(Ordering::Relaxed)
+    }
+
+    /// Remembers the number of a valid credential, and returns the previous one.
+    pub(super) fn note_credential(&self, number: u64) -> u64 {
+        self.credential.swap(number, Ordering::Relaxed)
+    }
+
+    /// Charges bytes to the connection's user.
+    pub(super) fn charge(&self, bytes: usize) {
+        if let Some(seat) = &*self.seat.lock() {
+            seat.account().charge_bytes(bytes as u64, self.env.now());
+        }
+    }
+
+    /// Like [`Connection::charge`], for input that may begin the next request.
+    pub(super) fn charge_input(&self, bytes: usize) {
+        match self.is_idle() {
+            true => drop(self.uncharged.fetch_add(bytes as u64, Ordering::Relaxed)),
+            false => self.charge(bytes),
+        }
+    }
+
     /// Returns when the connection became eligible for eviction, or `None` if it is not eligible.
     fn waits_since(&self, phase: Phase, now: Moment) -> Option<Moment> {
         let since = match phase {
@@ -132,6 +201,13 @@ impl Connection {
     }
 }
 
+/// Charges the body of a refused request, which is read and discarded.
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.charge(usize::try_from(self.uncharged.load(Ordering::Relaxed)).unwrap_or(usize::MAX));
+    }
+}
+
 /// A guard held while a handler waits for more of the request body.
 pub(super) struct BodyWait<'a>(&'a Connection);
 
@@ -165,6 +241,11 @@ impl RequestGuard {
     /// Returns whether the connection has no regular slot. It then serves only a probe, and closes.
     pub(super) fn is_last(&self) -> bool {
         self.0.is_extra || self.0.is_evicted()
+    }
+
+    /// Returns whether the connection counts against a user's limit on connections.
+    pub(super) fn has_seat(&self) -> bool {
+        self.0.seat.lock().is_some()
     }
 
     pub(super) fn connection(&self) -> Arc<Connection> {
@@ -233,6 +314,10 @@ impl Connections {
             client,
             is_extra: Arc::ptr_eq(&places, &self.probing),
             place: Mutex::new(Some(place)),
+            seat: Mutex::default(),
+            uncharged: AtomicU64::new(0),
+            is_limited: AtomicBool::new(false),
+            credential: AtomicU64::new(0),
         });
         places.note(now, &connection);
         Ok(connection)

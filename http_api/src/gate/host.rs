@@ -5,6 +5,7 @@
 //! cross-origin request whose response it cannot read, which `Sec-Fetch-Site` or `Origin` reveals.
 //! Programs such as curl send neither of these two headers.
 use crate::error::Problem;
+use crate::json::strict::shortened;
 use actix_web::dev::RequestHead;
 use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderName};
@@ -47,6 +48,7 @@ impl HostRule {
             return Err(Problem::new(Code::BadHost, "the request has no Host header"));
         };
         if !self.is_allowed(host) || head.uri.host().is_some_and(|host| !self.is_allowed(host)) {
+            let host = shortened(host).into_owned();
             let detail = format!(
                 "`{host}` is not an allowed host name; to allow it, add it to http.allowed-hosts"
             );

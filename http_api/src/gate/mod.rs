@@ -1,11 +1,13 @@
 //! The gate: a single middleware that wraps all handlers.
 //!
-//! In order: request id → Host and Origin → certificate → admission → handler (panics caught) → problem rendered
+//! In order: request id → credentials and limits → Host and Origin → admission → handler (panics caught) → problem rendered
 //! → headers and metrics. They are combined because each middleware boxes a future per request.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`host`] | host and origin checks |
+//! | `auth` | who sends a request, and whether they may |
+//! | `audit` | the events of the audit log |
 //! | [`admission`] | requests and bytes in flight |
 //! | [`connection`] | connection timeouts |
 //! | `places` | connection slots and eviction |
@@ -17,6 +19,8 @@
 //! | `record` | latencies, the slow log, and traces to keep or export |
 pub mod admission;
 pub(crate) mod answer;
+pub(crate) mod audit;
+pub(crate) mod auth;
 pub mod body;
 pub mod call;
 pub mod connection;
@@ -49,9 +53,9 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use traceparent::TraceParent;
+use troupe_actors::client::access::Credential;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
-use troupe_actors::transport::tls::Certificate;
 use troupe_types::{Code, Moment, to_millis};
 
 /// Set on every response.
@@ -75,13 +79,25 @@ pub struct RequestContext {
     pub staleness: Cell<Option<std::time::Duration>>,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
+    pub credential: Credential,
+    /// Set by [`call::Call`] if the request is administration.
+    audit: RefCell<Option<audit::Pending>>,
 }
 
 impl RequestContext {
-    fn new(id: u64, started: Moment, memory: Arc<MemoryShare>) -> Rc<Self> {
+    fn new(id: u64, started: Moment, memory: Arc<MemoryShare>, credential: Credential) -> Rc<Self> {
         let (admitted, trace, staleness) =
             (Cell::new(started), RefCell::default(), Cell::default());
-        Rc::new(Self { id, started, admitted, trace, staleness, memory })
+        Rc::new(Self {
+            id,
+            started,
+            admitted,
+            trace,
+            staleness,
+            memory,
+            credential,
+            audit: RefCell::default(),
+        })
     }
 }
 
@@ -98,26 +114,23 @@ pub async fn gate<B: MessageBody + 'static>(
     let (id, started) = (state.next_request(), state.parts.env.now());
     let turn = RequestGuard::begin(&request);
     let is_last = turn.as_ref().is_some_and(RequestGuard::is_last);
-    let memory = match pass(&request, &state, is_last) {
+    let credential = auth::credential(request.request(), &state);
+    let memory = match pass(&request, &state, (id, &credential), is_last) {
         Ok(memory) => memory,
         Err(problem) => {
-            let effect = effect_of(request.request());
-            let mut reply = problem.response(&Hex64(id).to_string(), effect);
-            if is_last {
-                reply.head_mut().set_connection_type(ConnectionType::Close);
+            audit::refusal(&state, request.request(), (id, &credential), &problem);
+            let mut reply = refuse(request.request(), &state, id, &problem);
+            let is_throttled = problem.code == Code::RateLimited;
+            if is_throttled {
+                Box::pin(auth::hold(&state, turn.as_ref())).await;
             }
-            set_hex(reply.headers_mut(), &REQUEST_ID, id);
-            state.metrics.refused(reply.status());
-            let status = reply.status();
-            if let Some(operation) = matched(request.request()).filter(|_| status.is_server_error())
-            {
-                let (took, at) = (std::time::Duration::ZERO, started);
-                Finished { id, operation, status, took, at, trace: None }.record(&state);
+            if is_last || (is_throttled && !turn.as_ref().is_some_and(RequestGuard::has_seat)) {
+                reply.head_mut().set_connection_type(ConnectionType::Close);
             }
             return Ok(request.into_response(reply));
         }
     };
-    let context = RequestContext::new(id, started, memory);
+    let context = RequestContext::new(id, started, memory, credential);
     request.extensions_mut().insert(context.clone());
     let outcome = AssertUnwindSafe(next.call(request)).catch_unwind().await;
     let Ok(response) = outcome else {
@@ -125,7 +138,8 @@ pub async fn gate<B: MessageBody + 'static>(
         state.parts.env.observer.failures.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         return Err(Crashed { id }.into());
     };
-    let mut response = answer::send(render_problem(response?, id), turn, &state, &context);
+    let mut response =
+        answer::send(render_problem(response?, &state, &context), turn, &state, &context);
     finish(&state, &context, &mut response);
     if is_last {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
@@ -137,10 +151,11 @@ pub async fn gate<B: MessageBody + 'static>(
 fn pass(
     request: &ServiceRequest,
     state: &HttpState,
+    client: (u64, &Credential),
     lacks_slot: bool,
 ) -> Result<Arc<MemoryShare>, Problem> {
+    auth::throttle(request.request(), state, client)?;
     state.hosts.check(request.head())?;
-    authenticate(request, state)?;
     if is_probe(request.path()) {
         return Ok(state.admission.memory.share());
     }
@@ -150,14 +165,17 @@ fn pass(
     state.admission.admit()
 }
 
-/// Requires a client certificate if the node uses TLS. The handshake has already verified it.
-fn authenticate(request: &ServiceRequest, state: &HttpState) -> Result<(), Problem> {
-    // Load balancers and kubelets probe without one.
-    let is_open = state.parts.tls.is_none() || matches!(request.path(), "/livez" | "/readyz");
-    if is_open || request.conn_data::<Certificate>().is_some() {
-        return Ok(());
+/// Counts a request that does not reach its handler, and returns the response.
+fn refuse(request: &HttpRequest, state: &HttpState, id: u64, problem: &Problem) -> HttpResponse {
+    let mut reply = problem.response(&Hex64(id).to_string(), effect_of(request));
+    set_hex(reply.headers_mut(), &REQUEST_ID, id);
+    let status = reply.status();
+    state.metrics.refused(status);
+    if let Some(operation) = matched(request).filter(|_| status.is_server_error()) {
+        let (took, at) = (std::time::Duration::ZERO, state.parts.env.now());
+        Finished { id, operation, status, took, at, trace: None }.record(state);
     }
-    Err(Problem::new(Code::Unauthenticated, "this node requires a client certificate"))
+    reply
 }
 
 /// Returns whether `path` is a probe, which must stay reachable on an overloaded node.
@@ -168,13 +186,15 @@ fn is_probe(path: &str) -> bool {
 /// Renders the error of a failed request as a problem that includes the request id.
 fn render_problem<B: MessageBody + 'static>(
     response: ServiceResponse<B>,
-    id: u64,
+    state: &HttpState,
+    &RequestContext { id, ref credential, .. }: &RequestContext,
 ) -> ServiceResponse<BoxBody> {
     let Some(error) = response.response().error() else { return response.map_into_boxed_body() };
     let problem = error.as_error::<Problem>().cloned();
     let problem = problem.unwrap_or_else(|| {
         problem_of_status(error.as_response_error().status_code(), error.to_string())
     });
+    audit::refusal(state, response.request(), (id, credential), &problem);
     let allow = response.headers().get(actix_web::http::header::ALLOW).cloned();
     let effect = effect_of(response.request());
     let mut reply = problem.response(&Hex64(id).to_string(), effect);
@@ -217,6 +237,9 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
     let placed = operation_of(response);
     let total = now.since(context.started);
     let status = response.status();
+    if let Some(pending) = context.audit.take() {
+        pending.end(status);
+    }
     match placed {
         Some(placed) => state.metrics.served(placed.index, status, total),
         None => state.metrics.refused(status),

@@ -16,12 +16,16 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 use troupe_actors::transport::tls::Stream;
 
 const VERSION: &[u8] = b"HTTP/1.";
 /// actix limits only the data of an unread body, but also keeps its chunk framing in memory.
 const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
+/// How long a client that is still sending has to read its refusal.
+const LAST_CHANCE: Duration = Duration::from_secs(1);
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
@@ -34,6 +38,8 @@ pub struct Socket {
     is_flushed: bool,
     /// Whether anything was written since the credit was last renewed.
     has_responded: bool,
+    /// Runs once the node has stopped reading.
+    last_chance: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -46,6 +52,7 @@ impl Socket {
             held_back: Bytes::new(),
             is_flushed: false,
             has_responded: false,
+            last_chance: None,
         }
     }
 
@@ -99,12 +106,17 @@ impl AsyncRead for Socket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.connection.has_discarded_enough() {
+            let timer = this.last_chance.get_or_insert_with(|| Box::pin(sleep(LAST_CHANCE)));
+            return timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         if std::mem::take(&mut this.is_flushed) && this.connection.needs_input() {
             this.renew_credit();
         }
         let (start, is_new_input) = (buf.filled().len(), this.held_back.is_empty());
         if is_new_input {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            this.connection.charge_input(buf.filled().len() - start);
             let end = start + this.credit.spend(&buf.filled()[start..]);
             this.held_back = Bytes::copy_from_slice(&buf.filled()[end..]);
             buf.set_filled(end);
@@ -133,7 +145,9 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.connection.charge(written);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -15,12 +15,15 @@
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
 //! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
+//! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
+pub mod auth;
 pub mod bytes;
 pub mod check;
 pub mod cluster;
 mod decode_error;
 pub mod formats;
 pub mod heat;
+pub mod joining;
 pub mod lines;
 pub mod live;
 pub mod node;

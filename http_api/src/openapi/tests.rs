@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn json() -> Value {
-    serde_json::from_str(&document("1.2.3").to_json().unwrap()).unwrap()
+    serde_json::from_str(&document("1.2.3", true).to_json().unwrap()).unwrap()
 }
 
 #[test]

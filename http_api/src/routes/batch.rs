@@ -2,7 +2,7 @@
 //!
 //! A transactional batch is one transaction. A raw batch is split by Region and can fail in part,
 //! in which case the response lists the keys that failed.
-use super::operation::{Content, Operation, READ, Reply, Verb, schema};
+use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::{ENC, IDEMPOTENCY, MAX_STALENESS};
 use super::txn::TXN_ERRORS;
 use super::{HandlerResult, VERSION, decimal, json, json_rows, json_with};
@@ -35,6 +35,7 @@ const GET: Operation = Operation {
     params: &[ENC, MAX_STALENESS],
     body: BodyKind::Json,
     data: true,
+    audience: Audience::Users,
     route: || web::to(get),
     ..READ
 };
@@ -45,6 +46,7 @@ const PUT: Operation = Operation {
     takes: Content::Json(schema::<PutBody>),
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(put),
     ..READ
 };
@@ -55,6 +57,7 @@ const DELETE: Operation = Operation {
     takes: Content::Json(schema::<KeysBody>),
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(delete),
     ..READ
 };
@@ -64,6 +67,7 @@ const TOUCH: Operation = Operation {
     body: BodyKind::Json,
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(touch),
     ..READ
 };

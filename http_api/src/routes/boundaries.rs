@@ -1,5 +1,7 @@
 //! `/v1/boundaries` and `/v1/keep-together`: where Regions must end, and where they must not.
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
+use super::operation::{
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, json_offloaded, json_rows, ok};
@@ -13,6 +15,7 @@ use crate::json::strict::not_one_of;
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpResponse, web};
+use troupe_types::access::{Level, Need};
 use troupe_types::key::successor;
 use troupe_types::pd::{KeepTogether, PdRequest};
 use troupe_types::{Code, Key, KeyRange};
@@ -71,6 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: RULES,
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/keep-together",
+        audience: Audience::KeyAdmins,
         route: || web::to(rules),
         ..READ
     },
@@ -90,6 +94,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],
         curl: "curl -X PUT localhost:20180/v1/keep-together -d '{\"prefix\":\"user/\",\"delimiter\":\"/\"}'",
         writes: true,
+        audience: Audience::KeyAdmins,
         route: || web::to(set_rule),
         ..READ
     },
@@ -110,6 +115,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::PdUnavailable, Code::BadEncoding, Code::TooLarge],
         curl: "curl -X DELETE 'localhost:20180/v1/keep-together?prefix=user/'",
         writes: true,
+        audience: Audience::KeyAdmins,
         route: || web::to(remove_rule),
         ..READ
     },
@@ -163,16 +169,19 @@ async fn set_rule(call: Call, body: Body) -> HandlerResult {
         return Err(Problem::bad_parameter("prefix", detail));
     }
     let rule = KeepTogether { prefix: space.key(&prefix), delimiter };
+    call.caller().check(Need::Key(Level::Admin, &rule.prefix))?;
     rules_after(&call, PdRequest::SetKeepTogether(rule)).await
 }
 
 async fn remove_rule(call: Call) -> HandlerResult {
     let prefix = stored_key(&call, "prefix")?;
+    call.caller().check(Need::Key(Level::Admin, &prefix))?;
     rules_after(&call, PdRequest::RemoveKeepTogether { prefix }).await
 }
 
 async fn rules_after(call: &Call, request: PdRequest) -> HandlerResult {
     let enc = call.enc()?.or_auto();
-    let rules = pd::keep_together(call, request).await?;
+    let (mut rules, caller) = (pd::keep_together(call, request).await?, call.caller());
+    rules.retain(|rule| caller.allows(Need::Key(Level::Admin, &rule.prefix)));
     json_offloaded(call, move || RulesOut::new(rules, enc)).await
 }

@@ -1,5 +1,5 @@
 //! `/v1/raw/cas`: compare-and-swap. The transactional space has `/v1/txn` for this.
-use super::operation::{Content, Operation, Reply, Verb, schema};
+use super::operation::{Audience, Content, Operation, Reply, Verb, schema};
 use super::params::ENC;
 use super::{HandlerResult, json_rows, served_by};
 use crate::error::Problem;
@@ -35,6 +35,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
            '{\"key\":\"lock\",\"expect\":{\"absent\":true},\"put\":\"me\",\"ttl\":\"30s\"}'",
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(cas),
 }];
 

@@ -1,6 +1,6 @@
 //! `/v1/cluster`, `/v1/stores`, `/v1/ts`: the cluster as the Placement Driver sees it.
 use super::operation::{
-    Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
 use super::{HandlerResult, json, ok, path_id};
 use crate::error::Problem;
@@ -29,6 +29,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<ClusterOut>(200, "The cluster.")],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/cluster",
+        audience: Audience::Monitors,
         route: || web::to(cluster),
         ..READ
     },
@@ -41,6 +42,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<StoresOut>(200, "The Stores.")],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/stores",
+        audience: Audience::Monitors,
         route: || web::to(stores),
         ..READ
     },
@@ -54,6 +56,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<StoreOut>(200, "The Store.")],
         errors: &[Code::PdUnavailable, Code::StoreNotFound],
         curl: "curl localhost:20180/v1/stores/1",
+        audience: Audience::Monitors,
         route: || web::to(store),
         ..READ
     },
@@ -108,6 +111,7 @@ pub const OPERATIONS: &[Operation] = &[
         )],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/ts",
+        audience: Audience::Users,
         route: || web::to(timestamps),
         ..READ
     },

@@ -1,6 +1,6 @@
 //! Offline documentation: the OpenAPI document, Swagger UI and a page for each error code.
 use super::HandlerResult;
-use super::operation::{Content, Operation, ParamType, READ, Reply, path};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use crate::error::Problem;
 use crate::error_pages;
 use crate::gate::call::Call;
@@ -41,6 +41,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns the OpenAPI 3.1 document, which is generated from the route table.",
         replies: &[Reply { status: 200, about: "The document.", content: Content::Document }],
         curl: "curl localhost:20180/openapi.json",
+        audience: Audience::Anyone,
         route: || web::to(openapi),
         ..READ
     },
@@ -56,6 +57,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Nothing,
         }],
         curl: "curl -L localhost:20180/docs",
+        audience: Audience::Anyone,
         route: || web::to(to_docs),
         ..READ
     },
@@ -67,6 +69,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists all error codes, with links to their causes and remedies.",
         replies: &[PAGE],
         curl: "curl localhost:20180/docs/errors",
+        audience: Audience::Anyone,
         route: || web::to(all_errors),
         ..READ
     },
@@ -80,6 +83,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[PAGE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/errors/KEY_NOT_FOUND",
+        audience: Audience::Anyone,
         route: || web::to(one_error),
         ..READ
     },
@@ -93,6 +97,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[FILE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/",
+        audience: Audience::Anyone,
         route: || web::to(swagger),
         ..READ
     },

@@ -1,5 +1,5 @@
 //! `/v1/kv/history/{key}`: the versions and lock of a key. Raw keys have neither.
-use super::operation::{Operation, ParamType, READ, Reply, path};
+use super::operation::{Audience, Operation, ParamType, READ, Reply, path};
 use super::pages::CURSOR;
 use super::params::{ENC, KENC};
 use super::{HandlerResult, json_rows};
@@ -30,6 +30,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     errors: &[Code::KeyNotFound, Code::NotUtf8, Code::BadEncoding, Code::BadCursor, Code::TooLarge],
     curl: "curl localhost:20180/v1/kv/history/user/42",
     data: true,
+    audience: Audience::Users,
     route: || web::to(history),
     ..READ
 }];

@@ -1,8 +1,12 @@
 //! `/v1/{kv,raw}/import`: streams rows in and progress lines out.
 use super::HandlerResult;
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
+use super::operation::{
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
 use crate::error::Effect;
+use crate::error::Problem;
 use crate::export::{error_line, ndjson};
+use crate::gate::audit;
 use crate::gate::body::{BodyKind, BodyStream};
 use crate::gate::call::Call;
 use crate::import::{Finished, Import, Stopped};
@@ -10,6 +14,7 @@ use crate::json::lines::ImportLine;
 use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
 use crate::json::request::ImportRow;
 use crate::space::Space;
+use actix_web::HttpRequest;
 use actix_web::web;
 use bytes::Bytes;
 use futures::stream;
@@ -39,6 +44,7 @@ const IMPORT: Operation = Operation {
     }],
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(import),
     ..READ
 };
@@ -72,12 +78,16 @@ pub const OPERATIONS: &[Operation] = &[
 ];
 
 /// Fails if the first line does. Later errors are reported in the last line of the response.
-async fn import(space: Space, call: Call, body: BodyStream) -> HandlerResult {
-    let request = call.context.id;
+async fn import(request: HttpRequest, space: Space, call: Call, body: BodyStream) -> HandlerResult {
+    let (id, state, credential) =
+        (call.context.id, call.state.clone(), call.context.credential.clone());
+    // The gate does not see a refusal that comes after the response has begun.
+    let on_error =
+        move |problem: &Problem| audit::refusal(&state, &request, (id, &credential), problem);
     let import = Import::start(call, space, body.0).await?;
     // Run in a separate task: most clients do not read the response until they finish sending.
     let (lines, receiver) = mpsc::channel(4);
-    actix_web::rt::spawn(run(import, lines, request));
+    actix_web::rt::spawn(run(import, lines, id, on_error));
     let lines = stream::unfold(receiver, |mut receiver| async move {
         receiver.recv().await.map(|line: Bytes| (Ok(line), receiver))
     });
@@ -85,10 +95,15 @@ async fn import(space: Space, call: Call, body: BodyStream) -> HandlerResult {
 }
 
 /// Runs the import, reporting progress periodically.
-async fn run(mut import: Import, lines: mpsc::Sender<Bytes>, request: u64) {
+async fn run(
+    mut import: Import,
+    lines: mpsc::Sender<Bytes>,
+    request: u64,
+    on_error: impl FnOnce(&Problem),
+) {
     let done = import.done.clone();
     let work = async {
-        let ended = import.run().await;
+        let ended = import.run().await.inspect_err(|stopped| on_error(&stopped.problem));
         last_line(done.get(), ended, request)
     };
     tokio::pin!(work);

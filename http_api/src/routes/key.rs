@@ -3,7 +3,8 @@
 //! Both spaces share the handler for reads. Writes have one handler per space: a raw write is a
 //! single command to a Region, whereas a transactional write is a transaction of its own.
 use super::operation::{
-    Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path, query, schema,
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path, query,
+    schema,
 };
 use super::params::{ENC, IDEMPOTENCY, KENC, MAX_STALENESS};
 use super::{HandlerResult, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
@@ -89,8 +90,13 @@ const KV_TOUCH_ERRORS: &[Code] = &[
     Code::PdUnavailable,
 ];
 
-const GET: Operation =
-    Operation { summary: "Read a key", data: true, route: || web::to(get), ..READ };
+const GET: Operation = Operation {
+    summary: "Read a key",
+    data: true,
+    audience: Audience::Users,
+    route: || web::to(get),
+    ..READ
+};
 const PUT: Operation = Operation {
     verb: Verb::Put,
     summary: "Write a key",
@@ -98,15 +104,23 @@ const PUT: Operation = Operation {
     takes: Content::Bytes,
     writes: true,
     data: true,
+    audience: Audience::Users,
     ..READ
 };
-const DELETE: Operation =
-    Operation { verb: Verb::Delete, summary: "Delete a key", writes: true, data: true, ..READ };
+const DELETE: Operation = Operation {
+    verb: Verb::Delete,
+    summary: "Delete a key",
+    writes: true,
+    data: true,
+    audience: Audience::Users,
+    ..READ
+};
 const TOUCH: Operation = Operation {
     verb: Verb::Patch,
     summary: "Set the time to live of a key",
     writes: true,
     data: true,
+    audience: Audience::Users,
     ..READ
 };
 

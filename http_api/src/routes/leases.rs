@@ -1,5 +1,7 @@
 //! `/v1/leases`: groups of keys that expire together.
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
+use super::operation::{
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::ENC;
 use super::{HandlerResult, json_rows, json_with, ok};
@@ -39,6 +41,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/leases -d '{\"ttl\":\"30s\"}'",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(grant),
         ..READ
     },
@@ -53,6 +56,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadCursor, Code::PdUnavailable],
         curl: "curl localhost:20180/v1/leases",
         data: true,
+        audience: Audience::Users,
         route: || web::to(list),
         ..READ
     },
@@ -67,6 +71,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: READ_ERRORS,
         curl: "curl localhost:20180/v1/leases/455930112233472001",
         data: true,
+        audience: Audience::Users,
         route: || web::to(get),
         ..READ
     },
@@ -84,6 +89,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/leases/455930112233472001",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(revoke),
         ..READ
     },
@@ -98,6 +104,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: READ_ERRORS,
         curl: "curl localhost:20180/v1/leases/455930112233472001/keys",
         data: true,
+        audience: Audience::Users,
         route: || web::to(keys),
         ..READ
     },
@@ -114,6 +121,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/leases/455930112233472001/keepalive",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(keepalive),
         ..READ
     },

@@ -1,5 +1,5 @@
 //! `/v1/nodes`, `/v1/requests`, `/v1/log` and `/v1/heatmap`: what the cluster is doing now.
-use super::operation::{Operation, Param, ParamType, READ, Reply, query};
+use super::operation::{Audience, Operation, Param, ParamType, READ, Reply, query};
 use super::params::ENC;
 use super::{HandlerResult, json_offloaded};
 use crate::error::Problem;
@@ -30,7 +30,7 @@ const METRICS: &[&str] = &["requests", "reads", "writes", "bytes"];
 
 pub(super) const NODE: Param =
     query("node", ParamType::Number, "Id of the node to ask. Default: the one that responds.");
-const FIRST_NODE: Param = query(
+pub(super) const FIRST_NODE: Param = query(
     "first_node",
     ParamType::Number,
     "Ask the 32 nodes that start with this id. Default: the first 32.",
@@ -54,6 +54,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         replies: &[Reply::json::<NodesOut>(200, "The nodes.")],
         curl: "curl 'localhost:20180/v1/nodes?actors=3'",
+        audience: Audience::Monitors,
         route: || web::to(nodes),
         ..READ
     },
@@ -76,6 +77,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         replies: &[Reply::json::<RequestsOut>(200, "The requests.")],
         curl: "curl localhost:20180/v1/requests",
+        audience: Audience::Monitors,
         route: || web::to(requests),
         ..READ
     },
@@ -159,7 +161,7 @@ pub(super) async fn ask_one(call: &Call, query: Query) -> Result<(NodeId, Report
 }
 
 /// Asks the nodes on the requested page.
-async fn ask_page(
+pub(super) async fn ask_page(
     call: &Call,
     query: Query,
 ) -> Result<Vec<(NodeInfo, Result<Report, String>)>, Problem> {

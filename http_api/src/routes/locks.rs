@@ -1,5 +1,5 @@
 //! `/v1/locks` and `/v1/deadlocks`: the locks that transactions hold and wait for.
-use super::operation::{Content, Operation, ParamType, READ, Reply, Verb, query, schema};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{END, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, json_rows, ok};
@@ -43,6 +43,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadRange, Code::BadCursor, Code::BadEncoding, Code::TooLarge],
         curl: "curl 'localhost:20180/v1/locks?began_by=-10s'",
         data: true,
+        audience: Audience::KeyAdmins,
         route: || web::to(list),
         ..READ
     },
@@ -71,6 +72,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/locks/resolve -d '{\"began_by\":\"-10s\"}'",
         writes: true,
         data: true,
+        audience: Audience::KeyAdmins,
         route: || web::to(resolve),
         ..READ
     },

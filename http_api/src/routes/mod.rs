@@ -27,6 +27,9 @@
 //! | [`debug`] | `/v1/actors/{id}/recording`, `/v1/profile` |
 //! | [`live`], [`stream`] | `/v1/nodes`, `/v1/requests`, `/v1/log`, `/v1/heatmap`, `/v1/stream` |
 //! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
+//! | [`auth`], [`joining`], [`audit`] | `/v1/auth`, `/v1/join-tokens`, `/v1/join`, `/v1/audit` |
+pub mod audit;
+pub mod auth;
 pub mod batch;
 pub mod boundaries;
 pub mod cas;
@@ -37,6 +40,7 @@ pub mod docs;
 pub mod gc;
 pub mod history;
 pub mod import;
+pub mod joining;
 pub mod key;
 pub mod leases;
 pub mod live;
@@ -60,7 +64,7 @@ pub mod txn;
 pub mod txns;
 pub mod ui;
 
-pub use operation::{IndexedOp, Operation, Place, ResourceOps, Verb};
+pub use operation::{Audience, IndexedOp, Operation, Place, ResourceOps, Verb};
 
 use crate::error::Problem;
 use crate::gate::answer;
@@ -103,6 +107,9 @@ pub fn all() -> Vec<&'static Operation> {
         gc::OPERATIONS,
         cluster::OPERATIONS,
         settings::OPERATIONS,
+        auth::OPERATIONS,
+        joining::OPERATIONS,
+        audit::OPERATIONS,
         ranges::OPERATIONS,
         regions::OPERATIONS,
         boundaries::OPERATIONS,

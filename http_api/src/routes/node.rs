@@ -1,6 +1,6 @@
 //! `/v1/actors`: the actors on this node.
 use super::live::{NODE, ask_one};
-use super::operation::{Operation, ParamType, READ, Reply, path, query};
+use super::operation::{Audience, Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -42,6 +42,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         replies: &[Reply::json::<ActorsOut>(200, "The actors.")],
         curl: "curl 'localhost:20180/v1/actors?sort=depth&limit=10'",
+        audience: Audience::Monitors,
         route: || web::to(list),
         ..READ
     },
@@ -53,6 +54,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists recent crashes on this node, with their panic messages.",
         replies: &[Reply::json::<RestartsOut>(200, "The crashes, newest last.")],
         curl: "curl localhost:20180/v1/actors/restarts",
+        audience: Audience::Monitors,
         route: || web::to(restarts),
         ..READ
     },
@@ -66,6 +68,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<ActorDetail>(200, "The actor.")],
         errors: &[Code::NotFound, Code::NotReady],
         curl: "curl localhost:20180/v1/actors/1",
+        audience: Audience::Monitors,
         route: || web::to(one),
         ..READ
     },

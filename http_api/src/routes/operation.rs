@@ -6,6 +6,7 @@ use actix_web::http::Method;
 use actix_web::{HttpRequest, Route};
 use std::sync::Arc;
 use troupe_types::Code;
+use troupe_types::access::{ClusterLevel, Level, Need};
 use utoipa::ToSchema;
 use utoipa::openapi::{Ref, RefOr, Schema};
 
@@ -142,6 +143,32 @@ impl Reply {
     }
 }
 
+/// Who may send an operation. The service layer then checks the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Even without credentials.
+    Anyone,
+    Users,
+    /// Users who may administer some keys.
+    KeyAdmins,
+    /// Only for responses that contain no keys.
+    Monitors,
+    Admins,
+}
+
+impl Audience {
+    /// Returns the permission that a user needs, if any.
+    #[must_use]
+    pub const fn need(self) -> Option<Need<'static>> {
+        match self {
+            Self::Anyone | Self::Users => None,
+            Self::KeyAdmins => Some(Need::AnyKey(Level::Admin)),
+            Self::Monitors => Some(Need::Cluster(ClusterLevel::Monitor)),
+            Self::Admins => Some(Need::Cluster(ClusterLevel::Admin)),
+        }
+    }
+}
+
 /// One operation of the API.
 #[derive(Clone, Copy)]
 pub struct Operation {
@@ -171,6 +198,7 @@ pub struct Operation {
     pub writes: bool,
     /// Whether it reads or writes user data.
     pub data: bool,
+    pub audience: Audience,
     /// Builds the route to its handler.
     pub route: fn() -> Route,
 }
@@ -184,7 +212,7 @@ impl Operation {
     }
 }
 
-/// Defaults for an operation: a GET with no parameters or body.
+/// Defaults for an operation: a GET with no parameters or body, for administrators only.
 pub const READ: Operation = Operation {
     verb: Verb::Get,
     path: "",
@@ -200,6 +228,7 @@ pub const READ: Operation = Operation {
     curl: "",
     writes: false,
     data: false,
+    audience: Audience::Admins,
     route: Route::new,
 };
 

@@ -1,6 +1,6 @@
 //! `/v1/{kv,raw}/delete-range` and `/v1/raw/checksum`: operations on whole ranges.
 use super::batch::partial_reply;
-use super::operation::{Content, Operation, READ, Reply, Verb, schema};
+use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -25,6 +25,7 @@ const DELETE: Operation = Operation {
     takes: Content::Json(schema::<DeleteRangeBody>),
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(delete),
     ..READ
 };
@@ -92,6 +93,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::BadRange, Code::BadEncoding, Code::TooLarge],
         curl: "curl localhost:20180/v1/raw/checksum -d '{}'",
         data: true,
+        audience: Audience::Users,
         route: || web::to(checksum),
         ..READ
     },
@@ -171,8 +173,9 @@ async fn check_confirmation(
 async fn dry_run(call: &Call, space: Space, range: KeyRange) -> HandlerResult {
     match space {
         Space::Raw => {
-            let regions = pd::count_regions(call, range.clone()).await?;
-            let sum = call.service().raw_checksum(range, &call.options()).await?;
+            // This comes first, because it checks the permissions.
+            let sum = call.service().raw_checksum(range.clone(), &call.options()).await?;
+            let regions = pd::count_regions(call, range).await?;
             ok(&RangeDeletedOut { regions, rows: Some(sum.rows), failed: Vec::new() })
         }
         Space::Txn => {

@@ -1,6 +1,8 @@
 //! `/v1/{kv,raw}/scan`: reads a range in pages or, with `Accept: application/x-ndjson`, as a single
 //! stream (an export).
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
+use super::operation::{
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
 use super::params::{ENC, END, MAX_STALENESS, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::export::{self, NDJSON};
@@ -84,14 +86,20 @@ const RAW_REPLIES: &[Reply] = &[Reply {
     ]),
 }];
 
-const GET: Operation =
-    Operation { summary: "Read a range", data: true, route: || web::to(by_query), ..READ };
+const GET: Operation = Operation {
+    summary: "Read a range",
+    data: true,
+    audience: Audience::Users,
+    route: || web::to(by_query),
+    ..READ
+};
 const POST: Operation = Operation {
     verb: Verb::Post,
     summary: "Read a range",
     params: &[MAX_STALENESS],
     body: BodyKind::Json,
     data: true,
+    audience: Audience::Users,
     route: || web::to(by_body),
     ..READ
 };

@@ -8,6 +8,7 @@ use crate::gate::call::Call;
 use crate::json::settings::{SettingChangesOut, SettingOut, SettingsBody, SettingsOut};
 use crate::pd;
 use actix_web::web;
+use serde_json::json;
 use std::collections::BTreeMap;
 use troupe_config::{Combined, Explained, Layers, Origin, Scope};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
@@ -135,6 +136,7 @@ async fn change(call: Call, body: Body) -> HandlerResult {
         return Err(Problem::too_large("change_bytes", MAX_SETTINGS_BYTES as u64, bytes as u64));
     }
     let before = settings_after(&call, ScheduleRequest::Settings).await?;
+    call.note_for_audit(&json!(changes).to_string());
     if revision.is_some_and(|revision| revision != before.version) {
         let detail =
             format!("the settings have changed and are now at revision {}", before.version);

@@ -3,12 +3,13 @@
 //!
 //! A topic runs the same handler as its request, so a dashboard cannot disagree with the API. Topics
 //! are fetched only as fast as the client reads, and no more once it has left.
-use super::operation::{Content, Operation, ParamType, READ, Reply, query};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
 use super::{
     HandlerResult, cluster, live, locks, node, operators, placement, ranges, regions, schedulers,
     txns,
 };
 use crate::error::{Effect, Problem};
+use crate::gate::auth;
 use crate::gate::call::Call;
 use crate::json::reply::{Hex64, to_json};
 use crate::json::strict::not_one_of;
@@ -23,6 +24,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
+use troupe_actors::client::access::{Caller, Credential};
 use troupe_types::{Code, RegionId};
 
 /// The most streams that a node serves at a time.
@@ -56,6 +58,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
         content: Content::Text("text/event-stream"),
     }],
     curl: "curl -N 'localhost:20180/v1/stream?topics=cluster,regions/hot%3Flimit=3'",
+    audience: Audience::Monitors,
     route: || web::to(open),
     ..READ
 }];
@@ -86,6 +89,7 @@ const TOPICS: &[(&str, u64, Handler)] = &[
 /// A request to repeat.
 struct Topic {
     state: web::Data<HttpState>,
+    credential: Credential,
     /// As the client wrote it.
     text: String,
     id: u64,
@@ -98,7 +102,7 @@ struct Topic {
 
 impl Topic {
     fn parse(
-        state: &web::Data<HttpState>,
+        call: &Call,
         text: &str,
         place: &Rc<OwnedSemaphorePermit>,
     ) -> Result<Rc<Self>, Problem> {
@@ -114,20 +118,34 @@ impl Topic {
             let names: Vec<_> = TOPICS.iter().map(|(name, ..)| *name).collect();
             return Err(not_one_of("topics", path, &names));
         };
-        let (state, text, interval) =
-            (state.clone(), text.to_owned(), Duration::from_secs(seconds));
-        let topic = Self { state, text, id, operation, interval, handler, _place: place.clone() };
+        let (state, credential) = (call.state.clone(), call.context.credential.clone());
+        let (text, interval) = (text.to_owned(), Duration::from_secs(seconds));
+        let topic = Self {
+            state,
+            credential,
+            text,
+            id,
+            operation,
+            interval,
+            handler,
+            _place: place.clone(),
+        };
         topic.call()?;
         Ok(Rc::new(topic))
     }
 
     fn call(&self) -> Result<Call, Problem> {
         let query = self.text.split_once('?').map_or("", |(_, query)| query);
-        Call::internal(&self.state, self.operation, query, TIMEOUT)
+        Call::internal(&self.state, self.credential.clone(), (self.operation, query), TIMEOUT)
     }
 
     /// Runs the request, and reserves the memory for its response.
     async fn respond(&self) -> Result<(HttpResponse, OwnedSemaphorePermit), Problem> {
+        // Checked each time, because a stream may outlast its token or its user's roles.
+        auth::authorize(&self.state, &self.credential, self.operation)?;
+        if let Caller::User(account) = auth::caller(&self.state, &self.credential)? {
+            account.admit(self.state.parts.env.now())?;
+        }
         let response = (self.handler)(self.call()?, self.id).await?;
         let bytes = match response.body().size() {
             BodySize::Sized(bytes) => u32::try_from(bytes).unwrap_or(u32::MAX),
@@ -184,13 +202,17 @@ async fn open(call: Call) -> HandlerResult {
     }
     let place = state.streams.clone().try_acquire_owned();
     let place = Rc::new(place.map_err(|_| state.admission.refuse("streams", MAX_STREAMS as u64))?);
-    let topics = texts.iter().map(|text| Topic::parse(&state, text, &place));
+    let topics = texts.iter().map(|text| Topic::parse(&call, text, &place));
     let topics: Vec<_> = topics.collect::<Result<_, _>>()?;
     let env = state.parts.env.clone();
     let heartbeats = stream::repeat(Bytes::from_static(b"event: alive\ndata:\n\n"))
         .then(move |event| env.spawner.sleep(HEARTBEAT).map(|()| event));
     let changes = topics.into_iter().map(|topic| topic.changes().boxed_local());
     let events = stream::select_all(changes.chain([heartbeats.boxed_local()]));
+    let (shared, credential) = (state.clone(), call.context.credential.clone());
+    let events = events.take_while(move |_| {
+        std::future::ready(auth::authorize(&shared, &credential, &OPERATIONS[0]).is_ok())
+    });
     let until_stopped = events.take_until(async move {
         let _ = state.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     });

@@ -1,5 +1,5 @@
 //! Health, metrics, limits and version endpoints.
-use super::operation::{Content, Operation, ParamType, READ, Reply, query};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, accepts, ok, ui};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -22,6 +22,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Links to the documentation and to the most useful pages.",
         replies: &[Reply::json::<RootOut>(200, "Links."), ui::TO_DASHBOARD],
         curl: "curl localhost:20180/",
+        audience: Audience::Anyone,
         route: || web::to(root),
         ..READ
     },
@@ -33,6 +34,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Checks only this process, not the cluster. If it fails, restart the process.",
         replies: &[Reply::json::<LiveOut>(200, "The process is alive.")],
         curl: "curl localhost:20180/livez",
+        audience: Audience::Anyone,
         route: || web::to(livez),
         ..READ
     },
@@ -46,6 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<ReadyOut>(200, "The node is ready.")],
         errors: &[Code::NotReady],
         curl: "curl 'localhost:20180/readyz?verbose'",
+        audience: Audience::Anyone,
         route: || web::to(readyz),
         ..READ
     },
@@ -61,6 +64,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Text("text/plain"),
         }],
         curl: "curl localhost:20180/metrics",
+        audience: Audience::Monitors,
         route: || web::to(metrics),
         ..READ
     },
@@ -72,6 +76,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Sizes are in bytes, after decoding.",
         replies: &[Reply::json::<LimitsOut>(200, "The limits.")],
         curl: "curl localhost:20180/v1/limits",
+        audience: Audience::Users,
         route: || web::to(limits),
         ..READ
     },
@@ -83,6 +88,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns the server version and the API version.",
         replies: &[Reply::json::<VersionOut>(200, "The version.")],
         curl: "curl localhost:20180/v1/version",
+        audience: Audience::Users,
         route: || web::to(version),
         ..READ
     },

@@ -1,5 +1,5 @@
 //! `/v1/traces`: the messages and work that a request caused.
-use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path, query, schema};
 use super::{HandlerResult, accepts, json_body, json_offloaded, ui};
 use crate::error::Problem;
 use crate::gate::call::{Call, trace_id};
@@ -38,6 +38,7 @@ pub const OPERATIONS: &[Operation] = &[
         )],
         replies: &[Reply::json::<TracesOut>(200, "The traces, newest first.")],
         curl: "curl localhost:20180/v1/traces",
+        audience: Audience::Monitors,
         route: || web::to(list),
         ..READ
     },
@@ -80,6 +81,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         errors: &[Code::NotFound],
         curl: "curl 'localhost:20180/v1/traces/00f3a1b2c4d5e6f7?format=text'",
+        audience: Audience::Monitors,
         route: || web::to(one),
         ..READ
     },

@@ -1,5 +1,5 @@
 //! `/v1/txn`: single-request transactions.
-use super::operation::{Content, Operation, Reply, Verb, schema};
+use super::operation::{Audience, Content, Operation, Reply, Verb, schema};
 use super::params::{ENC, IDEMPOTENCY};
 use super::{HandlerResult, READ_TS, VERSION, decimal, json_rows};
 use crate::gate::body::{Body, BodyKind};
@@ -58,6 +58,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
            \"else\":[{\"get\":{\"key\":\"acct/a\"}}],\"mode\":\"pessimistic\"}'",
     writes: true,
     data: true,
+    audience: Audience::Users,
     route: || web::to(run),
 }];
 

@@ -1,6 +1,8 @@
 //! `/v1/txns`: interactive transactions. Each is owned by the node that began it; other nodes
 //! forward requests to the owner.
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
+use super::operation::{
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
 use super::params::{ENC, IDEMPOTENCY};
 use super::{HandlerResult, VERSION, decimal, json_rows, json_with, ok};
 use crate::error::Problem;
@@ -70,6 +72,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/txns -d '{\"mode\":\"optimistic\",\"ttl\":\"30s\"}'",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(begin),
         ..READ
     },
@@ -95,6 +98,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: GONE,
         curl: "curl localhost:20180/v1/txns/tx_2-455930120-9fk3",
         data: true,
+        audience: Audience::Users,
         route: || web::to(status),
         ..READ
     },
@@ -111,6 +115,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/txns/tx_2-455930120-9fk3",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(rollback),
         ..READ
     },
@@ -139,6 +144,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::LockWaitTimeout,
             Code::AlreadyExists,
             Code::TxnNotFound,
+            Code::LeaseNotFound,
             Code::TxnExpired,
             Code::TxnRolledBack,
             Code::TxnCommitted,
@@ -151,6 +157,7 @@ pub const OPERATIONS: &[Operation] = &[
                {\"lock\":{\"keys\":[\"c\"],\"wait\":\"1s\"}}]}'",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(ops),
     },
     Operation {
@@ -166,6 +173,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/txns/tx_2-455930120-9fk3/commit",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(commit),
         ..READ
     },
@@ -182,6 +190,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/txns/tx_2-455930120-9fk3/keepalive",
         writes: true,
         data: true,
+        audience: Audience::Users,
         route: || web::to(keepalive),
         ..READ
     },

@@ -1,7 +1,7 @@
 //! `/ui/`: the dashboard, whose files are in `http_api/ui` and are compiled into the binary.
 use super::HandlerResult;
 use super::docs::page;
-use super::operation::{Content, Operation, ParamType, READ, Reply, path};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::strict::shortened;
@@ -31,6 +31,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Redirects to `/ui/`.",
         replies: &[Reply { about: "Redirect to `/ui/`.", ..TO_DASHBOARD }],
         curl: "curl -L localhost:20180/ui",
+        audience: Audience::Anyone,
         route: || web::to(async |_: Call| redirect("")),
         ..READ
     },
@@ -61,6 +62,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/ui/",
+        audience: Audience::Anyone,
         route: || web::to(file),
         ..READ
     },

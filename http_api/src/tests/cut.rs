@@ -33,11 +33,16 @@ const OPS: Request = (
     r#"{"ops":[{"put":{"key":"a","value":"2"}},{"put":{"key":"z","value":"2"}}]}"#,
 );
 
+const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","version":"1","identities":["7"],"public_key":
+    "3059301306072a8648ce3d020106082a8648ce3d030107034200040a00eff8dfebd6c57c24a7bb1889e179e22631cce24b2a7761fefb4edeb22750261d6c72687b237d59233d1dc545be45dbcd314525f549318c9ab9f93e27fe2e"}"#;
+
 /// Returns the setup requests and a sample request for `operation`.
 fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
     let placement = ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#);
     let rule = ("PUT", "/v1/keep-together", r#"{"prefix":"user/","delimiter":"/"}"#);
+    let (role, user) = (("PUT", "/v1/auth/roles/app", "{}"), ("PUT", "/v1/auth/users/ann", "{}"));
+    let token = ("POST", "/v1/auth/tokens", r#"{"user":"admin"}"#);
     match operation {
         "kv_key_put" => (vec![ROWS], ("PUT", "/v1/kv/keys/a", "2")),
         "kv_key_delete" => (vec![ROWS], ("DELETE", "/v1/kv/keys/a", "")),
@@ -113,6 +118,15 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "placement_rule_put" => (vec![], placement),
         "placement_rule_delete" => (vec![placement], ("DELETE", "/v1/placement/rules/a/b", "")),
         "placement_scatter" => (vec![], ("POST", "/v1/placement/scatter", "{}")),
+        "auth_role_put" => (vec![], role),
+        "auth_role_delete" => (vec![role], ("DELETE", "/v1/auth/roles/app", "")),
+        "auth_user_put" => (vec![], user),
+        "auth_user_delete" => (vec![user], ("DELETE", "/v1/auth/users/ann", "")),
+        "auth_token_create" => (vec![], token),
+        "auth_token_revoke" => (vec![token], ("DELETE", "/v1/auth/tokens/TXN", "")),
+        "join_token_create" => (vec![], ("POST", "/v1/join-tokens", "{}")),
+        "join_tokens_revoke" => (vec![], ("DELETE", "/v1/join-tokens", "")),
+        "join" => (vec![], ("POST", "/v1/join", JOIN)),
         other => panic!("the new operation {other} needs a sample here"),
     }
 }
@@ -162,6 +176,7 @@ macro_rules! state_of {
             "pins": $fake.pins.lock().unwrap().len(),
             "scheduled": $fake.scheduled.lock().unwrap().len(),
             "rules": rules["items"],
+            "access": $fake.access.lock().unwrap().version,
         })
     }};
 }
@@ -184,7 +199,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
         let done = send!(app, request(method, &path).set_payload(body));
         assert!(done.status.is_success(), "{operation}: {:?}", done.body);
         let reply = done.json();
-        let id = reply["txn"].as_str().or(reply["lease"].as_str());
+        let id = reply["txn"].as_str().or(reply["lease"].as_str()).or(reply["id"].as_str());
         txn = id.unwrap_or(&txn).to_owned();
     }
     fake.pins.lock().unwrap().push(txn_key(0, b"m"));

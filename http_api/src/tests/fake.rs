@@ -78,6 +78,7 @@ pub struct Fake {
     rules: Mutex<Vec<KeepTogether>>,
     pub scheduled: Mutex<Vec<troupe_types::pd::schedule::ScheduleRequest>>,
     settings: Mutex<troupe_types::pd::settings::Settings>,
+    pub access: Mutex<Arc<troupe_types::access::Access>>,
     pub pd_down: AtomicBool,
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
@@ -343,6 +344,11 @@ pub fn gateway(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
 
 /// Creates a gateway that also serves interactive transactions.
 pub fn gateway_with_sessions(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
+    let (parts, fake) = parts_with_sessions(config);
+    (HttpState::new(parts).unwrap(), fake)
+}
+
+pub fn parts_with_sessions(config: Config) -> (HttpParts, Arc<Fake>) {
     let limits = &config.limits;
     let options = SessionOptions {
         open: limits.txn_open,
@@ -353,7 +359,7 @@ pub fn gateway_with_sessions(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     let (parts, fake) = parts(config);
     let served = SessionsParts { service: parts.service.clone(), store: STORE, options };
     let _ = fake.sessions.set(txn_session::start(served, ActorId(0)));
-    (HttpState::new(parts).unwrap(), fake)
+    (parts, fake)
 }
 
 /// Creates a gateway's dependencies, backed by a new fake.
@@ -392,6 +398,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         ready: Arc::new(|| vec![("store-1".to_owned(), Ok(()))]),
         extra_metrics: Arc::new(move || vec![sample()]),
         tls: None,
+        access: troupe_actors::client::access::SharedAccess::default(),
         exporter: None,
         profiler: |_, _| {
             let mut profile = crate::profile::Profile::default();

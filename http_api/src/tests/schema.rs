@@ -11,7 +11,7 @@ use troupe_types::Code;
 
 fn openapi() -> &'static Value {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
-    DOCUMENT.get_or_init(|| serde_json::to_value(document("1.2.3")).unwrap())
+    DOCUMENT.get_or_init(|| serde_json::to_value(document("1.2.3", true)).unwrap())
 }
 
 /// Panics unless `seen` is a documented response of `operation`.

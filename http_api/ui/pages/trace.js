@@ -1,7 +1,7 @@
 // Which requests were slow, and where did the time of one go?
 import { useMemo, useState } from "../vendor/hooks.js";
 import { cause, count, most, ms, plural, size, time, words } from "../format.js";
-import { useFetch, useTopic } from "../live.js";
+import { download, useFetch, useTopic } from "../live.js";
 import { Card, Choice, Curl, Facts, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
 import { change, changed } from "../route.js";
 import { isWaiting, sequence, tookUs, totals } from "../sequence.js";
@@ -125,7 +125,7 @@ export function Trace({ id, params }) {
         <${Span} span=${span} trace=${trace} />
         <${Others} trace=${trace} />
         <${Card} title="Download"><div class="body row">
-          ${Object.entries(DOWNLOADS).map(([format, [name, ending]]) => html`<a class="button" href="/v1/traces/${id}?format=${format}" download="trace-${id}.${ending}">${name}</a>`)}
+          ${Object.entries(DOWNLOADS).map(([format, [name, ending]]) => html`<button onClick=${() => download(`/v1/traces/${id}?format=${format}`, `trace-${id}.${ending}`)}>${name}</button>`)}
         </div><//>
       </div>
     </div>`;

@@ -30,9 +30,18 @@ impl State {
 }
 
 impl Serving {
-    /// Admits a node. The identities of its Stores determine whether it is new.
-    pub(super) fn on_join(&mut self, mut node: NodeInfo, identities: &[u64]) -> PdResult {
+    pub(super) fn on_join(&mut self, node: NodeInfo, identities: &[u64]) -> PdResult {
         let cluster = self.cluster()?.cluster;
+        let (node, stores) = self.admit_node(node, identities)?;
+        Ok(PdReply::Joined { cluster, node, stores, directory: self.directory() })
+    }
+
+    /// Admits a node, and returns its ids. The identities of its Stores determine whether it is new.
+    pub(super) fn admit_node(
+        &mut self,
+        mut node: NodeInfo,
+        identities: &[u64],
+    ) -> Result<(NodeId, Vec<StoreId>), PdError> {
         if codec::encoded_bytes(&node) > MAX_NODE_INFO_BYTES {
             return refuse(Code::BadParameter, "the node's addresses are too long");
         }
@@ -50,12 +59,11 @@ impl Serving {
         let stores = identities.iter().map(|identity| self.join_store(node.id, *identity));
         let stores: Vec<StoreId> = stores.collect();
         self.put_node(node.clone());
-        let directory = self.directory();
-        Ok(PdReply::Joined { cluster, node: node.id, stores, directory })
+        Ok((node.id, stores))
     }
 
     /// Returns the node that owns a Store with one of `identities`, or a new node id.
-    fn joining_node(&self, identities: &BTreeSet<u64>) -> Result<NodeId, PdError> {
+    pub(super) fn joining_node(&self, identities: &BTreeSet<u64>) -> Result<NodeId, PdError> {
         let mut node = None;
         for store in self.state.stores.values().filter(|s| identities.contains(&s.identity)) {
             if store.state == StoreState::Removed {
@@ -243,7 +251,9 @@ impl Serving {
                 format!("a replica is being moved to Store {id}"),
             );
         }
+        let node = store.node;
         self.put_store(StoreInfo { state: StoreState::Removed, ..store });
+        self.revoke_key_if_removed(node);
         Ok(PdReply::Done)
     }
 

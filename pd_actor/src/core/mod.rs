@@ -22,6 +22,7 @@
 //! | `patrol` | finds the Regions that need a checker or a report |
 //! | [`operators`], [`plan`] | step-by-step changes to a Region, and their history |
 //! | [`splits`], [`merges`] | changes to a Region's range |
+//! | [`access`] | users, join tokens and certificates |
 //! | `settings` | settings for the whole cluster |
 //! | [`boundaries`] | pinned boundaries and keep-together rules |
 //! | [`history`] | completed splits and merges |
@@ -32,6 +33,7 @@
 //!                           ▲                                                         │
 //!                           └──── Rejected, lost lead, unknown outcome ◄──────────────┘
 //! ```
+pub mod access;
 pub mod bootstrap;
 pub mod boundaries;
 pub mod gc;
@@ -69,7 +71,7 @@ pub use schedule::{MergeLimits, Plan, Planner, Task};
 use bytes::Bytes;
 use rows::RowChange;
 use std::time::Duration;
-use troupe_config::ScheduleConfig;
+use troupe_config::{PdConfig, ScheduleConfig};
 use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::request::RegionTarget;
@@ -196,6 +198,7 @@ pub struct PdOptions {
     pub operator_timeout: Duration,
     /// `None` turns automatic merges off.
     pub auto_merge: Option<MergeLimits>,
+    pub certificate_lifetime: Duration,
 }
 
 impl PdOptions {
@@ -218,6 +221,7 @@ impl PdOptions {
             learner_grace: Duration::from_secs(60),
             operator_timeout: Duration::from_secs(600),
             auto_merge: None,
+            certificate_lifetime: PdConfig::default().certificate_lifetime,
         }
     }
 

@@ -22,13 +22,21 @@
 //! s/operator/<id>     OperatorRecord
 //! s/settings          Settings
 //! s/change/<number>   SettingChange
+//! s/access            Access: users, roles, tokens and revoked keys
+//! s/authority         Authority, with its private key
+//! s/join-tokens       every JoinToken, by the hash of its secret
+//! s/node-key/<id>     a node's id and the hash of its public key
 //! ```
+use super::access::JoinToken;
 use super::merges::MergeOrder;
 use super::splits::SplitOrder;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use troupe_types::access::{Access, Digest};
 use troupe_types::codec::{self, CodecError};
+use troupe_types::pd::access::Authority;
 use troupe_types::pd::rules::{PlacementRule, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
 use troupe_types::pd::settings::{SettingChange, Settings};
@@ -50,6 +58,13 @@ pub const LEASED_TSO: &[u8] = b"s/leased-tso";
 pub const GC: &[u8] = b"s/gc";
 /// Key of the cluster's settings.
 pub const SETTINGS: &[u8] = b"s/settings";
+/// Key of the users, roles and tokens.
+pub const ACCESS: &[u8] = b"s/access";
+/// Key of the certificate authority.
+pub const AUTHORITY: &[u8] = b"s/authority";
+/// Key of the join tokens.
+pub const JOIN_TOKENS: &[u8] = b"s/join-tokens";
+const NODE_KEY: &[u8] = b"s/node-key/";
 const NODE: &[u8] = b"s/node/";
 const STORE: &[u8] = b"s/store/";
 const INITIAL: &[u8] = b"s/initial/";
@@ -99,6 +114,12 @@ pub type RowChange = (Key, Option<Bytes>);
 #[must_use]
 pub fn node_key(id: NodeId) -> Key {
     id_key(NODE, id.get())
+}
+
+/// Returns the key of the row with a node's public key.
+#[must_use]
+pub fn key_row(id: NodeId) -> Key {
+    id_key(NODE_KEY, id.get())
 }
 
 /// Returns the key of a Store's row.
@@ -197,7 +218,7 @@ pub fn leader_range() -> KeyRange {
 
 /// A row that this build cannot read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot decode Placement Driver row {key:?}")]
+#[error("cannot decode Placement Driver row {}", key.split(|byte| *byte == b'/').nth(1).unwrap_or_default().escape_ascii())]
 pub struct BadRow {
     pub key: Key,
     #[source]
@@ -242,6 +263,11 @@ pub struct State {
     pub settings: Settings,
     /// By number.
     pub setting_changes: BTreeMap<u64, SettingChange>,
+    pub access: Arc<Access>,
+    pub authority: Option<Authority>,
+    pub join_tokens: BTreeMap<Digest, JoinToken>,
+    /// The public keys of the nodes that are members.
+    pub node_keys: BTreeMap<NodeId, Digest>,
 }
 
 impl State {
@@ -291,6 +317,20 @@ impl State {
             self.history.insert(event.number, event);
         } else {
             self.load_schedule_row(key, value)?;
+            self.load_access_row(key, value)?;
+        }
+        Ok(())
+    }
+
+    fn load_access_row(&mut self, key: &Key, value: &Bytes) -> Result<(), CodecError> {
+        if key == ACCESS {
+            self.access = codec::decode(value)?;
+        } else if key == AUTHORITY {
+            self.authority = Some(codec::decode(value)?);
+        } else if key == JOIN_TOKENS {
+            self.join_tokens = codec::decode(value)?;
+        } else if key.starts_with(NODE_KEY) {
+            self.node_keys.extend([codec::decode::<(NodeId, Digest)>(value)?]);
         }
         Ok(())
     }

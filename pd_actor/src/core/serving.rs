@@ -231,6 +231,9 @@ impl Serving {
             PdRequest::Schedule(request) => {
                 self.on_schedule_request(*request, turn).map(PdReply::Schedule)
             }
+            PdRequest::Access(request) => {
+                self.on_access_request(*request, turn).map(PdReply::Access)
+            }
             PdRequest::DrainStore { store } => self.on_drain_store(store),
             PdRequest::UndrainStore { store } => self.on_undrain_store(store),
             PdRequest::RemoveStore { store } => self.on_remove_store(store, turn.now),

@@ -1,4 +1,5 @@
 //! Tests PD's core on an in-memory system Region. Each `Bench` is a node; nodes share the `Rows`.
+mod access;
 mod auto_merge;
 mod bootstrap;
 mod boundaries;

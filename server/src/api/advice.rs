@@ -20,6 +20,13 @@ pub(super) fn advice(code: Code) -> &'static str {
             "To delete an unbounded range, add --all and --confirm with the name that \
              `troupe ctl cluster` shows."
         }
+        Code::Unauthenticated => {
+            "Set TROUPE_TOKEN to a valid token, or pass --certs with a client certificate."
+        }
+        Code::Forbidden | Code::PrefixForbidden => {
+            "`troupe auth whoami` lists your permissions. Ask an administrator for more."
+        }
+        Code::RateLimited => "Retry later. `troupe auth whoami` lists your limits.",
         Code::KeyNotFound => {
             "Check --hex and --space: the kv and raw spaces share no keys. A stale read misses recent writes."
         }

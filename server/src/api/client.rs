@@ -7,15 +7,18 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use serde_json::Value;
 use std::error::Error;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 use troupe_actors::transport::tls;
+use troupe_config::validate::is_loopback;
 
 /// How long to wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,19 +58,15 @@ impl Reply {
 impl Client {
     /// Creates a client for the nodes given on the command line.
     pub fn new(args: &ClientArgs) -> Result<Self, CliError> {
-        // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
         let connect = if args.urls.len() > 1 { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-        let mut http = reqwest::Client::builder().connect_timeout(connect).no_proxy();
-        if let Some(folder) = &args.certs {
-            if let Some(url) = args.urls.iter().find(|url| !url.starts_with("https://")) {
-                let problem = format!(
-                    "{url} is not encrypted; use https://, or remove --certs and TROUPE_CERTS"
-                );
-                return Err(CliError::Usage(problem));
-            }
-            let config = tls::client_config(folder);
-            http = http
-                .use_preconfigured_tls(config.map_err(|error| CliError::Usage(error.to_string()))?);
+        args.urls.iter().try_for_each(|url| check_encrypted(url, args))?;
+        let mut http = http_client(args.certs.as_deref())?.connect_timeout(connect);
+        if let Some(token) = &args.token {
+            let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+            let mut value = value
+                .map_err(|_| CliError::Usage("the token contains invalid characters".to_owned()))?;
+            value.set_sensitive(true);
+            http = http.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
         }
         let http = http.build().map_err(|error| CliError::Failed(error.to_string()))?;
         let (nodes, timeout) = (args.urls.clone(), args.timeout);
@@ -231,6 +230,29 @@ impl Client {
             outcome_unknown,
         }
     }
+}
+
+/// Prepares an HTTP client, with TLS if there is a directory of `certs`.
+pub fn http_client(certs: Option<&Path>) -> Result<reqwest::ClientBuilder, CliError> {
+    // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
+    let builder = reqwest::Client::builder().no_proxy();
+    let Some(folder) = certs else { return Ok(builder) };
+    let config = tls::client_config(folder).map_err(|error| CliError::Usage(error.to_string()))?;
+    Ok(builder.use_preconfigured_tls(config))
+}
+
+/// Refuses to send data, or a token, in the clear when the user expects otherwise.
+fn check_encrypted(url: &str, args: &ClientArgs) -> Result<(), CliError> {
+    let is_local = || is_loopback(url.trim_start_matches("http://").trim_end_matches('/'));
+    let advice = match (&args.certs, &args.token) {
+        _ if url.starts_with("https://") => return Ok(()),
+        (Some(_), _) => "use https://, or remove --certs and TROUPE_CERTS",
+        (None, Some(_)) if !is_local() => {
+            "to send a token, pass --certs with a directory that holds ca.crt"
+        }
+        (None, _) => return Ok(()),
+    };
+    Err(CliError::Usage(format!("{url} is not encrypted; {advice}")))
 }
 
 /// Returns whether another node can be tried after `error` without applying the request twice.

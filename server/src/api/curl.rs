@@ -4,17 +4,23 @@ use crate::cli::ClientArgs;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use troupe_actors::transport::tls;
 
 /// Returns a curl command that sends `request` to the first of the client's nodes.
 #[must_use]
 pub fn curl_line(client: &ClientArgs, request: &ApiRequest) -> String {
     let mut words = vec!["curl".to_owned(), "-sS".to_owned()];
     if let Some(folder) = &client.certs {
-        for (flag, file) in
-            [("--cacert", "ca.crt"), ("--cert", "client.crt"), ("--key", "client.key")]
-        {
+        let mut files = vec![("--cacert", "ca.crt".to_owned())];
+        if let Some(owner) = tls::owner_in(folder) {
+            files.extend([("--cert", format!("{owner}.crt")), ("--key", format!("{owner}.key"))]);
+        }
+        for (flag, file) in files {
             words.extend([flag.to_owned(), quote(&folder.join(file).display().to_string())]);
         }
+    }
+    if client.token.is_some() {
+        words.push(r#"-H "Authorization: Bearer $TROUPE_TOKEN""#.to_owned());
     }
     let streamed = matches!(request.body, Body::File(_) | Body::Stdin);
     if streamed {

@@ -5,7 +5,7 @@ mod curl;
 mod problem;
 mod request;
 
-pub use client::{Client, Reply};
+pub use client::{Client, Reply, http_client};
 pub use curl::curl_line;
 pub use problem::Problem;
 pub use request::{ApiRequest, Body, path_segment};

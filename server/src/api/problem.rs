@@ -51,7 +51,7 @@ impl Problem {
             Err(_) => Self {
                 status,
                 code: format!("HTTP_{status}"),
-                title: "The server returned an error that is not from the Troupe API".to_owned(),
+                title: "The server returned an error that is not JSON".to_owned(),
                 detail: Some(String::from_utf8_lossy(&body[..body.len().min(500)]).into_owned())
                     .filter(|text| !text.is_empty()),
                 outcome: None,

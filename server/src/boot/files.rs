@@ -7,12 +7,19 @@ use tokio::sync::watch;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Replaces the file at `path`. After a crash or power failure, it has the old or the new content.
-pub(super) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let temporary = path.with_extension("new");
+pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
     std::fs::write(&temporary, content)?;
     File::open(&temporary)?.sync_all()?;
     std::fs::rename(&temporary, path)?;
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+/// Creates `folder` if it is missing, and makes its name durable.
+pub(crate) fn create_folder(folder: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(folder)?;
+    File::open(folder.join(".."))?.sync_all()
 }
 
 /// Keeps a JSON file up to date. The disk may be stalled, so a thread of its own does the writing.

@@ -3,11 +3,13 @@ use crate::node::Node;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use troupe_actors::client::access::SharedAccess;
 use troupe_actors::jobs::gc::GcHandle;
 use troupe_actors::node::PdCaller;
 use troupe_actors::replica::consistency::CheckStats;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::Tls;
 use troupe_http_api::{ReadyChecks, Sample, SampleKind};
 use troupe_types::check::CheckOutcome;
 use troupe_types::pd::{PdReply, PdRequest};
@@ -88,8 +90,12 @@ async fn become_ready(env: Env, pd: Arc<dyn PdCaller>, progress: Arc<Progress>) 
     tracing::info!("this node is a member of its cluster");
 }
 
-/// Returns the checks for `/readyz`.
-pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyChecks {
+/// Returns the checks for `/readyz`. `access` is set if clients must sign in.
+pub(super) fn checks(
+    stores: LocalStores,
+    progress: Arc<Progress>,
+    access: Option<SharedAccess>,
+) -> ReadyChecks {
     Arc::new(move || {
         let holds = |flag: &AtomicBool, why: &str| {
             if flag.load(Ordering::Relaxed) { Ok(()) } else { Err(why.to_owned()) }
@@ -103,7 +109,7 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
             count => Err(format!("{count} replicas do not know their Region's leader yet")),
         };
         let stopping = progress.stopping.load(Ordering::Relaxed);
-        vec![
+        let mut checks = vec![
             (
                 "placement-driver".to_owned(),
                 holds(&progress.registered, "PD has not registered this node: see its log"),
@@ -128,7 +134,12 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
                 "running".to_owned(),
                 if stopping { Err("the node is stopping".to_owned()) } else { Ok(()) },
             ),
-        ]
+        ];
+        let has_users = |access: &SharedAccess| {
+            access.load().map(drop).ok_or_else(|| "PD has not sent the users yet".to_owned())
+        };
+        checks.extend(access.iter().map(|access| ("users".to_owned(), has_users(access))));
+        checks
     })
 }
 
@@ -186,9 +197,20 @@ fn consistency_checks(store: &str, stats: &CheckStats) -> Vec<Sample> {
     samples
 }
 
-/// Returns the GC and Store metrics for `/metrics`.
-pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample> {
+fn certificate_expiry(tls: &Tls) -> Sample {
+    let help = "When this node's certificate expires, as Unix time.";
+    let metric = ("troupe_certificate_expiry_seconds", help, SampleKind::Gauge);
+    Sample { labels: Vec::new(), ..sample("", metric, tls.certificate().valid_until.get() / 1000) }
+}
+
+/// Returns the GC, certificate and Store metrics for `/metrics`.
+pub(super) fn figures(
+    stores: &LocalStores,
+    collector: &GcHandle,
+    tls: Option<&Tls>,
+) -> Vec<Sample> {
     let mut samples = collection(collector);
+    samples.extend(tls.map(certificate_expiry));
     for store in stores.iter() {
         let id = store.id.to_string();
         let log = store.log.figures();

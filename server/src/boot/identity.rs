@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::node::{PdCaller, SharedDirectory};
 use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::tls::secrets;
 use troupe_actors::transport::{Tls, Transport, wrong_host};
 use troupe_config::Config;
 use troupe_storage::region_state::{StoreIdent, read_replica_state};
@@ -33,7 +34,7 @@ use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
 use troupe_types::{ClusterId, NodeId, SYSTEM_REGION, StoreId};
 
 /// How long a new node keeps trying to join.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A node's identity within its cluster.
 pub(super) struct Membership {
@@ -52,7 +53,7 @@ impl Membership {
     /// Rejects a data directory that was copied from another host. The other nodes would too.
     pub(super) fn check_host(&self, tls: &Tls) -> Result<(), BootError> {
         match self.directory.iter().find(|(node, _)| node.id == self.node) {
-            Some((known, _)) if !tls.names(&known.grpc_address) => {
+            Some((known, _)) if !tls.certificate().names(&known.grpc_address) => {
                 Err(BootError::WrongHost { why: wrong_host(self.node, &known.grpc_address) })
             }
             Some(_) | None => Ok(()),
@@ -107,7 +108,11 @@ fn has_served(disk: &Disk) -> bool {
 /// Creates a cluster, with the system Region's first replica on the first Store.
 pub(super) fn found(env: &Env, disks: &[Disk]) -> Result<Membership, BootError> {
     let node = NodeId(1);
-    if disks.iter().any(|disk| disk.ident.as_ref().is_some_and(|ident| ident.node != node)) {
+    let was_joining = |disk: &Disk| {
+        disk.ident.as_ref().is_some_and(|ident| ident.node != node)
+            || disk.disks.folder.join(JOINING_MARK).exists()
+    };
+    if disks.iter().any(was_joining) {
         return Err(BootError::Interrupted { was: "joining", again: "with --join" });
     }
     // JSON numbers hold 53 bits.
@@ -167,7 +172,9 @@ pub(super) async fn join(
                     }
                     Ok(other) => last = format!("unexpected reply from PD: {other:?}"),
                     Err(troupe_types::pd::PdError::Refused { code, detail }) => {
-                        return Err(BootError::JoinRejected { code: code.as_str(), detail });
+                        return Err(BootError::JoinRejected {
+                            detail: format!("{}: {detail}", code.as_str()),
+                        });
                     }
                     Err(error) => last = error.to_string(),
                 }
@@ -193,6 +200,9 @@ fn check_not_half_created(disks: &[Disk]) -> Result<(), BootError> {
 fn identity_file(folder: &Path) -> PathBuf {
     folder.join("identity")
 }
+
+/// A file that keeps a node with a certificate from another cluster from creating its own.
+const JOINING_MARK: &str = "joining";
 
 /// Follows the number in the `identity` file once replicas may have run.
 const SERVED_MARK: &str = " member";
@@ -223,20 +233,41 @@ fn write_identity(folder: &Path, text: &str) -> Result<(), BootError> {
 /// Returns each directory's random identity. New ones are made durable before they are used.
 fn identities(env: &Env, disks: &[Disk]) -> Result<Vec<u64>, BootError> {
     let mut rng = env.rngs.rng("identity");
-    let one = |disk: &Disk| {
-        let path = identity_file(&disk.disks.folder);
-        match std::fs::read_to_string(&path) {
-            Ok(text) => text.trim().parse::<u64>().map_err(|_| BootError::BadIdentity { path }),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let identity = rng.next_u64();
-                write_identity(&disk.disks.folder, &identity.to_string())?;
-                Ok(identity)
-            }
-            Err(source) => Err(BootError::Folder { folder: path, source }),
+    disks.iter().map(|disk| identity(&disk.disks.folder, || rng.next_u64())).collect()
+}
+
+fn identity(folder: &Path, new: impl FnOnce() -> u64) -> Result<u64, BootError> {
+    let path = identity_file(folder);
+    match std::fs::read_to_string(&path) {
+        Ok(text) => text
+            .trim()
+            .trim_end_matches(SERVED_MARK)
+            .parse()
+            .map_err(|_| BootError::BadIdentity { path }),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let identity = new();
+            write_identity(folder, &identity.to_string())?;
+            Ok(identity)
         }
+        Err(source) => Err(BootError::Folder { folder: path, source }),
+    }
+}
+
+/// Takes step 1 before the disks are opened. Returns the identities, and whether the node has served.
+pub(super) fn before_opening(folders: &[PathBuf]) -> Result<(Vec<u64>, bool), BootError> {
+    let served: Vec<bool> =
+        folders.iter().map(|folder| may_have_served(folder)).collect::<Result<_, _>>()?;
+    let is_member = served.contains(&true);
+    if is_member && folders.iter().any(|folder| !identity_file(folder).exists()) {
+        return Err(BootError::NewDirectoryOnExistingNode);
+    }
+    let one = |folder: &PathBuf| {
+        files::create_folder(folder)
+            .and_then(|()| files::replace(&folder.join(JOINING_MARK), b""))
+            .map_err(|source| BootError::Folder { folder: folder.clone(), source })?;
+        identity(folder, || u64::from_ne_bytes(secrets::random()))
     };
-    let mut one = one;
-    disks.iter().map(&mut one).collect()
+    Ok((folders.iter().map(one).collect::<Result<_, _>>()?, is_member))
 }
 
 /// Nodes and their Stores, as reported by PD.

@@ -9,14 +9,18 @@
 //! | `server.rs` | the steps above |
 //! | `disks.rs`, `files.rs` | data directories, and the small files in them |
 //! | `identity.rs`, `seeds.rs` | creating and joining a cluster |
+//! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
 //! | `settings.rs` | the cluster's settings |
-//! | `archive.rs`, `otlp.rs` | where recordings and traces go |
+//! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs` | each component's options |
+mod access;
 mod archive;
+mod audit;
 mod disks;
-mod files;
+mod enrol;
+pub(crate) mod files;
 mod health;
 mod identity;
 mod late;
@@ -108,12 +112,8 @@ pub enum BootError {
     #[error("{} does not contain a number: this node never joined, so remove its data directory", path.display())]
     BadIdentity { path: PathBuf },
     /// PD rejected the request to join.
-    #[error("the cluster rejected this node: {code}: {detail}")]
-    JoinRejected {
-        /// Stable code.
-        code: &'static str,
-        detail: String,
-    },
+    #[error("the cluster rejected this node: {detail}")]
+    JoinRejected { detail: String },
     /// This node and the cluster do not accept each other's certificates.
     #[error("cannot join the cluster through {why}")]
     Untrusted { why: String },
@@ -143,10 +143,11 @@ pub enum BootError {
 pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
     let result = actix_rt::System::new().block_on(async move {
-        let boot = boot.fetch_if_new().await;
+        // First, so that a node that cannot listen does not use up its token.
+        let listeners = listen(&boot.config).map_err(|error| boot.explain(error))?;
+        let boot = boot.enrol_if_needed().await?.fetch_if_new().await;
         let config = boot.config.clone();
         let env = environment(&config);
-        let listeners = listen(&config)?;
         let url = boot.url(config.node.reachable_http());
         let marks = config.node.data.first().cloned();
         let server = Server::start(env.clone(), boot, listeners).await?;
@@ -202,9 +203,11 @@ pub fn environment(config: &Config) -> Env {
     let spawner = Arc::new(ThreadSpawner::new(options::actor_threads(config)));
     let archive =
         config.node.data.first().map(|data| Arc::new(archive::FileArchive::new(data)) as _);
-    let observer = Arc::new(Observer::new(crate::logs::recent(), archive));
+    let mut observer = Observer::new(crate::logs::recent(), archive);
+    observer.audit =
+        config.node.data.first().map(|data| Arc::new(audit::FileAuditLog::new(data)) as _);
     let env = real_env(options::cells(config), config.actors.trace_spans);
-    env.with(|it| (it.spawner, it.observer) = (spawner, observer))
+    env.with(|it| (it.spawner, it.observer) = (spawner, Arc::new(observer)))
 }
 
 /// Raises the process's limit on open files as far as it may, and returns the limit.

@@ -20,11 +20,12 @@ use troupe_storage::raft_log::engine::RaftLogOptions;
 use troupe_storage::space::space_of;
 
 pub(super) fn cells(config: &Config) -> CellOptions {
+    let records_data = config.node.certs.is_none() || config.actors.record_data;
     CellOptions {
         mailbox_messages: config.actors.mailbox_messages,
         mailbox_bytes: config.actors.mailbox_bytes.as_usize(),
         recorder_inputs: config.actors.recorder_inputs,
-        recorder_bytes: config.actors.recorder_bytes.as_usize(),
+        recorder_bytes: if records_data { config.actors.recorder_bytes.as_usize() } else { 0 },
         ..CellOptions::default()
     }
 }
@@ -184,6 +185,7 @@ pub(super) fn pd(config: &Config) -> PdOptions {
         auto_merge: MergeLimits::from_config(&config.regions),
         replica_bytes: config.regions.split_size.bytes() / 4,
         schedule: config.schedule.clone(),
+        certificate_lifetime: config.pd.certificate_lifetime,
         ..PdOptions::for_tick(config.raft.tick)
     }
 }

@@ -1,8 +1,12 @@
 //! Asks the nodes in `cluster.join` about their cluster.
 use super::BootConfig;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
-use troupe_actors::transport::tls;
+use troupe_actors::transport::tls::{self, ClientConfig, Tls};
+use troupe_config::Config;
 use troupe_storage::error::with_causes;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -10,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Why no node has answered.
 pub(super) struct NoAnswer {
     pub why: String,
-    /// Certificates were rejected at every address, so another attempt would not help.
+    /// Every address refused this node or its request, so another attempt would not help.
     pub is_final: bool,
 }
 
@@ -41,15 +45,27 @@ pub(super) async fn grpc_addresses(boot: &BootConfig) -> Result<Vec<String>, NoA
 
 /// Returns the first successful response to `GET path`.
 pub(super) async fn ask(boot: &BootConfig, path: &str) -> Result<Value, NoAnswer> {
-    let mut client = reqwest::Client::builder().timeout(TIMEOUT).no_proxy();
-    if let Some(tls) = &boot.tls {
-        client = client.use_preconfigured_tls(tls.client_config()).https_only(true);
+    let tls = boot.tls.as_ref().map(Tls::client_config);
+    send(&boot.config, tls, |client, base| client.get(format!("{base}{path}"))).await
+}
+
+/// Sends the request that `build` makes to each node in turn, until one succeeds.
+pub(super) async fn send<T: DeserializeOwned>(
+    config: &Config,
+    tls: Option<ClientConfig>,
+    build: impl Fn(&Client, &str) -> RequestBuilder,
+) -> Result<T, NoAnswer> {
+    let mut client = Client::builder().timeout(TIMEOUT).no_proxy().redirect(Policy::none());
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    if let Some(tls) = tls {
+        client = client.use_preconfigured_tls(tls).https_only(true);
     }
     let client = client.build()?;
     let mut last = NoAnswer { why: "no address was given".to_owned(), is_final: true };
-    for address in &boot.config.cluster.join {
-        let base = if address.contains("://") { address.clone() } else { boot.url(address) };
-        match get(&client, format!("{base}{path}")).await {
+    for address in &config.cluster.join {
+        let base =
+            if address.contains("://") { address.clone() } else { format!("{scheme}://{address}") };
+        match respond(build(&client, &base)).await {
             Ok(answer) => return Ok(answer),
             Err(NoAnswer { why, is_final }) => {
                 last =
@@ -60,11 +76,19 @@ pub(super) async fn ask(boot: &BootConfig, path: &str) -> Result<Value, NoAnswer
     Err(last)
 }
 
-async fn get(client: &reqwest::Client, url: String) -> Result<Value, NoAnswer> {
-    let response = client.get(url).send().await?;
+async fn respond<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, NoAnswer> {
+    let response = request.send().await?;
     let status = response.status();
     if status.is_success() {
         return Ok(response.json().await?);
     }
-    Err(NoAnswer::transient(format!("{status}: {:.300}", response.text().await?.trim())))
+    let text = response.text().await?;
+    let problem: Value = serde_json::from_str(&text).unwrap_or_default();
+    Err(match problem["detail"].as_str() {
+        Some(detail) => NoAnswer {
+            why: detail.to_owned(),
+            is_final: status.is_client_error() && problem["retryable"] == false,
+        },
+        None => NoAnswer::transient(format!("{status}: {:.300}", text.trim())),
+    })
 }

@@ -1,4 +1,5 @@
 //! Connects a [`Node`] to real disks and sockets.
+use super::access::{self, AccessTasks};
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
@@ -8,6 +9,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use troupe_actors::client::access::SharedAccess;
 use troupe_actors::node::SharedDirectory;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::supervision::ChildHandle;
@@ -46,7 +48,7 @@ impl Server {
         boot: BootConfig,
         listeners: Listeners,
     ) -> Result<Self, BootError> {
-        let BootConfig { config, layers, tls } = boot.clone();
+        let BootConfig { config, layers, tls, authority, .. } = boot.clone();
         let disks = disks::open(&config, &env)?;
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::from_disks(&disks)? {
@@ -56,6 +58,7 @@ impl Server {
         };
         if let Some(tls) = &tls {
             membership.check_host(tls)?;
+            access::restore_revoked(tls, &config.node.data[0]);
             tls.keep_reloading();
         }
         identity::mark_as_served(&disks, &membership.idents)?;
@@ -67,7 +70,16 @@ impl Server {
             env.spawner.spawn_local(Box::pin(remember));
         }
         let node = Node::start(&parts)?;
+        let (pd, access) = (node.pd_client.clone(), network.access.clone());
         let grpc = network.serve(&node, &config, listeners.grpc)?;
+        let tasks = AccessTasks {
+            env: env.clone(),
+            pd,
+            node: membership.node,
+            access: access.clone(),
+            tls: tls.clone(),
+        };
+        tasks.start(authority, &config.node.data[0], boot.poll_interval());
 
         let progress = health::watch(&node);
         let (stores, gc) = (node.stores.clone(), node.gc.clone());
@@ -78,9 +90,14 @@ impl Server {
             layers,
             node: parts.info,
             cluster: membership.cluster,
-            tls,
-            ready: health::checks(stores.clone(), progress.clone()),
-            extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
+            tls: tls.clone(),
+            ready: health::checks(
+                stores.clone(),
+                progress.clone(),
+                tls.is_some().then(|| access.clone()),
+            ),
+            access,
+            extra_metrics: Arc::new(move || health::figures(&stores, &gc, tls.as_ref())),
             exporter: otlp::exporter(),
             profiler: crate::profile::take,
         };
@@ -138,6 +155,7 @@ struct Network {
     identity: Identity,
     tls: Option<Tls>,
     directory: SharedDirectory,
+    access: SharedAccess,
     stores: Arc<LateStores>,
     counters: Arc<NetCounters>,
     transport: Arc<GrpcTransport>,
@@ -162,7 +180,16 @@ impl Network {
             counters: counters.clone(),
         };
         let transport = GrpcTransport::start(parts, ROOT);
-        Ok(Self { runtime, identity, tls, directory, stores, counters, transport })
+        Ok(Self {
+            runtime,
+            identity,
+            tls,
+            directory,
+            access: SharedAccess::default(),
+            stores,
+            counters,
+            transport,
+        })
     }
 
     /// Routes traffic from other nodes to `node`.
@@ -178,6 +205,7 @@ impl Network {
             identity: self.identity,
             tls: self.tls,
             directory: self.directory,
+            access: self.access,
             inbox: Arc::new(node.stores.clone()),
             regions: Arc::new(node.stores.clone()),
             pd: Arc::new(node.pd.clone()),

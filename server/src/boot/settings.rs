@@ -1,17 +1,20 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
 use super::files::Saver;
-use super::{options, seeds};
+use super::{BootError, options, seeds};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
-use troupe_actors::transport::Tls;
+use troupe_actors::transport::tls::{Tls, TlsError, authority};
 use troupe_config::{Combined, Config, ConfigError, Finding, Layers};
+use troupe_http_api::json::joining::JoinToken;
+use troupe_types::pd::access::Authority;
 use troupe_types::pd::settings::Settings;
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -23,14 +26,18 @@ pub struct BootConfig {
     pub config: Arc<Config>,
     pub(super) layers: Arc<Layers>,
     pub(super) tls: Option<Tls>,
+    /// Set if `ca.key` lies beside the node's certificate.
+    pub(super) authority: Option<Authority>,
+    pub(super) token: Option<JoinToken>,
 }
 
 impl BootConfig {
-    /// Combines the node's own `layers` with the settings in its data directory.
+    /// Combines the node's own `layers` with the settings in its data directory. With a join `token`,
+    /// the node needs no valid certificate yet.
     ///
     /// # Errors
     /// Fails if the node's own configuration or its certificates are invalid.
-    pub fn load(layers: Layers) -> Result<Self, ConfigError> {
+    pub fn load(layers: Layers, token: Option<JoinToken>) -> Result<Self, ConfigError> {
         let own = layers.clone().load()?.config;
         own.validate()?;
         // The file is only a cache, so a node can start without it.
@@ -39,8 +46,32 @@ impl BootConfig {
         Ok(Self {
             config: Arc::new(layers.combine(&saved)?.loaded.config),
             layers: Arc::new(layers),
-            tls: certificates(&own)?,
+            tls: certificates(&own).or_else(|error| token.as_ref().map(|_| None).ok_or(error))?,
+            authority: own_authority(&own)?,
+            token,
         })
+    }
+
+    /// Recognises a data directory that was copied from another host, along with its certificate.
+    pub(super) fn explain(&self, error: BootError) -> BootError {
+        match &error {
+            BootError::Listen { address, source }
+                if source.kind() == ErrorKind::AddrNotAvailable
+                    && self.tls.as_ref().is_some_and(|it| it.certificate().names(address)) =>
+            {
+                let why = format!(
+                    "its node runs at {address}, which is not an address of this machine; never start a copy of a data \
+                     directory, and to move a node, give it a certificate that names both hosts"
+                );
+                BootError::WrongHost { why }
+            }
+            _ => error,
+        }
+    }
+
+    /// Returns the pause between two polls of PD.
+    pub(super) fn poll_interval(&self) -> Duration {
+        (self.config.raft.tick * 5).min(MAX_POLL_INTERVAL)
     }
 
     /// Returns the URL of the node whose JSON API is at `address`. All nodes use TLS, or none.
@@ -71,9 +102,20 @@ pub(crate) fn certificates(config: &Config) -> Result<Option<Tls>, ConfigError> 
     let Some(folder) = &config.node.certs else { return Ok(None) };
     let tls =
         Tls::load(folder.as_ref(), &[config.node.reachable_grpc(), config.node.reachable_http()]);
-    tls.map(Some).map_err(|error| {
-        ConfigError::Invalid(vec![Finding { key: "node.certs", problem: error.to_string() }])
-    })
+    tls.map(Some).map_err(invalid_certs)
+}
+
+fn own_authority(config: &Config) -> Result<Option<Authority>, ConfigError> {
+    let folder = config.node.certs.as_ref().map(Path::new).filter(|it| it.join("ca.key").exists());
+    folder.map(authority::read).transpose().map_err(invalid_certs)
+}
+
+fn invalid_certs(error: TlsError) -> ConfigError {
+    let mut problem = error.to_string();
+    if problem.ends_with("has expired") {
+        problem = format!("{problem}; {}", crate::certs::HOW_TO_REPLACE);
+    }
+    ConfigError::Invalid(vec![Finding { key: "node.certs", problem }])
 }
 
 fn settings_file(config: &Config) -> PathBuf {
@@ -82,7 +124,7 @@ fn settings_file(config: &Config) -> PathBuf {
 
 /// Starts the actor that keeps `node` up to date.
 pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
-    let interval = (boot.config.raft.tick * 5).min(MAX_POLL_INTERVAL);
+    let interval = boot.poll_interval();
     let (pd, stores, applied) = (node.pd.clone(), node.stores.clone(), RefCell::new(None));
     let saver = Saver::start(settings_file(&boot.config));
     let apply = move |Settings { values, .. }| {

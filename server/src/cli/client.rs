@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Connection and output options.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Client options")]
 pub struct ClientArgs {
     /// HTTP address of a node, or a comma-separated list of nodes to try in turn
@@ -19,9 +19,12 @@ pub struct ClientArgs {
         default_value = "127.0.0.1:20180"
     )]
     pub urls: Vec<String>,
-    /// Connect with TLS, using ca.crt, client.crt and client.key from this directory [env: TROUPE_CERTS]
+    /// Connect with TLS, using ca.crt, and client.crt and client.key if present, from this directory [env: TROUPE_CERTS]
     #[arg(long, global = true, value_name = "DIR")]
     pub certs: Option<PathBuf>,
+    /// Sign in with this token; prefer the variable, because `ps` shows arguments [env: TROUPE_TOKEN]
+    #[arg(long, global = true)]
+    pub token: Option<String>,
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
@@ -37,12 +40,14 @@ pub struct ClientArgs {
 }
 
 impl ClientArgs {
-    /// Applies `TROUPE_CERTS`, and gives each address a scheme. If clap read that variable, it would
-    /// also reach `troupe start`, which needs a node's files instead.
+    /// Applies `TROUPE_CERTS` and `TROUPE_TOKEN`, and gives each address a scheme. If clap read those
+    /// variables, they would also reach `troupe start`, which needs a node's files and a join token instead.
     #[must_use]
     pub fn complete(mut self) -> Self {
         let variable = std::env::var_os("TROUPE_CERTS").filter(|folder| !folder.is_empty());
         self.certs = self.certs.or(variable.map(PathBuf::from));
+        self.token =
+            self.token.or_else(|| std::env::var("TROUPE_TOKEN").ok()).filter(|it| !it.is_empty());
         let scheme = if self.certs.is_some() { "https://" } else { "http://" };
         for url in self.urls.iter_mut().filter(|url| !url.contains("://")) {
             url.insert_str(0, scheme);

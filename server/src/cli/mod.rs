@@ -1,5 +1,6 @@
 //! Command-line arguments and their help texts. Each command is implemented in the top-level module
 //! of the same name.
+mod auth;
 mod client;
 mod ctl;
 mod debug;
@@ -11,6 +12,9 @@ mod scenario;
 mod top;
 mod txn;
 
+pub use auth::{
+    AuthCommand, CertCommand, JoinTokenArgs, LimitArgs, RoleCommand, TokenCommand, UserCommand,
+};
 pub use client::{ClientArgs, OutputFormat};
 pub use ctl::{
     BarrierCommand, BoundaryCommand, CtlArgs, CtlCommand, GcCommand, KeepTogetherCommand,
@@ -44,6 +48,7 @@ Exit codes:
   8         txn run: the conditions did not hold, so `else` ran
   9         txn: the transaction has already committed
   74, 78    file error or corrupt data (74), invalid configuration (78)
+  77        not signed in, or not permitted
   130, 143  stopped by a signal
 
 First steps:
@@ -70,8 +75,16 @@ pub enum Command {
     Start(StartArgs),
     /// Run a small cluster on this machine to try things out
     Demo(DemoArgs),
-    /// Write a configuration file with every key explained
+    /// Create the certificate authority for a cluster on several machines
     Init(InitArgs),
+    /// Create a token that admits one more node
+    JoinToken(JoinTokenArgs),
+    /// Manage users, roles and tokens
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// Issue a certificate with the authority's key from --certs
+    #[command(subcommand)]
+    Cert(CertCommand),
     /// Read and write keys and values
     Kv(KvArgs),
     /// Run transactions over any number of keys
@@ -89,6 +102,8 @@ pub enum Command {
     Scenario(ScenarioArgs),
     /// Check whether this machine is suitable for a node
     Doctor(DoctorArgs),
+    /// Print a configuration file with every key explained
+    SampleConfig,
     /// Print a completion script for a shell
     Completions {
         /// Shell to generate completions for

@@ -7,7 +7,7 @@ use troupe_config::{ConfigError, Layers, LogConfig};
 /// Run a node.
 #[derive(Clone, Debug, Default, Args)]
 pub struct StartArgs {
-    /// Configuration file; `troupe init` writes one
+    /// Configuration file; `troupe sample-config` prints one
     #[arg(long, env = "TROUPE_CONFIG")]
     pub config: Option<PathBuf>,
     /// Address of the JSON API [node.http-address]
@@ -20,8 +20,11 @@ pub struct StartArgs {
     #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
     /// HTTP address of a node in the cluster to join; may be repeated [cluster.join]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     pub join: Vec<String>,
+    /// One-time token from `troupe join-token`; ignored while the node has a valid certificate
+    #[arg(long, env = "TROUPE_JOIN_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
     /// Location label, e.g. zone=a; may be repeated [node.labels]
     #[arg(long, value_name = "NAME=VALUE")]
     pub label: Vec<String>,
@@ -69,6 +72,9 @@ pub struct DemoArgs {
     /// Run each node as a separate process, so that you can kill one; otherwise, all share one process
     #[arg(long)]
     pub processes: bool,
+    /// Use TLS with a new authority, and require clients to sign in
+    #[arg(long)]
+    pub tls: bool,
     /// HTTP port of the first node; ports that are in use are skipped
     #[arg(long, default_value_t = 20180)]
     pub http_port: u16,
@@ -105,6 +111,7 @@ impl From<DemoArgs> for DemoOptions {
             settings: args.set,
             keep: args.keep,
             processes: args.processes,
+            tls: args.tls,
             http_port: args.http_port,
             grpc_port: args.grpc_port,
             control_file: args.control_file,
@@ -113,15 +120,18 @@ impl From<DemoArgs> for DemoOptions {
     }
 }
 
-/// Write a configuration file with every key explained.
+/// Create the certificate authority of a new cluster.
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// File to write; - for stdout
-    #[arg(default_value = "troupe.toml")]
-    pub file: PathBuf,
-    /// Overwrite an existing file
+    /// Name or IP address at which others reach this machine; may be repeated [default: its address on the default route]
     #[arg(long)]
-    pub force: bool,
+    pub host: Vec<String>,
+    /// The first node's data directory, which gets its certificate
+    #[arg(long, value_name = "DIR", default_value = "data")]
+    pub data: PathBuf,
+    /// Directory for the authority and the administrator's certificate
+    #[arg(long, value_name = "DIR", default_value = "certs")]
+    pub out: PathBuf,
 }
 
 /// Check whether this machine is suitable for a node.

@@ -1,11 +1,11 @@
 //! Waits until the cluster is ready and prints the welcome banner.
 use super::{DemoError, READY_TIMEOUT};
+use std::path::Path;
 use std::time::Duration;
 
 /// Polls `/readyz` at each of `urls` until all are ready.
-pub(super) async fn until_ready(urls: &[String]) -> Result<(), DemoError> {
-    let client = reqwest::Client::builder().timeout(Duration::from_secs(2)).build();
-    let client = client.map_err(|error| DemoError::NotReady { why: error.to_string() })?;
+pub(super) async fn until_ready(urls: &[String], certs: Option<&Path>) -> Result<(), DemoError> {
+    let client = client(certs)?;
     let all = async {
         for url in urls {
             while let Err(why) = ready(&client, url).await {
@@ -27,8 +27,8 @@ pub(super) async fn until_ready(urls: &[String]) -> Result<(), DemoError> {
 }
 
 /// Waits until the node at `url` is listening. By then it has its id, so the next node can join.
-pub(super) async fn until_listening(url: &str) -> Result<(), DemoError> {
-    let client = reqwest::Client::new();
+pub(super) async fn until_listening(url: &str, certs: Option<&Path>) -> Result<(), DemoError> {
+    let client = client(certs)?;
     let listening = async {
         while client.get(format!("{url}/livez")).send().await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -37,6 +37,11 @@ pub(super) async fn until_listening(url: &str) -> Result<(), DemoError> {
     tokio::time::timeout(READY_TIMEOUT, listening)
         .await
         .map_err(|_| DemoError::NotReady { why: format!("{url} is not listening; see its log") })
+}
+
+fn client(certs: Option<&Path>) -> Result<reqwest::Client, DemoError> {
+    let client = crate::api::http_client(certs)?.timeout(Duration::from_secs(2)).build();
+    client.map_err(|error| DemoError::NotReady { why: error.to_string() })
 }
 
 async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
@@ -49,7 +54,7 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
 }
 
 /// Prints URLs and the first commands to try.
-pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
+pub(super) fn print(urls: &[String], folder: Option<&Path>, certs: Option<&Path>) {
     let Some(first) = urls.first() else { return };
     let noun = if urls.len() == 1 { "node" } else { "nodes" };
     println!("\nTroupe is ready: {} {noun}", urls.len());
@@ -62,6 +67,23 @@ pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     println!("\nOpen in a browser:");
     println!("  dashboard       {first}/ui/");
     println!("  API reference   {first}/docs/");
+    match certs {
+        None => print_curl_lines(first),
+        Some(certs) => {
+            println!("\nTo sign in, create a token with the administrator's certificate:");
+            println!("  export TROUPE_CERTS={}", certs.display());
+            println!("  troupe --url {first} auth token create admin");
+        }
+    }
+    let folder = std::env::current_exe().ok();
+    if let Some(folder) = folder.as_deref().and_then(Path::parent) {
+        println!("\nTo use the CLI:");
+        println!("  export TROUPE_URL={first} PATH={}:$PATH", folder.display());
+    }
+    println!("\nPress Ctrl-C to stop.");
+}
+
+fn print_curl_lines(first: &str) {
     println!("\nTry:");
     println!("  curl -X PUT {first}/v1/kv/keys/hello -d world");
     println!("  curl {first}/v1/kv/keys/hello");
@@ -69,10 +91,4 @@ pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     println!("\nRegions split as you add data, and merge when it is gone. To watch:");
     println!("  curl {first}/v1/regions");
     println!("  curl {first}/v1/regions/history");
-    let folder = std::env::current_exe().ok();
-    if let Some(folder) = folder.as_deref().and_then(std::path::Path::parent) {
-        println!("\nTo use the CLI:");
-        println!("  export TROUPE_URL={first} PATH={}:$PATH", folder.display());
-    }
-    println!("\nPress Ctrl-C to stop.");
 }

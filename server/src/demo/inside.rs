@@ -14,7 +14,7 @@ struct Running {
 }
 
 /// Runs all nodes until the process receives a stop signal.
-pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
+pub(super) fn run(plans: Vec<NodePlan>, certs: Option<&std::path::Path>) -> Result<(), DemoError> {
     failure::install_panic_hook(|_| {});
     let urls: Vec<String> = plans.iter().map(NodePlan::url).collect();
     let (stop, stopped) = watch::channel(false);
@@ -34,8 +34,8 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
                 }
             }
         }
-        banner::until_ready(&urls).await?;
-        banner::print(&urls, None);
+        banner::until_ready(&urls, certs).await?;
+        banner::print(&urls, None, certs);
         shutdown_signal().await;
         eprintln!("stopping; press Ctrl-C again to force it");
         Ok(())
@@ -61,7 +61,7 @@ fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, 
     let number = plan.number;
     let mut layers = Layers::new();
     layers.profile("demo", &plan.config);
-    let config = BootConfig::load(layers)
+    let config = BootConfig::load(layers, None)
         .map_err(|error| DemoError::Node { node: number, why: error.to_string() })?;
     let (started_tx, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{number}")).spawn(move || {

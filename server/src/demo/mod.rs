@@ -32,6 +32,7 @@ pub struct DemoOptions {
     pub keep: Option<PathBuf>,
     /// Whether to run each node in its own process, so that it can be killed.
     pub processes: bool,
+    pub tls: bool,
     /// HTTP port of the first node; ports that are in use are skipped.
     pub http_port: u16,
     /// gRPC port of the first node; ports that are in use are skipped.
@@ -96,6 +97,12 @@ fn start(options: &DemoOptions) -> Result<(), DemoError> {
         (None, Some(folder)) => folder.path().to_owned(),
         (None, None) => std::env::temp_dir(),
     };
-    let plans = plan::make(options, &folder)?;
-    if options.processes { processes::run(options, plans) } else { inside::run(plans) }
+    let mut plans = plan::make(options, &folder)?;
+    let certs = options.tls.then(|| plan::secure(&mut plans, &folder)).transpose()?;
+    let certs = certs.as_deref();
+    if options.processes {
+        processes::run(options, plans, certs)
+    } else {
+        inside::run(plans, certs)
+    }
 }

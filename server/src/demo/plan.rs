@@ -1,8 +1,10 @@
 //! Ports, directories and configuration of each demo node.
 use super::{DemoError, DemoOptions};
+use crate::certs;
 use crate::error::CliError;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use troupe_actors::transport::tls::authority;
 use troupe_config::{Config, Layers};
 
 /// A node to start. The plan holds its ports until it starts.
@@ -16,7 +18,8 @@ pub(super) struct NodePlan {
 
 impl NodePlan {
     pub(super) fn url(&self) -> String {
-        format!("http://{}", self.config.node.http_address)
+        let scheme = if self.config.node.certs.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", self.config.node.http_address)
     }
 }
 
@@ -36,6 +39,26 @@ pub(super) fn make(options: &DemoOptions, folder: &Path) -> Result<Vec<NodePlan>
         plans.push(NodePlan { number, folder: home, config, http, grpc });
     }
     Ok(plans)
+}
+
+/// Gives each node a certificate. Returns the directory with the administrator's.
+pub(super) fn secure(plans: &mut [NodePlan], folder: &Path) -> Result<PathBuf, CliError> {
+    let folder = std::path::absolute(folder)
+        .map_err(|source| CliError::io("cannot find the data directory", source))?;
+    let admin = folder.join("certs");
+    let authority = match admin.join("ca.crt").exists() {
+        true => authority::read(&admin).map_err(|error| CliError::Usage(error.to_string()))?,
+        false => certs::create(&admin)?,
+    };
+    for plan in plans {
+        let own = folder.join(format!("node-{}/certs", plan.number));
+        certs::issue_node(&authority, &["127.0.0.1".to_owned(), "localhost".to_owned()], &own)?;
+        if plan.number == 1 {
+            certs::keep_key(&authority, &own)?;
+        }
+        plan.config.node.certs = Some(own.display().to_string());
+    }
+    Ok(admin)
 }
 
 fn port(listener: &TcpListener) -> u16 {

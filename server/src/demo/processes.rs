@@ -20,7 +20,11 @@ struct Process {
 }
 
 /// Runs all nodes until this process receives a stop signal.
-pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), DemoError> {
+pub(super) fn run(
+    options: &DemoOptions,
+    plans: Vec<NodePlan>,
+    certs: Option<&Path>,
+) -> Result<(), DemoError> {
     let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
     let system = actix_rt::System::new();
     let mut processes: Vec<Process> = Vec::new();
@@ -28,7 +32,7 @@ pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), Dem
         processes.push(start(plan)?);
         // Start the nodes one at a time, so that ids are assigned in order.
         let last = processes.last().map(|process| process.url.clone()).unwrap_or_default();
-        if let Err(error) = system.block_on(banner::until_listening(&last)) {
+        if let Err(error) = system.block_on(banner::until_listening(&last, certs)) {
             stop(&system, &mut processes);
             return Err(error);
         }
@@ -38,8 +42,8 @@ pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), Dem
         if let Some(path) = &options.control_file {
             write_control_file(path, &processes)?;
         }
-        banner::until_ready(&urls).await?;
-        banner::print(&urls, folder.as_deref());
+        banner::until_ready(&urls, certs).await?;
+        banner::print(&urls, folder.as_deref(), certs);
         println!("Kill a node:");
         for process in &processes {
             println!("  kill -9 {}   (node {})", process.child.id(), process.number);
@@ -70,6 +74,7 @@ async fn reap(processes: &mut [Process]) {
 }
 
 fn start(plan: NodePlan) -> Result<Process, DemoError> {
+    let url = plan.url();
     let NodePlan { number, folder, config, http, grpc } = plan;
     let failed = |why: String| DemoError::Node { node: number, why };
     let folder = std::fs::canonicalize(&folder)
@@ -103,7 +108,6 @@ fn start(plan: NodePlan) -> Result<Process, DemoError> {
         .stderr(errors)
         .spawn()
         .map_err(|error| failed(error.to_string()))?;
-    let url = format!("http://{}", config.node.http_address);
     let grpc = config.node.grpc_address;
     Ok(Process { number, url, grpc, data, command, child })
 }

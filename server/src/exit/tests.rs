@@ -7,7 +7,6 @@ fn every_api_code_has_an_exit_code() {
     let expected = [
         (Exit::Usage, "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY"),
         (Exit::Usage, "BAD_PARAMETER BAD_HOST IDEMPOTENCY_UNSUPPORTED CONFIRMATION_NEEDED"),
-        (Exit::Usage, "UNAUTHENTICATED"),
         (Exit::Usage, "METHOD_NOT_ALLOWED TOO_LARGE NOT_AN_INTEGER IDEMPOTENCY_MISMATCH"),
         (
             Exit::NotFound,
@@ -27,6 +26,8 @@ fn every_api_code_has_an_exit_code() {
         (Exit::OutcomeUnknown, "ACTOR_CRASHED OUTCOME_UNKNOWN TXN_OUTCOME_UNKNOWN"),
         // A script that cleans up after a lost response must not mistake this for "no effect".
         (Exit::Committed, "TXN_COMMITTED"),
+        (Exit::Denied, "UNAUTHENTICATED FORBIDDEN PREFIX_FORBIDDEN"),
+        (Exit::Unavailable, "RATE_LIMITED"),
         (Exit::InputOutput, "CORRUPTION"),
         (Exit::Failed, "INTERNAL NOT_SUPPORTED NOT_UTF8"),
     ];

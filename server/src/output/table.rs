@@ -22,6 +22,8 @@ pub enum Cell {
     Pairs,
     /// The replicas of a placement rule, as in `2 voters (zone=a), 1 learner`.
     Replicas,
+    /// The grants of a role, as in `write kv:shop/, read raw:`.
+    Grants,
 }
 
 /// A column of a table.
@@ -129,6 +131,12 @@ fn text(value: &Value, cell: Cell) -> String {
         }
         (Cell::Replicas, Value::Array(sets)) => {
             sets.iter().map(replicas).collect::<Vec<_>>().join(", ")
+        }
+        (Cell::Grants, Value::Array(grants)) if !grants.is_empty() => {
+            let part = |grant: &Value, name: &str| self::cell(&grant[name]);
+            let one =
+                |it| format!("{} {}:{}", part(it, "allow"), part(it, "space"), part(it, "prefix"));
+            grants.iter().map(one).collect::<Vec<_>>().join(", ")
         }
         (_, Value::Null) => "-".to_owned(),
         (_, Value::String(text)) => visible(text),

@@ -1,6 +1,6 @@
 //! Starts, monitors and kills a fresh cluster of real processes, using `troupe demo --processes`.
 use crate::api::{ApiRequest, Client};
-use crate::cli::{ClientArgs, OutputFormat};
+use crate::cli::ClientArgs;
 use crate::clock::now;
 use crate::error::CliError;
 use crate::sys::{signal_group, signal_process};
@@ -37,6 +37,8 @@ pub struct Cluster {
     group: u32,
     pub(super) control: PathBuf,
     pub(super) program: PathBuf,
+    /// The administrator's certificates, if the cluster uses TLS.
+    pub certs: Option<PathBuf>,
     nodes: u32,
     log: PathBuf,
 }
@@ -70,7 +72,9 @@ impl Cluster {
             .spawn()
             .map_err(failed)?;
         let group = demo.id().unwrap_or_default();
-        Ok(Self { demo, group, control, program, nodes, log })
+        let certs =
+            options.iter().any(|option| option == "--tls").then(|| folder.join("cluster/certs"));
+        Ok(Self { demo, group, control, program, certs, nodes, log })
     }
 
     /// Waits until every node is ready.
@@ -83,7 +87,7 @@ impl Cluster {
                 return Err(CliError::Failed(format!("the demo exited ({status}):\n{log}")));
             }
             let urls = self.urls();
-            ready = count_ready(&urls).await;
+            ready = count_ready(&urls, self.certs.as_deref()).await;
             if ready == self.nodes as usize {
                 return Ok(());
             }
@@ -145,16 +149,13 @@ impl Drop for Cluster {
     }
 }
 
-async fn count_ready(urls: &[String]) -> usize {
+async fn count_ready(urls: &[String], certs: Option<&Path>) -> usize {
     let mut ready = 0;
     for url in urls {
         let args = ClientArgs {
             urls: vec![url.clone()],
-            output: OutputFormat::Json,
-            show_curl: false,
-            yes: false,
-            certs: None,
-            timeout: None,
+            certs: certs.map(Path::to_owned),
+            ..ClientArgs::default()
         };
         let Ok(client) = Client::new(&args) else { continue };
         ready += usize::from(client.send(&ApiRequest::get("/readyz")).await.is_ok());

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `TROUPE_URLS` | space-separated HTTP addresses of the nodes |
 //! | `TROUPE_CONTROL` | JSON file that describes the nodes: id, pid, addresses, data, command |
+//! | `TROUPE_CERTS` | the administrator's certificates, with `# options: --tls` |
 //! | `TROUPE_BIN` | path to this program |
 //! | `TROUPE_SCRATCH` | a scratch directory, deleted afterwards |
 //!

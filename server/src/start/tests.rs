@@ -64,7 +64,7 @@ fn an_address_that_others_can_reach_needs_certificates_or_insecure() {
     let both = load(&args("--certs certs --insecure"), []).unwrap();
     assert!(both.config.validate().is_err());
     let secure = layers(&args("--http 10.0.0.1:1 --certs /nowhere"), []).unwrap();
-    let error = BootConfig::load(secure).err().unwrap().to_string();
+    let error = BootConfig::load(secure, None).err().unwrap().to_string();
     assert!(error.contains("/nowhere/ca.crt cannot be read"), "{error}");
 }
 
@@ -74,4 +74,47 @@ fn a_wrong_setting_is_named() {
     assert!(error.to_string().contains("did you mean `raft.tick`?"), "{error}");
     assert_eq!(error.exit(), Exit::Config);
     assert_eq!(load(&args("--set nonsense"), []).unwrap_err().exit(), Exit::Usage);
+}
+
+#[test]
+fn a_token_or_a_certificate_in_the_data_directory_implies_the_addresses() {
+    let data = tempfile::tempdir().unwrap();
+    let addresses = |line: &str| {
+        let config =
+            load(&args(&format!("--data {} {line}", data.path().display())), []).unwrap().config;
+        let node = config.node;
+        format!(
+            "{} {} {} {}",
+            node.certs.is_some(),
+            node.http_address,
+            node.grpc_address,
+            node.reachable_grpc()
+        )
+    };
+    assert_eq!(addresses(""), "false 127.0.0.1:20180 127.0.0.1:20160 127.0.0.1:20160");
+    assert_eq!(
+        addresses("--join 127.0.0.1 --token t"),
+        "true 127.0.0.1:20180 127.0.0.1:20160 127.0.0.1:20160"
+    );
+    assert_eq!(
+        addresses("--join a --token t --http 10.0.0.2:1"),
+        "true 10.0.0.2:1 10.0.0.2:20160 10.0.0.2:20160"
+    );
+    let authority = crate::certs::create(&data.path().join("admin")).unwrap();
+    for (host, expected) in [
+        ("fd00::1", "true [fd00::1]:20180 [fd00::1]:20160 [fd00::1]:20160"),
+        ("db1.example", "true 0.0.0.0:20180 0.0.0.0:20160 db1.example:20160"),
+    ] {
+        crate::certs::issue_node(&authority, &[host.to_owned()], &data.path().join("certs"))
+            .unwrap();
+        assert_eq!(addresses(""), expected);
+    }
+}
+
+#[test]
+fn a_node_that_has_lost_its_certificate_does_not_start_without_tls() {
+    let data = tempfile::tempdir().unwrap();
+    crate::certs::create(&data.path().join("certs")).unwrap();
+    let error = layers(&args(&format!("--data {}", data.path().display())), []).unwrap_err();
+    assert!(error.to_string().contains("node.crt is missing"));
 }

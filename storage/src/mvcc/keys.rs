@@ -107,6 +107,6 @@ pub fn rows_of(range: &KeyRange) -> KeyRange {
 
 fn not_a_row(row: &[u8]) -> StorageError {
     StorageError::Inconsistent {
-        detail: format!("{} is not a valid transactional row key", row.escape_ascii()),
+        detail: format!("a row key of {} bytes is not valid in the transactional space", row.len()),
     }
 }

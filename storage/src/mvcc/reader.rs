@@ -194,8 +194,8 @@ impl Walk {
 }
 
 fn missing(key: &Ordered, start_ts: Timestamp) -> StorageError {
-    let key = key.bytes().escape_ascii();
+    let length = key.bytes().len();
     StorageError::Inconsistent {
-        detail: format!("{key} is missing the value written at {start_ts}"),
+        detail: format!("a key of {length} bytes is missing the value written at {start_ts}"),
     }
 }

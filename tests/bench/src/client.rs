@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use tonic::transport::Channel;
+use troupe_actors::transport::tls::ClientConfig;
 
 const RAW: &[u8] = b"?raw";
 
@@ -47,7 +48,6 @@ impl From<tonic::Status> for ClientError {
 }
 
 /// A client, used for one operation at a time.
-#[derive(Debug)]
 pub enum Client {
     /// HTTP/1.1, with dedicated TCP connections.
     Http {
@@ -60,9 +60,9 @@ pub enum Client {
 }
 
 /// A server and its connection, which is reopened after a failure.
-#[derive(Debug)]
 pub struct Server {
     address: String,
+    tls: Option<Arc<ClientConfig>>,
     connection: Option<HttpConnection>,
 }
 
@@ -115,6 +115,7 @@ impl Channels {
         &self,
         number: usize,
         (addresses, routes): (&[String], &Option<Arc<Routes>>),
+        tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Client, ClientError> {
         if let Some(channel) = self.0.get(number % self.0.len().max(1)) {
             return Ok(Client::Grpc(channel.clone()));
@@ -123,8 +124,8 @@ impl Channels {
         let asked = if routes.is_some() { addresses } else { &addresses[own..=own] };
         let mut servers = Vec::new();
         for address in asked {
-            let connection = Some(HttpConnection::open(address).await?);
-            servers.push(Server { address: address.clone(), connection });
+            let connection = Some(HttpConnection::open(address, tls).await?);
+            servers.push(Server { address: address.clone(), tls: tls.cloned(), connection });
         }
         Ok(Client::Http { servers, routes: routes.clone() })
     }
@@ -231,7 +232,7 @@ impl Server {
     async fn take(&mut self) -> Result<HttpConnection, ClientError> {
         match self.connection.take() {
             Some(open) => Ok(open),
-            None => Ok(HttpConnection::open(&self.address).await?),
+            None => Ok(HttpConnection::open(&self.address, self.tls.as_ref()).await?),
         }
     }
 }

@@ -47,7 +47,8 @@ async fn write_share(
     books: &RefCell<&mut Books>,
     (channels, writer): (&Channels, u32),
 ) -> Result<(), ClientError> {
-    let mut client = channels.client(writer as usize, (&setup.addresses, &None)).await?;
+    let mut client =
+        channels.client(writer as usize, (&setup.addresses, &None), setup.tls.as_ref()).await?;
     let mut random = Random::new(setup.seed ^ u64::from(writer));
     let count = data.keys.count();
     for start in (writer * BATCH..count).step_by((WRITERS * BATCH) as usize) {
@@ -140,7 +141,7 @@ async fn clients(setup: &LoadSetup) -> Result<Vec<Client>, ClientError> {
     let channels = Channels::open(setup.protocol, &setup.addresses, setup.addresses.len()).await?;
     let mut clients = Vec::new();
     for number in 0..setup.addresses.len() {
-        clients.push(channels.client(number, (&setup.addresses, &None)).await?);
+        clients.push(channels.client(number, (&setup.addresses, &None), setup.tls.as_ref()).await?);
     }
     Ok(clients)
 }

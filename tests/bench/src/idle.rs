@@ -7,7 +7,7 @@ use crate::groups::number;
 use crate::http::HttpConnection;
 use crate::process::Usage;
 use crate::progress::Steps;
-use crate::targets::{Servers, sum_metrics};
+use crate::targets::Servers;
 use crate::{matrix, routes};
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -97,7 +97,7 @@ impl Run<'_> {
 
     async fn start_asleep(&self, regions: u32, folder: &Path) -> Result<Servers, CliError> {
         let servers = self.start(regions, folder).await?;
-        wait_for(&servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
+        wait_for(&servers, &servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
         Ok(servers)
     }
 
@@ -131,7 +131,7 @@ impl Run<'_> {
         for (name, is_write) in [("put", true), ("get", false)] {
             let client = async |number: usize| {
                 let (start, leader) = used[number % used.len()];
-                let connection = HttpConnection::open(&servers.addresses[leader]).await;
+                let connection = HttpConnection::open(&servers.addresses[leader], None).await;
                 let mut connection = connection.map_err(failed)?;
                 for request in 0..REQUESTS {
                     let key = [start, &number.to_be_bytes(), &request.to_be_bytes()].concat();
@@ -154,7 +154,7 @@ impl Run<'_> {
         let regions = routes::of_troupe(servers).await?;
         let mut connections = Vec::new();
         for address in &servers.addresses {
-            connections.push(HttpConnection::open(address).await.map_err(failed)?);
+            connections.push(HttpConnection::open(address, None).await.map_err(failed)?);
         }
         let mut times = NAMES.map(|_| Vec::new());
         for (key, leader) in regions.raw_starts().skip(USED_REGIONS).take(SAMPLES) {
@@ -177,9 +177,9 @@ impl Run<'_> {
         let (began, regions) = (now(), self.args.regions);
         let servers = self.start(regions, folder).await?;
         self.record("restart: ready", began.elapsed().as_secs_f64(), "s");
-        wait_for(&servers.addresses, LEADERS, regions.into()).await?;
+        wait_for(&servers, &servers.addresses, LEADERS, regions.into()).await?;
         self.record("restart: every Region has a leader", began.elapsed().as_secs_f64(), "s");
-        wait_for(&servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
+        wait_for(&servers, &servers.addresses, ASLEEP, self.replicas(regions).into()).await?;
         Ok(servers)
     }
 
@@ -187,13 +187,13 @@ impl Run<'_> {
     #[expect(clippy::cast_precision_loss, reason = "far below 2^53")]
     async fn fail_over(&mut self, servers: &Servers) -> Result<(), CliError> {
         let (survivors, victim) = servers.addresses.split_at(servers.addresses.len() - 1);
-        let kept = wait_for(survivors, LEADERS, 0).await?;
-        let lost = wait_for(victim, LEADERS, 1).await?;
+        let kept = wait_for(servers, survivors, LEADERS, 0).await?;
+        let lost = wait_for(servers, victim, LEADERS, 1).await?;
         self.record("failover: leaders lost", lost as f64, "Regions");
         servers.kill(survivors.len());
         let began = now();
         for (name, count) in [("first", 1), ("median", lost.div_ceil(2)), ("last", lost)] {
-            wait_for(survivors, LEADERS, kept + count).await?;
+            wait_for(servers, survivors, LEADERS, kept + count).await?;
             self.record(&format!("failover: {name} Region"), began.elapsed().as_secs_f64(), "s");
         }
         Ok(())
@@ -216,10 +216,15 @@ fn usage(servers: &Servers) -> Result<Usage, CliError> {
 }
 
 /// Waits until `metric`, summed over `addresses`, is at least `least`, and returns it.
-async fn wait_for(addresses: &[String], metric: &str, least: u64) -> Result<u64, CliError> {
+async fn wait_for(
+    servers: &Servers,
+    addresses: &[String],
+    metric: &str,
+    least: u64,
+) -> Result<u64, CliError> {
     let began = now();
     loop {
-        match sum_metrics(addresses, &[metric]).await {
+        match servers.sum_metrics(addresses, &[metric]).await {
             Some(sum) if sum >= least => return Ok(sum),
             sum if began.elapsed() > TIMEOUT => {
                 let (sum, limit) = (sum.unwrap_or(0), TIMEOUT.as_secs());

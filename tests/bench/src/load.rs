@@ -47,7 +47,15 @@ impl LoadSetup {
     /// Returns the setup for one thread whose clients use all of `servers`.
     pub fn plain(servers: &crate::targets::Servers) -> Self {
         let (protocol, addresses) = (servers.protocol, servers.addresses.clone());
-        Self { protocol, addresses, routes: None, threads: 1, grpc_connections: 1, seed: 1 }
+        Self {
+            tls: servers.tls(),
+            protocol,
+            addresses,
+            routes: None,
+            threads: 1,
+            grpc_connections: 1,
+            seed: 1,
+        }
     }
 }
 
@@ -81,6 +89,7 @@ pub struct LoadSetup {
     pub protocol: Protocol,
     /// `host:port` of each server.
     pub addresses: Vec<String>,
+    pub tls: Option<Arc<troupe_actors::transport::tls::ClientConfig>>,
     /// The leader of each key, for clients that contact leaders directly.
     pub routes: Option<Arc<Routes>>,
     /// Number of load generator threads.
@@ -266,7 +275,7 @@ async fn connect(share: &Share) -> Result<Vec<Client>, ClientError> {
     let channels = Channels::open(*protocol, addresses, count).await?;
     let mut clients = Vec::new();
     for &number in &share.numbers {
-        clients.push(channels.client(number, (addresses, routes)).await?);
+        clients.push(channels.client(number, (addresses, routes), share.setup.tls.as_ref()).await?);
     }
     Ok(clients)
 }

@@ -184,10 +184,11 @@ impl Run<'_> {
         };
         let wanted = self.args.route == Route::Leader || cells.iter().any(needs_regions);
         match servers.name {
-            TargetName::Troupe | TargetName::Running if wanted => {
+            TargetName::Troupe | TargetName::TroupeTls | TargetName::Running if wanted => {
                 routes::of_troupe(servers).await.map(Some)
             }
             TargetName::Troupe
+            | TargetName::TroupeTls
             | TargetName::Running
             | TargetName::Etcd
             | TargetName::EchoHttp
@@ -204,13 +205,14 @@ impl Run<'_> {
         match (self.args.route, servers.name) {
             (Route::Any, _) | (_, TargetName::EchoHttp | TargetName::EchoGrpc) => {}
             (Route::Leader, TargetName::Etcd) => addresses = vec![routes::of_etcd(servers).await?],
-            (Route::Leader, TargetName::Troupe | TargetName::Running) => {
+            (Route::Leader, TargetName::Troupe | TargetName::TroupeTls | TargetName::Running) => {
                 let of = |regions| Routes::new(regions, &data.keys, data.accounts.keys());
                 routes = regions.map(|regions| Arc::new(of(regions)));
             }
         }
         Ok(LoadSetup {
             protocol: servers.protocol,
+            tls: servers.tls(),
             addresses,
             routes,
             threads: self.args.threads as usize,

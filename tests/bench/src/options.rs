@@ -11,6 +11,8 @@ use std::time::Duration;
 pub enum TargetName {
     /// A fresh three-process Troupe cluster
     Troupe,
+    /// The same with TLS on every connection, and a client certificate
+    TroupeTls,
     /// A fresh three-process etcd cluster
     Etcd,
     /// The existing cluster at --url
@@ -29,6 +31,7 @@ impl TargetName {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Troupe => "troupe",
+            Self::TroupeTls => "troupe-tls",
             Self::Etcd => "etcd",
             Self::Running => "running",
             Self::EchoHttp => "echo-http",
@@ -151,7 +154,7 @@ impl Workload {
     #[must_use]
     pub fn is_for(self, target: TargetName) -> bool {
         match target {
-            TargetName::Troupe | TargetName::Running => true,
+            TargetName::Troupe | TargetName::TroupeTls | TargetName::Running => true,
             TargetName::Etcd | TargetName::EchoHttp | TargetName::EchoGrpc => {
                 let whole = self.transfers().is_some_and(|kind| kind.pairing == Pairing::Any);
                 whole || self.space() == Space::Raw

@@ -4,6 +4,7 @@ use super::data::Keys;
 use super::options::{Space, TargetName};
 use super::targets::{Servers, counter};
 use futures::future::try_join_all;
+use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -140,10 +141,9 @@ struct Node {
 /// # Errors
 /// Fails if PD does not respond or a Region stays without a leader.
 pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
-    let base = servers.addresses.first().cloned().unwrap_or_default();
-    let by_store = servers_by_store(servers, &base).await?;
+    let by_store = servers_by_store(servers).await?;
     for _ in 0..TRIES {
-        if let Some(starts) = region_starts(&base, &by_store).await? {
+        if let Some(starts) = region_starts(servers, &by_store).await? {
             return Ok(Regions(starts));
         }
         tokio::time::sleep(PAUSE).await;
@@ -151,9 +151,9 @@ pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
     Err(CliError::TimedOut("at least one Region still has no leader".to_owned()))
 }
 
-async fn servers_by_store(servers: &Servers, base: &str) -> Result<BTreeMap<u64, u16>, CliError> {
-    let cluster: Cluster = get(base, "/v1/cluster").await?;
-    let stores: StoreList = get(base, "/v1/stores").await?;
+async fn servers_by_store(servers: &Servers) -> Result<BTreeMap<u64, u16>, CliError> {
+    let cluster: Cluster = get(servers, "/v1/cluster").await?;
+    let stores: StoreList = get(servers, "/v1/stores").await?;
     let mut by_store = BTreeMap::new();
     for store in stores.items {
         let node = cluster.nodes.iter().find(|node| node.id == store.node);
@@ -168,13 +168,13 @@ async fn servers_by_store(servers: &Servers, base: &str) -> Result<BTreeMap<u64,
 
 /// Lists each Region's start key and leader, or returns `None` if any leader is unknown.
 async fn region_starts(
-    base: &str,
+    servers: &Servers,
     by_store: &BTreeMap<u64, u16>,
 ) -> Result<Option<Vec<(Vec<u8>, u16)>>, CliError> {
     let (mut starts, mut cursor) = (Vec::new(), String::new());
     loop {
         let page: RegionList =
-            get(base, &format!("/v1/regions?enc=hex&limit={PAGE}{cursor}")).await?;
+            get(servers, &format!("/v1/regions?enc=hex&limit={PAGE}{cursor}")).await?;
         for region in page.items {
             let server = region.leader.and_then(|leader| by_store.get(&leader.store).copied());
             let Some(server) = server else { return Ok(None) };
@@ -203,19 +203,19 @@ fn start_bytes(start: &Start) -> Result<Vec<u8>, CliError> {
 ///
 /// # Errors
 /// Fails if the split is refused or does not succeed.
-pub async fn split(base: &str, space: Space, key: &[u8]) -> Result<(), CliError> {
+pub async fn split(servers: &Servers, space: Space, key: &[u8]) -> Result<(), CliError> {
     let key = String::from_utf8_lossy(key);
     let space = if space == Space::Raw { "raw" } else { "kv" };
     let lookup = format!("/v1/regions?enc=hex&space={space}&key={key}");
     let id = loop {
         // The previous split may have created the Region so recently that it has not reported yet.
-        let found: RegionList = get(base, &lookup).await?;
+        let found: RegionList = get(servers, &lookup).await?;
         match found.items.first() {
             Some(region) if region.leader.is_some() => break region.id,
             Some(_) | None => tokio::time::sleep(PAUSE).await,
         }
     };
-    run_operator(base, (id, "split"), json!({ "keys": [key] })).await
+    run_operator(servers, (id, "split"), json!({ "keys": [key] })).await
 }
 
 /// Assigns the leaders of a small cluster to its servers in turn, so that clusters can be compared.
@@ -224,25 +224,33 @@ pub async fn split(base: &str, space: Space, key: &[u8]) -> Result<(), CliError>
 /// Fails if a Region stays without a leader, or a transfer does not succeed.
 pub async fn spread_leaders(servers: &Servers) -> Result<(), CliError> {
     of_troupe(servers).await?;
-    let base = &servers.addresses[0];
-    let mut stores: Vec<_> = servers_by_store(servers, base).await?.into_iter().collect();
+    let mut stores: Vec<_> = servers_by_store(servers).await?.into_iter().collect();
     stores.sort_by_key(|&(_, server)| server);
-    let regions: RegionList = get(base, &format!("/v1/regions?enc=hex&limit={PAGE}")).await?;
+    let regions: RegionList = get(servers, &format!("/v1/regions?enc=hex&limit={PAGE}")).await?;
     let mut transfers = Vec::new();
     // Moving PD's leader would interrupt the other transfers.
     let of_users = regions.items.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
     for (region, &(store, _)) in of_users.zip(stores.iter().cycle()) {
         if region.leader.is_none_or(|leader| leader.store != store) {
             let body = json!({ "store": store });
-            transfers.push(run_operator(base, (region.id, "transfer-leader"), body));
+            transfers.push(run_operator(servers, (region.id, "transfer-leader"), body));
         }
     }
     try_join_all(transfers).await.map(drop)
 }
 
-async fn run_operator(base: &str, (id, action): (u64, &str), body: Value) -> Result<(), CliError> {
-    let url = format!("http://{base}/v1/regions/{id}/{action}?wait=30s");
-    let answer = reqwest::Client::new().post(url).json(&body).send().await.map_err(unreachable)?;
+async fn run_operator(
+    servers: &Servers,
+    (id, action): (u64, &str),
+    body: Value,
+) -> Result<(), CliError> {
+    let path = format!("/v1/regions/{id}/{action}?wait=30s");
+    let answer = servers
+        .request(Method::POST, &servers.addresses[0], &path)
+        .json(&body)
+        .send()
+        .await
+        .map_err(unreachable)?;
     let answer: Value = answer.json().await.map_err(unreachable)?;
     if answer["state"] == "succeeded" {
         return Ok(());
@@ -266,8 +274,12 @@ pub async fn of_etcd(servers: &Servers) -> Result<String, CliError> {
     Err(CliError::Failed(format!("{} has no leader", TargetName::Etcd.as_str())))
 }
 
-async fn get<T: DeserializeOwned>(base: &str, path: &str) -> Result<T, CliError> {
-    let answer = reqwest::get(format!("http://{base}{path}")).await.map_err(unreachable)?;
+async fn get<T: DeserializeOwned>(servers: &Servers, path: &str) -> Result<T, CliError> {
+    let answer = servers
+        .request(Method::GET, &servers.addresses[0], path)
+        .send()
+        .await
+        .map_err(unreachable)?;
     let answer = answer.error_for_status().map_err(unreachable)?;
     answer.json().await.map_err(|error| CliError::BadResponse(error.to_string()))
 }

@@ -92,7 +92,7 @@ async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, Cl
             let rounds = if splits { &rounds[..] } else { &[] };
             let (cell, ()) = tokio::try_join!(
                 measure(servers, &setup, (times, plan), (&data, &mut books)),
-                split_all(&servers.addresses[0], (space, rounds), args.duration),
+                split_all(servers, (space, rounds), args.duration),
             )?;
             steps.done(&format!("{name}: {:.0}/s", cell.ops_per_second));
             rows.push(Row { phase, cell });
@@ -120,7 +120,7 @@ fn rounds(keys: &Keys) -> Vec<Vec<Bytes>> {
 
 /// Runs `rounds` within the measurement that starts after the warm-up and lasts for `window`.
 async fn split_all(
-    address: &str,
+    servers: &Servers,
     (space, rounds): (Space, &[Vec<Bytes>]),
     window: Duration,
 ) -> Result<(), CliError> {
@@ -128,7 +128,7 @@ async fn split_all(
         // Clients connect before they warm up, so the window opens slightly late.
         tokio::time::sleep(WARM_UP + window / 10).await;
         for keys in rounds {
-            try_join_all(keys.iter().map(|key| routes::split(address, space, key))).await?;
+            try_join_all(keys.iter().map(|key| routes::split(servers, space, key))).await?;
         }
         Ok(())
     };

@@ -1,6 +1,7 @@
 //! Client helpers for interactive transactions.
 use crate::cluster::{Cluster, SECOND, millis, sleep};
 use std::time::Duration;
+use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_tests::sim::node::Plan;
 use troupe_types::key::txn_key;
@@ -46,7 +47,13 @@ pub fn text(result: &TxnOpResult) -> Option<String> {
 pub fn options(service: &KvService, patience: Duration) -> CallOptions {
     let deadline = service.env().now().after(patience);
     let memory = service.memory().share();
-    CallOptions { deadline, consistency: Consistency::Leader, tags: TraceTags::NONE, memory }
+    CallOptions {
+        deadline,
+        consistency: Consistency::Leader,
+        tags: TraceTags::NONE,
+        memory,
+        caller: Caller::Trusted,
+    }
 }
 
 impl Cluster {

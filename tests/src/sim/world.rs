@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
+use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_actors::runtime::env::{Clock, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
@@ -259,6 +260,7 @@ impl World {
             consistency: Consistency::Leader,
             tags: TraceTags::NONE,
             memory: service.memory().share(),
+            caller: Caller::Trusted,
         }
     }
 

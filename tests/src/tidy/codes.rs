@@ -66,6 +66,9 @@ pub const fn provoked(code: Code) -> Provoked {
         Code::ActorCrashed | Code::NotSupported => Nowhere,
         Code::BadHost
         | Code::Unauthenticated
+        | Code::Forbidden
+        | Code::PrefixForbidden
+        | Code::RateLimited
         | Code::RegionNotFound
         | Code::StoreNotFound
         | Code::NotFound

@@ -4,23 +4,22 @@ use super::command::TxnReply;
 use super::deadlock::WaitEdge;
 use crate::error::Code;
 use crate::ids::Timestamp;
-use crate::key::{Key, user_key};
+use crate::key::Key;
 use serde::{Deserialize, Serialize};
 
 /// The result of a transaction command.
 pub type TxnResult = Result<TxnReply, TxnError>;
 
 /// The leader's reason for rejecting a command, based on the stored state. A rejected command
-/// changes nothing unless the variant says otherwise.
+/// changes nothing unless the variant says otherwise. Messages name no keys, because they are logged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum TxnError {
     /// The key is locked, and the command timed out or does not wait.
-    #[error("key {} is locked by the transaction that began at {}", named(&.0.key), .0.start_ts)]
+    #[error("a key is locked by the transaction that began at {}", .0.start_ts)]
     Locked(Box<LockInfo>),
     /// Another transaction committed the key after this transaction's snapshot.
     #[error(
-        "key {} was committed at {conflict_commit_ts}, after this transaction began at {start_ts}",
-        named(key)
+        "a key was committed at {conflict_commit_ts}, after this transaction began at {start_ts}"
     )]
     WriteConflict {
         start_ts: Timestamp,
@@ -32,14 +31,14 @@ pub enum TxnError {
         reason: ConflictReason,
     },
     /// A key that must be absent has a value.
-    #[error("key {} already exists", named(key))]
+    #[error("the key already exists")]
     AlreadyExists {
         key: Key,
         /// The transaction that wrote the value, or 0 if unknown.
         existing_start_ts: Timestamp,
     },
     /// The key has neither the transaction's lock nor its commit record, so it was rolled back.
-    #[error("the transaction that began at {start_ts} holds no lock on key {}", named(key))]
+    #[error("the transaction that began at {start_ts} holds no lock on the key")]
     LockNotFound {
         start_ts: Timestamp,
         /// The attempted commit timestamp, or 0 if none.
@@ -47,15 +46,11 @@ pub enum TxnError {
         key: Key,
     },
     /// The primary key has neither a lock nor a record for the transaction.
-    #[error(
-        "the transaction that began at {start_ts} was not found at primary key {}",
-        named(primary)
-    )]
+    #[error("the transaction that began at {start_ts} was not found at its primary key")]
     TxnNotFound { start_ts: Timestamp, primary: Key },
     /// The lock holder is waiting for this transaction, directly or indirectly.
     #[error(
-        "deadlock: key {} is locked by transaction {lock_ts}, which is waiting for this transaction",
-        named(key)
+        "deadlock: a key is locked by transaction {lock_ts}, which is waiting for this transaction"
     )]
     Deadlock {
         start_ts: Timestamp,
@@ -76,7 +71,7 @@ pub enum TxnError {
         min_commit_ts: Timestamp,
     },
     /// The sender's assertion about the key does not hold.
-    #[error("the assertion on key {} failed", named(key))]
+    #[error("the assertion on a key failed")]
     AssertionFailed {
         start_ts: Timestamp,
         key: Key,
@@ -88,10 +83,10 @@ pub enum TxnError {
         existing_commit_ts: Timestamp,
     },
     /// The transaction's lock on the key has a different primary.
-    #[error("key {} is not the primary of its transaction", named(&.0.key))]
+    #[error("the key is not the primary of its transaction")]
     PrimaryMismatch(Box<LockInfo>),
     /// A pessimistic lock was lost, and another transaction may have committed since.
-    #[error("the pessimistic lock on key {} is lost", named(key))]
+    #[error("a pessimistic lock is lost")]
     PessimisticLockNotFound { start_ts: Timestamp, key: Key },
     /// The transaction was rolled back before it could acquire the lock.
     #[error("the transaction that began at {start_ts} was rolled back")]
@@ -113,7 +108,7 @@ pub enum TxnError {
     GenerationPassed { start_ts: Timestamp, generation: u64 },
     /// A numeric step or condition found a value that is not a 64-bit decimal integer, or an
     /// addition overflowed.
-    #[error("the value of key {} is not an integer, or the sum would exceed 64 bits", named(key))]
+    #[error("a value is not an integer, or the sum would exceed 64 bits")]
     NotAnInteger {
         key: Key,
         /// Whether the cause is an overflow rather than an invalid value.
@@ -122,17 +117,6 @@ pub enum TxnError {
     /// The steps were undone because the requesting node has not reserved memory for the reply.
     #[error("the reply is {bytes} bytes; the gateway must reserve memory for it first")]
     ReplyTooLong { bytes: u64 },
-}
-
-/// Formats the user key for an error message, quoting or escaping it unless it is a plain word.
-fn named(key: &Key) -> String {
-    let key = user_key(key).unwrap_or_default();
-    let is_odd = |c: char| c.is_control() || c.is_whitespace();
-    match std::str::from_utf8(&key) {
-        Ok(text) if !text.is_empty() && !text.contains(is_odd) => text.to_owned(),
-        Ok(text) => format!("{text:?}"),
-        Err(_) => key.escape_ascii().to_string(),
-    }
 }
 
 /// How a write conflict was detected.
@@ -152,6 +136,31 @@ pub enum ConflictReason {
 }
 
 impl TxnError {
+    /// Returns every key that the error holds.
+    pub fn keys_mut(&mut self) -> Vec<&mut Key> {
+        match self {
+            Self::Locked(lock) | Self::PrimaryMismatch(lock) => lock.keys_mut().collect(),
+            Self::WriteConflict { key, primary, .. } => vec![key, primary],
+            Self::Deadlock { key, cycle, .. } => {
+                cycle.iter_mut().map(|edge| &mut edge.key).chain([key]).collect()
+            }
+            Self::AlreadyExists { key, .. }
+            | Self::LockNotFound { key, .. }
+            | Self::TxnNotFound { primary: key, .. }
+            | Self::CommitTsExpired { key, .. }
+            | Self::AssertionFailed { key, .. }
+            | Self::PessimisticLockNotFound { key, .. }
+            | Self::RolledBack { key, .. }
+            | Self::Committed { key, .. }
+            | Self::NotAnInteger { key, .. } => vec![key],
+            Self::SnapshotGone { .. }
+            | Self::FutureTimestamp { .. }
+            | Self::LockIfExistsNeedsValues { .. }
+            | Self::GenerationPassed { .. }
+            | Self::ReplyTooLong { .. } => Vec::new(),
+        }
+    }
+
     /// Returns the stable API error code.
     #[must_use]
     pub const fn code(&self) -> Code {
@@ -179,6 +188,3 @@ impl TxnError {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

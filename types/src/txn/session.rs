@@ -394,6 +394,19 @@ impl SessionRequest {
         }
     }
 
+    /// Like [`SessionRequest::id`], for changing it.
+    pub fn id_mut(&mut self) -> Option<&mut TxnId> {
+        match self {
+            Self::Ops { id, .. }
+            | Self::OpsWithin { id, .. }
+            | Self::Commit { id, .. }
+            | Self::Rollback { id }
+            | Self::KeepAlive { id }
+            | Self::Status { id } => Some(id),
+            Self::Begin { .. } | Self::List => None,
+        }
+    }
+
     /// Returns whether the request is safe to resend.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The error of a failed request.
 use super::region_client::Causes;
+use troupe_storage::failure::redact;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::SessionError;
 use troupe_types::{Class, Code, RegionId, Timestamp};
@@ -32,7 +33,7 @@ impl From<TxnError> for ServiceError {
 
 impl ServiceError {
     /// Creates an error that originates on this node.
-    pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         Self {
             code,
@@ -88,7 +89,7 @@ impl ServiceError {
 
     /// Creates the error for a reply that does not match its request.
     pub(super) fn unexpected(what: &impl std::fmt::Debug) -> Self {
-        let reply: String = format!("{what:?}").chars().take(80).collect();
+        let reply: String = redact(&format!("{what:?}")).chars().take(80).collect();
         Self::new(Code::Internal, format!("unexpected reply: {reply}"))
     }
 }

@@ -14,6 +14,7 @@ use super::region_client::core::retry::{
     RetryAction, RetryBackoff, on_region_error, on_transport_error,
 };
 use super::{CallOptions, KvService, ScanOptions, ServiceParts, StoppedBy};
+use crate::client::access::Caller;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::CellOptions;
 use crate::runtime::real_env::real_env;
@@ -72,6 +73,7 @@ fn options(service: &KvService, ms: u64) -> CallOptions {
         consistency: Consistency::Leader,
         tags: TraceTags::NONE,
         memory: service.memory().request(),
+        caller: Caller::Trusted,
     }
 }
 

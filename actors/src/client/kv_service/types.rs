@@ -1,5 +1,6 @@
 //! The types that gateways exchange with the service layer.
 use super::ServiceError;
+use crate::client::access::Caller;
 use crate::client::memory::{MemoryShare, PartOfShare, Waiting};
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::Env;
@@ -35,6 +36,8 @@ pub struct CallOptions {
     pub tags: TraceTags,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
+    /// Whose permissions apply.
+    pub caller: Caller,
 }
 
 impl CallOptions {
@@ -64,10 +67,18 @@ pub struct ServedBy {
 pub struct WriteOutcome {
     /// Number of changes written, including any superseded by a later change to the same key.
     pub written: u64,
-    /// Keys that were not written or whose outcome is unknown, in key order.
+    /// Keys that were not written or whose outcome is unknown, in key order. Only one is listed if
+    /// the whole batch lacks permission.
     pub failed: Vec<(Key, ServiceError)>,
     /// Set if a single Region served the batch.
     pub served_by: Option<ServedBy>,
+}
+
+impl WriteOutcome {
+    /// Reports that nothing from `first` on was written.
+    pub(super) fn refused(first: Key, error: ServiceError) -> Self {
+        Self { failed: vec![(first, error)], ..Self::default() }
+    }
 }
 
 /// Limits and direction of a scan.

@@ -133,7 +133,7 @@ impl Inner {
         // An older build rejects these requests. That is no reason to look for another leader, unless
         // an earlier attempt may have changed something.
         if let (
-            PdRequest::AuditReplicas { .. } | PdRequest::Schedule(_),
+            PdRequest::AuditReplicas { .. } | PdRequest::Schedule(_) | PdRequest::Access(_),
             Err(TransportError::Refused { why }),
         ) = (request, &answer)
             && !request.is_change()

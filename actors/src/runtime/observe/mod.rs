@@ -10,6 +10,8 @@
 //! | [`requests`] | recent slow, failed and traced requests |
 //! | [`recording`] | an actor's last inputs, as a file |
 //! | [`log`] | the most recent log lines |
+//! | [`audit`] | administration, sign-ins and refusals |
+pub mod audit;
 pub mod histogram;
 pub mod log;
 pub mod pulse;
@@ -19,6 +21,7 @@ pub mod requests;
 use super::env::Env;
 use super::registry::{ActorEntry, ActorId};
 use super::trace::{WireSpan, to_wire};
+use audit::{AuditEvent, AuditKind, AuditLog};
 use histogram::Histogram;
 use log::{LogLine, LogRing};
 use parking_lot::Mutex;
@@ -46,6 +49,8 @@ pub enum Query {
     Log { level: log::Level, limit: usize },
     /// Saves the recording of this actor, and returns [`Report::Saved`].
     SaveRecording(u64),
+    /// Returns [`Report::Audit`].
+    Audit { kind: AuditKind, limit: usize },
 }
 
 /// A node's answer to a [`Query`].
@@ -61,6 +66,8 @@ pub enum Report {
     Log(Vec<LogLine>),
     /// `None` if the actor does not exist.
     Saved(Option<Result<Saved, String>>),
+    /// Newest first.
+    Audit(Vec<AuditEvent>),
 }
 
 /// A recording that was saved on request.
@@ -83,13 +90,14 @@ pub struct Observer {
     /// Shared by all nodes in a process.
     pub log: Arc<LogRing>,
     pub archive: Option<Arc<dyn Archive>>,
+    pub audit: Option<Arc<dyn AuditLog>>,
     /// The memory that the tapes of all actors take.
     pub tape_bytes: Arc<AtomicUsize>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
     window: Mutex<Window>,
     turn: Arc<tokio::sync::Mutex<()>>,
     /// A stalled disk must not hold up the other queries.
-    turn_to_save: Arc<tokio::sync::Mutex<()>>,
+    turn_at_disk: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Observer {
@@ -114,8 +122,12 @@ impl Observer {
 
 /// Runs [`answer`] on a thread that may block, one query at a time. Returns `None` if it panics.
 pub async fn ask(env: &Env, node: NodeId, query: Query) -> Option<Report> {
-    let Observer { turn, turn_to_save, .. } = &*env.observer;
-    let turn = if matches!(query, Query::SaveRecording(_)) { turn_to_save } else { turn };
+    let Observer { turn, turn_at_disk, .. } = &*env.observer;
+    let turn = if matches!(query, Query::SaveRecording(_) | Query::Audit { .. }) {
+        turn_at_disk
+    } else {
+        turn
+    };
     let (env, turn) = (env.clone(), turn.clone().lock_owned().await);
     // The work goes on if the caller gives up, so it holds the turn itself.
     tokio::task::spawn_blocking(move || (answer(&env, node, &query), turn).0).await.ok()
@@ -140,6 +152,9 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         })),
         Query::Requests(selection) => Report::Requests(observer.requests.list(selection)),
         Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),
+        Query::Audit { kind, limit } => {
+            Report::Audit(observer.audit.iter().flat_map(|log| log.last(kind, limit)).collect())
+        }
         Query::SaveRecording(id) => Report::Saved(
             env.registry.get(ActorId(id)).map(|actor| save(env, &actor, Cause::Request)),
         ),

@@ -5,8 +5,9 @@ use crate::runtime::observe::Query;
 use crate::testing::{Authority, Holder};
 use crate::transport::tls;
 use troupe_types::Term;
+use troupe_types::pd::access::AccessRequest;
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
-use troupe_types::pd::{RegionReport, StoreStats};
+use troupe_types::pd::{PdError, RegionReport, StoreStats};
 
 const HOME: &str = "10.0.0.1";
 const ELSEWHERE: &str = "10.0.0.4";
@@ -172,4 +173,47 @@ async fn silent_connections_do_not_delay_a_member() {
     let net = secure(member(1, HOME, 1), &[HOME]);
     let _silent: Vec<_> = (0..100).map(|_| TcpStream::connect(&net.address).unwrap()).collect();
     net.connect().await;
+}
+
+#[actix::test]
+async fn a_node_renews_only_its_own_certificate_and_not_after_its_removal() {
+    let (authority, folder) = (Authority::new("ours"), tempfile::tempdir().unwrap());
+    let [here, there] = [HOME, "127.0.0.1"].map(|host| authority.node(folder.path(), &[host]));
+    let start = || {
+        Net::between(
+            member(1, HOME, 1),
+            CLUSTER,
+            [Some(here.clone()), Some(there.clone())],
+            |_, _| {},
+        )
+    };
+    let (net, own) = (start(), here.certificate().key.clone());
+    let renew = |node, key| net.pd(AccessRequest::Renew { node: NodeId(node), key }.into());
+    assert!(renew(1, own.clone()).await.is_ok());
+    assert!(is_refused(renew(3, own.clone()).await));
+    let new_key = there.certificate().key.clone();
+    assert!(renew(1, new_key).await.is_ok(), "the connection may be older than the node's key");
+    there.revoke(&[own.digest].into());
+    assert!(start().refuses_everything().await.contains("was removed from the cluster"));
+}
+
+#[actix::test]
+async fn no_one_can_plant_an_authority() {
+    let now = troupe_types::UnixMillis(1 << 40);
+    let [trusted, planted] = [(); 2].map(|()| tls::authority::create(now));
+    let offer = |authority| PdRequest::from(AccessRequest::SetAuthority(authority));
+    let is_ignored = |answer| matches!(answer, Ok(Err(PdError::Refused { .. })));
+    assert!(is_ignored(Net::start().pd(offer(planted.clone())).await));
+
+    let (authority, folder) = (Authority::new("ours"), tempfile::tempdir().unwrap());
+    let [here, there] = [HOME, "127.0.0.1"].map(|host| authority.node(folder.path(), &[host]));
+    std::fs::write(folder.path().join("ca.crt"), authority.pem + &trusted.certificate).unwrap();
+    there.reload().unwrap();
+    let net = Net::between(member(1, HOME, 1), CLUSTER, [Some(here), Some(there)], |_, _| {});
+    assert!(!is_ignored(net.pd(offer(trusted.clone())).await));
+    let (mut newer, mut keyless) = (trusted.clone(), trusted);
+    (newer.valid_from, keyless.key) = (now, planted.key.clone());
+    for authority in [planted, newer, keyless] {
+        assert!(is_ignored(net.pd(offer(authority)).await));
+    }
 }

@@ -73,6 +73,7 @@ pub(super) fn defect(error: &rustls::Error) -> String {
             Defect::UnknownIssuer | Defect::BadSignature => {
                 "was not signed by an authority in ca.crt"
             }
+            Defect::ApplicationVerificationFailure => "is from another cluster than the join token",
             Defect::NotValidForName | Defect::NotValidForNameContext { .. } => {
                 "does not name its host"
             }

@@ -1,8 +1,8 @@
 //! Reads a directory of PEM files, and turns it into rustls configurations.
 use super::Port;
+use super::certificate::Certificate;
 use super::errors::{TlsError, defect};
 use super::short_chain::ShortChain;
-use super::stream::Certificate;
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -15,16 +15,29 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 #[expect(deprecated, reason = "ring lacks post-quantum key exchange; see ADR 18")]
-static CRYPTO: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    use rustls::crypto::ring::{default_provider, kx_group};
+    // Without P-384, which is slow enough to help a flood of handshakes.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..default_provider() })
+});
 
-/// Reads `ca.crt`, `client.crt` and `client.key` in `folder`.
+/// Reads `ca.crt` in `folder`, and the client's certificate and key if there are any, or else a node's.
 ///
 /// # Errors
 /// Fails if a file is missing or malformed, or the key is not the certificate's.
 pub fn client_config(folder: &Path) -> Result<ClientConfig, TlsError> {
-    let files = Files::read(folder, "client")?;
-    Ok(outgoing(files.roots()?, files.certified_key()?))
+    let Some(owner) = owner_in(folder) else {
+        return Ok(outgoing(File::read(folder.join("ca.crt"))?.roots()?, None));
+    };
+    let files = Files::read(folder, owner)?;
+    Ok(outgoing(files.authorities.roots()?, Some(files.certified_key()?)))
+}
+
+/// Returns the name of the certificate and key in `folder` that a client uses.
+#[must_use]
+pub fn owner_in(folder: &Path) -> Option<&'static str> {
+    ["client", "node"].into_iter().find(|owner| folder.join(format!("{owner}.crt")).exists())
 }
 
 #[derive(PartialEq, Eq)]
@@ -50,6 +63,14 @@ impl File {
         let all = all.ok().filter(|all| !all.is_empty());
         all.ok_or_else(|| self.error("is not a certificate in PEM format"))
     }
+
+    fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
+        let mut roots = RootCertStore::empty();
+        for certificate in self.certificates()? {
+            roots.add(certificate).map_err(|error| self.error(defect(&error)))?;
+        }
+        Ok(Arc::new(roots))
+    }
 }
 
 /// The trusted authorities, and one certificate with its key.
@@ -73,12 +94,13 @@ impl Files {
         })
     }
 
-    fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in self.authorities.certificates()? {
-            roots.add(certificate).map_err(|error| self.authorities.error(defect(&error)))?;
-        }
-        Ok(Arc::new(roots))
+    pub(super) fn authorities(&self) -> &[u8] {
+        &self.authorities.content
+    }
+
+    /// Returns these files with another certificate for the same key.
+    pub(super) fn with_chain(self, chain: &str) -> Self {
+        Self { chain: File { content: chain.into(), ..self.chain }, ..self }
     }
 
     fn certified_key(&self) -> Result<Arc<CertifiedKey>, TlsError> {
@@ -99,7 +121,7 @@ impl Files {
 
     /// Applies the checks that other nodes will, so that a mistake is reported where it was made.
     pub(super) fn check_node(self, addresses: &[String]) -> Result<NodeCredentials, TlsError> {
-        let (roots, key) = (self.roots()?, self.certified_key()?);
+        let (roots, key) = (self.authorities.roots()?, self.certified_key()?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), CRYPTO.clone());
         let [required, optional] = [verifier.clone(), verifier.allow_unauthenticated()]
             .map(|it| Arc::new(ShortChain(it.build().expect("invariant: there is an authority"))));
@@ -108,7 +130,8 @@ impl Files {
         let as_client = required.verify_client_cert(own, issuers, UnixTime::now());
         let as_both = as_client.and_then(|_| verify_as_server(own, issuers, &roots));
         as_both.map_err(|error| self.chain.error(defect(&error)))?;
-        let certificate = Certificate::new(own, true);
+        let certificate =
+            Arc::new(Certificate::parse(own).ok_or_else(|| self.chain.error("cannot be parsed"))?);
         if let Some(address) = addresses.iter().find(|address| !certificate.names(address)) {
             let problem = format!("does not name the host of {address}; add it to subjectAltName");
             return Err(self.chain.error(problem));
@@ -116,7 +139,7 @@ impl Files {
         Ok(NodeCredentials {
             from_nodes: incoming(&[&rustls::version::TLS13], required, key.clone()),
             from_clients: incoming(rustls::ALL_VERSIONS, optional, key.clone()),
-            outgoing: Arc::new(outgoing(roots.clone(), key)),
+            outgoing: Arc::new(outgoing(roots.clone(), Some(key))),
             files: self,
             certificate,
             roots,
@@ -127,7 +150,7 @@ impl Files {
 /// One version of a node's files, ready for use.
 pub(super) struct NodeCredentials {
     pub(super) files: Files,
-    pub(super) certificate: Certificate,
+    pub(super) certificate: Arc<Certificate>,
     pub(super) outgoing: Arc<ClientConfig>,
     roots: Arc<RootCertStore>,
     from_nodes: Arc<ServerConfig>,
@@ -145,7 +168,9 @@ impl NodeCredentials {
     /// Describes the `chain` that a handshake has accepted from a client.
     pub(super) fn certificate_of(&self, chain: &[CertificateDer<'_>]) -> Option<Certificate> {
         let (own, issuers) = chain.split_first()?;
-        Some(Certificate::new(own, verify_as_server(own, issuers, &self.roots).is_ok()))
+        let mut certificate = Certificate::parse(own)?;
+        certificate.is_of_node = verify_as_server(own, issuers, &self.roots).is_ok();
+        Some(certificate)
     }
 }
 
@@ -175,12 +200,15 @@ fn incoming(
     Arc::new(config)
 }
 
-fn outgoing(roots: Arc<RootCertStore>, key: Arc<CertifiedKey>) -> ClientConfig {
-    let mut config = ClientConfig::builder_with_provider(CRYPTO.clone())
+fn outgoing(roots: Arc<RootCertStore>, key: Option<Arc<CertifiedKey>>) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(CRYPTO.clone())
         .with_safe_default_protocol_versions()
         .expect("invariant: ring supports every version")
-        .with_root_certificates(roots)
-        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+        .with_root_certificates(roots);
+    let mut config = match key {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    };
     config.resumption = Resumption::disabled();
     config
 }

@@ -3,34 +3,53 @@
 //! | file | subject |
 //! |---|---|
 //! | `files` | reading and checking a directory of certificates |
-//! | `stream` | a connection with or without TLS, and the certificate at its other end |
+//! | `stream`, `certificate` | a connection with or without TLS, and the certificate at its other end |
+//! | [`authority`], [`secrets`] | making keys, certificates and tokens |
+//! | `pinned` | trusting an authority by its fingerprint |
 //! | `short_chain` | a limit on the work that a stranger can cause |
 //! | `errors` | plain descriptions of what went wrong |
+pub mod authority;
+mod certificate;
 mod errors;
 mod files;
+mod pinned;
+pub mod secrets;
 mod short_chain;
 mod stream;
 
+pub use certificate::{Certificate, host_of};
 pub use errors::{TlsError, explain, is_rejection};
-pub use files::client_config;
-pub use stream::{Certificate, Stream};
+pub use files::{client_config, owner_in};
+pub use pinned::pinned_config;
+pub use rustls::ClientConfig;
+pub use stream::Stream;
 
+use crate::runtime::env::Clock;
+use crate::runtime::real_env::SystemClock;
 use arc_swap::ArcSwap;
 use files::{Files, NodeCredentials};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsAcceptor;
+use troupe_types::UnixMillis;
+use troupe_types::access::Digest;
+use troupe_types::pd::access::Authority;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Lets requests go first, and still leaves handshakes a quarter of a busy core.
+#[cfg(target_os = "linux")]
+const HANDSHAKE_NICENESS: i32 = 5;
 /// How long a rejected client has to read the reason.
 const LINGER: Duration = Duration::from_secs(1);
 /// Anyone can provoke a refusal, so they must not fill the log.
@@ -40,12 +59,27 @@ const HANDSHAKE_RECORD: u8 = 22;
 const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n\
     This port requires TLS. Use an https:// address, and pass --certs to troupe.\n";
 
+/// Anyone can ask for a handshake, so they run on a thread that serves no requests.
+static HANDSHAKES: LazyLock<Handle> = LazyLock::new(|| {
+    let runtime = Builder::new_current_thread().enable_time().build();
+    let runtime = runtime.expect("invariant: a runtime without IO needs nothing from the system");
+    let (handle, thread) = (runtime.handle().clone(), std::thread::Builder::new());
+    let run = move || {
+        // On Linux, this applies to the calling thread only.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::nice(HANDSHAKE_NICENESS);
+        runtime.block_on(std::future::pending::<()>());
+    };
+    thread.name("handshakes".to_owned()).spawn(run).expect("cannot start a thread");
+    handle
+});
+
 /// Which of a node's ports a connection has arrived at.
 #[derive(Clone, Copy, Debug)]
 pub enum Port {
     /// Requires a certificate.
     Nodes,
-    /// Also admits clients without a certificate, so that probes work.
+    /// Also admits clients without a certificate, which may have a token.
     Clients,
 }
 
@@ -60,6 +94,9 @@ struct Shared {
     current: ArcSwap<NodeCredentials>,
     /// The start of the current second, and the refusals in it.
     refusals: Mutex<(Instant, u32)>,
+    revoked_keys: Mutex<BTreeSet<Digest>>,
+    /// The certificates of the open connections.
+    accepted: Mutex<Vec<(Weak<Certificate>, Port)>>,
 }
 
 impl Tls {
@@ -71,7 +108,9 @@ impl Tls {
         let addresses: Vec<_> = addresses.iter().map(|it| (*it).to_owned()).collect();
         let current = ArcSwap::from_pointee(Files::of_node(folder)?.check_node(&addresses)?);
         let refusals = Mutex::new((Instant::now(), 0));
-        Ok(Self(Arc::new(Shared { folder: folder.to_owned(), addresses, current, refusals })))
+        let (folder, revoked_keys, accepted) =
+            (folder.to_owned(), Mutex::default(), Mutex::default());
+        Ok(Self(Arc::new(Shared { folder, addresses, current, refusals, revoked_keys, accepted })))
     }
 
     /// Uses the files for new connections if they have changed, and returns whether they had.
@@ -87,12 +126,54 @@ impl Tls {
         Ok(true)
     }
 
-    /// Reloads every second until the last clone is dropped. The disk may stall, so this has a thread of its own.
+    /// Checks that `chain` could replace this node's certificate.
+    pub fn check_replacement(&self, chain: &str) -> Result<(), TlsError> {
+        Files::of_node(&self.0.folder)?.with_chain(chain).check_node(&self.0.addresses).map(drop)
+    }
+
+    /// Returns whether `offered` is an authority in `ca.crt`, with its key.
+    pub(super) fn trusts(&self, offered: &Authority) -> bool {
+        let credentials = self.0.current.load();
+        let trusted = String::from_utf8_lossy(credentials.files.authorities());
+        authority::find(&trusted, &offered.key).as_ref() == Some(offered)
+    }
+
+    /// Refuses certificates with these keys from now on, and ends their connections.
+    pub fn revoke(&self, keys: &BTreeSet<Digest>) {
+        self.0.revoked_keys.lock().clone_from(keys);
+        self.withdraw_invalid(SystemClock.unix());
+    }
+
+    /// Makes each connection whose certificate is no longer valid fail at its next read.
+    fn withdraw_invalid(&self, now: UnixMillis) {
+        let revoked = self.0.revoked_keys.lock();
+        self.0.accepted.lock().retain(|(certificate, port)| {
+            let Some(certificate) = certificate.upgrade() else { return false };
+            // A node renews its certificate with the same key, so reconnecting would only lose requests.
+            let has_expired = matches!(port, Port::Clients) && certificate.valid_until < now;
+            if has_expired || revoked.contains(&certificate.key.digest) {
+                certificate.withdraw();
+            }
+            true
+        });
+    }
+
+    fn track(&self, mut certificate: Certificate, port: Port) -> Arc<Certificate> {
+        certificate.is_revoked = self.0.revoked_keys.lock().contains(&certificate.key.digest);
+        let certificate = Arc::new(certificate);
+        self.0.accepted.lock().push((Arc::downgrade(&certificate), port));
+        certificate
+    }
+
+    /// Reloads and checks for expiry every second, until the last clone is dropped. The disk may stall,
+    /// so this has a thread of its own.
     pub fn keep_reloading(&self) {
         let shared = Arc::downgrade(&self.0);
         std::thread::spawn(move || {
             let mut last_error = None;
-            while let Some(result) = shared.upgrade().map(|shared| Self(shared).reload()) {
+            while let Some(tls) = shared.upgrade().map(Self) {
+                tls.withdraw_invalid(SystemClock.unix());
+                let result = tls.reload();
                 match &result {
                     Ok(true) => tracing::info!("reloaded the certificates"),
                     Err(error) if last_error.as_ref() != Some(error) => {
@@ -106,10 +187,16 @@ impl Tls {
         });
     }
 
-    /// Returns whether this node's certificate names the host of `address`.
+    /// Returns this node's current certificate.
     #[must_use]
-    pub fn names(&self, address: &str) -> bool {
-        self.0.current.load().certificate.names(address)
+    pub fn certificate(&self) -> Arc<Certificate> {
+        self.0.current.load().certificate.clone()
+    }
+
+    /// Returns the directory that holds the certificates.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.0.folder
     }
 
     /// Returns the settings with which this node connects to others.
@@ -120,9 +207,8 @@ impl Tls {
 
     /// Performs the handshake with the node at `address`, whose certificate must name that host.
     pub(super) async fn connect(&self, socket: TcpStream, address: &str) -> io::Result<Stream> {
-        let host = stream::host_of(address).ok_or(io::ErrorKind::InvalidInput)?;
-        let connector = TlsConnector::from(self.0.current.load().outgoing.clone());
-        Ok(Stream::encrypted(connector.connect(host, socket).await?.into(), None))
+        let config = self.0.current.load().outgoing.clone();
+        Stream::connect(config, socket, address).await
     }
 
     /// Performs the server's side of the handshake.
@@ -130,7 +216,10 @@ impl Tls {
     /// # Errors
     /// Fails if the client is too slow, does not use TLS, or has an invalid certificate.
     pub async fn accept(&self, socket: TcpStream, port: Port) -> io::Result<Stream> {
-        timeout(HANDSHAKE_TIMEOUT, self.handshake(socket, port)).await?
+        // Unlike a bare task, this is cancelled with its caller.
+        let (tls, mut task) = (self.clone(), JoinSet::new());
+        task.spawn_on(async move { tls.handshake(socket, port).await }, &HANDSHAKES);
+        timeout(HANDSHAKE_TIMEOUT, task.join_next()).await?.expect("invariant: there is a task")?
     }
 
     async fn handshake(&self, mut socket: TcpStream, port: Port) -> io::Result<Stream> {
@@ -147,7 +236,7 @@ impl Tls {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
                 let certificate = chain.and_then(|chain| credentials.certificate_of(chain));
-                Ok(Stream::encrypted(stream.into(), certificate))
+                Ok(Stream::encrypted(stream.into(), certificate.map(|it| self.track(it, port))))
             }
             Err((error, socket)) => {
                 if let Some(why) = explain(&error) {
@@ -159,7 +248,8 @@ impl Tls {
         }
     }
 
-    pub(super) fn log_refusal(&self, from: SocketAddr, why: &str) {
+    /// Logs why a connection is refused, unless many others just were.
+    pub fn log_refusal(&self, from: SocketAddr, why: &str) {
         let (since, count) = &mut *self.0.refusals.lock();
         if since.elapsed() >= Duration::from_secs(1) {
             (*since, *count) = (Instant::now(), 0);

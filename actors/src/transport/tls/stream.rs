@@ -1,52 +1,18 @@
 //! One type for connections with and without TLS, so that the servers are compiled only once.
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::ParsedCertificate;
+use super::certificate::{Certificate, host_of};
+use rustls::ClientConfig;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsStream;
-
-/// A certificate from a trusted authority. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Certificate {
-    der: Arc<CertificateDer<'static>>,
-    is_of_node: bool,
-}
-
-impl Certificate {
-    pub(super) fn new(der: &CertificateDer<'_>, is_of_node: bool) -> Self {
-        Self { der: Arc::new(der.clone().into_owned()), is_of_node }
-    }
-
-    /// Returns whether it is also valid for a server, which a client's certificate is not.
-    #[must_use]
-    pub fn is_of_node(&self) -> bool {
-        self.is_of_node
-    }
-
-    /// Returns whether it names the host of `address`, which is `host:port`.
-    #[must_use]
-    pub fn names(&self, address: &str) -> bool {
-        let both = ParsedCertificate::try_from(&*self.der).ok().zip(host_of(address));
-        both.is_some_and(|(parsed, host)| {
-            rustls::client::verify_server_name(&parsed, &host).is_ok()
-        })
-    }
-}
-
-pub(super) fn host_of(address: &str) -> Option<ServerName<'static>> {
-    let (host, _) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    host.to_owned().try_into().ok()
-}
+use tokio_rustls::{TlsConnector, TlsStream};
 
 /// A TCP connection, which may be encrypted.
 pub struct Stream {
     io: Io,
-    certificate: Option<Certificate>,
+    certificate: Option<Arc<Certificate>>,
 }
 
 enum Io {
@@ -66,14 +32,24 @@ impl From<TcpStream> for Stream {
 impl Stream {
     pub(super) fn encrypted(
         stream: TlsStream<TcpStream>,
-        certificate: Option<Certificate>,
+        certificate: Option<Arc<Certificate>>,
     ) -> Self {
         Self { io: Io::Encrypted(Box::new(stream)), certificate }
     }
 
+    /// Performs the handshake with the server at `address`, whose certificate must name that host.
+    pub async fn connect(
+        config: Arc<ClientConfig>,
+        socket: TcpStream,
+        address: &str,
+    ) -> io::Result<Self> {
+        let host = host_of(address).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Self::encrypted(TlsConnector::from(config).connect(host, socket).await?.into(), None))
+    }
+
     /// Returns the certificate that the client of an incoming connection has presented.
     #[must_use]
-    pub fn certificate(&self) -> Option<&Certificate> {
+    pub fn certificate(&self) -> Option<&Arc<Certificate>> {
         self.certificate.as_ref()
     }
 
@@ -101,6 +77,9 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.certificate.as_ref().is_some_and(|it| it.is_withdrawn()) {
+            return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
+        }
         Poll::Ready(match ready!(self.io().poll_read(cx, buf)) {
             // Many clients close without telling TLS. HTTP detects a truncated message by itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),

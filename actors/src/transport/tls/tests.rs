@@ -4,6 +4,8 @@ use crate::testing::{Authority, Holder};
 use std::fs;
 use tempfile::{TempDir, tempdir};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsConnector;
+use troupe_types::pd::access::Authority as OwnAuthority;
 
 const HOST: &str = "127.0.0.1";
 
@@ -19,7 +21,7 @@ fn load_error(folder: &TempDir) -> String {
 }
 
 /// Connects to `server` with the client's files in `folder`. Returns the errors of both sides.
-async fn connect(server: &Tls, folder: &TempDir) -> Result<Certificate, [String; 2]> {
+async fn connect(server: &Tls, folder: &TempDir) -> Result<Arc<Certificate>, [String; 2]> {
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let client = async {
         let socket = TcpStream::connect(listener.local_addr()?).await?;
@@ -70,10 +72,10 @@ fn a_node_rejects_its_own_certificate_if_others_would() {
 fn a_certificate_names_hosts_but_not_ports() {
     let tls = Authority::new("ours").node(tempdir().unwrap().path(), &["db1.example", "::1", HOST]);
     for address in ["db1.example:1", "DB1.example:2", "[::1]:3", "127.0.0.1:4"] {
-        assert!(tls.names(address), "{address}");
+        assert!(tls.certificate().names(address), "{address}");
     }
     for address in ["db2.example:1", "db1.example", "127.0.0.2:4", "localhost:1", ":1", ""] {
-        assert!(!tls.names(address), "{address}");
+        assert!(!tls.certificate().names(address), "{address}");
     }
 }
 
@@ -151,4 +153,91 @@ fn a_certificate_cannot_make_a_reason_long() {
         supported_algorithms: Vec::new(),
     };
     assert!(explain(&rustls::Error::InvalidCertificate(defect)).unwrap().len() < 300);
+}
+
+/// Returns a node whose certificate is from `signer`, and is followed by that of `shown`.
+fn signed_node(signer: &OwnAuthority, shown: &OwnAuthority, lifetime: Duration) -> (Tls, TempDir) {
+    let (folder, key) = (tempdir().unwrap(), authority::new_key());
+    let (hosts, public_key) = ([HOST.to_owned()], authority::public_key(&key).unwrap());
+    let chain = authority::sign(
+        signer,
+        authority::Holder::Node(&hosts),
+        &public_key,
+        (SystemClock.unix(), lifetime),
+    );
+    let chain = chain.unwrap() + &shown.certificate;
+    for (name, content) in
+        [("ca.crt", &signer.certificate), ("node.crt", &chain), ("node.key", &key)]
+    {
+        fs::write(folder.path().join(name), content).unwrap();
+    }
+    (Tls::load(folder.path(), &["127.0.0.1:1"]).unwrap(), folder)
+}
+
+/// Returns the server's and the client's end of a connection.
+async fn ends(server: &Tls, client: ClientConfig) -> (io::Result<Stream>, io::Result<Stream>) {
+    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let accepted = server.accept(listener.accept().await.unwrap().0, Port::Clients);
+    tokio::join!(accepted, Stream::connect(Arc::new(client), socket, "127.0.0.1:1"))
+}
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+#[tokio::test]
+async fn a_fingerprint_admits_only_servers_that_its_authority_has_signed() {
+    let [ours, other] = [(); 2].map(|()| authority::create(SystemClock.unix()));
+    let try_server = async |signer, shown| {
+        let client =
+            ends(&signed_node(signer, shown, DAY).0, pinned_config(ours.fingerprint.clone()))
+                .await
+                .1;
+        client.err().and_then(|error| explain(&error))
+    };
+    assert_eq!(try_server(&ours, &ours).await, None);
+    assert_eq!(
+        try_server(&other, &other).await.unwrap(),
+        "its certificate is from another cluster than the join token"
+    );
+    assert!(try_server(&other, &ours).await.unwrap().contains("was not signed"));
+}
+
+#[tokio::test]
+async fn a_connection_ends_when_its_certificate_expires_or_is_revoked() {
+    let ours = authority::create(SystemClock.unix());
+    let (server, client) = (signed_node(&ours, &ours, DAY).0, signed_node(&ours, &ours, DAY).0);
+    let survives = async |event: &dyn Fn()| {
+        let (here, there) = ends(&server, client.client_config()).await;
+        let (mut here, mut there) = (here.unwrap(), there.unwrap());
+        event();
+        there.write_u8(1).await.unwrap();
+        there.flush().await.unwrap();
+        here.read_u8().await.is_ok()
+    };
+    let end = client.certificate().valid_until;
+    assert!(survives(&|| server.withdraw_invalid(end)).await);
+    assert!(!survives(&|| server.withdraw_invalid(UnixMillis(end.get() + 1))).await);
+    assert!(!survives(&|| server.revoke(&[client.certificate().key.digest.clone()].into())).await);
+    assert!(
+        ends(&server, client.client_config()).await.0.unwrap().certificate().unwrap().is_revoked
+    );
+}
+
+#[test]
+fn a_certificate_is_due_after_a_third_of_its_lifetime() {
+    let ours = authority::create(SystemClock.unix());
+    let certificate = signed_node(&ours, &ours, 3 * DAY).0.certificate();
+    assert_eq!(
+        certificate.valid_until.get() - authority::renewal_time(&certificate).get(),
+        2 * 24 * 3600 * 1000
+    );
+}
+
+#[test]
+fn handshakes_do_not_use_the_slow_curve() {
+    const P256_PUBLIC_KEY_BYTES: usize = 91;
+    for key in [authority::new_key(), authority::create(UnixMillis(1 << 40)).key] {
+        assert_eq!(authority::public_key(&key).unwrap().len(), P256_PUBLIC_KEY_BYTES);
+    }
+    assert!(files::CRYPTO.kx_groups.iter().all(|it| it.name() != rustls::NamedGroup::secp384r1));
 }

@@ -1,5 +1,6 @@
 //! The in-memory cluster's Placement Driver.
 use super::*;
+use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::pd::schedule::{
     OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
     SchedulerTotals, SchedulerView, Switch,
@@ -46,6 +47,7 @@ impl Fake {
                 Ok(PdReply::Operator(view))
             }
             PdRequest::Schedule(request) => Ok(PdReply::Schedule(self.schedule(*request))),
+            PdRequest::Access(request) => self.access(*request).map(PdReply::Access),
             PdRequest::Operator { id } => {
                 let mut operators = self.operators.lock().unwrap();
                 let views = operators.iter().filter(|view| view.id == id).cloned().collect();
@@ -182,6 +184,33 @@ impl Fake {
             }
             _ => ScheduleReply::Done,
         }
+    }
+
+    fn access(&self, request: AccessRequest) -> Result<AccessReply, PdError> {
+        let mut access = self.access.lock().unwrap();
+        // Changes to join tokens only show in the version.
+        if request.is_change() && !matches!(request, AccessRequest::Change(_)) {
+            Arc::make_mut(&mut access).version += 1;
+        }
+        match request {
+            AccessRequest::Change(change) => {
+                let changed = access.changed(change, SystemClock.unix());
+                *access =
+                    Arc::new(changed.map_err(|(code, detail)| PdError::Refused { code, detail })?);
+            }
+            AccessRequest::AddJoinToken { token, .. } => {
+                return Ok(AccessReply::Fingerprint(token));
+            }
+            AccessRequest::Enrol { .. } => {
+                return Ok(AccessReply::Certificate {
+                    node: NodeId(2),
+                    chain: String::new(),
+                    authority: String::new(),
+                });
+            }
+            _ => {}
+        }
+        Ok(AccessReply::Access(access.clone()))
     }
 
     pub(in crate::tests) fn store_view(stats: StoreStats) -> StoreView {

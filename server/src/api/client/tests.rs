@@ -70,6 +70,7 @@ fn down() -> String {
 
 async fn send(urls: [&str; 2], request: ApiRequest) -> Exit {
     let args = ClientArgs {
+        token: None,
         urls: urls.map(str::to_owned).to_vec(),
         output: OutputFormat::Table,
         show_curl: false,

@@ -14,7 +14,7 @@ fn a_failed_save_is_retried() {
         waits.for_each(|_| std::thread::sleep(Duration::from_millis(10)));
         assert!(holds());
     };
-    let temporary = path.with_extension("new");
+    let temporary = PathBuf::from(format!("{}.new", path.display()));
     // Only a second attempt writes the temporary file again.
     until(&|| temporary.exists());
     std::fs::remove_file(&temporary).unwrap();

@@ -17,7 +17,7 @@ async fn start(data: &Path) -> Server {
     config.node.grpc_address = listeners.grpc.local_addr().unwrap().to_string();
     layers.profile("test", &config);
     let env = crate::boot::environment(&config);
-    Server::start(env, BootConfig::load(layers).unwrap(), listeners).await.unwrap()
+    Server::start(env, BootConfig::load(layers, None).unwrap(), listeners).await.unwrap()
 }
 
 async fn until<T>(find: impl Fn() -> Option<T>) -> T {

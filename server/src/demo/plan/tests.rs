@@ -4,6 +4,7 @@ use troupe_config::ByteSize;
 
 fn options(nodes: u32, settings: &[&str]) -> DemoOptions {
     DemoOptions {
+        tls: false,
         nodes,
         regions: 1,
         fixed_regions: false,

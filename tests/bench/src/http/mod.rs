@@ -6,16 +6,17 @@ pub use codec::Head;
 
 use bytes::BytesMut;
 use std::io;
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use troupe_actors::transport::tls::{ClientConfig, Stream};
 
 /// Large enough for a response with a value of a few KiB.
 const BUFFER: usize = 16 << 10;
 
 /// A connection that must not be reused after an error.
-#[derive(Debug)]
 pub struct HttpConnection {
-    stream: TcpStream,
+    stream: Stream,
     address: String,
     out: Vec<u8>,
     buffer: BytesMut,
@@ -23,9 +24,13 @@ pub struct HttpConnection {
 
 impl HttpConnection {
     /// Connects to `address`, such as `127.0.0.1:20180`.
-    pub async fn open(address: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+    pub async fn open(address: &str, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let stream = match tls {
+            Some(tls) => Stream::connect(tls.clone(), socket, address).await?,
+            None => socket.into(),
+        };
         let buffer = BytesMut::with_capacity(BUFFER);
         Ok(Self { stream, address: address.to_owned(), out: Vec::with_capacity(BUFFER), buffer })
     }
@@ -79,6 +84,7 @@ impl HttpConnection {
     async fn exchange(&mut self) -> io::Result<u16> {
         self.buffer.clear();
         self.stream.write_all(&self.out).await?;
+        self.stream.flush().await?;
         loop {
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -75,6 +75,7 @@ async fn run(
     during: impl Future<Output = ()>,
 ) -> (Recorder, Books, u64) {
     let setup = LoadSetup {
+        tls: None,
         protocol: Protocol::Http,
         addresses: vec![server.address.clone()],
         routes: None,
@@ -164,6 +165,7 @@ async fn a_get_that_finds_nothing_of_the_right_length_is_an_error() {
 async fn an_unreachable_server_is_an_error() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let setup = LoadSetup {
+        tls: None,
         protocol: Protocol::Http,
         addresses: vec![free],
         routes: None,

@@ -153,9 +153,11 @@ fn ceilings(page: &mut String, result: &RunResult) {
     for repetition in &result.ceilings {
         let protocol = match repetition.target {
             TargetName::EchoGrpc => "gRPC",
-            TargetName::EchoHttp | TargetName::Troupe | TargetName::Etcd | TargetName::Running => {
-                "HTTP"
-            }
+            TargetName::EchoHttp
+            | TargetName::Troupe
+            | TargetName::TroupeTls
+            | TargetName::Etcd
+            | TargetName::Running => "HTTP",
         };
         for cell in &repetition.cells {
             let servers = cell.servers.map_or("-".to_owned(), |servers| number(servers.cpu_us));

@@ -17,9 +17,13 @@ use super::client::Protocol;
 use super::options::TargetName;
 use super::process::{Disk, Usage};
 use crate::cli::RunArgs;
+use reqwest::{Method, RequestBuilder};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
+use troupe_actors::transport::tls::{ClientConfig, client_config};
 use troupe_server::CliError;
+use troupe_server::api::http_client;
 
 /// The servers under test.
 pub struct Servers {
@@ -72,6 +76,12 @@ impl Servers {
             TargetName::Troupe => {
                 Self::troupe((3, start.args.regions), &start.args.set, start.folder).await
             }
+            TargetName::TroupeTls => {
+                // Recording stays on as without TLS, so that only the cost of TLS is compared.
+                let settings =
+                    [&["actors.record-data=true".to_owned()], &start.args.set[..]].concat();
+                troupe::start(name, None, (3, start.args.regions), &settings, start.folder).await
+            }
             TargetName::Etcd => etcd::start(start.folder).await,
             TargetName::Running => return running::find(start).await,
             TargetName::EchoHttp => echo::start(name, Protocol::Http, start.value_bytes).await,
@@ -96,7 +106,29 @@ impl Servers {
         settings: &[String],
         folder: &Path,
     ) -> Result<Self, CliError> {
-        troupe::start(binary, size, settings, folder).await
+        troupe::start(TargetName::Troupe, binary, size, settings, folder).await
+    }
+
+    fn certs(&self) -> Option<&Path> {
+        if let Guard::Cluster(cluster) = &self.guard { cluster.certs.as_deref() } else { None }
+    }
+
+    /// Returns the settings for connecting, if the servers use TLS.
+    #[must_use]
+    pub fn tls(&self) -> Option<Arc<ClientConfig>> {
+        Some(Arc::new(
+            client_config(self.certs()?)
+                .expect("invariant: the cluster became ready with these files"),
+        ))
+    }
+
+    /// Prepares a request to the server at `address`.
+    pub fn request(&self, method: Method, address: &str, path: &str) -> RequestBuilder {
+        let scheme = if self.certs().is_some() { "https" } else { "http" };
+        let client = http_client(self.certs()).ok().and_then(|builder| builder.build().ok());
+        client
+            .expect("invariant: the cluster became ready with these files")
+            .request(method, format!("{scheme}://{address}{path}"))
     }
 
     /// Samples the usage so far. Returns `None` if the process ids are unknown.
@@ -117,7 +149,7 @@ impl Servers {
         if self.syncs.is_empty() {
             return None;
         }
-        sum_metrics(&self.addresses, self.syncs).await
+        self.sum_metrics(&self.addresses, self.syncs).await
     }
 
     /// Kills one server of a Troupe cluster that this program has started.
@@ -136,18 +168,18 @@ impl Servers {
             Guard::NotOurs => {}
         }
     }
-}
 
-/// Sums the metrics `names` over `addresses`. Returns `None` if a server does not report one.
-pub async fn sum_metrics(addresses: &[String], names: &[&str]) -> Option<u64> {
-    let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build().ok()?;
-    let mut sum = 0;
-    for address in addresses {
-        let answer = client.get(format!("http://{address}/metrics")).send().await.ok()?;
-        let text = answer.text().await.ok()?;
-        sum += names.iter().map(|name| counter(&text, name)).sum::<Option<u64>>()?;
+    /// Sums the metrics `names` over `addresses`. Returns `None` if a server does not report one.
+    pub async fn sum_metrics(&self, addresses: &[String], names: &[&str]) -> Option<u64> {
+        let mut sum = 0;
+        for address in addresses {
+            let request =
+                self.request(Method::GET, address, "/metrics").timeout(Duration::from_secs(5));
+            let text = request.send().await.ok()?.text().await.ok()?;
+            sum += names.iter().map(|name| counter(&text, name)).sum::<Option<u64>>()?;
+        }
+        Some(sum)
     }
-    Some(sum)
 }
 
 /// Sums a counter over its labels in Prometheus text format. Returns `None` if it is absent.

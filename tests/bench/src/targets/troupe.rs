@@ -9,6 +9,7 @@ use troupe_server::scenario::Cluster;
 pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
 
 pub(super) async fn start(
+    name: TargetName,
     binary: Option<PathBuf>,
     (nodes, regions): (u32, u32),
     settings: &[String],
@@ -16,12 +17,13 @@ pub(super) async fn start(
 ) -> Result<Servers, CliError> {
     let mut options = vec!["--fixed-regions".to_owned()];
     options.extend(settings.iter().map(|setting| format!("--set={setting}")));
+    options.extend((name == TargetName::TroupeTls).then(|| "--tls".to_owned()));
     let mut cluster =
         Cluster::start(binary.map_or_else(program, Ok)?, (nodes, regions), &options, folder)?;
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
     Ok(Servers {
-        name: TargetName::Troupe,
+        name,
         protocol: Protocol::Http,
         addresses,
         pids: cluster.pids(),
@@ -39,5 +41,8 @@ fn program() -> Result<PathBuf, CliError> {
 
 /// Returns the `host:port` of a URL.
 pub(super) fn address(url: &str) -> String {
-    url.trim_start_matches("http://").trim_end_matches('/').to_owned()
+    url.trim_start_matches("http://")
+        .trim_start_matches("https://")
+        .trim_end_matches('/')
+        .to_owned()
 }

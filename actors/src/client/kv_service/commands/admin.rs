@@ -1,10 +1,16 @@
-//! Administrative requests to single replicas and to PD.
+//! Administrative requests to single replicas, nodes and PD. The gateway checks who may send them.
 use super::KvService;
 use crate::client::kv_service::region_client::{Causes, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError};
-use troupe_types::pd::{PdReply, PdRequest};
+use futures::StreamExt;
+use std::sync::Arc;
+use troupe_types::access::Access;
+use troupe_types::pd::access::AccessRequest;
+use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply};
-use troupe_types::{Key, Moment, RegionId, StoreId};
+use troupe_types::{Key, Moment, NodeId, RegionId, StoreId};
+
+const NODES_AT_ONCE: usize = 32;
 
 impl KvService {
     /// Returns the status of the replica of `region` on `store`. Makes a single attempt, because no
@@ -50,6 +56,23 @@ impl KvService {
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
             RequestOutcome::Moved => unreachable!("a request without keys fits any Region"),
         }
+    }
+
+    /// Gives `access` to every node but `own`. Returns those that have not confirmed by `deadline`.
+    pub async fn publish_access(
+        &self,
+        access: &Arc<Access>,
+        own: NodeId,
+        deadline: Moment,
+    ) -> Vec<NodeId> {
+        let publish = async |node: NodeInfo| {
+            let request = AccessRequest::Publish(access.clone()).into();
+            let reply = self.client.transport.call_pd(&node.grpc_address, request, deadline).await;
+            (!matches!(reply, Ok(Ok(_)))).then_some(node.id)
+        };
+        let others = self.nodes().into_iter().filter(|node| node.id != own);
+        let replies = futures::stream::iter(others).map(publish).buffer_unordered(NODES_AT_ONCE);
+        replies.filter_map(std::future::ready).collect().await
     }
 
     /// Sends `request` to the PD leader.

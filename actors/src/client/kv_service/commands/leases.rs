@@ -1,6 +1,8 @@
 //! Lease commands.
 use super::KvService;
+use crate::client::kv_service::leases::Missing;
 use crate::client::kv_service::{CallOptions, Lease, LeaseRounds, Revoked, ServiceError};
+use troupe_types::access::{Level, Need};
 use troupe_types::{Key, KeyRange, Timestamp};
 
 impl KvService {
@@ -13,8 +15,9 @@ impl KvService {
         ttl_ms: u64,
         options: &CallOptions,
     ) -> Result<Lease, ServiceError> {
+        options.caller.check(Need::AnyKey(Level::Write))?;
         let options = &self.traced("grant_lease", options);
-        self.leases.grant(ttl_ms, options).await
+        self.leases.grant(ttl_ms, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Renews a lease for its full time to live.
@@ -26,8 +29,9 @@ impl KvService {
         id: Timestamp,
         options: &CallOptions,
     ) -> Result<Lease, ServiceError> {
+        options.caller.check(Need::AnyKey(Level::Write))?;
         let options = &self.traced("keep_lease", options);
-        self.leases.renew(id, options).await
+        self.leases.renew(id, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Ends a lease immediately and deletes its keys.
@@ -40,7 +44,9 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<Revoked, ServiceError> {
         let options = &self.traced("revoke_lease", options);
-        self.leases.revoke(id, options).await
+        options.caller.check(Need::AnyKey(Level::Write))?;
+        self.leases.check_owners(&[id], Missing::Refused, options).await?;
+        self.leases.revoke(id, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Returns the current state of a lease.
@@ -48,17 +54,24 @@ impl KvService {
     /// # Errors
     /// See [`KvService::keep_lease`].
     pub async fn lease(&self, id: Timestamp, options: &CallOptions) -> Result<Lease, ServiceError> {
-        self.leases.get(id, options).await
+        self.leases.get(id, options).await.map_err(|error| options.caller.censor(error))
     }
 
-    /// Returns up to `limit` live leases and the range left to list. Pass `None` for the first page.
+    /// Returns up to `limit` of the caller's live leases, and the range left to list. Pass `None` for the first page.
     pub async fn leases(
         &self,
         range: Option<KeyRange>,
         limit: u32,
         options: &CallOptions,
     ) -> Result<(Vec<Lease>, Option<KeyRange>), ServiceError> {
-        self.leases.list(range, limit, options).await
+        options.caller.check(Need::AnyKey(Level::Write))?;
+        let (mut leases, rest) = self
+            .leases
+            .list(range, limit, options)
+            .await
+            .map_err(|error| options.caller.censor(error))?;
+        leases.retain(|lease| lease.is_for(&options.caller));
+        Ok((leases, rest))
     }
 
     /// Scans up to `limit` bindings of a lease. Returns the keys that are still bound and the range
@@ -72,7 +85,10 @@ impl KvService {
         (range, limit): (Option<KeyRange>, u32),
         options: &CallOptions,
     ) -> Result<(Vec<Key>, Option<KeyRange>), ServiceError> {
-        self.leases.list_keys(id, range, limit, options).await
+        self.leases
+            .list_keys(id, range, limit, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
     }
 
     /// Processes the due rows of a list.

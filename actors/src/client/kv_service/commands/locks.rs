@@ -4,6 +4,7 @@ use crate::client::kv_service::region_client::{Causes, Read, RequestOutcome};
 use crate::client::kv_service::resolver::LockFilter;
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError};
 use futures::StreamExt;
+use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, LockWait, WaitEdge};
 use troupe_types::txn::session::SessionReply;
@@ -27,8 +28,12 @@ impl KvService {
         limit: u32,
         options: &CallOptions,
     ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
+        options.caller.check(Need::Range(Level::Admin, &range))?;
         let options = &self.traced("txn_locks", options);
-        self.resolver.list_locks(range, LockFilter { max_ts, except: None }, limit, options).await
+        let filter = LockFilter { max_ts, except: None };
+        let (mut locks, rest) = self.resolver.list_locks(range, filter, limit, options).await?;
+        options.caller.hide(locks.iter_mut().flat_map(LockInfo::keys_mut));
+        Ok((locks, rest))
     }
 
     /// Commits or rolls back the locks in `range` whose transactions have finished or expired.
@@ -41,8 +46,12 @@ impl KvService {
         max_ts: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<ResolvedLocks, ServiceError> {
+        options.caller.check(Need::Range(Level::Admin, &range))?;
         let options = &self.traced("txn_resolve_locks", options);
-        self.resolver.resolve_range(range, max_ts, options).await
+        self.resolver
+            .resolve_range(range, max_ts, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
     }
 
     /// Returns the lock and versions of `key`, from `newest` downwards, or `None` if it has neither.
@@ -52,13 +61,18 @@ impl KvService {
         newest: Timestamp,
         options: &CallOptions,
     ) -> Result<Option<MvccHistory>, ServiceError> {
+        options.caller.check(Need::Key(Level::Read, &key))?;
         let options = &self.traced("txn_history", options);
         let options = &options.at_leaders();
         let (mut causes, held) = (Causes::default(), options.memory.bytes());
         let build = |max_bytes| ReadCommand::History { key: key.clone(), newest, max_bytes };
         loop {
             match self.client.read_one(&key, build, held, options, &mut causes).await? {
-                Read::Reply(ReadReply::Mvcc(history), _) => return Ok(history.map(|h| *h)),
+                Read::Reply(ReadReply::Mvcc(mut history), _) => {
+                    let lock = history.as_mut().and_then(|history| history.lock.as_mut());
+                    options.caller.hide(lock.into_iter().flat_map(LockInfo::keys_mut));
+                    return Ok(history.map(|history| *history));
+                }
                 Read::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
                 Read::Blocked(lock) => return Err(ServiceError::unexpected(&lock)),
                 Read::Moved => {}
@@ -71,6 +85,7 @@ impl KvService {
         &self,
         options: &CallOptions,
     ) -> Result<(Vec<WaitEdge>, Vec<DeadlockRecord>), ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
         let anchor = KeyRange::system().start;
         let body = RegionBody::Detect(DetectRequest::List);
         match self.client.send_to_leader(&anchor, &body, options, &mut Causes::default()).await? {
@@ -95,6 +110,7 @@ impl KvService {
         &self,
         options: &CallOptions,
     ) -> Result<(Vec<LockWait>, bool), ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
         let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
         let (mut waits, mut bytes, mut answered) = (Vec::new(), 0, false);
         let ask = |store| {

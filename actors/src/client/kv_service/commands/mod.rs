@@ -2,11 +2,13 @@
 //!
 //! Raw commands need only the Region client, so they are implemented here. Transactional commands
 //! open a trace span and call the component that does the work.
+//! Every command for keys first checks the permissions of `CallOptions::caller`.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
 //! | `txn` | timestamps, snapshot reads, transactions |
+//! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
 //! | `locks` | locks, versions and lock waits, for operators |
@@ -19,6 +21,7 @@ mod check;
 mod gc;
 mod leases;
 mod locks;
+mod permissions;
 mod raw_cas;
 mod raw_get;
 mod raw_range;

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use std::collections::{BTreeSet, VecDeque};
+use troupe_types::access::{Level, Need};
 use troupe_types::command::{RawChecksum, RawRow};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, RegionId, WriteCommand, WriteReply};
@@ -42,6 +43,7 @@ impl KvService {
         scan: ScanOptions,
         options: &CallOptions,
     ) -> Result<ScanPage, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("raw_scan", options);
         let range = range.intersect(&KeyRange::raw_space()).filter(|_| scan.limit > 0);
         let mut causes = Causes::default();
@@ -52,6 +54,9 @@ impl KvService {
     /// Deletes every raw key in `range`. Not atomic across Regions: `written` counts the Regions
     /// that succeeded, and `failed` has the first key of each part that failed or may have failed.
     pub async fn raw_delete_range(&self, range: KeyRange, options: &CallOptions) -> WriteOutcome {
+        if let Err(error) = options.caller.check(Need::Range(Level::Write, &range)) {
+            return WriteOutcome::refused(range.start, error);
+        }
         let options = &self.traced("raw_delete_range", options);
         let mut regions = BTreeSet::new();
         let work = |part: KeyRange| -> BoxFuture<'_, Result<RangePart, ServiceError>> {
@@ -72,6 +77,7 @@ impl KvService {
         range: KeyRange,
         options: &CallOptions,
     ) -> Result<RawChecksum, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("raw_checksum", options);
         let mut total = RawChecksum::default();
         let work = |part: KeyRange| -> BoxFuture<'_, Result<RangePart, ServiceError>> {

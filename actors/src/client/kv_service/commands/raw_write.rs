@@ -5,6 +5,7 @@ use crate::client::kv_service::{CallOptions, ServiceError, WriteOutcome};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
+use troupe_types::access::Level;
 use troupe_types::command::RawChange;
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, WriteCommand, WriteReply};
@@ -24,6 +25,11 @@ impl KvService {
         changes: Vec<(Key, RawChange)>,
         options: &CallOptions,
     ) -> WriteOutcome {
+        if let Err(error) =
+            options.caller.check_keys(Level::Write, changes.iter().map(|(key, _)| key))
+        {
+            return WriteOutcome::refused(changes[0].0.clone(), error);
+        }
         let options = &self.traced("raw_write", options);
         match changes.first() {
             Some((key, _)) if changes.len() == 1 => {
@@ -57,7 +63,7 @@ impl KvService {
                 Err(error) => break error,
             }
         };
-        WriteOutcome { failed: vec![(key, error)], ..WriteOutcome::default() }
+        WriteOutcome::refused(key, error)
     }
 
     async fn write_many(

@@ -1,8 +1,10 @@
 //! Commands of the transactional key space.
 use super::KvService;
+use super::permissions::with_callers_ids;
 use crate::client::kv_service::{
     CallOptions, ScanOptions, ServedBy, ServiceError, TxnScanPage, WriteOutcome,
 };
+use troupe_types::access::{Level, Need};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, OneShotOutcome, SessionReply, SessionRequest, TxnOp};
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
@@ -39,8 +41,9 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Option<TxnRow>, ServedBy), ServiceError> {
+        options.caller.check(Need::Key(Level::Read, &key))?;
         let options = &self.traced("txn_get", options);
-        self.reader.get(key, at, options).await
+        self.reader.get(key, at, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Reads `keys` from one snapshot, by default the current one. Returns the rows in request order,
@@ -54,8 +57,9 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Vec<Option<TxnRow>>, Timestamp), ServiceError> {
+        options.caller.check_keys(Level::Read, &keys)?;
         let options = &self.traced("txn_batch_get", options);
-        self.reader.batch_get(keys, at, options).await
+        self.reader.batch_get(keys, at, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Returns one page of a snapshot scan, which may span Regions. To continue, pass the page's
@@ -70,8 +74,12 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<TxnScanPage, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("txn_scan", options);
-        self.reader.scan(range, scan, at, options).await
+        self.reader
+            .scan(range, scan, at, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
     }
 
     /// Runs a one-shot transaction, retrying with a new snapshot on conflicts. Its reads and writes
@@ -84,11 +92,15 @@ impl KvService {
     /// `LEASE_NOT_FOUND`). A permanent rejection is recorded and returned to every attempt.
     pub async fn txn_once(
         &self,
-        request: OneShot,
+        mut request: OneShot,
         options: &CallOptions,
     ) -> Result<OneShotOutcome, ServiceError> {
         let options = &self.traced("txn_once", options);
-        self.coordinator.run_one_shot(request, options).await
+        self.authorize_one_shot(&mut request, options).await?;
+        self.coordinator
+            .run_one_shot(request, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
     }
 
     /// Begins an interactive transaction on this node, or sends a request to the node that owns one.
@@ -97,17 +109,26 @@ impl KvService {
     /// `TXN_EXPIRED` if the transaction has expired.
     pub async fn session(
         &self,
-        request: SessionRequest,
+        mut request: SessionRequest,
         options: &CallOptions,
     ) -> Result<SessionReply, ServiceError> {
         let options = &self.traced("session", options);
-        self.gateway.forward(request, options).await
+        self.authorize_session(&mut request, options).await?;
+        let reply = self
+            .gateway
+            .forward(request, options)
+            .await
+            .map_err(|error| options.caller.censor(error))?;
+        Ok(with_callers_ids(reply, &options.caller))
     }
 
     /// Deletes every row in `range`, in transactions of bounded size. Not atomic: rows written
     /// concurrently may survive. `written` counts the deleted rows. If a transaction fails, deletion
     /// stops and `failed` has the key at which that transaction started.
     pub async fn txn_delete_range(&self, range: KeyRange, options: &CallOptions) -> WriteOutcome {
+        if let Err(error) = options.caller.check(Need::Range(Level::Write, &range)) {
+            return WriteOutcome::refused(range.start, error);
+        }
         let options = &self.traced("txn_delete_range", options);
         let (mut left, mut outcome) = (Some(range), WriteOutcome::default());
         while let Some(range) = left {
@@ -118,7 +139,7 @@ impl KvService {
                     rest
                 }
                 Err(error) => {
-                    outcome.failed.push((start, error));
+                    outcome.failed.push((start, options.caller.censor(error)));
                     None
                 }
             };

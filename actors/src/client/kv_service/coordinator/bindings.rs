@@ -5,8 +5,9 @@ use crate::client::kv_service::{CallOptions, ServiceError};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use troupe_types::key::{COORDINATOR_KEYSPACE, LEASE_BINDINGS, txn_key};
+use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::TxnOp;
-use troupe_types::{Code, Key, KeyRange, Timestamp};
+use troupe_types::{Code, Key, KeyRange, Timestamp, codec};
 
 pub(crate) const LEASES: &str = "lease/id/";
 /// Width of timestamps and times in keys, zero-padded so that they sort numerically.
@@ -29,6 +30,11 @@ pub(crate) fn binding(id: Timestamp, key: &Key) -> Key {
 pub(super) fn binding_of(op: &TxnOp) -> Option<Key> {
     let TxnOp::Leased { lease, .. } = op else { return None };
     Some(binding(*lease, op.written_key()?))
+}
+
+/// Returns the id of the user who was granted the lease in `row`. Earlier builds stored none.
+pub(crate) fn lease_owner(row: &TxnRow) -> u64 {
+    codec::decode::<(u64, u64)>(&row.value).map_or(0, |(_, owner)| owner)
 }
 
 pub(crate) fn lease_not_found(id: Timestamp) -> ServiceError {
@@ -69,7 +75,7 @@ impl Transaction {
 }
 
 impl Coordinator {
-    /// Rejects a transaction that binds keys to a lease that has ended by `at`.
+    /// Rejects a transaction that binds keys to a lease that has ended by `at`, or is another user's.
     pub(super) async fn check_leases(
         &self,
         txn: &Transaction,
@@ -79,7 +85,8 @@ impl Coordinator {
         let leases: BTreeSet<Timestamp> = txn.buffer.leases().collect();
         let keys: Vec<Key> = leases.iter().map(|id| lease_key(*id)).collect();
         let rows = self.reader.read_rows(&keys, &self.reader.context(at), options).await?;
-        match leases.iter().zip(rows).find(|(_, row)| row.is_none()) {
+        let is_usable = |row: &TxnRow| options.caller.owns(lease_owner(row));
+        match leases.iter().zip(rows).find(|(_, row)| !row.as_ref().is_some_and(is_usable)) {
             Some((id, _)) => Err(lease_not_found(*id)),
             None => Ok(()),
         }

@@ -37,7 +37,9 @@ mod steps;
 mod take;
 mod transaction;
 
-pub(crate) use bindings::{DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found};
+pub(crate) use bindings::{
+    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
+};
 pub(crate) use cleanup::Cleanup;
 pub(crate) use commit::{Committed, Finished, outcome_unknown};
 pub(crate) use heartbeat::HEARTBEAT_INTERVAL;

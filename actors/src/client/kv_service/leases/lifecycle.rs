@@ -2,12 +2,14 @@
 use super::Leases;
 use super::deletion::{BindingJob, FailedRegions};
 use super::expiry::{LISTED_WITHIN, LeaseList};
+use crate::client::access::Caller;
 use crate::client::kv_service::coordinator::{
-    DIGITS, LEASES, bindings_of, lease_key, lease_not_found,
+    DIGITS, LEASES, bindings_of, lease_key, lease_not_found, lease_owner,
 };
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
 use std::sync::Arc;
+use troupe_types::access::Level;
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, txn_key};
 use troupe_types::txn::TxnRow;
@@ -26,9 +28,22 @@ pub struct Lease {
     pub ttl_ms: u64,
     /// The remaining time to live.
     pub left_ms: u64,
+    /// The id of the user who was granted it.
+    owner: u64,
 }
 
 impl Lease {
+    pub(crate) fn is_for(&self, caller: &Caller) -> bool {
+        caller.owns(self.owner)
+    }
+
+    fn owned_by(self, caller: &Caller) -> Result<Self, ServiceError> {
+        let refusal = || {
+            ServiceError::new(Code::Forbidden, format!("lease {} belongs to another user", self.id))
+        };
+        self.is_for(caller).then_some(self).ok_or_else(refusal)
+    }
+
     /// Returns the rows that a listing of all leases reads.
     #[must_use]
     pub fn records() -> KeyRange {
@@ -40,6 +55,14 @@ impl Lease {
     pub fn bindings(id: Timestamp) -> KeyRange {
         bindings_of(id)
     }
+}
+
+/// How a check of owners treats a lease that does not exist. Ids can be guessed, so another user may be about to get it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Missing {
+    Refused,
+    /// For a one-shot transaction, whose retry must get the recorded outcome even if the lease has ended since.
+    LeftToCommit,
 }
 
 /// The result of deleting an ended lease's keys.
@@ -60,14 +83,15 @@ impl Leases {
         let options = &self.client.with_timeout(LISTED_WITHIN, options);
         let id = self.oracle.timestamp(options).await?;
         // Unlike the puts of later keepalives, an insert is rejected when disk space is low.
-        let value = codec::encode(&ttl_ms).into();
+        let owner = options.caller.id();
+        let value = codec::encode(&(ttl_ms, owner)).into();
         let record = TxnOp::Insert { key: lease_key(id), value, ttl_ms: None };
         let after = |ms| id.physical_ms().saturating_add(ms);
         // Schedule the first check well before expiry, because only later checks also write.
         let sweep = codec::encode(&after(ttl_ms)).into();
         let due = LeaseList::Due.put(after(ttl_ms / 4), id, sweep);
         self.write_if(Vec::new(), vec![record, due], options).await?;
-        Ok(Lease { id, ttl_ms, left_ms: self.remaining_ttl(ttl_ms, requested_at) })
+        Ok(Lease { id, ttl_ms, left_ms: self.remaining_ttl(ttl_ms, requested_at), owner })
     }
 
     pub(crate) async fn renew(
@@ -75,14 +99,14 @@ impl Leases {
         id: Timestamp,
         options: &CallOptions,
     ) -> Result<Lease, ServiceError> {
-        let ttl_ms = self.get(id, options).await?.ttl_ms;
+        let Lease { ttl_ms, owner, .. } = self.get(id, options).await?;
         let (requested_at, key) = (self.client.now(), lease_key(id));
-        let value = codec::encode(&ttl_ms).into();
+        let value = codec::encode(&(ttl_ms, owner)).into();
         let record = TxnOp::Put { key: key.clone(), value, ttl_ms: None };
         if !self.write_if(vec![is_alive(key)], vec![record], options).await?.succeeded {
             return Err(lease_not_found(id));
         }
-        Ok(Lease { id, ttl_ms, left_ms: self.remaining_ttl(ttl_ms, requested_at) })
+        Ok(Lease { id, ttl_ms, left_ms: self.remaining_ttl(ttl_ms, requested_at), owner })
     }
 
     pub(crate) async fn revoke(
@@ -112,7 +136,27 @@ impl Leases {
     ) -> Result<Lease, ServiceError> {
         let (rows, now) = self.reader.batch_get(vec![lease_key(id)], None, options).await?;
         let row = rows.into_iter().flatten().next().ok_or_else(|| lease_not_found(id))?;
-        lease_of(&row, now)
+        lease_of(&row, now)?.owned_by(&options.caller)
+    }
+
+    /// Refuses another user's lease.
+    pub(crate) async fn check_owners(
+        &self,
+        ids: &[Timestamp],
+        missing: Missing,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        if ids.is_empty() || options.caller.is_admin() {
+            return Ok(());
+        }
+        let keys = ids.iter().copied().map(lease_key).collect();
+        let read = Box::pin(self.reader.batch_get(keys, None, options)).await;
+        let (rows, now) = read.map_err(|error| options.caller.censor(error))?;
+        ids.iter().zip(rows).try_for_each(|(id, row)| match (row, missing) {
+            (Some(row), _) => lease_of(&row, now)?.owned_by(&options.caller).map(drop),
+            (None, Missing::Refused) => Err(lease_not_found(*id)),
+            (None, Missing::LeftToCommit) => Ok(()),
+        })
     }
 
     /// Returns a page of the live leases in `range`, and the remaining range.
@@ -142,6 +186,8 @@ impl Leases {
         let range = range.unwrap_or_else(|| bindings_of(id));
         let page = self.reader.scan(range, key_scan(limit), None, options).await?;
         let bindings = split_bindings(id, &page.rows);
+        // An administrator may have bound other keys. The cursor would reveal one that was left out.
+        options.caller.check_keys(Level::Read, bindings.iter().map(|(key, _)| key))?;
         let bound = self.still_bound(&bindings, page.read_ts, options).await?;
         Ok((bound.into_iter().map(|(key, _)| key).collect(), page.rest))
     }
@@ -205,7 +251,8 @@ fn lease_of(row: &TxnRow, now: Timestamp) -> Result<Lease, ServiceError> {
     let id = number_at(&row.key, LEASES.len()).map(Timestamp).ok_or_else(corrupt)?;
     let ttl_ms = ttl_of(row).ok_or_else(corrupt)?;
     let end_ms = row.commit_ts.physical_ms().saturating_add(ttl_ms);
-    Ok(Lease { id, ttl_ms, left_ms: end_ms.saturating_sub(now.physical_ms()) })
+    let owner = lease_owner(row);
+    Ok(Lease { id, ttl_ms, left_ms: end_ms.saturating_sub(now.physical_ms()), owner })
 }
 
 /// Decodes the time to live, in milliseconds, from a lease record.

@@ -2,7 +2,7 @@
 //!
 //! | key in the coordinator's keyspace | meaning |
 //! |---|---|
-//! | `lease/id/ID` | the record of a live lease. Holds its TTL, which restarts with each version |
+//! | `lease/id/ID` | the record of a live lease. Holds its TTL, which restarts with each version, and its owner |
 //! | `leased/ID/KEY` | a write has bound the key to the lease |
 //! | `lease/due/TIME/ID` | check at `TIME` whether the lease has expired |
 //! | `lease/ended/TIME/ID` | the lease has ended: delete its keys |
@@ -44,6 +44,7 @@ mod expiry;
 mod lifecycle;
 
 pub use expiry::{LeaseList, LeaseRounds};
+pub(crate) use lifecycle::Missing;
 pub use lifecycle::{Lease, Revoked};
 
 use super::coordinator::Coordinator;

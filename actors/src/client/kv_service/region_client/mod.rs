@@ -38,6 +38,7 @@ pub(crate) use txn::CommandOutcome;
 
 use self::core::cache::RegionCache;
 use super::{CallOptions, ServiceParts};
+use crate::client::access::Caller;
 use crate::client::memory::MemoryLimit;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::{Env, Rng};
@@ -123,7 +124,7 @@ impl RegionClient {
     /// Returns the options for work that the node does on its own behalf.
     pub(crate) fn internal_options(&self, deadline: Moment, tags: TraceTags) -> CallOptions {
         let (consistency, memory) = (Consistency::Leader, self.memory.own_share());
-        CallOptions { deadline, consistency, tags, memory }
+        CallOptions { deadline, consistency, tags, memory, caller: Caller::Trusted }
     }
 
     /// Returns the options for background work.

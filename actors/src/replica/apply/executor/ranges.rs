@@ -81,7 +81,7 @@ impl Executor {
         self.write(WriteBatch { changes });
         self.regions.insert(id, state);
         self.update_ranges(&region, children, source);
-        tracing::debug!(region = %id, store = %self.store, ?step, "applied a split or merge step");
+        tracing::debug!(region = %id, store = %self.store, step = troupe_storage::failure::redact(&format!("{step:?}")), "applied a split or merge step");
         Ok(Some(region))
     }
 

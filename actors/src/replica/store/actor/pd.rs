@@ -8,6 +8,7 @@ use crate::replica::store::space::Room;
 use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use std::time::Duration;
+use troupe_storage::failure::redact;
 use troupe_storage::region_state::{StoreIdent, ident_row};
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
 use troupe_types::pd::{
@@ -136,7 +137,7 @@ impl Store {
     fn on_instructions(&mut self, result: PdResult, cx: &mut Cx<'_, Self>) {
         match result {
             Ok(PdReply::StoreHeartbeat(instructions)) => self.follow_instructions(instructions, cx),
-            Ok(other) => tracing::error!(?other, "unexpected reply from PD to a store heartbeat"),
+            Ok(_) => tracing::error!("unexpected reply from PD to a store heartbeat"),
             Err(error) => tracing::debug!(%error, "cannot send the store heartbeat to PD"),
         }
     }
@@ -198,7 +199,7 @@ impl Store {
             store.reporting = false;
             match result {
                 Ok(PdReply::RegionHeartbeat(steps)) => store.take_steps(steps, &again, cx),
-                Ok(other) => tracing::error!(?other, "unexpected reply from PD to region reports"),
+                Ok(_) => tracing::error!("unexpected reply from PD to region reports"),
                 Err(error) => {
                     tracing::debug!(%error, "cannot send region reports to PD");
                     store.has_new_reports = false;
@@ -222,7 +223,7 @@ impl Store {
             let Ok(at) = reports.binary_search_by_key(&region, |it| it.region.id) else { continue };
             let planned_for = Some(reports[at].region.epoch);
             let (waiter, done) = ReplyTo::channel();
-            tracing::info!(%region, ?command, "executing an operator step from PD");
+            tracing::info!(%region, command = redact(&format!("{command:?}")), "executing an operator step from PD");
             let tags = trace_of(&command, region).map_or(TraceTags::NONE, TraceTags::start);
             let request = PeerMessage::AdminRequest { command, planned_for, waiter };
             if trace::with_tags(tags, || handle.mailbox.tell(request).is_ok()) {

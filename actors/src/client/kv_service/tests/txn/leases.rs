@@ -2,7 +2,10 @@
 use super::session_client::{SessionClient, meanwhile};
 use super::world::{run_until_idle, values};
 use super::*;
+use crate::client::access::{Credential, SharedAccess};
 use crate::client::kv_service::{LeaseList, LeaseRounds, Revoked};
+use troupe_types::UnixMillis;
+use troupe_types::access::{Access, Digest, Grant, Level, Limits, Role, Token, User};
 use troupe_types::txn::session::{OneShotOutcome, TxnMode, TxnSettings};
 
 pub(super) const TTL_MS: u64 = 10_000;
@@ -368,4 +371,26 @@ async fn a_key_skipped_by_a_revocation_is_deleted_once_unlocked() {
         }
     };
     tokio::time::timeout(Duration::from_secs(10), until_it_is).await.expect("key not deleted");
+}
+
+#[actix::test]
+async fn a_lease_granted_after_the_permissions_were_checked_is_still_only_its_users() {
+    let world = World::new();
+    let service = world.service();
+    let mut access = Access::default();
+    let grants = vec![Grant { prefix: txn_key(0, b""), level: Level::Write }];
+    access.roles.insert("app".to_owned(), Arc::new(Role { grants, ..Role::default() }));
+    let user = User { id: 7, roles: ["app".to_owned()].into(), limits: Limits::default() };
+    access.users.insert("bob".to_owned(), user);
+    let secret = Digest("secret".to_owned());
+    let token = Token { user: "bob".to_owned(), created_at: UnixMillis(0), expires_at: None };
+    access.tokens.insert(secret.clone(), token);
+    let shared = SharedAccess::default();
+    shared.advance(Arc::new(access));
+    let caller = shared.caller(&Credential::Token(secret), || UnixMillis(0)).unwrap();
+    let bob = CallOptions { caller, ..options(&service, 5000) };
+    let lease = grant(&service).await;
+
+    let commit = service.coordinator.run_one_shot(leased(lease, &["a"]), &bob).await;
+    assert_eq!(commit.unwrap_err().code, Code::LeaseNotFound);
 }

@@ -1,5 +1,6 @@
 //! Client fixtures for the test Store: a gateway, and a PD that routes to the Store.
 use super::*;
+use crate::client::access::Caller;
 use crate::client::kv_service::{CallOptions, KvService, ServiceParts};
 use crate::node::LocalPd;
 use crate::runtime::env::Env;
@@ -91,5 +92,6 @@ pub(super) fn options(service: &KvService) -> CallOptions {
         consistency: Consistency::Leader,
         tags: TraceTags::NONE,
         memory: service.memory().request(),
+        caller: Caller::Trusted,
     }
 }

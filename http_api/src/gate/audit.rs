@@ -1,0 +1,174 @@
+//! Turns administration, sign-ins and refusals into events for the audit log.
+use super::connection::Connection;
+use super::{RequestContext, auth, matched};
+use crate::error::{Problem, status_of};
+use crate::json::reply::Hex64;
+use crate::routes::{Audience, Operation, Verb};
+use crate::state::HttpState;
+use actix_web::HttpRequest;
+use actix_web::http::StatusCode;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::client::access::{Caller, Credential};
+use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
+use troupe_types::{Code, Moment};
+
+const MAX_DETAIL_CHARS: usize = 1000;
+const SIGN_IN_PERIOD: Duration = Duration::from_secs(3600);
+const MAX_SIGN_INS: usize = 16_384;
+
+/// The credentials and addresses that have signed in since the start of the current period.
+#[derive(Default)]
+pub(crate) struct SignIns(Mutex<(Moment, BTreeSet<SignIn>)>);
+
+type SignIn = (String, Option<IpAddr>);
+
+impl SignIns {
+    /// Records `event` unless it repeats one. If the log drops it, the next connection tries again.
+    fn record_once(&self, event: AuditEvent, log: &dyn AuditLog, now: Moment) {
+        let (since, seen) = &mut *self.0.lock();
+        if now.since(*since) >= SIGN_IN_PERIOD || seen.len() >= MAX_SIGN_INS {
+            (*since, *seen) = (now, BTreeSet::new());
+        }
+        let sign_in = (event.credential.clone(), event.from);
+        if !seen.contains(&sign_in) && log.record(event) {
+            seen.insert(sign_in);
+        }
+    }
+}
+
+/// Administration in progress. It is recorded when dropped, so also if the client leaves early.
+pub(super) struct Pending {
+    log: Arc<dyn AuditLog>,
+    event: AuditEvent,
+}
+
+impl Pending {
+    pub(super) fn begin(
+        state: &HttpState,
+        request: &HttpRequest,
+        context: &RequestContext,
+        operation: &Operation,
+    ) -> Option<Self> {
+        let kind = match operation.audience {
+            _ if operation.verb == Verb::Get => return None,
+            Audience::Admins => AuditKind::Admin,
+            Audience::KeyAdmins => AuditKind::KeyAdmin,
+            Audience::Anyone | Audience::Users | Audience::Monitors => return None,
+        };
+        let log = state.parts.env.observer.audit.clone()?;
+        let mut event = event(state, request, (context.id, &context.credential), kind);
+        // These paths hold ids and names, but no keys.
+        let path =
+            request.match_info().iter().fold(operation.path.to_owned(), |path, (name, value)| {
+                path.replace(&format!("{{{name}}}"), shown(value))
+            });
+        event.request = format!("{} {path}", operation.verb.as_str());
+        Some(Self { log, event })
+    }
+
+    pub(super) fn describe(&mut self, detail: &str) {
+        self.event.detail = detail.chars().take(MAX_DETAIL_CHARS).collect();
+    }
+
+    pub(super) fn end(mut self, status: StatusCode) {
+        self.event.status = Some(status.as_u16());
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.log.record(self.event.clone());
+    }
+}
+
+/// Records a change to the cluster that needs no administrator's credentials.
+pub(crate) fn change(
+    state: &HttpState,
+    request: &HttpRequest,
+    context: &RequestContext,
+    detail: String,
+) {
+    let event = event(state, request, (context.id, &context.credential), AuditKind::Admin);
+    record(state, AuditEvent { detail, status: Some(200), ..event });
+}
+
+pub(super) fn sign_in(state: &HttpState, request: &HttpRequest, client: (u64, &Credential)) {
+    if let Some(log) = &state.parts.env.observer.audit {
+        state.sign_ins.record_once(
+            event(state, request, client, AuditKind::SignIn),
+            &**log,
+            state.parts.env.now(),
+        );
+    }
+}
+
+/// Records `problem` if it is about who the client is.
+pub(crate) fn refusal(
+    state: &HttpState,
+    request: &HttpRequest,
+    client: (u64, &Credential),
+    problem: &Problem,
+) {
+    if let Code::Unauthenticated | Code::Forbidden | Code::PrefixForbidden | Code::RateLimited =
+        problem.code
+    {
+        let (detail, status) = (problem.to_string(), Some(status_of(problem.code).as_u16()));
+        record(
+            state,
+            AuditEvent { detail, status, ..event(state, request, client, AuditKind::Refusal) },
+        );
+    }
+}
+
+fn record(state: &HttpState, event: AuditEvent) {
+    if let Some(log) = &state.parts.env.observer.audit {
+        log.record(event);
+    }
+}
+
+fn event(
+    state: &HttpState,
+    request: &HttpRequest,
+    (id, credential): (u64, &Credential),
+    kind: AuditKind,
+) -> AuditEvent {
+    let user = match auth::caller(state, credential) {
+        Ok(Caller::User(account)) => Some(account.name.clone()),
+        Ok(Caller::Trusted | Caller::Anonymous) | Err(_) => None,
+    };
+    let pattern =
+        |it: &Operation| format!("{} {}", it.verb.as_str(), crate::openapi::shown_path(it.path));
+    AuditEvent {
+        at_ms: state.parts.env.clock.unix(),
+        kind,
+        user,
+        credential: describe(credential),
+        from: request.conn_data::<Arc<Connection>>().and_then(|connection| connection.client()),
+        request: matched(request).map(pattern).unwrap_or_default(),
+        detail: String::new(),
+        status: None,
+        request_id: Hex64(id).to_string(),
+        skipped: 0,
+    }
+}
+
+/// Hides what cannot be a name, such as a token that was pasted in its place.
+pub(crate) fn shown(name: &str) -> &str {
+    if name.len() <= 64 { name } else { "…" }
+}
+
+/// Names a credential without revealing it.
+pub(crate) fn describe(credential: &Credential) -> String {
+    match credential {
+        Credential::NotRequired | Credential::Missing => "none".to_owned(),
+        Credential::Token(digest) => format!("token {}", digest.id()),
+        Credential::Certificate(it) if it.is_of_node => {
+            format!("node certificate {}", it.key.digest.id())
+        }
+        Credential::Certificate(it) => format!("certificate {}", it.key.digest.id()),
+    }
+}

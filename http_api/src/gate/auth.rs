@@ -1,0 +1,122 @@
+//! Finds out who sends a request, applies their limits, and checks that the operation is for them.
+use super::audit;
+use super::connection::{Connection, Phase, RequestGuard};
+use crate::error::Problem;
+use crate::routes::{Audience, Operation};
+use crate::state::HttpState;
+use actix_web::HttpRequest;
+use actix_web::http::header;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::client::access::{Caller, Credential, Exceeded};
+use troupe_actors::transport::tls::{Certificate, secrets};
+use troupe_types::raw_value::value_hash;
+use troupe_types::{Code, to_millis};
+
+/// The start of every client's token. It lets scanners for secrets recognise one.
+pub(crate) const TOKEN_PREFIX: &str = "troupe_";
+/// A client over its limit waits this long for the refusal, so that retrying at once costs the node little.
+const HOLD: Duration = Duration::from_millis(250);
+
+/// Returns what the client has presented. A token takes precedence over a certificate. Without TLS,
+/// a token is optional, and one that is not ours was meant for a proxy.
+pub(super) fn credential(request: &HttpRequest, state: &HttpState) -> Credential {
+    let has_tls = state.parts.tls.is_some();
+    let value = request
+        .headers()
+        .get(header::AUTHORIZATION)
+        .map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let token = value.as_deref().and_then(|value| value.split_once(' '));
+    let token = token
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+        .map(|(_, token)| token.trim());
+    match token {
+        Some(token) if has_tls || token.starts_with(TOKEN_PREFIX) => {
+            Credential::Token(secrets::digest(token.as_bytes()))
+        }
+        _ if !has_tls => Credential::NotRequired,
+        _ => request
+            .conn_data::<Arc<Certificate>>()
+            .cloned()
+            .map_or(Credential::Missing, Credential::Certificate),
+    }
+}
+
+pub(crate) fn caller(state: &HttpState, credential: &Credential) -> Result<Caller, Problem> {
+    Ok(state.parts.access.caller(credential, || state.parts.env.clock.unix())?)
+}
+
+/// Checks that the client belongs to the operation's audience.
+pub(crate) fn authorize(
+    state: &HttpState,
+    credential: &Credential,
+    operation: &Operation,
+) -> Result<(), Problem> {
+    if operation.audience == Audience::Anyone {
+        return Ok(());
+    }
+    let caller = caller(state, credential)?;
+    Ok(operation.audience.need().map_or(Ok(()), |need| caller.check(need))?)
+}
+
+/// Counts the request against the limits of its user, or else of its address.
+pub(super) fn throttle(
+    request: &HttpRequest,
+    state: &HttpState,
+    (id, credential): (u64, &Credential),
+) -> Result<(), Problem> {
+    let connection = request.conn_data::<Arc<Connection>>();
+    if matches!(credential, Credential::NotRequired) {
+        // A proxy may have used this connection for a request with a token.
+        return Ok(connection.map_or(Ok(()), |connection| connection.seat(None))?);
+    }
+    let address = connection.and_then(|connection| connection.client());
+    let account = match caller(state, credential) {
+        Ok(Caller::User(account)) => Some(account),
+        Ok(Caller::Trusted) => None,
+        Ok(Caller::Anonymous) | Err(_) => {
+            if let Some(connection) = connection {
+                connection.leave_seat();
+            }
+            if address.is_none_or(|address| state.strangers.admit(address)) {
+                return Ok(());
+            }
+            let detail = "this address has made too many attempts without valid credentials";
+            return Err(Problem::new(Code::RateLimited, detail));
+        }
+    };
+    let tag = if let Credential::Token(digest) = credential {
+        value_hash(digest.0.as_bytes()) | 1
+    } else {
+        2
+    };
+    let before = connection.map_or(0, |connection| connection.note_credential(tag));
+    // Refund the attempt even if the user is over a limit, so that it cannot lock out other clients at its address.
+    if before == 0
+        && let Some(address) = address
+    {
+        state.strangers.forgive(address);
+    }
+    if before != tag {
+        audit::sign_in(state, request, (id, credential));
+    }
+    connection.map_or(Ok(()), |connection| connection.seat(account.as_ref()))?;
+    Ok(account.map_or(Ok(()), |account| account.admit(state.parts.env.now()))?)
+}
+
+/// Delays a refusal. Meanwhile, another client may take over the connection's slot.
+pub(super) async fn hold(state: &HttpState, turn: Option<&RequestGuard>) {
+    let now = state.parts.env.now();
+    if let Some(turn) = turn {
+        turn.enter(Phase::Sending { late: now, until: now.after(HOLD * 8) });
+    }
+    state.parts.env.spawner.sleep(HOLD).await;
+}
+
+impl From<Exceeded> for Problem {
+    fn from(exceeded: Exceeded) -> Self {
+        let problem = Self::new(Code::RateLimited, exceeded.to_string());
+        let retry_after_ms = Some(to_millis(exceeded.wait.saturating_sub(HOLD)).max(1));
+        Self { retry_after_ms, ..problem }.with("what", exceeded.what).with("limit", exceeded.limit)
+    }
+}

@@ -1,0 +1,256 @@
+//! Who may send which operation, and what keeps users apart.
+use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send};
+use crate::routes::{self, Audience};
+use crate::state::HttpState;
+use actix_web::test::TestRequest;
+use futures::future::LocalBoxFuture;
+use serde_json::{Value, json};
+use std::rc::Rc;
+use std::sync::Arc;
+use troupe_actors::testing::Authority;
+use troupe_config::Config;
+
+/// A gateway without TLS, where a request without a token may do everything.
+pub(super) struct Gateway(Box<dyn Fn(TestRequest) -> LocalBoxFuture<'static, TestResponse>>);
+
+impl Gateway {
+    pub(super) async fn new() -> Self {
+        Self::of(gateway_with_sessions(Config::default()).0).await
+    }
+
+    pub(super) async fn of(state: Arc<HttpState>) -> Self {
+        let app = Rc::new(app!(state));
+        Self(Box::new(move |request| {
+            let app = app.clone();
+            Box::pin(async move { send!(*app, request) })
+        }))
+    }
+
+    /// `line` is the method and the path. An empty `token` is not sent.
+    pub(super) async fn send(&self, token: &str, line: &str, body: impl ToString) -> TestResponse {
+        self.0(build(token, line, body)).await
+    }
+
+    pub(super) async fn ok(&self, token: &str, line: &str, body: impl ToString) -> Value {
+        let response = self.send(token, line, body).await;
+        assert!(response.status.is_success(), "{line}: {:?}", response.body);
+        response.json()
+    }
+
+    /// Creates a user with a role of its own, and returns a token.
+    pub(super) async fn user(&self, name: &str, role: Value) -> String {
+        self.ok("", &format!("PUT /v1/auth/roles/{name}"), role).await;
+        self.ok("", &format!("PUT /v1/auth/users/{name}"), json!({ "roles": [name] })).await;
+        text(&self.ok("", "POST /v1/auth/tokens", json!({ "user": name })).await["token"])
+    }
+}
+
+fn build(token: &str, line: &str, body: impl ToString) -> TestRequest {
+    let (method, path) = line.split_once(' ').unwrap();
+    let request = request(method, path).set_payload(body.to_string());
+    if token.is_empty() {
+        request
+    } else {
+        request.insert_header(("authorization", format!("Bearer {token}")))
+    }
+}
+
+pub(super) fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
+
+pub(super) fn on(prefix: &str, allow: &str) -> Value {
+    json!({ "grants": [{ "space": "kv", "prefix": prefix, "allow": allow }] })
+}
+
+/// Sends every operation with a parameter that it rejects, so that none runs. Returns those that get that far.
+async fn open_to(gateway: &Gateway, token: &str, refusal: u16) -> Vec<&'static str> {
+    let mut open = Vec::new();
+    for operation in routes::all() {
+        let parts =
+            operation.path.split('/').map(|part| if part.starts_with('{') { "1" } else { part });
+        let line = format!(
+            "{} {}?timeout=x",
+            operation.verb.as_str(),
+            parts.collect::<Vec<_>>().join("/")
+        );
+        match gateway.send(token, &line, "").await.status.as_u16() {
+            400 => open.push(operation.name),
+            status => assert_eq!(status, refusal, "{line}"),
+        }
+    }
+    open
+}
+
+#[actix_web::test]
+async fn without_credentials_only_probes_pages_and_joining_work() {
+    let (mut parts, folder) = (parts(Config::default()).0, tempfile::tempdir().unwrap());
+    parts.tls = Some(Authority::new("ours").node(folder.path(), &["localhost"]));
+    parts.access.advance(Arc::default());
+    let gateway = Gateway::of(HttpState::new(parts).unwrap()).await;
+    for token in ["", "troupe_wrong", "other"] {
+        let open = open_to(&gateway, token, 401).await.join(" ");
+        assert_eq!(
+            open,
+            "join root livez readyz openapi docs_redirect docs_errors docs_error docs ui_redirect ui"
+        );
+    }
+    let refused = gateway.send("", "GET /v1/%6bv/keys/a", "").await;
+    assert_eq!((refused.status.as_u16(), refused.header("www-authenticate")), (401, "Bearer"));
+}
+
+#[actix_web::test]
+async fn each_operation_is_open_only_to_its_audience() {
+    use Audience::{Admins, Anyone, KeyAdmins, Monitors, Users};
+    let gateway = Gateway::new().await;
+    for (role, audiences) in [
+        (on("", "write"), &[Anyone, Users][..]),
+        (on("a", "admin"), &[Anyone, Users, KeyAdmins]),
+        (json!({ "cluster": "monitor" }), &[Anyone, Users, Monitors]),
+        (json!({ "cluster": "admin" }), &[Anyone, Users, KeyAdmins, Monitors, Admins]),
+    ] {
+        let all = routes::all().into_iter().filter(|it| audiences.contains(&it.audience));
+        let token = gateway.user("ann", role).await;
+        assert_eq!(open_to(&gateway, &token, 403).await, all.map(|it| it.name).collect::<Vec<_>>());
+    }
+}
+
+#[actix_web::test]
+async fn a_change_applies_to_the_next_request() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", on("a", "write")).await;
+    let put = async || gateway.send(&ann, "PUT /v1/kv/keys/a", "1").await.status.as_u16();
+    assert_eq!(put().await, 200);
+    gateway.ok("", "PUT /v1/auth/roles/ann", on("a", "read")).await;
+    assert_eq!(put().await, 403);
+    let id = text(&gateway.ok("", "GET /v1/auth/tokens", "").await["items"][0]["id"]);
+    assert!(!ann.contains(&id));
+    assert_eq!(gateway.send("", "DELETE /v1/auth/tokens/typo", "").await.code(), "NOT_FOUND");
+    gateway.ok("", &format!("DELETE /v1/auth/tokens/{id}"), "").await;
+    assert_eq!(put().await, 401);
+}
+
+#[actix_web::test]
+async fn a_transaction_is_only_its_users_even_if_the_id_leaks() {
+    let gateway = Gateway::new().await;
+    let (ann, bob) =
+        (gateway.user("ann", on("a", "write")).await, gateway.user("bob", on("", "read")).await);
+    let id = text(&gateway.ok(&ann, "POST /v1/txns", "{}").await["txn"]);
+    gateway
+        .ok(
+            &ann,
+            &format!("POST /v1/txns/{id}/ops"),
+            json!({"ops": [{"put": {"key": "a", "value": "1"}}]}),
+        )
+        .await;
+    let read = json!({"ops": [{"get": {"key": "a"}}]}).to_string();
+    for (line, body) in [("POST /v1/txns/ID/ops", read.as_str()), ("POST /v1/txns/ID/commit", "")] {
+        assert!(gateway.send(&bob, &line.replace("ID", &id), body).await.status.is_client_error());
+    }
+    gateway.send(&bob, &format!("DELETE /v1/txns/{id}"), "").await;
+    assert_eq!(gateway.send("", "GET /v1/kv/keys/a", "").await.status, 404);
+    let listed = text(&gateway.ok("", "GET /v1/txns", "").await["items"][0]["txn"]);
+    assert_eq!(gateway.ok("", &format!("GET /v1/txns/{listed}"), "").await["state"], "open");
+    assert_eq!(
+        gateway.ok(&ann, &format!("POST /v1/txns/{id}/commit"), "").await["state"],
+        "committed"
+    );
+}
+
+#[actix_web::test]
+async fn a_lease_is_only_its_users() {
+    let gateway = Gateway::new().await;
+    let (ann, bob) =
+        (gateway.user("ann", on("a", "write")).await, gateway.user("bob", on("b", "write")).await);
+    let id = text(&gateway.ok(&ann, "POST /v1/leases", json!({ "ttl": "1h" })).await["lease"]);
+    gateway.ok(&ann, &format!("PUT /v1/kv/keys/a?lease={id}"), "1").await;
+    gateway.ok("", &format!("POST /v1/leases/{id}/keepalive"), "").await;
+    for line in [
+        "GET /v1/leases/ID",
+        "GET /v1/leases/ID/keys",
+        "POST /v1/leases/ID/keepalive",
+        "DELETE /v1/leases/ID",
+        "PUT /v1/kv/keys/b?lease=ID",
+    ] {
+        assert_eq!(
+            gateway.send(&bob, &line.replace("ID", &id), "").await.code(),
+            "FORBIDDEN",
+            "{line}"
+        );
+    }
+    // Ann may be granted this lease before the transaction commits.
+    let future = (id.parse::<u64>().unwrap() + (1 << 30)).to_string();
+    let txn = text(&gateway.ok(&bob, "POST /v1/txns", "{}").await["txn"]);
+    let step = json!({"ops": [{"put": {"key": "b", "value": "1", "lease": future}}]});
+    let bound = gateway.send(&bob, &format!("POST /v1/txns/{txn}/ops"), step).await;
+    assert_eq!(bound.code(), "LEASE_NOT_FOUND");
+    for line in [format!("PUT /v1/kv/keys/z?lease={id}"), "PUT /v1/kv/keys/z".to_owned()] {
+        gateway.ok("", &line, "1").await;
+    }
+    let keys = gateway.send(&ann, &format!("GET /v1/leases/{id}/keys"), "").await;
+    assert_eq!(
+        keys.code(),
+        "PREFIX_FORBIDDEN",
+        "a cursor could name z, even though it is no longer bound"
+    );
+    assert_eq!(gateway.ok(&bob, "GET /v1/leases", "").await["items"], json!([]));
+    assert_eq!(gateway.ok(&ann, &format!("DELETE /v1/leases/{id}"), "").await["deleted"], 1);
+}
+
+#[actix_web::test]
+async fn each_user_has_its_own_idempotency_keys() {
+    let gateway = Gateway::new().await;
+    let (ann, bob) =
+        (gateway.user("ann", on("a", "write")).await, gateway.user("bob", on("a", "write")).await);
+    for (token, sum) in [(&ann, "1"), (&bob, "2"), (&ann, "1"), (&String::new(), "3")] {
+        let add = build(token, "POST /v1/txn", json!({"then": [{"add": {"key": "a", "by": 1}}]}));
+        let response = gateway.0(add.insert_header(("idempotency-key", "same"))).await.json();
+        assert_eq!(response["results"][0]["value"], sum, "{response}");
+    }
+}
+
+#[actix_web::test]
+async fn a_lock_does_not_reveal_the_other_keys_of_its_transaction() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", on("a", "admin")).await;
+    let id = text(&gateway.ok("", "POST /v1/txns", json!({ "mode": "pessimistic" })).await["txn"]);
+    gateway
+        .ok("", &format!("POST /v1/txns/{id}/ops"), json!({"ops": [{"lock": {"keys": ["a"]}}]}))
+        .await;
+    let put = json!({"lock_wait": "0s", "mode": "pessimistic", "then": [{"put": {"key": "a", "value": "1"}}]}).to_string();
+    for (line, body) in [
+        ("GET /v1/locks?prefix=a", ""),
+        ("GET /v1/kv/history/a", ""),
+        ("POST /v1/txn?timeout=200ms", &put),
+    ] {
+        for (token, primary) in [("", "session/"), (&ann, "(hidden)")] {
+            let response = gateway.send(token, line, body).await.json().to_string();
+            assert!(response.contains(&format!(r#""primary":"{primary}"#)), "{line}: {response}");
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_stream_ends_with_its_user() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", json!({ "cluster": "monitor" })).await;
+    let stream = gateway.send(&ann, "GET /v1/stream?topics=regions", "");
+    let (stream, _) = futures::join!(stream, gateway.ok("", "DELETE /v1/auth/users/ann", ""));
+    assert_eq!(stream.status, 200);
+}
+
+#[actix_web::test]
+async fn an_import_stops_at_the_first_line_that_is_not_allowed() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", on("a", "write")).await;
+    let key = |line| if line == 3 { "b".to_owned() } else { format!("a{line}") };
+    let rows: Vec<_> =
+        (1..1500).map(|line| json!({ "key": key(line), "value": "" }).to_string()).collect();
+    let end = gateway.ok(&ann, "POST /v1/kv/import", rows.join("\n")).await;
+    assert_eq!(
+        (&end["error"]["code"], &end["rows"], &end["line"]),
+        (&json!("PREFIX_FORBIDDEN"), &json!(2), &json!(3))
+    );
+    let reader = gateway.user("bob", on("", "read")).await;
+    assert_eq!(gateway.send(&reader, "POST /v1/kv/import", "\n\n").await.code(), "FORBIDDEN");
+}

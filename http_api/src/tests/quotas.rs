@@ -1,0 +1,201 @@
+//! The limits of users over real sockets, and the events that reach the audit log.
+use super::access::{Gateway, on, text};
+use super::connections::{Client, server_over_fake};
+use super::fake::parts;
+use crate::gate::auth;
+use crate::server::HttpServer;
+use crate::state::HttpState;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use troupe_actors::client::access::{Caller, Credential};
+use troupe_actors::runtime::observe::Observer;
+use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
+use troupe_actors::transport::tls::secrets;
+use troupe_config::Config;
+
+/// Starts a server, and returns the token of a user with these limits.
+async fn limited(limits: Value) -> (HttpServer, String) {
+    let server = server_over_fake(|config| config.http.max_connections = 16).0;
+    let mut role = on("", "write");
+    role["limits"] = limits;
+    let token = Gateway::of(server.state().clone()).await.user("ann", role).await;
+    (server, token)
+}
+
+fn put(client: &mut Client, token: &str, bytes: usize) -> String {
+    client.send(&format!(
+        "PUT /v1/kv/keys/a HTTP/1.1\r\nauthorization: Bearer {token}\r\ncontent-length: {bytes}\r\n"
+    ));
+    client.0.write_all(&vec![b'x'; bytes]).unwrap();
+    client.read_until("}\n")
+}
+
+#[actix_web::test]
+async fn a_user_over_its_limit_is_refused_and_others_are_not() {
+    let (server, ann) = limited(json!({ "requests_per_second": 1 })).await;
+    let mut client = Client::connect(&server);
+    let refusal = (0..50)
+        .map(|_| put(&mut client, &ann, 1))
+        .find(|it| it.starts_with("HTTP/1.1 429"))
+        .unwrap();
+    assert!(
+        refusal.contains("retry-after: 1")
+            && refusal.contains("role ann has reached its limit of 1 requests per second")
+    );
+    assert!(put(&mut Client::connect(&server), "", 1).starts_with("HTTP/1.1 200"));
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn bytes_count_even_with_a_new_connection_for_each_request() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 500 })).await;
+    put(&mut Client::connect(&server), &ann, 50_000);
+    assert!(put(&mut Client::connect(&server), &ann, 0).contains("limit of 500 bytes per second"));
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_refused_body_is_not_read_to_its_end() {
+    let (server, ann) = limited(json!({ "requests_per_second": 100 })).await;
+    for token in [ann.as_str(), "troupe_guess"] {
+        let (mut client, part) = (Client::connect(&server), vec![0; 1 << 20]);
+        client.send(&format!(
+            "PUT /v1/kv/keys/a HTTP/1.1\r\nauthorization: Bearer {token}\r\ncontent-length: 9999999999\r\n"
+        ));
+        assert!(client.read_until("}\n").starts_with("HTTP/1.1 4"));
+        // The system's buffers take a few more.
+        let sent = (0..).take_while(|_| client.0.write_all(&part).is_ok()).count();
+        assert!(sent < 48, "the node read {sent} MiB");
+    }
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_request_without_a_token_is_not_charged_to_the_previous_user() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 5000 })).await;
+    let mut client = Client::connect(&server);
+    for (token, bytes) in [(ann.as_str(), 1), ("", 500_000), (&ann, 1)] {
+        assert!(put(&mut client, token, bytes).starts_with("HTTP/1.1 200"));
+    }
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_connection_beyond_the_limit_is_closed() {
+    let (server, ann) = limited(json!({ "connections": 1 })).await;
+    let mut first = Client::connect(&server);
+    assert!(put(&mut first, &ann, 1).starts_with("HTTP/1.1 200"));
+    let refusal = put(&mut Client::connect(&server), &ann, 0);
+    assert!(
+        refusal.contains("connection: close") && refusal.contains("limit of 1 connections"),
+        "{refusal}"
+    );
+    assert!(put(&mut first, &ann, 1).starts_with("HTTP/1.1 200"));
+    drop(first);
+    assert!(
+        (0..50).any(|_| put(&mut Client::connect(&server), &ann, 0).starts_with("HTTP/1.1 200"))
+    );
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_new_limit_applies_to_an_import_in_progress() {
+    let (server, ann) = limited(json!({})).await;
+    let (mut client, gateway) =
+        (Client::connect(&server), Gateway::of(server.state().clone()).await);
+    let line = format!("{}\n", json!({ "key": "a", "value": "x".repeat(1000) }));
+    let bytes = line.len() * 1000;
+    client.send(&format!(
+        "POST /v1/kv/import HTTP/1.1\r\nauthorization: Bearer {ann}\r\ncontent-length: {bytes}\r\n"
+    ));
+    client.0.write_all(line.as_bytes()).unwrap();
+    client.read_until("200 OK");
+    gateway
+        .ok(
+            "",
+            "PUT /v1/auth/users/ann",
+            json!({ "roles": ["ann"], "limits": { "bytes_per_second": 100 } }),
+        )
+        .await;
+    let is_limited = (0..500).any(|_| {
+        client.0.write_all(line.as_bytes()).unwrap();
+        let credential = Credential::Token(secrets::digest(ann.as_bytes()));
+        let Ok(Caller::User(account)) = auth::caller(server.state(), &credential) else {
+            panic!("ann")
+        };
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        !account.pause(server.state().parts.env.now()).is_zero()
+    });
+    assert!(is_limited);
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_wrong_host_counts_as_a_request() {
+    let (server, ann) = limited(json!({ "requests_per_second": 1 })).await;
+    let mut client = Client::connect(&server);
+    let is_limited = (0..50).any(|_| {
+        write!(client.0, "GET / HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {ann}\r\n\r\n")
+            .unwrap();
+        client.read_until("}\n").contains("RATE_LIMITED")
+    });
+    assert!(is_limited);
+    server.stop(false).await;
+}
+
+#[derive(Default)]
+struct Events(Mutex<Vec<AuditEvent>>);
+
+impl AuditLog for Events {
+    fn record(&self, event: AuditEvent) -> bool {
+        self.0.lock().unwrap().push(event);
+        true
+    }
+
+    fn last(&self, kind: AuditKind, _: usize) -> Vec<AuditEvent> {
+        self.0.lock().unwrap().iter().rev().filter(|event| event.kind == kind).cloned().collect()
+    }
+}
+
+#[actix_web::test]
+async fn the_audit_log_says_who_did_what_but_names_no_key_or_token() {
+    let (mut parts, events, mut observer) =
+        (parts(Config::default()).0, Arc::new(Events::default()), Observer::default());
+    observer.audit = Some(events.clone());
+    parts.env = parts.env.with(|it| it.observer = Arc::new(observer));
+    let gateway = Gateway::of(HttpState::new(parts).unwrap()).await;
+    let ann = gateway.user("ann", on("canary/", "admin")).await;
+    gateway.ok(&ann, "PUT /v1/kv/keys/canary/1", "canary").await;
+    gateway.ok(&ann, "DELETE /v1/keep-together?prefix=canary/", "").await;
+    gateway.send(&ann, "GET /v1/kv/keys/other-canary", "").await;
+    gateway.send(&ann, "POST /v1/raw/import", "\n{\"key\":\"canary\",\"value\":\"canary\"}").await;
+    gateway.send("", &format!("DELETE /v1/auth/tokens/{ann}"), "").await;
+    let list = async |kind| {
+        let listed = gateway.ok("", &format!("GET /v1/audit?kind={kind}"), "").await;
+        let line = |it: &Value| {
+            format!(
+                "{} {} {}",
+                it["user"].as_str().unwrap_or("-"),
+                text(&it["request"]),
+                it["status"]
+            )
+        };
+        listed["items"].as_array().unwrap().iter().map(line).collect::<Vec<_>>()
+    };
+    let changes = [
+        "- DELETE /v1/auth/tokens/… 404",
+        "- POST /v1/auth/tokens 201",
+        "- PUT /v1/auth/users/ann 200",
+        "- PUT /v1/auth/roles/ann 200",
+    ];
+    assert_eq!(list("admin").await, changes);
+    assert_eq!(list("key_admin").await, ["ann DELETE /v1/keep-together 200"]);
+    assert_eq!(list("sign_in").await, ["ann PUT /v1/kv/keys/{key} null"]);
+    assert_eq!(
+        list("refusal").await,
+        ["ann POST /v1/raw/import 403", "ann GET /v1/kv/keys/{key} 403"]
+    );
+    let all = format!("{:?}", events.0.lock().unwrap());
+    assert!(!all.contains("canary") && !all.contains(&ann[10..40]), "{all}");
+}

@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# title: Floods of requests and handshakes, and slow, huge and endless requests, barely slow a good client
+# nodes: 3
+# regions: 1
+# options: --tls
+# timeout: 3m
+#
+# Set FLOOD_SECONDS=30 P99_FACTOR=2 on a quiet machine to check the goal.
+source "$(dirname "$0")/lib.sh"
+export TROUPE_URL=$BASE
+HELPER="$(dirname "$0")/floods.py"
+seconds=${FLOOD_SECONDS:-4}
+
+step "create a good user, and two greedy ones with limits"
+"$TROUPE_BIN" auth role set app --write raw:
+"$TROUPE_BIN" auth user set good --role app
+for user in greedy uploader; do
+    "$TROUPE_BIN" auth user set "$user" --role app --requests-per-second 100 --bytes-per-second 1MiB --connections 32
+done
+TOKENS=$(for user in good greedy uploader; do "$TROUPE_BIN" auth token create "$user"; done)
+export TOKENS
+put /v1/raw/keys/hello world
+
+step "read at a steady pace"
+normal=$(python3 "$HELPER" read "$BASE" "$seconds")
+
+step "do the same while the attacks run against that node"
+# The attackers share the nodes' cores, and their own work must not be what slows the nodes down.
+read -ra attacks <<<"${ATTACKS:-requests guesses handshakes slow huge endless}"
+attackers=()
+for attack in "${attacks[@]}"; do
+    chrt --idle 0 python3 "$HELPER" attack "$attack" "$BASE" "$(control '.nodes[0].grpc')" &
+    attackers+=($!)
+done
+for attack in "${attacks[@]}"; do wait_until 60 "the node resists '$attack'" test -e "$attack.resisted"; done
+attacked=$(python3 "$HELPER" read "$BASE" "$seconds")
+touch stop
+for attacker in "${attackers[@]}"; do wait "$attacker" || fail "an attacker was served too often"; done
+
+step "p99 of a read: $normal ms normally, $attacked ms under attack"
+# The goal is a factor of 2. On a shared machine, p99 varies more than that without any attack.
+awk "BEGIN { exit !($attacked < ${P99_FACTOR:-10} * $normal) }" || fail "p99 has grown too much"
+wait_ready 30 1 2 3

@@ -1,0 +1,85 @@
+//! Exchanges a join token for a certificate. The node then joins like one that already had it.
+//!
+//! The order of the writes matters: `tests/simulated/joining.rs` shows what goes wrong otherwise.
+use super::seeds::{self, NoAnswer};
+use super::{BootConfig, BootError, files, identity, settings};
+use crate::certs;
+use std::path::Path;
+use std::time::Duration;
+use troupe_actors::transport::tls::{Certificate, authority, pinned_config};
+use troupe_http_api::json::joining::{JoinBody, JoinToken, JoinedOut};
+use troupe_types::NodeId;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+impl BootConfig {
+    /// Gets a certificate if the node has a join token, but no certificate that it can use.
+    pub(super) async fn enrol_if_needed(self) -> Result<Self, BootError> {
+        let (Some(token), Some(folder), None) = (&self.token, &self.config.node.certs, &self.tls)
+        else {
+            return Ok(self);
+        };
+        let folder = Path::new(folder);
+        let failed = |source| BootError::Folder { folder: folder.to_owned(), source };
+        let is_trusted = trusts(folder, token);
+        let (identities, is_member) = identity::before_opening(&self.config.node.data)?;
+        if is_member && !is_trusted && folder.join("ca.crt").exists() {
+            return Err(BootError::JoinRejected {
+                detail: "this node belongs to another cluster than the token".to_owned(),
+            });
+        }
+        let public_key = certs::key(folder, "node").map_err(failed)?;
+        let node = identity::node_info(&self.config, NodeId(0));
+        let body = JoinBody {
+            secret: token.secret.clone(),
+            public_key: hex::encode(public_key),
+            http: node.http_address,
+            grpc: node.grpc_address,
+            version: node.version,
+            identities: identities.iter().map(u64::to_string).collect(),
+        };
+        let joined = self.ask_for_certificate(token, &body).await?;
+        if !is_trusted {
+            files::replace(&folder.join("ca.crt"), joined.authority.as_bytes()).map_err(failed)?;
+        }
+        files::replace(&folder.join("node.crt"), joined.certificate.as_bytes()).map_err(failed)?;
+        tracing::info!(node = joined.node, "the cluster has issued this node's certificate");
+        let tls = settings::certificates(&self.config)
+            .map_err(|error| BootError::Untrusted { why: format!("the token: {error}") })?;
+        Ok(Self { tls, ..self })
+    }
+
+    async fn ask_for_certificate(
+        &self,
+        token: &JoinToken,
+        body: &JoinBody,
+    ) -> Result<JoinedOut, BootError> {
+        let (began, tls) = (crate::clock::now(), pinned_config(token.fingerprint.clone()));
+        loop {
+            let post = |client: &reqwest::Client, base: &str| {
+                client.post(format!("{base}/v1/join")).json(body)
+            };
+            let why = match seeds::send(&self.config, Some(tls.clone()), post).await {
+                Ok(joined) => return Ok(joined),
+                Err(NoAnswer { why, is_final: true }) => return Err(BootError::Untrusted { why }),
+                Err(NoAnswer { why, .. }) => why,
+            };
+            if began.elapsed() >= identity::JOIN_TIMEOUT {
+                return Err(BootError::JoinFailed {
+                    addresses: self.config.cluster.join.join(", "),
+                    last: why,
+                });
+            }
+            tracing::info!(why, "the cluster has not issued a certificate yet; retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns whether `ca.crt` holds the authority that `token` names.
+fn trusts(folder: &Path, token: &JoinToken) -> bool {
+    let text = std::fs::read_to_string(folder.join("ca.crt")).unwrap_or_default();
+    let mut all =
+        authority::each_certificate(&text).filter_map(|pem| Certificate::from_pem(pem.as_bytes()));
+    all.any(|certificate| certificate.fingerprint() == token.fingerprint)
+}
