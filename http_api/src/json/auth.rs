@@ -83,7 +83,7 @@ pub struct RoleBody {
 }
 
 impl RoleBody {
-    /// Decodes the role.
+    /// Converts each prefix to a stored key.
     ///
     /// # Errors
     /// `BAD_PARAMETER`, `BAD_ENCODING`, `TOO_LARGE`.
@@ -109,7 +109,7 @@ pub struct GrantOut {
     pub allow: &'static str,
 }
 
-/// A role.
+/// A named set of permissions, with limits that its holders share.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RoleOut {
     pub name: String,
@@ -119,7 +119,7 @@ pub struct RoleOut {
 }
 
 impl RoleOut {
-    /// Describes `role`.
+    /// Shows each prefix as the client wrote it.
     #[must_use]
     pub fn new(name: &str, role: &Role) -> Self {
         let grant = |Grant { prefix, level }: &Grant| GrantOut {
@@ -154,7 +154,7 @@ pub struct UserBody {
     pub limits: Quota,
 }
 
-/// A user.
+/// Whom a token or a client certificate stands for.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct UserOut {
     pub name: String,
@@ -220,7 +220,7 @@ pub struct AccessChanged {
     pub pending_nodes: Vec<u64>,
 }
 
-/// A new token.
+/// The only response that contains the token itself.
 #[derive(Serialize, ToSchema)]
 pub struct NewToken {
     /// The secret. It is not stored, and cannot be shown again.
