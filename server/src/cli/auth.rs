@@ -2,6 +2,7 @@
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+use troupe_actors::runtime::observe::audit::AuditKind;
 use troupe_config::ByteSize;
 
 /// Manage users, roles and tokens.
@@ -21,7 +22,7 @@ pub enum AuthCommand {
     /// List recent changes, sign-ins or refusals, from up to 32 nodes
     Audit {
         /// Kind of event
-        #[arg(long, default_value = "admin", value_parser = ["admin", "key_admin", "sign_in", "refusal"])]
+        #[arg(long, default_value = "admin", value_parser = AuditKind::NAMES.to_vec())]
         kind: String,
         /// Maximum number of events
         #[arg(long)]
