@@ -36,13 +36,14 @@ CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
 UNIT := cargo test --locked $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
-# Requests spend hardly any time in these crates, and optimising for size shortens their build.
-SMALL := $(foreach crate,config server bench,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
-INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL)
+# Tests spend little time in these crates, and optimising for size halves their build. The one short benchmark needs no optimising.
+SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
+INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) --config profile.dev.package.troupe-bench.opt-level=0
+UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-foreground test-background test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-foreground test-background test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -67,10 +68,16 @@ test-foreground:
 	$(MAKE) unit
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
-test-background: lint
-	$(UNIT) --workspace --lib --bins --no-run
+# The simulator is built first, so that it can use the cores that the other builds leave idle.
+test-background:
 	$(INTEGRATION) --test '*' --no-run
-	@# Together, because a few long tests at the end of `simulated` would leave a core idle.
+	@.ci/beside test-builds test-simulated
+
+test-builds: lint
+	$(UNIT) $(UNIT_TESTS) --no-run
+
+# Together, because a few long tests at the end of `simulated` would leave a core idle.
+test-simulated:
 	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 $(INTEGRATION)
 
 check: ## quickly check that everything compiles
@@ -82,8 +89,8 @@ fmt: ## format all sources
 fmt-check:
 	cargo fmt --all --check
 
+# The feature only adds code, so this also checks the build without it.
 lint:
-	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
@@ -92,7 +99,7 @@ ifdef CRATE
 	@# The other two have no library to test. Between them they use every dependency, which keeps its features.
 	$(UNIT) --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) --package troupe-simulated --package troupe-bench --lib -- $(ARGS)
 else
-	$(UNIT) --workspace --lib --bins -- $(ARGS)
+	$(UNIT) $(UNIT_TESTS) -- $(ARGS)
 	$(UNIT) --workspace --doc -- $(ARGS)
 endif
 
@@ -181,7 +188,7 @@ mutants: ## plant bugs one at a time and check that the simulator finds each
 	$(INTEGRATION) --test simulated -- --nocapture mutants:: leases::planted::
 
 fuzz: ## send damaged input to both listeners: make fuzz CASES=100000
-	PROPTEST_CASES="$(CASES)" $(UNIT) --workspace --lib --bins -- fuzz_the_
+	PROPTEST_CASES="$(CASES)" $(UNIT) $(UNIT_TESTS) -- fuzz_the_
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace

@@ -32,9 +32,8 @@ step "import 16 MB, and let the leaders even out"
 import_rows 16000 1000
 wait_for_balance 3
 
-# All nodes share one disk and a few cores, so each copy slows all of them. The default is 1s in Troupe
-# and 4s in TiKV.
-interval=${SNAPSHOT_INTERVAL:-4s}
+# The default is 1s in Troupe and 4s in TiKV. All nodes share one disk and a few cores, so each copy slows all of them.
+interval=${SNAPSHOT_INTERVAL:-1s}
 step "start eight writers on nodes 1 to 3, and give a Store at most one new replica every $interval"
 ctl config set "schedule.snapshot-interval=$interval"
 LOAD_PAUSE=0.02 start_load

@@ -15,17 +15,9 @@
 //! | [`node`] | the interfaces through which these parts call each other |
 //! | `testing` | fakes of the ports, for tests |
 /// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
-#[cfg(feature = "mutants")]
 macro_rules! planted {
     ($mutant:ident) => {
         troupe_storage::mutants::is_planted(troupe_storage::mutants::Mutant::$mutant)
-    };
-}
-/// Always `false` without the `mutants` feature.
-#[cfg(not(feature = "mutants"))]
-macro_rules! planted {
-    ($mutant:ident) => {
-        false
     };
 }
 

@@ -8,7 +8,7 @@ use crate::metrics::{Metrics, Sample};
 use crate::profile::Profiler;
 use crate::scrapes::Scrapes;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{Semaphore, mpsc, watch};
 use troupe_actors::client::access::{SharedAccess, Strangers};
 use troupe_actors::client::kv_service::KvService;
@@ -71,8 +71,8 @@ pub struct HttpState {
     pub hosts: HostRule,
     pub(crate) strangers: Strangers,
     pub(crate) sign_ins: SignIns,
-    /// The document at `/openapi.json`.
-    pub openapi: bytes::Bytes,
+    /// The document at `/openapi.json`, built for the first request.
+    pub(crate) openapi: OnceLock<bytes::Bytes>,
     seed: u64,
     requests: AtomicU64,
 }
@@ -86,8 +86,6 @@ impl HttpState {
         let limits = &parts.config.limits;
         let admission =
             Admission::new(limits, parts.service.memory().clone(), parts.env.clone()).into();
-        let document = crate::openapi::document(&parts.node.version, parts.tls.is_some());
-        let openapi = document.to_json().expect("invariant: the document is plain data") + "\n";
         let anonymous =
             if parts.tls.is_some() { parts.config.http.anonymous_per_second } else { 0 };
         let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
@@ -107,7 +105,7 @@ impl HttpState {
             hosts: HostRule::new(&parts.config, &parts.node),
             strangers: Strangers::new(anonymous, parts.env.clock.clone()),
             sign_ins: SignIns::default(),
-            openapi: openapi.into(),
+            openapi: OnceLock::new(),
             seed: parts.env.rngs.rng("http").next_u64(),
             requests: AtomicU64::new(0),
             parts,

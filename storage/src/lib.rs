@@ -16,17 +16,9 @@
 //! | [`space`] | free disk space |
 //! | [`failure`] | the panic hook and abort rules for storage failures |
 /// Returns whether the given mutant is planted. See `mutants.rs`.
-#[cfg(feature = "mutants")]
 macro_rules! planted {
     ($mutant:ident) => {
         $crate::mutants::is_planted($crate::mutants::Mutant::$mutant)
-    };
-}
-/// Always `false` without the `mutants` feature.
-#[cfg(not(feature = "mutants"))]
-macro_rules! planted {
-    ($mutant:ident) => {
-        false
     };
 }
 
@@ -37,7 +29,6 @@ pub mod error;
 pub mod expiry;
 pub mod failure;
 pub mod gc;
-#[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod mvcc;
 pub mod raft_log;

@@ -1,5 +1,5 @@
-//! Deliberate bugs, used to test that the simulator detects them. Compiled only with the `mutants`
-//! feature, which only tests enable.
+//! Deliberate bugs, used to test that the simulator detects them. They can be planted only with
+//! the `mutants` feature, which only tests enable.
 //!
 //! Each injection site checks `planted!(Name)`, which is the constant `false` without the feature.
 //! At most one mutant is active at a time, and only on the thread that planted it.
@@ -161,12 +161,14 @@ thread_local! {
 }
 
 /// Sets or clears the active mutant for the current thread.
+#[cfg(feature = "mutants")]
 pub fn plant(mutant: Option<Mutant>) {
     PLANTED.set(mutant);
 }
 
 /// Returns whether `mutant` is active on the current thread.
+#[inline]
 #[must_use]
 pub fn is_planted(mutant: Mutant) -> bool {
-    PLANTED.get() == Some(mutant)
+    cfg!(feature = "mutants") && PLANTED.get() == Some(mutant)
 }

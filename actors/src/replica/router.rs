@@ -376,8 +376,13 @@ impl Router {
     /// Returns all replicas, ordered by Region id. Not for anything periodic.
     #[must_use]
     pub fn list(&self) -> Vec<(RegionId, PeerHandle)> {
-        let all = self.page_after(RegionId(0), usize::MAX);
-        all.into_iter().map(|handle| (handle.region, handle)).collect()
+        self.list_with(|handle| Some((handle.region, handle.clone())))
+    }
+
+    /// Like [`Router::list`], but without cloning each mailbox. `pick` must not use the router.
+    pub fn list_with<T>(&self, mut pick: impl FnMut(&PeerHandle) -> Option<T>) -> Vec<T> {
+        let index = self.index.lock();
+        index.all.iter().filter_map(|id| pick(self.peers.get(id)?.value())).collect()
     }
 }
 

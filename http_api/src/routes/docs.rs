@@ -104,7 +104,12 @@ pub const OPERATIONS: &[Operation] = &[
 ];
 
 async fn openapi(call: Call) -> HandlerResult {
-    let document = call.state.openapi.clone();
+    let parts = &call.state.parts;
+    let build = || {
+        let document = crate::openapi::document(&parts.node.version, parts.tls.is_some());
+        (document.to_json().expect("invariant: the document is plain data") + "\n").into()
+    };
+    let document = call.state.openapi.get_or_init(build).clone();
     Ok(HttpResponse::Ok().content_type("application/json").body(document))
 }
 

@@ -13,8 +13,9 @@ const HIDDEN_NAMES: [&str; 7] =
 /// Returns how a profile shows a function, or `None` to leave it out.
 pub(super) fn label(name: &str, file: Option<&Path>) -> Option<String> {
     let file = file.and_then(Path::to_str).unwrap_or_default();
+    let path = name.trim_start_matches('<').trim_start_matches("T as ");
     let is_hidden = HIDDEN_FILES.iter().any(|part| file.contains(part))
-        || HIDDEN_NAMES.iter().any(|start| name.trim_start_matches('<').starts_with(start));
+        || HIDDEN_NAMES.iter().any(|start| path.starts_with(start));
     if is_hidden {
         return None;
     }
@@ -22,3 +23,6 @@ pub(super) fn label(name: &str, file: Option<&Path>) -> Option<String> {
     let name = name.split('<').next().filter(|it| !it.is_empty()).unwrap_or(name);
     Some(format!("{name} ({}/src/{rest})", folder.rsplit('/').next()?))
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,11 +14,28 @@ fn failure(mutant: Mutant, test: impl FnOnce()) -> Option<String> {
     result.err()
 }
 
+/// Returns the seed that last caught a rare mutant. Trying it first only saves time.
+fn lucky_seed(mutant: Mutant) -> Option<u64> {
+    use Mutant::*;
+    Some(match mutant {
+        CampaignDoesNotFree => 281,
+        EpochNotRaised => 213,
+        LeaseReturns => 912,
+        NoRelease => 206,
+        NoSilence => 671,
+        PledgeByStore => 444,
+        PledgeOfOldTerm => 117,
+        PledgedVotes => 861,
+        WithdrawalNotSynced => 463,
+        _ => return None,
+    })
+}
+
 /// Returns whether no seed of `run` makes `mutant` fail with a message that starts with `expected`.
 fn survives(mutant: Mutant, run: impl Fn(u64), expected: &str) -> bool {
     let is_caught =
         |seed: &u64| failure(mutant, || run(*seed)).is_some_and(|it| it.starts_with(expected));
-    let seed = (1..=super::SEEDS).find(is_caught);
+    let seed = lucky_seed(mutant).into_iter().chain(1..=super::SEEDS).find(is_caught);
     println!("{mutant:?} is caught at seed {seed:?}");
     seed.is_none()
 }

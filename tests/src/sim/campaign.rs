@@ -2,7 +2,7 @@
 //!
 //! Each child is this test binary with `SIM_CHILD` set. It reads seeds from stdin and writes one
 //! JSON line per seed. With two runs per seed, two different children run the seed and must
-//! produce identical events.
+//! produce identical events. The second run skips the watchers, which would see the same again.
 use super::run::{Report, RunOptions, Violation, try_run};
 use super::summary::Summary;
 use serde_json::{Value, json};
@@ -35,15 +35,19 @@ pub struct Campaign {
     pub test: &'static str,
 }
 
+/// A seed, and [`RunOptions::is_repeat`].
+type Run = (u64, bool);
 /// A seed and its result, as reported by a worker thread.
 type SeedResult = (u64, Result<Value, String>);
 
 /// Runs each seed read from stdin. This is the entry point of a child process.
 pub fn serve(options_of: fn(u64) -> RunOptions) {
     for line in std::io::stdin().lines() {
-        let seed: u64 = line.expect("the parent writes").trim().parse().expect("a seed");
+        let line = line.expect("the parent writes");
+        let (seed, is_repeat): Run = serde_json::from_str(&line).expect("a run");
         // Use a fresh thread so that no state leaks between worlds.
-        let world = std::thread::spawn(move || try_run(options_of(seed)));
+        let world =
+            std::thread::spawn(move || try_run(RunOptions { is_repeat, ..options_of(seed) }));
         let result = match world.join() {
             Ok(Ok(report)) => to_json(&report),
             Ok(Err(violation)) => violation_to_json(&violation),
@@ -109,9 +113,9 @@ impl Worker {
         Self { child, lines }
     }
 
-    fn run(&mut self, seed: u64) -> Result<Value, String> {
+    fn run(&mut self, run @ (seed, _): Run) -> Result<Value, String> {
         let input = self.child.stdin.as_mut().expect("stdin is piped");
-        let asked = writeln!(input, "{seed}");
+        let asked = writeln!(input, "{}", json!(run));
         let told = asked.map_err(|_| RecvTimeoutError::Disconnected);
         let line = told.and_then(|()| next_line(&self.lines, TIMEOUT, || self.waited_for_cores()));
         let line = line.map_err(|error| match error {
@@ -164,11 +168,11 @@ fn next_line(
     }
 }
 
-/// Runs `seeds` sequentially in a child, replacing the child after any failure.
-fn work(test: &str, seeds: &[u64], tell: &Sender<SeedResult>) {
+/// Does `runs` sequentially in a child, replacing the child after any failure.
+fn work(test: &str, runs: &[Run], tell: &Sender<SeedResult>) {
     let mut worker = Worker::start(test);
-    for seed in seeds {
-        let result = worker.run(*seed);
+    for run @ (seed, _) in runs {
+        let result = worker.run(*run);
         let is_lost = result.is_err();
         if tell.send((*seed, result)).is_err() {
             break;
@@ -181,10 +185,13 @@ fn work(test: &str, seeds: &[u64], tell: &Sender<SeedResult>) {
 }
 
 impl Campaign {
-    /// Returns the seeds for `worker`. Each seed is assigned to `runs` consecutive workers.
-    fn share(&self, worker: u64) -> Vec<u64> {
-        let is_mine = |seed: &u64| (0..self.runs).any(|run| (seed + run) % self.jobs == worker);
-        (self.first..self.first + self.seeds).filter(is_mine).collect()
+    /// Returns the runs for `worker`. Each seed is assigned to `runs` consecutive workers.
+    fn share(&self, worker: u64) -> Vec<Run> {
+        let mine = |seed: u64| {
+            let run = (0..self.runs).find(|run| (seed + run) % self.jobs == worker)?;
+            Some((seed, run > 0))
+        };
+        (self.first..self.first + self.seeds).filter_map(mine).collect()
     }
 
     /// Runs all seeds, printing progress and violations as they occur. Returns the summary.
@@ -198,15 +205,15 @@ impl Campaign {
         let (tell, told) = channel::<SeedResult>();
         std::thread::scope(|scope| {
             for worker in 0..self.jobs {
-                let (tell, seeds) = (tell.clone(), self.share(worker));
-                scope.spawn(move || work(self.test, &seeds, &tell));
+                let (tell, runs) = (tell.clone(), self.share(worker));
+                scope.spawn(move || work(self.test, &runs, &tell));
             }
             drop(tell);
             // Move the receiver into this scope: dropping it stops the workers.
             let told = told;
             for (seed, result) in &told {
                 let violation = match result {
-                    Ok(result) => summary.add(&result, &mut hashes, seed),
+                    Ok(result) => summary.add(result, &mut hashes, seed),
                     Err(violation) => Some(violation),
                 };
                 if let Some(violation) = violation {

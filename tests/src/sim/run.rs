@@ -26,6 +26,7 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
+use troupe_actors::replica::router::PeerHandle;
 use troupe_types::request::Consistency;
 use troupe_types::{NodeId, RegionId, SYSTEM_REGION};
 
@@ -49,6 +50,8 @@ pub struct RunOptions {
     pub strands: bool,
     /// Whether to replay every replica's tape once a second.
     pub checks_replays: bool,
+    /// Whether another run checks this seed. A repeat skips the periodic checks.
+    pub is_repeat: bool,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -68,6 +71,7 @@ impl RunOptions {
             balances: seed.is_multiple_of(4),
             strands: seed % 4 == 2,
             checks_replays: false,
+            is_repeat: false,
             is_printing: false,
         }
     }
@@ -241,7 +245,7 @@ async fn inside(world: &Rc<World>, injector: &Rc<FaultInjector>, options: RunOpt
     tokio::select! {
         biased;
         report = under_load(world, injector, options, &watch) => report,
-        () = watch_invariants(world, &watch, options.checks_replays) => unreachable!("the watcher never returns"),
+        () = watch_invariants(world, &watch, options) => unreachable!("the watcher never returns"),
     }
 }
 
@@ -280,7 +284,7 @@ async fn under_load(
     watch.borrow_mut().check_logs(world);
     watch.borrow().check(world);
     let (terms, places) = (watch.borrow().leaders.terms(), watch.borrow().logs.places());
-    assert!(places > 20, "too few entries were compared: {places}");
+    assert!(places > 20 || options.is_repeat, "too few entries were compared: {places}");
     let (hash, events) = world.log.digest();
     Report {
         seed: options.seed,
@@ -313,11 +317,11 @@ struct Watch {
 
 impl Watch {
     fn count_sleepers(&mut self, world: &World) {
-        let of_node = |node| world.with_life(node, |life| life.store.router.list());
-        let replicas = world.up().into_iter().filter_map(of_node).flatten();
-        for (_, replica) in replicas.filter(|(region, _)| *region != SYSTEM_REGION) {
+        let sleeps = |it: &PeerHandle| (it.region != SYSTEM_REGION).then(|| it.view.is_asleep());
+        let of_node = |node| world.with_life(node, |life| life.store.router.list_with(sleeps));
+        for is_asleep in world.up().into_iter().filter_map(of_node).flatten() {
             self.seen += 1;
-            self.seen_asleep += usize::from(replica.view.is_asleep());
+            self.seen_asleep += usize::from(is_asleep);
         }
     }
 
@@ -351,19 +355,27 @@ impl Watch {
 }
 
 /// Checks leadership continuously, and the logs less often.
-async fn watch_invariants(world: &World, watch: &RefCell<Watch>, checks_replays: bool) {
+async fn watch_invariants(world: &World, watch: &RefCell<Watch>, options: RunOptions) {
+    let checks = !options.is_repeat;
     for round in 0_u64.. {
-        if checks_replays && round.is_multiple_of(10) {
+        if options.checks_replays && round.is_multiple_of(10) {
             watch.borrow_mut().replayed_steps += check_replays(world);
         }
-        watch.borrow_mut().check_logs(world);
+        if checks {
+            watch.borrow_mut().check_logs(world);
+        }
         watch.borrow_mut().count_sleepers(world);
+        // A repeat keeps these timers, because they affect the order in which tasks run.
         for _ in 0..10 {
-            watch.borrow_mut().leaders.look(&world.claims());
-            world.shapes().values().for_each(|shape| world.rows.watch().leased(shape));
+            if checks {
+                watch.borrow_mut().leaders.look(&world.claims());
+                world.shapes().values().for_each(|shape| world.rows.watch().leased(shape));
+            }
             tokio::time::sleep(millis(10)).await;
         }
-        watch.borrow().check(world);
+        if checks {
+            watch.borrow().check(world);
+        }
     }
 }
 

@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 17] = [
+const SUMMED: [&str; 16] = [
     "events",
     "answered",
     "failed",
@@ -39,7 +39,6 @@ const SUMMED: [&str; 17] = [
     "balancing",
     "stale_reads",
     "timestamps",
-    "terms",
     "percent_asleep",
     "virtual_ms",
 ];
@@ -48,14 +47,16 @@ impl Summary {
     /// Adds a passing run. Returns a violation if it differs from an earlier run of the same seed.
     pub(super) fn add(
         &mut self,
-        run: &Value,
+        mut run: Value,
         hashes: &mut BTreeMap<u64, Value>,
         seed: u64,
     ) -> Option<String> {
         self.runs += 1;
+        // A repeat does not watch the leaders, and so counts no terms.
+        *self.sums.entry("terms").or_default() += run["terms"].take().as_u64().unwrap_or_default();
         if let Some(first) = hashes.get(&seed) {
-            self.same_twice += u64::from(first == run);
-            return (first != run).then(|| {
+            self.same_twice += u64::from(*first == run);
+            return (*first != run).then(|| {
                 format!("VIOLATION in seed {seed}: events differ between processes: {first}, {run}")
             });
         }

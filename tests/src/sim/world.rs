@@ -272,12 +272,12 @@ impl World {
         let lives = up.filter_map(|node| Some((node, node.life.as_ref()?)));
         let claims = lives.flat_map(|(node, life)| {
             let now = node.clock.now();
-            life.store.router.list().into_iter().filter_map(move |(region, handle)| {
+            life.store.router.list_with(|handle| {
                 let delegate = handle.view.delegate()?;
                 let leads = delegate.leader.is_some_and(|leader| leader.id == handle.peer.id);
                 let has_lease = handle.view.leads(now);
                 let (peer, store, term) = (handle.peer.id, node.store, delegate.term);
-                Some(Claim { region, peer, store, term, leads, has_lease })
+                Some(Claim { region: handle.region, peer, store, term, leads, has_lease })
             })
         });
         claims.collect()
@@ -300,13 +300,10 @@ impl World {
         for node in nodes.values().filter(|node| node.is_up()) {
             let Some(life) = &node.life else { continue };
             let now = node.clock.now();
-            for (region, handle) in life.store.router.list() {
-                if handle.view.leads(now)
-                    && let Some(delegate) = handle.view.delegate()
-                {
-                    shapes.insert(region, Region::clone(&delegate.region));
-                }
-            }
+            shapes.extend(life.store.router.list_with(|handle| {
+                let delegate = handle.view.leads(now).then(|| handle.view.delegate())??;
+                Some((handle.region, Region::clone(&delegate.region)))
+            }));
         }
         shapes
     }
@@ -321,8 +318,7 @@ impl World {
     pub(super) fn newest_shape(&self, is_wanted: impl Fn(&Region) -> bool) -> Option<Region> {
         let nodes = self.nodes.borrow();
         let lives = nodes.values().filter(|node| node.is_up()).filter_map(|n| n.life.as_ref());
-        let handles = lives.flat_map(|life| life.store.router.list());
-        let delegates = handles.filter_map(|(_, handle)| handle.view.delegate());
+        let delegates = lives.flat_map(|life| life.store.router.list_with(|it| it.view.delegate()));
         let wanted = delegates.filter(|d| !d.region.peers.is_empty() && is_wanted(&d.region));
         let newest = wanted.max_by_key(|d| (d.region.epoch.version, d.region.epoch.conf_ver));
         newest.map(|delegate| Region::clone(&delegate.region))
