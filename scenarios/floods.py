@@ -12,7 +12,6 @@ import contextlib
 import functools
 import http.client
 import os
-import random
 import socket
 import ssl
 import sys
@@ -72,9 +71,9 @@ def client_hello():
     return sent.read()
 
 
-def handshakes(*addresses):
-    """Makes both ports sign something, at no cost to the attacker."""
-    host, port = random.choice(addresses).removeprefix("https://").split(":")
+def handshakes(address):
+    """Makes the node sign something, at no cost to the attacker."""
+    host, port = address.removeprefix("https://").split(":")
     with socket.create_connection((host, int(port)), 10, ("127.0.0.4", 0)) as connection:
         connection.sendall(client_hello())
         if not connection.recv(1):
@@ -109,7 +108,8 @@ def endless(url, _):
 ATTACKS = {
     "requests": (requests, 64, 429),
     "guesses": (guesses, 16, 429),
-    "handshakes": (handshakes, 8, "closed"),
+    "handshakes": (lambda url, _: handshakes(url), 4, "closed"),
+    "node-handshakes": (lambda _, node_port: handshakes(node_port), 4, "closed"),
     "slow": (slow, 100, "closed"),
     "huge": (huge, 2, "closed"),
     "endless": (endless, 2, "paused"),

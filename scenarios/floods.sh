@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Floods of requests and handshakes, and slow, huge and endless requests, barely slow a good client
+# title: A good client is still served during floods and slow, huge or endless requests
 # nodes: 3
 # regions: 1
 # options: --tls
@@ -26,7 +26,7 @@ normal=$(python3 "$HELPER" read "$BASE" "$seconds")
 
 step "do the same while the attacks run against that node"
 # The attackers share the nodes' cores, and their own work must not be what slows the nodes down.
-read -ra attacks <<<"${ATTACKS:-requests guesses handshakes slow huge endless}"
+read -ra attacks <<<"${ATTACKS:-requests guesses handshakes node-handshakes slow huge endless}"
 attackers=()
 for attack in "${attacks[@]}"; do
     chrt --idle 0 python3 "$HELPER" attack "$attack" "$BASE" "$(control '.nodes[0].grpc')" &

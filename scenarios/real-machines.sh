@@ -125,6 +125,13 @@ step "with the token of another cluster"
 "$TROUPE_BIN" init --host 10.0.0.4 --data other-data --out other >/dev/null
 fingerprint=$(openssl x509 -in other/ca.crt -outform DER | sha256sum | cut -c -64)
 is_refused "from another cluster than the join token" --data empty "${JOIN[@]}" --token "troupe_join_${fingerprint}_${used##*_}"
+fails_with "does not hold this authority" --certs other cert node 10.0.0.1 --out data-1/certs
+step "with the data of a cluster without TLS"
+start_on 4
+wait_until 30 "that cluster is ready" on 4 curl -sSf http://127.0.0.1:20180/readyz
+kill_on 4
+is_refused "data belongs to another cluster" --data data-4 "${JOIN[@]}" --token "$(new_token)"
+rm -r data-4
 step "with a certificate from another authority"
 issue_node other/ca forged 4
 cat admin/ca.crt other/ca.crt >forged/ca.crt

@@ -104,7 +104,8 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
     address("node.http-address", &node.http_address, may_be_public, findings);
     address("node.grpc-address", &node.grpc_address, may_be_public, findings);
     let is_both = node.insecure && node.certs.is_some();
-    findings.require(!is_both, "node.insecure", "cannot be combined with node.certs");
+    let why = "cannot be combined with TLS, which node.certs or a certificate in the data directory turns on";
+    findings.require(!is_both, "node.insecure", why);
     let clash = node.http_address == node.grpc_address && port_of(&node.http_address) != Some(0);
     findings.require(!clash, "node.grpc-address", "must differ from node.http-address");
     advertised("node.advertise-http", &node.advertise_http, &node.http_address, findings);

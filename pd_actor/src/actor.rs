@@ -15,7 +15,7 @@ use troupe_actors::runtime::cell::{ActorBehavior, Cx, Delivery, Message, ReplyTo
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_actors::transport::tls::authority::{self, Holder};
-use troupe_types::pd::access::AccessReply;
+use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
 use troupe_types::{Code, RegionEpoch, SYSTEM_REGION, StoreId, Term, UnixMillis, codec};
@@ -46,6 +46,8 @@ impl PdCall {
         match &self.request {
             PdRequest::Schedule(request) => request.is_costly(),
             PdRequest::RegionHeartbeat { reports } => reports.len() > FEW_REPORTS,
+            // Each copies and encodes all users, roles and tokens.
+            PdRequest::Access(request) => matches!(**request, AccessRequest::Change(_)),
             _ => false,
         }
     }

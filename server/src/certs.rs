@@ -166,6 +166,13 @@ fn issue(
     folder: &Path,
 ) -> Result<(), CliError> {
     let owner = if matches!(holder, Holder::Node(_)) { "node" } else { "client" };
+    let trusted = std::fs::read_to_string(folder.join("ca.crt"));
+    if trusted.is_ok_and(|pem| authority::find(&pem, &authority.key).is_none()) {
+        return Err(CliError::Usage(format!(
+            "{} does not hold this authority; check --certs, or append its ca.crt first",
+            folder.join("ca.crt").display()
+        )));
+    }
     let public_key = key(folder, owner).map_err(cannot_write(folder))?;
     let chain = authority::sign(authority, holder, &public_key, (SystemClock.unix(), lifetime))
         .map_err(CliError::Failed)?;

@@ -98,7 +98,7 @@ impl Default for Access {
 /// A change to [`Access`]. Each is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
-    /// An existing user keeps its id.
+    /// An existing user keeps its id, except the first one when it loses the role `admin`.
     PutUser(String, User),
     /// Also deletes the user's tokens.
     DeleteUser(String),
@@ -201,7 +201,10 @@ impl Access {
             let missing = || format!("there is no role {role}");
             require(self.roles.contains_key(role), Code::BadParameter, missing)?;
         }
-        let id = self.users.get(&name).map_or(user.id, |known| known.id);
+        // The first user shares the id 0 with trusted callers, and so owns their leases.
+        let known =
+            self.users.get(&name).filter(|known| known.id != 0 || user.roles.contains(ADMIN));
+        let id = known.map_or(user.id, |known| known.id);
         self.users.insert(name, User { id, ..user });
         Ok(())
     }

@@ -17,6 +17,8 @@ use troupe_types::{Code, to_millis};
 pub(crate) const TOKEN_PREFIX: &str = "troupe_";
 /// A client over its limit waits this long for the refusal, so that retrying at once costs the node little.
 const HOLD: Duration = Duration::from_millis(250);
+/// Up to this much is added, so that requests that were refused together are not all retried together.
+const HOLD_JITTER_MS: u64 = 250;
 
 /// Returns what the client has presented. A token takes precedence over a certificate. Without TLS,
 /// a token is optional, and one that is not ours was meant for a proxy.
@@ -104,13 +106,13 @@ pub(super) fn throttle(
     Ok(account.map_or(Ok(()), |account| account.admit(state.parts.env.now()))?)
 }
 
-/// Delays a refusal. Meanwhile, another client may take over the connection's slot.
-pub(super) async fn hold(state: &HttpState, turn: Option<&RequestGuard>) {
+/// Delays the refusal of request `id`. Meanwhile, another client may take over the connection's slot.
+pub(super) async fn hold(state: &HttpState, id: u64, turn: Option<&RequestGuard>) {
     let now = state.parts.env.now();
     if let Some(turn) = turn {
         turn.enter(Phase::Sending { late: now, until: now.after(HOLD * 8) });
     }
-    state.parts.env.spawner.sleep(HOLD).await;
+    state.parts.env.spawner.sleep(HOLD + Duration::from_millis(id % HOLD_JITTER_MS)).await;
 }
 
 impl From<Exceeded> for Problem {

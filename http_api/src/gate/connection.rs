@@ -109,10 +109,13 @@ impl Connection {
         self.is_limited.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn is_limited(&self) -> bool {
+        self.is_limited.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the rest of a refused body is not worth reading.
     pub(super) fn has_discarded_enough(&self) -> bool {
-        self.uncharged.load(Ordering::Relaxed) > MAX_DISCARDED_BYTES
-            && self.is_limited.load(Ordering::Relaxed)
+        self.uncharged.load(Ordering::Relaxed) > MAX_DISCARDED_BYTES && self.is_limited()
     }
 
     /// Remembers the number of a valid credential, and returns the previous one.

@@ -43,7 +43,7 @@ use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use bytes::Bytes;
-use connection::RequestGuard;
+use connection::{Connection, RequestGuard};
 use futures::FutureExt;
 use record::Finished;
 use std::cell::{Cell, RefCell};
@@ -122,9 +122,10 @@ pub async fn gate<B: MessageBody + 'static>(
             let mut reply = refuse(request.request(), &state, id, &problem);
             let is_throttled = problem.code == Code::RateLimited;
             if is_throttled {
-                Box::pin(auth::hold(&state, turn.as_ref())).await;
+                Box::pin(auth::hold(&state, id, turn.as_ref())).await;
             }
-            if is_last || (is_throttled && !turn.as_ref().is_some_and(RequestGuard::has_seat)) {
+            let is_unseated = is_throttled && !turn.as_ref().is_some_and(RequestGuard::has_seat);
+            if is_last || is_unseated || may_abandon_body(request.request()) {
                 reply.head_mut().set_connection_type(ConnectionType::Close);
             }
             return Ok(request.into_response(reply));
@@ -141,7 +142,7 @@ pub async fn gate<B: MessageBody + 'static>(
     let mut response =
         answer::send(render_problem(response?, &state, &context), turn, &state, &context);
     finish(&state, &context, &mut response);
-    if is_last {
+    if is_last || (!response.status().is_success() && may_abandon_body(response.request())) {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     Ok(response)
@@ -163,6 +164,13 @@ fn pass(
         return Err(state.admission.refuse("connections", state.connections.max as u64));
     }
     state.admission.admit()
+}
+
+/// Returns whether the node may stop reading the body of this refused request. actix itself closes
+/// the connection after an unread body, unless that is chunked.
+fn may_abandon_body(request: &HttpRequest) -> bool {
+    request.chunked().unwrap_or(false)
+        && request.conn_data::<Arc<Connection>>().is_some_and(|it| it.is_limited())
 }
 
 /// Counts a request that does not reach its handler, and returns the response.

@@ -168,15 +168,19 @@ async fn access_after(call: &Call, request: AccessRequest) -> Result<Arc<Access>
     Ok(access)
 }
 
-/// Stores `change`, and passes it on so that it holds everywhere once the client has the response.
-/// Returns the nodes that have not confirmed it.
+/// Stores and publishes `change`.
 async fn apply(call: &Call, change: AccessChange) -> Result<Vec<u64>, Problem> {
-    let (access, parts) =
-        (access_after(call, AccessRequest::Change(change)).await?, &call.state.parts);
+    Ok(publish(call, access_after(call, AccessRequest::Change(change)).await?).await)
+}
+
+/// Passes `access` on, so that it holds everywhere once the client has the response. Returns the
+/// nodes that have not confirmed it.
+async fn publish(call: &Call, access: Arc<Access>) -> Vec<u64> {
+    let parts = &call.state.parts;
     parts.access.advance(access.clone());
     let deadline = parts.env.now().after(PUBLISH_TIMEOUT);
     let pending = call.service().publish_access(&access, parts.node.id, deadline).await;
-    Ok(pending.into_iter().map(|node| node.get()).collect())
+    pending.into_iter().map(|node| node.get()).collect()
 }
 
 async fn respond_to(call: &Call, change: AccessChange) -> HandlerResult {
@@ -189,8 +193,13 @@ async fn delete(
     missing: &'static str,
     find: impl FnOnce(&Access) -> Option<AccessChange>,
 ) -> HandlerResult {
-    let change = find(&*access_after(call, AccessRequest::Get).await?);
-    respond_to(call, change.ok_or_else(|| Problem::new(Code::NotFound, missing))?).await
+    let access = access_after(call, AccessRequest::Get).await?;
+    let Some(change) = find(&access) else {
+        // An earlier attempt may have stopped before it published the deletion.
+        publish(call, access).await;
+        return Err(Problem::new(Code::NotFound, missing));
+    };
+    respond_to(call, change).await
 }
 
 async fn whoami(call: Call) -> HandlerResult {

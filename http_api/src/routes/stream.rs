@@ -64,10 +64,10 @@ pub const OPERATIONS: &[Operation] = &[Operation {
 }];
 
 /// Takes the number in the path, if there is one.
-type Handler = fn(Call, u64) -> LocalBoxFuture<'static, HandlerResult>;
+pub(crate) type Handler = fn(Call, u64) -> LocalBoxFuture<'static, HandlerResult>;
 
 /// The path of each topic, the seconds between two requests, and the handler.
-const TOPICS: &[(&str, u64, Handler)] = &[
+pub(crate) const TOPICS: &[(&str, u64, Handler)] = &[
     ("nodes", 1, |call, _| live::nodes(call).boxed_local()),
     ("requests", 2, |call, _| live::requests(call).boxed_local()),
     ("log", 1, |call, _| live::log(call).boxed_local()),

@@ -1,7 +1,9 @@
 //! Who may send which operation, and what keeps users apart.
+use super::connections::{Client, server_over_fake};
 use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send};
 use crate::routes::{self, Audience};
 use crate::state::HttpState;
+use actix_web::http::Method;
 use actix_web::test::TestRequest;
 use futures::future::LocalBoxFuture;
 use serde_json::{Value, json};
@@ -9,6 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use troupe_actors::testing::Authority;
 use troupe_config::Config;
+use troupe_types::UnixMillis;
+use troupe_types::access::AccessChange;
 
 /// A gateway without TLS, where a request without a token may do everything.
 pub(super) struct Gateway(Box<dyn Fn(TestRequest) -> LocalBoxFuture<'static, TestResponse>>);
@@ -130,6 +134,19 @@ async fn a_change_applies_to_the_next_request() {
     assert_eq!(put().await, 401);
 }
 
+/// Regression: after a lost reply from PD, the token worked until the next poll.
+#[actix_web::test]
+async fn a_retried_deletion_applies_at_once() {
+    let (state, fake) = gateway_with_sessions(Config::default());
+    let gateway = Gateway::of(state).await;
+    let ann = gateway.user("ann", on("a", "write")).await;
+    let change = AccessChange::DeleteUser("ann".to_owned());
+    let deleted = fake.access.lock().unwrap().changed(change, UnixMillis(0)).unwrap();
+    *fake.access.lock().unwrap() = Arc::new(deleted);
+    assert_eq!(gateway.send("", "DELETE /v1/auth/users/ann", "").await.code(), "NOT_FOUND");
+    assert_eq!(gateway.send(&ann, "PUT /v1/kv/keys/a", "1").await.code(), "UNAUTHENTICATED");
+}
+
 #[actix_web::test]
 async fn a_transaction_is_only_its_users_even_if_the_id_leaks() {
     let gateway = Gateway::new().await;
@@ -228,6 +245,35 @@ async fn a_lock_does_not_reveal_the_other_keys_of_its_transaction() {
             assert!(response.contains(&format!(r#""primary":"{primary}"#)), "{line}: {response}");
         }
     }
+}
+
+#[actix_web::test]
+async fn a_stream_gives_a_monitor_only_the_topics_that_are_for_monitors() {
+    let server = server_over_fake(|config| config.http.max_connections = 32).0;
+    let gateway = Gateway::of(server.state().clone()).await;
+    let ann = gateway.user("ann", json!({ "cluster": "monitor" })).await;
+    for (topic, ..) in routes::stream::TOPICS {
+        let audience = routes::find(&format!("/v1/{topic}"), &Method::GET).unwrap().audience;
+        let (mut client, topic) = (Client::connect(&server), topic.replace("{id}", "2"));
+        client.send(&format!(
+            "GET /v1/stream?topics={topic} HTTP/1.1\r\nauthorization: Bearer {ann}\r\n"
+        ));
+        let event = client.read_until(",\"body\"");
+        assert_eq!(event.contains("\"status\":403"), audience != Audience::Monitors, "{event}");
+    }
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_user_sees_only_the_keep_together_rules_of_its_prefixes() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", on("a", "admin")).await;
+    for prefix in ["a", "b"] {
+        gateway.ok("", "PUT /v1/keep-together", json!({ "prefix": prefix })).await;
+    }
+    let rules = gateway.ok(&ann, "GET /v1/keep-together", "").await;
+    let prefixes = rules["items"].as_array().unwrap().iter().map(|rule| text(&rule["prefix"]));
+    assert_eq!(prefixes.collect::<Vec<_>>(), ["a"]);
 }
 
 #[actix_web::test]

@@ -19,7 +19,7 @@ const LEVELS: &[&str] = &["read", "write", "admin"];
 /// Fields that differ between any two clusters, by the ends of their names.
 const VOLATILE: &[&str] =
     &["request_id", "version", "_ts", "_at", "_ms", "txn", "lease", "cursor", "detail", "type"];
-/// Operations that take no keys, or only the id of the user's own transaction or lease.
+/// Operations whose requests name no keys. `access.rs` checks those that return keys.
 const WITHOUT_KEYS: &[&str] = &[
     "auth_whoami",
     "timestamps",

@@ -71,6 +71,24 @@ async fn a_refused_body_is_not_read_to_its_end() {
     server.stop(false).await;
 }
 
+/// The connection looked reusable, although the node had stopped reading it.
+#[actix_web::test]
+async fn the_refusal_of_a_chunked_body_closes_the_connection() {
+    let (server, ann) = limited(json!({ "requests_per_second": 100 })).await;
+    for host in ["localhost", "refused-by-the-gate"] {
+        let mut client = Client::connect(&server);
+        let head =
+            format!("host: {host}\r\nauthorization: Bearer {ann}\r\ntransfer-encoding: chunked");
+        write!(client.0, "POST /v1/join-tokens HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
+        let refusal = client.read_until("}\n");
+        assert!(
+            refusal.starts_with("HTTP/1.1 4") && refusal.contains("connection: close"),
+            "{refusal}"
+        );
+    }
+    server.stop(false).await;
+}
+
 #[actix_web::test]
 async fn a_request_without_a_token_is_not_charged_to_the_previous_user() {
     let (server, ann) = limited(json!({ "bytes_per_second": 5000 })).await;

@@ -14,7 +14,9 @@ use troupe_actors::runtime::env::{CellOptions, Env};
 use troupe_actors::runtime::real_env::real_env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, PausedClock, run};
+use troupe_types::access::AccessChange;
 use troupe_types::command::RawRow;
+use troupe_types::pd::access::AccessRequest;
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
@@ -247,12 +249,18 @@ fn costly_requests_do_not_hold_up_the_others() {
     run(|_| async {
         let node = Node::start(1, &SystemRegion::new());
         node.timestamp().await;
-        let (rules, deadline) = (ScheduleRequest::Rules, node.env.now().after(TICK * 10));
-        let mut costly: Vec<_> =
-            (0..20).map(|_| node.pd.call(rules.clone().into(), deadline)).collect();
-        node.ask(PdRequest::Cluster).await.unwrap();
-        assert!((&mut costly[1]).now_or_never().is_none(), "it is still waiting");
-        assert!(futures::future::join_all(costly).await.iter().all(Result::is_ok));
+        // A refusal shows at once that a change was served, because it waits for no write.
+        let refused = AccessRequest::Change(AccessChange::DeleteUser("admin".to_owned()));
+        for (request, is_ok) in
+            [(PdRequest::from(ScheduleRequest::Rules), true), (refused.into(), false)]
+        {
+            let deadline = node.env.now().after(TICK * 10);
+            let mut costly: Vec<_> =
+                (0..20).map(|_| node.pd.call(request.clone(), deadline)).collect();
+            node.ask(PdRequest::Cluster).await.unwrap();
+            assert!((&mut costly[1]).now_or_never().is_none(), "{request:?} is still waiting");
+            assert!(futures::future::join_all(costly).await.iter().all(|it| it.is_ok() == is_ok));
+        }
     });
 }
 

@@ -92,8 +92,9 @@ impl AccessTasks {
             }
             let current = self.access.load();
             if let (Some(access), Some(tls), Some(saver)) = (&current, &self.tls, &saver)
-                && applied.replace(access.version) != Some(access.version)
+                && applied.as_ref() != Some(&access.revoked_keys)
             {
+                applied = Some(access.revoked_keys.clone());
                 tls.revoke(&access.revoked_keys);
                 saver.save(&access.revoked_keys);
             }

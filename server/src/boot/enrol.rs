@@ -23,10 +23,10 @@ impl BootConfig {
         let failed = |source| BootError::Folder { folder: folder.to_owned(), source };
         let is_trusted = trusts(folder, token);
         let (identities, is_member) = identity::before_opening(&self.config.node.data)?;
-        if is_member && !is_trusted && folder.join("ca.crt").exists() {
-            return Err(BootError::JoinRejected {
-                detail: "this node belongs to another cluster than the token".to_owned(),
-            });
+        if is_member && !is_trusted {
+            let detail = "this node's data belongs to another cluster than the token, or its ca.crt \
+                is missing; use an empty data directory, or restore ca.crt";
+            return Err(BootError::JoinRejected { detail: detail.to_owned() });
         }
         let public_key = certs::key(folder, "node").map_err(failed)?;
         let node = identity::node_info(&self.config, NodeId(0));

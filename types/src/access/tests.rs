@@ -80,6 +80,15 @@ fn a_changed_user_keeps_its_id() {
     assert_eq!(after([put(1), put(2)]).unwrap().users["ann"].id, 1);
 }
 
+/// Regression: it could still revoke the leases of trusted callers, whatever their keys.
+#[test]
+fn the_first_user_loses_its_id_with_the_role_admin() {
+    let put = |name: &str, id, role| PutUser(name.to_owned(), user(id, role));
+    let id_as =
+        |role| after([put("ann", 1, "admin"), put("admin", 2, role)]).unwrap().users["admin"].id;
+    assert_eq!([id_as("admin"), id_as("monitor")], [0, 2]);
+}
+
 #[test]
 fn expired_tokens_make_room_for_others() {
     let (old, new) = ("o".repeat(MAX_ACCESS_BYTES / 2), "n".repeat(MAX_ACCESS_BYTES / 2));

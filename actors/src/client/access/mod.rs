@@ -62,10 +62,11 @@ impl Accounts {
                 .iter()
                 .map(|role| format!("role {role}"))
                 .chain([format!("user {name}")]);
+            let pauses = before.and_then(|it| it.by_name.get(name)).map(|it| it.pauses.clone());
             let account = Account {
                 name: name.clone(),
                 user: user.clone(),
-                pauses: Arc::new(Semaphore::new(MAX_PAUSES)),
+                pauses: pauses.unwrap_or_else(|| Arc::new(Semaphore::new(MAX_PAUSES))),
                 roles: user
                     .roles
                     .iter()

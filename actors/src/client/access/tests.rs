@@ -91,6 +91,8 @@ fn bytes_are_paid_for_afterwards() {
     assert_eq!(ann.admit(NOW.after(debt)), Ok(()));
     let pauses: Vec<_> = (0..100).filter_map(|_| ann.start_pause().ok()).collect();
     assert_eq!(pauses.len(), MAX_PAUSES);
+    shared.advance(unlimited(2));
+    assert!(sign_in(&shared, "ann", 0).unwrap().start_pause().is_err(), "a change adds no pauses");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::client::access::Caller;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::CellOptions;
 use crate::runtime::real_env::real_env;
+use crate::testing::FakeTransport;
 use crate::transport::TransportError;
 use bytes::Bytes;
 use fake::{Fake, Scripted};
@@ -29,7 +30,7 @@ use std::time::Duration;
 use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::key::raw_key;
-use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
+use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{Consistency, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
     Class, Code, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, ReadCommand,
@@ -439,4 +440,27 @@ async fn a_follower_read_refreshes_a_route_whose_replicas_are_gone() {
     service.raw_get(key("a"), &options(&service, 5000)).await.unwrap();
     let o = CallOptions { consistency: Consistency::Follower, ..options(&service, 5000) };
     assert_eq!(service.raw_get(key("a"), &o).await.unwrap().1.store, StoreId(5));
+}
+
+/// Regression: a rack of silent nodes kept a revocation from reaching the others.
+#[actix::test]
+async fn silent_nodes_do_not_keep_a_change_of_access_from_the_others() {
+    let serve = |address: &str, _| match address {
+        "silent" => tokio::time::sleep(Duration::from_millis(300))
+            .map(|()| Err(TransportError::UnknownAddress))
+            .boxed(),
+        _ => std::future::ready(Ok(Ok(PdReply::Done))).boxed(),
+    };
+    let transport = Arc::new(FakeTransport::to_pds(serve));
+    let parts = ServiceParts { transport, ..Fake::new(Vec::new()).parts() };
+    let node = |id| NodeInfo {
+        id: NodeId(id),
+        grpc_address: if id <= 50 { "silent" } else { "healthy" }.to_owned(),
+        http_address: String::new(),
+        version: String::new(),
+    };
+    parts.directory.update(&Vec::from_iter((1..=100).map(|id| (node(id), Vec::new()))));
+    let service = KvService::new(parts);
+    let deadline = options(&service, 300).deadline;
+    assert_eq!(service.publish_access(&Arc::default(), NodeId(100), deadline).await.len(), 50);
 }

@@ -332,11 +332,12 @@ impl ChildSpec for SessionsSpec {
         crate::runtime::supervision::Policy::default()
     }
 
-    fn build(&mut self, _: Generation) -> Result<TxnSessions, StartFailure> {
+    fn build(&mut self, generation: Generation) -> Result<TxnSessions, StartFailure> {
         let env = self.parts.service.env();
         Ok(TxnSessions {
             since: env.clock.unix(),
-            nonces: env.rngs.rng(TxnSessions::KIND),
+            // A nonce proves who owns a transaction, so it must not repeat after a restart.
+            nonces: env.rngs.rng(&format!("{}#{generation}", TxnSessions::KIND)),
             parts: self.parts.clone(),
             memory: self.memory.clone(),
             open: BTreeMap::new(),

@@ -86,7 +86,8 @@ pub fn each_certificate(pem: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the authority among `certificates` that has `key`.
-pub(super) fn find(certificates: &str, key: &str) -> Option<Authority> {
+#[must_use]
+pub fn find(certificates: &str, key: &str) -> Option<Authority> {
     each_certificate(certificates).find_map(|certificate| matching(certificate, key))
 }
 

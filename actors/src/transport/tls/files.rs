@@ -133,7 +133,9 @@ impl Files {
         let certificate =
             Arc::new(Certificate::parse(own).ok_or_else(|| self.chain.error("cannot be parsed"))?);
         if let Some(address) = addresses.iter().find(|address| !certificate.names(address)) {
-            let problem = format!("does not name the host of {address}; add it to subjectAltName");
+            let problem = format!(
+                "does not name the host of {address}; add it to subjectAltName, e.g. with `troupe cert node`"
+            );
             return Err(self.chain.error(problem));
         }
         Ok(NodeCredentials {

@@ -59,8 +59,11 @@ const HANDSHAKE_RECORD: u8 = 22;
 const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n\
     This port requires TLS. Use an https:// address, and pass --certs to troupe.\n";
 
-/// Anyone can ask for a handshake, so they run on a thread that serves no requests.
-static HANDSHAKES: LazyLock<Handle> = LazyLock::new(|| {
+/// Anyone can ask for a handshake, so they run on threads that serve no requests. Each [`Port`] has
+/// its own, so that nodes do not queue behind clients after a restart.
+static HANDSHAKES: [LazyLock<Handle>; 2] = [const { LazyLock::new(start_handshake_thread) }; 2];
+
+fn start_handshake_thread() -> Handle {
     let runtime = Builder::new_current_thread().enable_time().build();
     let runtime = runtime.expect("invariant: a runtime without IO needs nothing from the system");
     let (handle, thread) = (runtime.handle().clone(), std::thread::Builder::new());
@@ -72,7 +75,7 @@ static HANDSHAKES: LazyLock<Handle> = LazyLock::new(|| {
     };
     thread.name("handshakes".to_owned()).spawn(run).expect("cannot start a thread");
     handle
-});
+}
 
 /// Which of a node's ports a connection has arrived at.
 #[derive(Clone, Copy, Debug)]
@@ -218,7 +221,7 @@ impl Tls {
     pub async fn accept(&self, socket: TcpStream, port: Port) -> io::Result<Stream> {
         // Unlike a bare task, this is cancelled with its caller.
         let (tls, mut task) = (self.clone(), JoinSet::new());
-        task.spawn_on(async move { tls.handshake(socket, port).await }, &HANDSHAKES);
+        task.spawn_on(async move { tls.handshake(socket, port).await }, &HANDSHAKES[port as usize]);
         timeout(HANDSHAKE_TIMEOUT, task.join_next()).await?.expect("invariant: there is a task")?
     }
 

@@ -128,6 +128,17 @@ async fn a_silent_client_is_dropped() {
 }
 
 #[tokio::test]
+async fn a_handshake_does_not_run_on_the_thread_that_accepted_it() {
+    let server = Authority::new("ours").node(tempdir().unwrap().path(), &[HOST]);
+    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+    let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut accept = Box::pin(server.accept(listener.accept().await.unwrap().0, Port::Clients));
+    assert!(futures::poll!(&mut accept).is_pending());
+    assert_eq!(Handle::current().metrics().num_alive_tasks(), 0);
+    assert!(HANDSHAKES[Port::Clients as usize].metrics().num_alive_tasks() > 0);
+}
+
+#[tokio::test]
 async fn a_long_chain_is_not_searched() {
     let ours = Authority::new("ours");
     let server = ours.node(tempdir().unwrap().path(), &[HOST]);

@@ -8,9 +8,10 @@ use troupe_types::access::Access;
 use troupe_types::pd::access::AccessRequest;
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply};
-use troupe_types::{Key, Moment, NodeId, RegionId, StoreId};
+use troupe_types::{Key, Moment, NodeId, RegionId, StoreId, codec};
 
-const NODES_AT_ONCE: usize = 32;
+/// Limits the copies of the users, roles and tokens that are being sent at once.
+const MAX_PUBLISH_BYTES: usize = 16 << 20;
 
 impl KvService {
     /// Returns the status of the replica of `region` on `store`. Makes a single attempt, because no
@@ -66,12 +67,17 @@ impl KvService {
         deadline: Moment,
     ) -> Vec<NodeId> {
         let publish = async |node: NodeInfo| {
+            if self.client.now() >= deadline {
+                return Some(node.id);
+            }
             let request = AccessRequest::Publish(access.clone()).into();
             let reply = self.client.transport.call_pd(&node.grpc_address, request, deadline).await;
             (!matches!(reply, Ok(Ok(_)))).then_some(node.id)
         };
         let others = self.nodes().into_iter().filter(|node| node.id != own);
-        let replies = futures::stream::iter(others).map(publish).buffer_unordered(NODES_AT_ONCE);
+        // As many as possible, because each silent node keeps its place until the deadline.
+        let at_once = MAX_PUBLISH_BYTES.div_ceil(codec::encoded_bytes(access));
+        let replies = futures::stream::iter(others).map(publish).buffer_unordered(at_once);
         replies.filter_map(std::future::ready).collect().await
     }
 

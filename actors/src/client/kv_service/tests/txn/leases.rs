@@ -3,10 +3,11 @@ use super::session_client::{SessionClient, meanwhile};
 use super::world::{run_until_idle, values};
 use super::*;
 use crate::client::access::{Credential, SharedAccess};
+use crate::client::kv_service::coordinator::lease_key;
 use crate::client::kv_service::{LeaseList, LeaseRounds, Revoked};
-use troupe_types::UnixMillis;
 use troupe_types::access::{Access, Digest, Grant, Level, Limits, Role, Token, User};
 use troupe_types::txn::session::{OneShotOutcome, TxnMode, TxnSettings};
+use troupe_types::{UnixMillis, codec};
 
 pub(super) const TTL_MS: u64 = 10_000;
 
@@ -373,10 +374,8 @@ async fn a_key_skipped_by_a_revocation_is_deleted_once_unlocked() {
     tokio::time::timeout(Duration::from_secs(10), until_it_is).await.expect("key not deleted");
 }
 
-#[actix::test]
-async fn a_lease_granted_after_the_permissions_were_checked_is_still_only_its_users() {
-    let world = World::new();
-    let service = world.service();
+/// Returns the options of a user who may write every key.
+fn as_bob(service: &KvService) -> CallOptions {
     let mut access = Access::default();
     let grants = vec![Grant { prefix: txn_key(0, b""), level: Level::Write }];
     access.roles.insert("app".to_owned(), Arc::new(Role { grants, ..Role::default() }));
@@ -388,9 +387,34 @@ async fn a_lease_granted_after_the_permissions_were_checked_is_still_only_its_us
     let shared = SharedAccess::default();
     shared.advance(Arc::new(access));
     let caller = shared.caller(&Credential::Token(secret), || UnixMillis(0)).unwrap();
-    let bob = CallOptions { caller, ..options(&service, 5000) };
-    let lease = grant(&service).await;
+    CallOptions { caller, ..options(service, 5000) }
+}
+
+#[actix::test]
+async fn a_lease_granted_after_the_permissions_were_checked_is_still_only_its_users() {
+    let service = World::new().service();
+    let (bob, lease) = (as_bob(&service), grant(&service).await);
 
     let commit = service.coordinator.run_one_shot(leased(lease, &["a"]), &bob).await;
     assert_eq!(commit.unwrap_err().code, Code::LeaseNotFound);
+}
+
+#[actix::test]
+async fn a_lease_granted_while_its_owner_is_checked_cannot_be_revoked_by_another_user() {
+    let world = World::new();
+    let service = world.service();
+    let (bob, guessed) = (as_bob(&service), Timestamp(grant(&service).await.get() + 1_000));
+    tokio::time::pause();
+    world.engine.lock().unwrap().takes =
+        |body, _| if matches!(body, RegionBody::Read { .. }) { 50 } else { 0 };
+    let grant_guessed = async {
+        run_until_idle().await;
+        let value = codec::encode(&(TTL_MS, 0_u64)).into();
+        let then = vec![TxnOp::Insert { key: lease_key(guessed), value, ttl_ms: None }];
+        let request = OneShot { then, ..OneShot::default() };
+        service.coordinator.run_one_shot(request, &options(&service, 5000)).await.unwrap();
+    };
+
+    let (revoked, ()) = tokio::join!(service.revoke_lease(guessed, &bob), grant_guessed);
+    assert_eq!(revoked.unwrap_err().code, Code::LeaseNotFound);
 }

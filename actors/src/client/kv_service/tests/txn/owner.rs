@@ -7,6 +7,7 @@ use crate::node::SessionService;
 use crate::runtime::env::{Rng, Rngs};
 use crate::runtime::registry::ActorId;
 use troupe_types::UnixMillis;
+use troupe_types::raw_value::value_hash;
 use troupe_types::txn::session::{
     SessionPhase, SessionReply, SessionRequest, TxnId, TxnMode, TxnSettings,
 };
@@ -149,12 +150,14 @@ struct BreaksAtSecond;
 
 struct Draws {
     breaks: bool,
+    seed: u64,
     drawn: u64,
 }
 
 impl Rngs for BreaksAtSecond {
     fn rng(&self, purpose: &str) -> Box<dyn Rng> {
-        Box::new(Draws { breaks: purpose == "txn_sessions", drawn: 0 })
+        let seed = value_hash(purpose.as_bytes());
+        Box::new(Draws { breaks: purpose.starts_with("txn_sessions"), seed, drawn: 0 })
     }
 }
 
@@ -162,7 +165,7 @@ impl Rng for Draws {
     fn next_u64(&mut self) -> u64 {
         self.drawn += 1;
         assert!(!self.breaks || self.drawn < 2, "planted: a second number");
-        self.drawn
+        self.seed ^ self.drawn
     }
 }
 
@@ -187,7 +190,7 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let open = || env.registry.list(usize::MAX).iter().filter(|entry| entry.kind == "txn").count();
     assert_eq!(open(), 1);
 
-    let crashed = sessions.serve(begin, deadline).await;
+    let crashed = sessions.serve(begin.clone(), deadline).await;
     assert!(crashed.is_err(), "{crashed:?}");
     world::run_until_idle().await;
     assert_eq!(open(), 0, "the transaction's actor is still running");
@@ -195,6 +198,10 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let refused = sessions.serve(commit, deadline).await.unwrap().unwrap_err();
     assert_eq!(refused.code, Code::TxnExpired, "{refused}");
     meanwhile(&world, vec![store("a", "2")]).await;
+
+    let begun = sessions.serve(begin, deadline).await.unwrap().unwrap();
+    let SessionReply::State(next) = begun else { panic!("{begun:?}") };
+    assert_ne!(next.id.nonce, state.id.nonce, "an earlier user knows this nonce");
 }
 
 /// Regression: another node saw a pessimistic lock on the primary and then rolled it back, although
