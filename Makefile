@@ -78,7 +78,7 @@ test-builds: lint
 
 # Together, because a few long tests at the end of `simulated` would leave a core idle.
 test-simulated:
-	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 $(INTEGRATION)
+	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 chrt --idle 0 $(INTEGRATION)
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets

@@ -110,8 +110,9 @@ node_number() { control ".nodes | map(.id == $1) | index(true) // error(\"no nod
 
 # A killed process shows as a zombie immediately, while its threads are still closing files and sockets.
 is_running() {
-    [ -r "/proc/$1/stat" ] || return 1
-    [ "$(awk '{ print $3 }' "/proc/$1/stat" 2>/dev/null)" != Z ] || (($(ls "/proc/$1/task" 2>/dev/null | wc -l) > 1))
+    local state
+    read -r _ _ state _ 2>/dev/null <"/proc/$1/stat" || return 1
+    [[ $state != [ZX] ]] || (($(ls "/proc/$1/task" 2>/dev/null | wc -l) > 1))
 }
 is_gone() { ! is_running "$1"; }
 

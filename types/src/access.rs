@@ -21,6 +21,8 @@ pub const MAX_ACCESS_BYTES: usize = 512 << 10;
 pub const MAX_GRANTS: usize = 64;
 /// Maximum number of roles that a user holds.
 pub const MAX_ROLES: usize = 16;
+/// Every JSON client can represent this number exactly.
+const MAX_LIMIT: u64 = 1_000_000_000_000;
 
 /// A SHA-256 hash in hexadecimal: of a token, a public key or a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -138,8 +140,9 @@ fn check_not_built_in(role: &str) -> Result<(), Refusal> {
 impl Limits {
     fn check(self) -> Result<(), Refusal> {
         let all = [self.requests_per_second, self.bytes_per_second, self.connections];
-        require(!all.contains(&Some(0)), Code::BadParameter, || {
-            "a limit must be at least 1; omit it for no limit".to_owned()
+        let are_valid = all.iter().flatten().all(|limit| (1..=MAX_LIMIT).contains(limit));
+        require(are_valid, Code::BadParameter, || {
+            format!("a limit must be between 1 and {MAX_LIMIT}; omit it for no limit")
         })
     }
 }

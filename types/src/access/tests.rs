@@ -99,3 +99,13 @@ fn expired_tokens_make_room_for_others() {
     assert_eq!(add(1999).unwrap_err().0, Code::TooLarge);
     assert_eq!(add(2000).unwrap().tokens.len(), 1);
 }
+
+/// Regression: a limit of 2^63 was accepted, although OpenAPI calls the field `int64`.
+#[test]
+fn a_limit_has_bounds() {
+    let accepts = |limit| {
+        let limits = Limits { connections: Some(limit), ..Limits::default() };
+        after([PutUser("ann".to_owned(), User { limits, ..User::default() })]).is_ok()
+    };
+    assert_eq!([0, 1, MAX_LIMIT, MAX_LIMIT + 1].map(accepts), [false, true, true, false]);
+}
