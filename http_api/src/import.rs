@@ -79,7 +79,7 @@ impl Lines {
                 let end = self.searched + at;
                 self.searched = 0;
                 self.check(end)?;
-                return Ok(Some(self.buffer.split_to(end + 1).freeze().slice(..end)));
+                return Ok(Some(split_line(&mut self.buffer, end)));
             }
             self.searched = self.buffer.len();
             self.check(self.searched)?;
@@ -101,6 +101,17 @@ impl Lines {
         }
         Ok(())
     }
+}
+
+/// Removes the line whose newline is at `end`. What follows a long line is copied, or it would keep
+/// the line's memory allocated without being charged for it.
+fn split_line(buffer: &mut BytesMut, end: usize) -> Bytes {
+    const LONG_LINE_BYTES: usize = 64 << 10;
+    let line = buffer.split_to(end + 1).freeze().slice(..end);
+    if end > LONG_LINE_BYTES.max(buffer.len()) {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    line
 }
 
 /// Rows that are written together.
@@ -475,3 +486,6 @@ fn unfinished(line: &[u8]) -> Problem {
     let detail = format!("the file is incomplete, because its export failed: {why}");
     Problem::new(Code::BadParameter, detail)
 }
+
+#[cfg(test)]
+mod tests;

@@ -69,7 +69,7 @@ pub struct Connection {
     place: Mutex<Option<Slot>>,
     /// Counts the connection against the limits of the user who sent the latest request.
     seat: Mutex<Option<Seat>>,
-    /// Bytes that arrived before it was known whose request they belong to.
+    /// Bytes from a stranger, or that arrived before it was known whose request they belong to.
     uncharged: AtomicU64,
     /// Whether the latest request came from a stranger, or from a user with limits.
     is_limited: AtomicBool,
@@ -132,7 +132,9 @@ impl Connection {
 
     /// Like [`Connection::charge`], for input that may begin the next request.
     pub(super) fn charge_input(&self, bytes: usize) {
-        match self.is_idle() {
+        // Chunk framing can make a stranger's small body any size.
+        let is_stranger = self.is_limited() && self.seat.lock().is_none();
+        match self.is_idle() || is_stranger {
             true => drop(self.uncharged.fetch_add(bytes as u64, Ordering::Relaxed)),
             false => self.charge(bytes),
         }

@@ -71,6 +71,16 @@ async fn a_refused_body_is_not_read_to_its_end() {
     server.stop(false).await;
 }
 
+#[actix_web::test]
+async fn a_stranger_cannot_send_an_endless_chunk_extension() {
+    let server = limited(json!({})).await.0;
+    let (mut client, part) = (Client::connect(&server), vec![b'a'; 1 << 20]);
+    client.send("POST /v1/join HTTP/1.1\r\nauthorization: Bearer troupe_guess\r\ntransfer-encoding: chunked\r\n");
+    client.0.write_all(b"1;").unwrap();
+    assert!((0..48).any(|_| client.0.write_all(&part).is_err()), "the node read it all");
+    server.stop(false).await;
+}
+
 /// The connection looked reusable, although the node had stopped reading it.
 #[actix_web::test]
 async fn the_refusal_of_a_chunked_body_closes_the_connection() {
