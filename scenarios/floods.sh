@@ -5,7 +5,8 @@
 # options: --tls
 # timeout: 3m
 #
-# Set FLOOD_SECONDS=30 P99_FACTOR=2 on a quiet machine to check the goal.
+# Set FLOOD_SECONDS=30 P99_FACTOR=2 on a quiet machine to check the goal. With SEPARATE_CORES=1, the
+# attackers get one core and everything else gets the others, as if the attack came from another machine.
 source "$(dirname "$0")/lib.sh"
 export TROUPE_URL=$BASE
 HELPER="$(dirname "$0")/floods.py"
@@ -21,15 +22,22 @@ TOKENS=$(for user in good greedy uploader; do "$TROUPE_BIN" auth token create "$
 export TOKENS
 put /v1/raw/keys/hello world
 
+# The attackers' own work must not be what slows the nodes down.
+launcher=(chrt --idle 0)
+if [ -n "${SEPARATE_CORES:-}" ]; then
+    read -r theirs ours < <(python3 -c 'import os; print(*os.sched_getaffinity(0))')
+    launcher=(taskset -c "$theirs")
+    for pid in $$ $(control '.nodes[].pid'); do taskset -a -p -c "${ours// /,}" "$pid" >/dev/null; done
+fi
+
 step "read at a steady pace"
 normal=$(python3 "$HELPER" read "$BASE" "$seconds")
 
 step "do the same while the attacks run against that node"
-# The attackers share the nodes' cores, and their own work must not be what slows the nodes down.
 read -ra attacks <<<"${ATTACKS:-requests guesses handshakes node-handshakes slow huge endless}"
 attackers=()
 for attack in "${attacks[@]}"; do
-    chrt --idle 0 python3 "$HELPER" attack "$attack" "$BASE" "$(control '.nodes[0].grpc')" &
+    "${launcher[@]}" python3 "$HELPER" attack "$attack" "$BASE" "$(control '.nodes[0].grpc')" &
     attackers+=($!)
 done
 for attack in "${attacks[@]}"; do wait_until 60 "the node resists '$attack'" test -e "$attack.resisted"; done
