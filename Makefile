@@ -89,7 +89,7 @@ fmt: ## format all sources
 fmt-check:
 	cargo fmt --all --check
 
-# The feature only adds code, so this also checks the build without it.
+# The feature only adds code, so one pass is enough.
 lint:
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 

@@ -37,6 +37,8 @@ use troupe_types::{Class, Code, UnixMillis};
 const BATCH_ROWS: usize = 512;
 /// A batch is sent once it reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
+/// The closing line is kept until the body ends, and is not charged to the memory limit.
+const MAX_TRAILER_BYTES: usize = 1 << 10;
 /// Maximum number of batches in flight.
 pub const IN_FLIGHT: usize = 8;
 
@@ -454,6 +456,10 @@ enum Line {
 impl Line {
     fn decode(line: &[u8]) -> Result<Self, Problem> {
         if line.starts_with(b"{\"done\":") {
+            if line.len() > MAX_TRAILER_BYTES {
+                let detail = "this line is too long to be the closing line of an export";
+                return Err(Problem::new(Code::BadJson, detail));
+            }
             return from_json(line).map(Self::Trailer);
         }
         if line.starts_with(b"{\"error\":") {
