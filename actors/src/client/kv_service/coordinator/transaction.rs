@@ -177,6 +177,12 @@ impl Transaction {
         self.newly_locked.retain(|key| !read.contains(key));
     }
 
+    /// Returns the size of the keys that are remembered only to release their locks at the end.
+    pub(super) fn stray_lock_bytes(&self) -> usize {
+        let strays = self.may_be_locked.iter().filter(|key| !self.locked.contains_key(*key));
+        strays.map(|key| key.len() + size_of::<Key>()).sum()
+    }
+
     pub(super) fn check_size(&self, options: &CallOptions) -> Result<(), ServiceError> {
         let (written, read, allowed) = (self.buffer.bytes(), self.reads.bytes(), self.size_limit);
         if written > allowed {

@@ -148,6 +148,11 @@ impl WriteBuffer {
         self.savepoint = Some(Savepoint { slots: BTreeMap::new(), bytes: self.bytes });
     }
 
+    /// Frees the savepoint, whose overwritten values [`Self::bytes`] does not count.
+    pub fn release_savepoint(&mut self) {
+        self.savepoint = None;
+    }
+
     /// Undoes all changes since the savepoint.
     pub fn undo(&mut self) {
         let Some(savepoint) = self.savepoint.take() else { return };

@@ -140,6 +140,21 @@ async fn locks_not_released_in_time_are_released_when_the_transaction_ends() {
     assert_eq!(world.engine.lock().unwrap().locks(), []);
 }
 
+/// Regression: their keys piled up outside every memory limit.
+#[actix::test]
+async fn too_many_unreleased_locks_end_the_transaction() {
+    let world = World::new();
+    let mut holder = SessionClient::begin(&world, waiting(0)).await;
+    holder.ops(vec![lock(&["z"])]).await.unwrap();
+    let mut txn = SessionClient::begin(&world.of_node(1), waiting(0)).await;
+    world.refuse_releases();
+    tokio::time::pause();
+    let keys: Vec<_> = (0..300).map(|number| format!("a{number:04000}")).collect();
+    let keys: Vec<_> = keys.iter().map(String::as_str).chain(["z"]).collect();
+    let refused = txn.ops_within(vec![lock(&keys)], 2000).await.unwrap_err();
+    assert_eq!(refused.code, Code::TxnExpired, "{refused}");
+}
+
 /// Regression: a duplicate release arrived after the transaction had locked the key again. For a
 /// previously read key, the release could not tell the two locks apart.
 #[actix::test]

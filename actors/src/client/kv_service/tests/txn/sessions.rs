@@ -306,3 +306,15 @@ fn a_session_whose_record_was_locked_again_commits() {
         talk.commit().await.unwrap();
     });
 }
+
+/// Regression: it stayed in the savepoint, outside every memory limit.
+#[actix::test]
+async fn an_overwritten_value_is_freed_when_its_request_ends() {
+    let mut talk = SessionClient::begin(&World::new(), TxnSettings::default()).await;
+    let (key, value) = (world::k("a"), Bytes::from(vec![1; 1000]));
+    let put = TxnOp::Put { key: key.clone(), value: value.clone(), ttl_ms: None };
+    talk.ops(vec![put]).await.unwrap();
+    assert!(!value.is_unique());
+    talk.ops(vec![TxnOp::Delete { key }]).await.unwrap();
+    assert!(value.is_unique());
+}
