@@ -302,7 +302,15 @@ fn delete_all<'a>(engine: &RocksEngine, keys: impl IntoIterator<Item = &'a Bytes
 
 fn leave_free(folder: &Path, bytes: u64) {
     let ballast = std::fs::File::create(folder.join("ballast")).unwrap();
-    let excess = space_of(folder).unwrap().1 - bytes;
+    // A compaction may hold some of the space for a moment.
+    let excess = (0..2000).find_map(|_| {
+        let excess = space_of(folder).unwrap().1.checked_sub(bytes);
+        if excess.is_none() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        excess
+    });
+    let excess = excess.expect("the disk has that much free space");
     rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, excess).unwrap();
 }
 
