@@ -259,7 +259,16 @@ impl FromRequest for Body {
         let memory = context_of(request).memory.clone();
         let body = PacedBody::new(request, payload, memory);
         let limit = limit_of(request, &body.state);
-        Box::pin(async move { body.read(&limit).await.map(Self) })
+        let (state, context) = (body.state.clone(), context_of(request));
+        let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+        Box::pin(async move {
+            let bytes = body.read(&limit).await?;
+            // Checked again, because a client can hold back its body until it has lost its rights.
+            if let Some(placed) = placed {
+                super::auth::authorize(&state, &context.credential, placed.operation)?;
+            }
+            Ok(Self(bytes))
+        })
     }
 }
 

@@ -1,5 +1,5 @@
 //! Who may send which operation, and what keeps users apart.
-use super::connections::{Client, server_over_fake};
+use super::connections::{Client, server_over_fake, until};
 use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send};
 use crate::routes::{self, Audience};
 use crate::state::HttpState;
@@ -299,4 +299,23 @@ async fn an_import_stops_at_the_first_line_that_is_not_allowed() {
     );
     let reader = gateway.user("bob", on("", "read")).await;
     assert_eq!(gateway.send(&reader, "POST /v1/kv/import", "\n\n").await.code(), "FORBIDDEN");
+}
+
+/// Regression: an administrator could undo its own deletion by holding back the body of a request.
+#[actix_web::test]
+async fn a_request_is_refused_if_its_user_is_deleted_before_its_body_arrives() {
+    let server = server_over_fake(|_| ()).0;
+    let gateway = Gateway::of(server.state().clone()).await;
+    let ann = gateway.user("ann", json!({ "cluster": "admin" })).await;
+    let (mut client, memory) = (Client::connect(&server), &server.state().admission.memory);
+    until("earlier requests have ended", || memory.requests() == 0).await;
+    client.send(&format!(
+        "PUT /v1/auth/users/ann HTTP/1.1\r\nauthorization: Bearer {ann}\r\ncontent-length: 2\r\n"
+    ));
+    until("the request waits for its body", || memory.requests() == 1).await;
+    gateway.ok("", "DELETE /v1/auth/users/ann", "").await;
+    std::io::Write::write_all(&mut client.0, b"{}").unwrap();
+    let reply = client.read_until("}\n");
+    assert!(reply.starts_with("HTTP/1.1 401"), "{reply}");
+    server.stop(false).await;
 }
