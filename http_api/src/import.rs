@@ -253,7 +253,10 @@ impl Import {
                 self.send().await?;
             }
             if !self.call.pause().is_zero() {
+                // A pause cannot be evicted, so it must hold next to no memory.
+                self.send().await?;
                 self.drain().await?;
+                self.lines.body.keep(self.lines.buffer.len());
                 self.call.pace().await.map_err(|problem| self.stopped(problem))?;
             }
         }

@@ -2,6 +2,8 @@
 use crate::error::Problem;
 use crate::gate::call::Call;
 use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
 use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{
@@ -24,8 +26,17 @@ async fn ask(call: &Call, request: PdRequest) -> Result<PdReply, Problem> {
 
 /// Like [`ask`], for a request whose reply may be large.
 async fn list(call: &Call, request: PdRequest, deadline: Moment) -> Result<PdReply, Problem> {
+    ask_in_turn(call, &call.state.pd_lists, request, deadline).await
+}
+
+async fn ask_in_turn(
+    call: &Call,
+    turns: &Arc<Semaphore>,
+    request: PdRequest,
+    deadline: Moment,
+) -> Result<PdReply, Problem> {
     let (service, env) = (call.service().clone(), &call.state.parts.env);
-    let Some(turn) = env.within(deadline, call.state.pd_lists.clone().acquire_owned()).await else {
+    let Some(turn) = env.within(deadline, turns.clone().acquire_owned()).await else {
         let what = "requests for lists from the Placement Driver";
         return Err(call.state.admission.refuse(what, MAX_LISTS as u64));
     };
@@ -129,7 +140,9 @@ pub async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleR
 /// Sends a request about users or nodes' certificates.
 pub async fn access(call: &Call, request: AccessRequest) -> Result<AccessReply, Problem> {
     let reply = match request {
-        AccessRequest::Get => list(call, request.into(), call.deadline()).await?,
+        AccessRequest::Get | AccessRequest::Change(..) => {
+            ask_in_turn(call, &call.state.pd_access, request.into(), call.deadline()).await?
+        }
         _ => ask(call, request.into()).await?,
     };
     let PdReply::Access(reply) = reply else { return Err(other()) };

@@ -6,6 +6,7 @@ use crate::gate::host::HostRule;
 use crate::gate::record::{self, Finished};
 use crate::metrics::{Metrics, Sample};
 use crate::profile::Profiler;
+use crate::routes::auth::Publication;
 use crate::scrapes::Scrapes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -55,6 +56,10 @@ pub struct HttpState {
     pub(crate) scrapes: Scrapes,
     /// Limits the requests for lists that PD is working on.
     pub(crate) pd_lists: Arc<Semaphore>,
+    /// Likewise for users and roles. Separate, so that monitors cannot delay a revocation.
+    pub(crate) pd_access: Arc<Semaphore>,
+    pub(crate) publication: tokio::sync::Mutex<Publication>,
+    pub(crate) joins: Semaphore,
     pub(crate) streams: Arc<Semaphore>,
     /// The bytes of events that their clients have yet to read.
     pub(crate) stream_bytes: Arc<Semaphore>,
@@ -99,6 +104,9 @@ impl HttpState {
             gather_queue: Mutex::new(Some(gather_queue)),
             scrapes: Scrapes::default(),
             pd_lists: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
+            pd_access: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
+            publication: tokio::sync::Mutex::default(),
+            joins: Semaphore::new(crate::routes::joining::MAX_JOINS),
             metrics: Metrics::new()?,
             admission,
             connections: Connections::new(&parts.config.http, parts.env.clone()).into(),

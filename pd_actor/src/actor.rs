@@ -26,7 +26,7 @@ const BACKLOG: u64 = 1;
 /// The pause before each costly request. Without it, a whole turn of them would delay the timers and
 /// futures that the timestamp bound depends on.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
-/// Each Store has one such request in flight at most, and each node two more.
+/// Enough for a thousand nodes, each of which has only a few such requests in flight.
 const MAX_BACKLOG: usize = 4096;
 const MAX_BACKLOG_BYTES: usize = 256 << 20;
 /// A heartbeat with more reports than this is costly.
@@ -47,7 +47,7 @@ impl PdCall {
             PdRequest::Schedule(request) => request.is_costly(),
             PdRequest::RegionHeartbeat { reports } => reports.len() > FEW_REPORTS,
             // Each copies and encodes all users, roles and tokens.
-            PdRequest::Access(request) => matches!(**request, AccessRequest::Change(_)),
+            PdRequest::Access(request) => matches!(**request, AccessRequest::Change(..)),
             _ => false,
         }
     }

@@ -110,6 +110,16 @@ pub enum AccessChange {
     DeleteToken(Digest),
 }
 
+/// Who asks for a change. PD checks it again, because a gateway's copy of [`Access`] may be outdated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Author {
+    /// A node, or a client that needs no credentials.
+    Trusted,
+    /// The holder of a certificate for this user.
+    User(String),
+    Token(Digest),
+}
+
 /// Why a change is refused.
 pub type Refusal = (Code, String);
 
@@ -167,6 +177,21 @@ impl Access {
             )
         })?;
         Ok(next)
+    }
+
+    /// Checks that `author` may administer the cluster.
+    pub fn check_author(&self, author: &Author, now: UnixMillis) -> Result<(), Refusal> {
+        let name = match author {
+            Author::Trusted => return Ok(()),
+            Author::User(name) => Some(name),
+            Author::Token(digest) => {
+                self.tokens.get(digest).filter(|it| !it.has_expired(now)).map(|it| &it.user)
+            }
+        };
+        let user = name.and_then(|name| self.users.get(name));
+        require(user.is_some_and(|user| self.is_admin(user)), Code::Forbidden, || {
+            "these credentials may no longer administer the cluster".to_owned()
+        })
     }
 
     fn is_admin(&self, user: &User) -> bool {

@@ -6,9 +6,9 @@ use crate::routes::{Audience, Operation};
 use crate::state::HttpState;
 use actix_web::HttpRequest;
 use actix_web::http::header;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use troupe_actors::client::access::{Caller, Credential, Exceeded};
+use troupe_actors::client::access::{Account, Caller, Credential, Exceeded};
 use troupe_actors::transport::tls::{Certificate, secrets};
 use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, to_millis};
@@ -59,6 +59,20 @@ pub(crate) fn authorize(
     }
     let caller = caller(state, credential)?;
     Ok(operation.audience.need().map_or(Ok(()), |need| caller.check(need))?)
+}
+
+/// Returns the current account of a long request, and moves its connection there. Otherwise, once the
+/// user's limits have changed, its bytes would go to a meter that no one reads.
+pub(crate) fn follow(
+    state: &HttpState,
+    credential: &Credential,
+    connection: &Weak<Connection>,
+) -> Option<Arc<Account>> {
+    let Ok(Caller::User(account)) = caller(state, credential) else { return None };
+    if let Some(connection) = connection.upgrade() {
+        connection.follow(&account);
+    }
+    Some(account)
 }
 
 /// Counts the request against the limits of its user, or else of its address.

@@ -60,7 +60,7 @@ pub struct Call {
     pub query: Query,
     /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
-    connection: Weak<Connection>,
+    pub(crate) connection: Weak<Connection>,
     timeout: Duration,
     /// `None` stands for `stale`.
     consistency: Option<Consistency>,
@@ -159,12 +159,8 @@ impl Call {
 
     /// Returns how long the client must pause to stay within its limits on bytes.
     pub(crate) fn pause(&self) -> Duration {
-        let Caller::User(account) = self.caller() else { return Duration::ZERO };
-        // Otherwise, once its limits have changed, the bytes would go to a meter that no one reads.
-        if let Some(connection) = self.connection.upgrade() {
-            connection.follow(&account);
-        }
-        account.pause(self.state.parts.env.now())
+        let account = auth::follow(&self.state, &self.context.credential, &self.connection);
+        account.map_or(Duration::ZERO, |account| account.pause(self.state.parts.env.now()))
     }
 
     /// Waits until the client is within its limits on bytes. They may be raised meanwhile.

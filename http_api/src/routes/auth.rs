@@ -22,7 +22,7 @@ use troupe_actors::client::access::Caller;
 use troupe_actors::transport::tls::secrets;
 use troupe_types::access::{Access, AccessChange, Token, User};
 use troupe_types::pd::access::{AccessReply, AccessRequest};
-use troupe_types::{Code, UnixMillis, to_millis};
+use troupe_types::{Code, Moment, UnixMillis, to_millis};
 
 /// How long a change waits for the other nodes to confirm it.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,7 +77,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/auth/roles/{name}",
         name: "auth_role_put",
         summary: "Create or replace a role",
-        about: "The change also applies to requests in progress.",
+        about: "The change also applies to imports, exports and streams in progress. Other requests that have \
+                already begun run to their end.",
         takes: Content::Json(schema::<RoleBody>),
         curl: "curl -X PUT localhost:20180/v1/auth/roles/shop -d \
                '{\"grants\":[{\"space\":\"kv\",\"prefix\":\"shop/\",\"allow\":\"write\"}]}'",
@@ -170,17 +171,32 @@ async fn access_after(call: &Call, request: AccessRequest) -> Result<Arc<Access>
 
 /// Stores and publishes `change`.
 async fn apply(call: &Call, change: AccessChange) -> Result<Vec<u64>, Problem> {
-    Ok(publish(call, access_after(call, AccessRequest::Change(change)).await?).await)
+    let request = AccessRequest::Change(change, call.context.credential.author());
+    Ok(publish(call, access_after(call, request).await?).await)
 }
 
-/// Passes `access` on, so that it holds everywhere once the client has the response. Returns the
-/// nodes that have not confirmed it.
+/// The last time that this node sent the users to all others.
+#[derive(Default)]
+pub(crate) struct Publication {
+    began: Moment,
+    pending_nodes: Vec<u64>,
+}
+
+/// Makes sure that every node is sent `access` or a later version. Returns those that have not confirmed.
+/// Concurrent changes share one publication, since each can take many megabytes.
 async fn publish(call: &Call, access: Arc<Access>) -> Vec<u64> {
     let parts = &call.state.parts;
-    parts.access.advance(access.clone());
-    let deadline = parts.env.now().after(PUBLISH_TIMEOUT);
-    let pending = call.service().publish_access(&access, parts.node.id, deadline).await;
-    pending.into_iter().map(|node| node.get()).collect()
+    parts.access.advance(access);
+    let applied = parts.env.now();
+    let mut last = call.state.publication.lock().await;
+    if last.began <= applied {
+        let began = parts.env.now();
+        let newest = parts.access.load().expect("invariant: a version was just applied");
+        let deadline = began.after(PUBLISH_TIMEOUT);
+        let pending = call.service().publish_access(&newest, parts.node.id, deadline).await;
+        *last = Publication { began, pending_nodes: pending.iter().map(|it| it.get()).collect() };
+    }
+    last.pending_nodes.clone()
 }
 
 async fn respond_to(call: &Call, change: AccessChange) -> HandlerResult {

@@ -102,9 +102,10 @@ async fn run(
     on_error: impl FnOnce(&Problem),
 ) {
     let done = import.done.clone();
-    let work = async {
+    // Owns the import, so that its buffers are freed even if the client never reads the last line.
+    let work = async move {
         let ended = import.run().await.inspect_err(|stopped| on_error(&stopped.problem));
-        last_line(done.get(), ended, request)
+        last_line(import.done.get(), ended, request)
     };
     tokio::pin!(work);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);

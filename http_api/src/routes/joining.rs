@@ -17,6 +17,8 @@ use troupe_types::pd::{MAX_STORES_PER_NODE, NodeInfo};
 use troupe_types::{Code, NodeId};
 
 const MAX_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Anyone may ask to join, and each request keeps its connection for as long as PD is down.
+pub(crate) const MAX_JOINS: usize = 64;
 
 const CHANGE: Operation =
     Operation { verb: Verb::Post, path: "/v1/join-tokens", tag: "auth", writes: true, ..READ };
@@ -69,8 +71,9 @@ async fn create(call: Call, body: Body) -> HandlerResult {
     let secret = secrets::new_secret("");
     let token = secrets::digest(secret.as_bytes());
     call.note_for_audit(&format!("join token {}", token.id()));
+    let author = call.context.credential.author();
     let AccessReply::Fingerprint(fingerprint) =
-        pd::access(&call, AccessRequest::AddJoinToken { token, expires_at }).await?
+        pd::access(&call, AccessRequest::AddJoinToken { token, expires_at, author }).await?
     else {
         return Err(pd::other());
     };
@@ -107,6 +110,8 @@ async fn join(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let token = secrets::digest(secret.as_bytes());
     let how = format!("at {grpc}, with join token {} and key {}", token.id(), key.digest.id());
     let node = NodeInfo { id: NodeId(0), grpc_address: grpc, http_address: http, version };
+    let busy = |_| call.state.admission.refuse("requests to join", MAX_JOINS as u64);
+    let _turn = call.state.joins.try_acquire().map_err(busy)?;
     let reply = pd::access(&call, AccessRequest::Enrol { token, key, node, identities }).await?;
     let AccessReply::Certificate { node, chain, authority } = reply else {
         return Err(pd::other());

@@ -29,7 +29,7 @@
 //! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
 //! | [`auth`], [`joining`], [`audit`] | `/v1/auth`, `/v1/join-tokens`, `/v1/join`, `/v1/audit` |
 pub mod audit;
-pub mod auth;
+pub(crate) mod auth;
 pub mod batch;
 pub mod boundaries;
 pub mod cas;
@@ -40,7 +40,7 @@ pub mod docs;
 pub mod gc;
 pub mod history;
 pub mod import;
-pub mod joining;
+pub(crate) mod joining;
 pub mod key;
 pub mod leases;
 pub mod live;

@@ -210,7 +210,9 @@ async fn open(call: Call) -> HandlerResult {
     let changes = topics.into_iter().map(|topic| topic.changes().boxed_local());
     let events = stream::select_all(changes.chain([heartbeats.boxed_local()]));
     let (shared, credential) = (state.clone(), call.context.credential.clone());
+    let connection = call.connection.clone();
     let events = events.take_while(move |_| {
+        auth::follow(&shared, &credential, &connection);
         std::future::ready(auth::authorize(&shared, &credential, &OPERATIONS[0]).is_ok())
     });
     let until_stopped = events.take_until(async move {

@@ -1,18 +1,23 @@
 //! Who may send which operation, and what keeps users apart.
 use super::connections::{Client, server_over_fake, until};
-use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send};
+use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send, service};
 use crate::routes::{self, Audience};
 use crate::state::HttpState;
 use actix_web::http::Method;
 use actix_web::test::TestRequest;
-use futures::future::LocalBoxFuture;
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, join_all};
 use serde_json::{Value, json};
 use std::rc::Rc;
-use std::sync::Arc;
-use troupe_actors::testing::Authority;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+use troupe_actors::testing::{Authority, FakeTransport};
 use troupe_config::Config;
-use troupe_types::UnixMillis;
 use troupe_types::access::AccessChange;
+use troupe_types::pd::access::AccessRequest;
+use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
+use troupe_types::{NodeId, UnixMillis};
 
 /// A gateway without TLS, where a request without a token may do everything.
 pub(super) struct Gateway(Box<dyn Fn(TestRequest) -> LocalBoxFuture<'static, TestResponse>>);
@@ -318,4 +323,67 @@ async fn a_request_is_refused_if_its_user_is_deleted_before_its_body_arrives() {
     let reply = client.read_until("}\n");
     assert!(reply.starts_with("HTTP/1.1 401"), "{reply}");
     server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn an_administrator_is_refused_even_if_only_pd_knows_that_it_was_deleted() {
+    let (state, fake) = gateway_with_sessions(Config::default());
+    let gateway = Gateway::of(state).await;
+    let ann = gateway.user("ann", json!({ "cluster": "admin" })).await;
+    let change = AccessChange::DeleteUser("ann".to_owned());
+    let deleted = fake.access.lock().unwrap().changed(change, UnixMillis(0)).unwrap();
+    *fake.access.lock().unwrap() = Arc::new(deleted);
+    assert_eq!(gateway.send(&ann, "PUT /v1/auth/users/ann", "{}").await.code(), "FORBIDDEN");
+}
+
+/// Regression: each change sent its own copies of all users, outside every memory limit.
+#[actix_web::test]
+async fn concurrent_changes_share_a_publication() {
+    let (mut parts, fake) = parts(Config::default());
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let (versions, spawner) = (sent.clone(), parts.env.spawner.clone());
+    let transport = FakeTransport::to_pds(move |_, request| {
+        let PdRequest::Access(request) = request else { panic!("{request:?}") };
+        let AccessRequest::Publish(access) = *request else { panic!("{request:?}") };
+        versions.lock().unwrap().push(access.version);
+        spawner.sleep(Duration::from_secs(1)).map(|()| Ok(Ok(PdReply::Done))).boxed()
+    });
+    let other = NodeInfo { id: NodeId(2), ..parts.node.clone() };
+    parts.service = service(&parts.config, &parts.env, &fake, (transport, Some(other)));
+    let gateway = Gateway::of(HttpState::new(parts).unwrap()).await;
+    tokio::time::pause();
+    let lines: Vec<_> = (0..20).map(|user| format!("PUT /v1/auth/users/{user}")).collect();
+    join_all(lines.iter().map(|line| gateway.ok("", line, "{}"))).await;
+    let sent = sent.lock().unwrap();
+    assert!(sent.len() <= 2 && sent.last() == Some(&20), "{sent:?}");
+}
+
+/// Regression: a user could keep a key that it may only read locked for a minute.
+#[actix_web::test]
+async fn a_reader_cannot_hold_up_writers_with_a_condition() {
+    let gateway = Gateway::new().await;
+    let mut role = on("own", "write");
+    role["grants"].as_array_mut().unwrap().push(on("other", "read")["grants"][0].clone());
+    let ann = gateway.user("ann", role).await;
+    let id =
+        text(&gateway.ok(&ann, "POST /v1/txns", json!({ "mode": "pessimistic" })).await["txn"]);
+    let put = json!([{ "put": { "key": "own", "value": "1" } }]);
+    gateway.ok(&ann, &format!("POST /v1/txns/{id}/ops"), json!({ "ops": put })).await;
+    tokio::time::pause();
+    for (mode, code) in [("pessimistic", "PREFIX_FORBIDDEN"), ("optimistic", "LOCK_WAIT_TIMEOUT")] {
+        let (condition, began) = (json!({ "key": "other", "exists": false }), Instant::now());
+        let txn = json!({ "mode": mode, "lock_wait": "8s", "if": [condition], "then": put });
+        assert_eq!(gateway.send(&ann, "POST /v1/txn?timeout=60s", txn).await.code(), code);
+        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    }
+}
+
+#[actix_web::test]
+async fn only_a_limited_number_of_requests_to_join_wait_for_pd() {
+    let state = gateway_with_sessions(Config::default()).0;
+    let gateway = Gateway::of(state.clone()).await;
+    let turns = state.joins.try_acquire_many(routes::joining::MAX_JOINS as u32).unwrap();
+    assert_eq!(gateway.send("", "POST /v1/join", super::cut::JOIN).await.code(), "SERVER_BUSY");
+    drop(turns);
+    gateway.ok("", "POST /v1/join", super::cut::JOIN).await;
 }

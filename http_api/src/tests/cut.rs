@@ -33,7 +33,7 @@ const OPS: Request = (
     r#"{"ops":[{"put":{"key":"a","value":"2"}},{"put":{"key":"z","value":"2"}}]}"#,
 );
 
-const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","version":"1","identities":["7"],"public_key":
+pub(super) const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","version":"1","identities":["7"],"public_key":
     "3059301306072a8648ce3d020106082a8648ce3d030107034200040a00eff8dfebd6c57c24a7bb1889e179e22631cce24b2a7761fefb4edeb22750261d6c72687b237d59233d1dc545be45dbcd314525f549318c9ab9f93e27fe2e"}"#;
 
 /// Returns the setup requests and a sample request for `operation`.

@@ -362,23 +362,34 @@ pub fn parts_with_sessions(config: Config) -> (HttpParts, Arc<Fake>) {
     (parts, fake)
 }
 
+/// Creates a service that is backed by `fake`, and may reach one other node through `transport`.
+pub fn service(
+    config: &Config,
+    env: &troupe_actors::runtime::env::Env,
+    fake: &Arc<Fake>,
+    (transport, other): (FakeTransport, Option<NodeInfo>),
+) -> KvService {
+    let directory = SharedDirectory::default();
+    let others = other.map(|node| (node, Vec::new()));
+    directory.update(&Vec::from_iter([(node(), vec![STORE])].into_iter().chain(others)));
+    KvService::new(ServiceParts {
+        env: env.clone(),
+        local: Arc::new(Shared(fake.clone())),
+        transport: Arc::new(transport),
+        pd: Arc::new(Shared(fake.clone())),
+        directory,
+        read_bytes: config.limits.read_bytes.bytes(),
+        in_flight_bytes: config.limits.in_flight_bytes.bytes(),
+    })
+}
+
 /// Creates a gateway's dependencies, backed by a new fake.
 pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let fake = Arc::new(Fake::default());
     // This clock keeps real time unless the test pauses it.
     let clock = Arc::new(PausedClock::starting_at(SystemClock.now(), SystemClock.unix()));
     let env = real_env(CellOptions::default(), 1024).with(|it| it.clock = clock);
-    let directory = SharedDirectory::default();
-    directory.update(&[(node(), vec![STORE])]);
-    let service = KvService::new(ServiceParts {
-        env: env.clone(),
-        local: Arc::new(Shared(fake.clone())),
-        transport: Arc::new(FakeTransport::default()),
-        pd: Arc::new(Shared(fake.clone())),
-        directory,
-        read_bytes: config.limits.read_bytes.bytes(),
-        in_flight_bytes: config.limits.in_flight_bytes.bytes(),
-    });
+    let service = service(&config, &env, &fake, (FakeTransport::default(), None));
     let sample = || Sample {
         name: "troupe_test_figure",
         help: "A figure of another part.",

@@ -1,6 +1,6 @@
 //! The limits of users over real sockets, and the events that reach the audit log.
 use super::access::{Gateway, on, text};
-use super::connections::{Client, server_over_fake};
+use super::connections::{Client, server_over_fake, until};
 use super::fake::parts;
 use crate::gate::auth;
 use crate::server::HttpServer;
@@ -8,7 +8,7 @@ use crate::state::HttpState;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::sync::{Arc, Mutex};
-use troupe_actors::client::access::{Caller, Credential};
+use troupe_actors::client::access::{Caller, Credential, Seat};
 use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
 use troupe_actors::transport::tls::secrets;
@@ -156,6 +156,42 @@ async fn a_new_limit_applies_to_an_import_in_progress() {
         !account.pause(server.state().parts.env.now()).is_zero()
     });
     assert!(is_limited);
+    server.stop(false).await;
+}
+
+/// Regression: it stayed charged for its last line, and could not be evicted.
+#[actix_web::test]
+async fn a_paused_import_holds_no_memory() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 10_000 })).await;
+    let mut client = Client::connect(&server);
+    client.send(&format!(
+        "POST /v1/kv/import HTTP/1.1\r\nauthorization: Bearer {ann}\r\ncontent-length: 9999999\r\n"
+    ));
+    write!(client.0, "\n{}\n", " ".repeat(2 << 20)).unwrap();
+    // A progress line, which comes after a second.
+    client.read_until("\"rows\":0");
+    let memory = &server.state().admission.memory;
+    until("the line is no longer charged", || memory.bytes() < 1000).await;
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn a_new_limit_applies_to_an_open_stream() {
+    let server = server_over_fake(|_| ()).0;
+    let gateway = Gateway::of(server.state().clone()).await;
+    let ann = gateway.user("ann", json!({ "cluster": "monitor" })).await;
+    let mut client = Client::connect(&server);
+    client.send(&format!(
+        "GET /v1/stream?topics=cluster HTTP/1.1\r\nauthorization: Bearer {ann}\r\n"
+    ));
+    client.read_until("data: {");
+    let user = json!({ "roles": ["ann"], "limits": { "connections": 1 } });
+    gateway.ok("", "PUT /v1/auth/users/ann", user).await;
+    let credential = Credential::Token(secrets::digest(ann.as_bytes()));
+    let Ok(Caller::User(account)) = auth::caller(server.state(), &credential) else {
+        panic!("ann")
+    };
+    until("the stream has taken the seat", || Seat::take(&account).is_err()).await;
     server.stop(false).await;
 }
 

@@ -14,7 +14,7 @@ use troupe_actors::runtime::env::{CellOptions, Env};
 use troupe_actors::runtime::real_env::real_env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, PausedClock, run};
-use troupe_types::access::AccessChange;
+use troupe_types::access::{AccessChange, Author};
 use troupe_types::command::RawRow;
 use troupe_types::pd::access::AccessRequest;
 use troupe_types::pd::schedule::ScheduleRequest;
@@ -250,7 +250,8 @@ fn costly_requests_do_not_hold_up_the_others() {
         let node = Node::start(1, &SystemRegion::new());
         node.timestamp().await;
         // A refusal shows at once that a change was served, because it waits for no write.
-        let refused = AccessRequest::Change(AccessChange::DeleteUser("admin".to_owned()));
+        let refused =
+            AccessRequest::Change(AccessChange::DeleteUser("admin".to_owned()), Author::Trusted);
         for (request, is_ok) in
             [(PdRequest::from(ScheduleRequest::Rules), true), (refused.into(), false)]
         {

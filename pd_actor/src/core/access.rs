@@ -6,7 +6,7 @@ use super::rows::{ACCESS, AUTHORITY, JOIN_TOKENS, key_row, put};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use troupe_types::access::{Access, Digest};
+use troupe_types::access::{Access, Digest, Refusal};
 use troupe_types::pd::access::{AccessReply, AccessRequest, Authority, NodeKey};
 use troupe_types::pd::{NodeInfo, PdError, StoreState};
 use troupe_types::{Code, NodeId, UnixMillis};
@@ -23,6 +23,10 @@ pub struct JoinToken {
 }
 
 type AccessResult = Result<AccessReply, PdError>;
+
+fn refused((code, detail): Refusal) -> PdError {
+    PdError::Refused { code, detail }
+}
 
 impl Serving {
     pub(super) fn on_access_request(
@@ -41,17 +45,17 @@ impl Serving {
                     return Ok(AccessReply::Done);
                 }
             }
-            AccessRequest::Change(change) => {
-                let changed = self.state.access.changed(change, turn.unix);
-                self.put_access(
-                    changed.map_err(|(code, detail)| PdError::Refused { code, detail })?,
-                );
+            AccessRequest::Change(change, author) => {
+                let access = &self.state.access;
+                access.check_author(&author, turn.unix).map_err(refused)?;
+                self.put_access(access.changed(change, turn.unix).map_err(refused)?);
             }
             AccessRequest::Publish(_) => return Ok(AccessReply::Done),
             AccessRequest::SetAuthority(authority) => {
                 return Ok(self.set_authority(authority, turn.unix));
             }
-            AccessRequest::AddJoinToken { token, expires_at } => {
+            AccessRequest::AddJoinToken { token, expires_at, author } => {
+                self.state.access.check_author(&author, turn.unix).map_err(refused)?;
                 return self.add_join_token(token, expires_at, turn.unix);
             }
             AccessRequest::RevokeJoinTokens => {

@@ -75,24 +75,32 @@ fn tail(path: &Path) -> io::Result<Vec<u8>> {
     Ok(tail)
 }
 
-fn keep_writing(folder: &Path, events: &Receiver<AuditEvent>, skipped: &[AtomicU64; 4]) {
+/// Writes all waiting events together, so that a burst of changes cannot outrun the disk.
+fn keep_writing(folder: &Path, queue: &Receiver<AuditEvent>, skipped: &[AtomicU64; 4]) {
     let mut has_failed = false;
-    for mut event in events {
-        let count = &skipped[event.kind as usize];
-        event.skipped = count.swap(0, Ordering::Relaxed);
-        let result = append(folder, &event);
-        if let Err(error) = &result {
-            count.fetch_add(event.skipped + 1, Ordering::Relaxed);
-            if !has_failed {
-                tracing::error!(%error, "cannot write the audit log");
+    while let Ok(first) = queue.recv() {
+        let mut waiting: Vec<_> =
+            [first].into_iter().chain(queue.try_iter().take(MAX_WAITING)).collect();
+        waiting.sort_by_key(|event| event.kind as usize);
+        for events in waiting.chunk_by_mut(|a, b| a.kind == b.kind) {
+            let count = &skipped[events[0].kind as usize];
+            events[0].skipped = count.swap(0, Ordering::Relaxed);
+            let result = append(folder, events);
+            if let Err(error) = &result {
+                count.fetch_add(events[0].skipped + events.len() as u64, Ordering::Relaxed);
+                if !has_failed {
+                    tracing::error!(%error, "cannot write the audit log");
+                }
             }
+            has_failed = result.is_err();
         }
-        has_failed = result.is_err();
     }
 }
 
-fn append(folder: &Path, event: &AuditEvent) -> io::Result<()> {
-    let [current, old] = files(folder, event.kind);
+/// `events` must all be of one kind.
+fn append(folder: &Path, events: &[AuditEvent]) -> io::Result<()> {
+    let kind = events[0].kind;
+    let [current, old] = files(folder, kind);
     fs::create_dir_all(folder)?;
     if current.metadata().is_ok_and(|file| file.len() >= MAX_FILE_BYTES) {
         fs::rename(&current, old)?;
@@ -101,9 +109,13 @@ fn append(folder: &Path, event: &AuditEvent) -> io::Result<()> {
     // A crash or a full disk may have left half a line.
     let mut last = [b'\n'];
     file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
-    let start = if last == [b'\n'] { "" } else { "\n" };
-    file.write_all(format!("{start}{}\n", serde_json::to_string(event)?).as_bytes())?;
-    if event.kind == AuditKind::Admin { file.sync_data() } else { Ok(()) }
+    let mut text = if last == [b'\n'] { Vec::new() } else { vec![b'\n'] };
+    for event in events {
+        serde_json::to_writer(&mut text, event)?;
+        text.push(b'\n');
+    }
+    file.write_all(&text)?;
+    if kind == AuditKind::Admin { file.sync_data() } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Requests to PD about users, join tokens and the certificates of nodes.
 use super::{NodeInfo, PdRequest};
-use crate::access::{Access, AccessChange, Digest};
+use crate::access::{Access, AccessChange, Author, Digest};
 use crate::ids::{NodeId, UnixMillis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,13 +44,13 @@ pub enum AccessRequest {
     /// `version` is current.
     Poll { node: NodeId, key: Option<Digest>, version: Option<u64> },
     /// Returns [`AccessReply::Access`].
-    Change(AccessChange),
+    Change(AccessChange, Author),
     /// Gives any node a new version sooner than it would poll for it. Never reaches PD itself.
     Publish(Arc<Access>),
     /// Stores the authority, unless PD has a newer one. Returns [`AccessReply::Done`].
     SetAuthority(Authority),
     /// Returns [`AccessReply::Fingerprint`].
-    AddJoinToken { token: Digest, expires_at: UnixMillis },
+    AddJoinToken { token: Digest, expires_at: UnixMillis, author: Author },
     /// Returns [`AccessReply::Done`].
     RevokeJoinTokens,
     /// Admits a node as [`PdRequest::Join`] does, and uses up `token`. Returns [`AccessReply::Certificate`].
@@ -64,7 +64,7 @@ impl AccessRequest {
     #[must_use]
     pub fn is_change(&self) -> bool {
         match self {
-            Self::Change(_)
+            Self::Change(..)
             | Self::AddJoinToken { .. }
             | Self::RevokeJoinTokens
             | Self::Enrol { .. } => true,

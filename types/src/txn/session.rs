@@ -9,6 +9,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::cell::Cell;
 
+/// How long a transaction waits for a lock, unless its settings say otherwise.
+pub const DEFAULT_LOCK_WAIT_MS: u64 = 1000;
+
 /// How a transaction handles conflicts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -24,7 +24,7 @@ use quota::{MAX_PAUSES, Quota};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use troupe_types::access::{Access, Digest, Limits, User};
+use troupe_types::access::{Access, Author, Digest, Limits, User};
 use troupe_types::{Code, UnixMillis};
 
 /// What a client has presented to prove who it is.
@@ -35,6 +35,21 @@ pub enum Credential {
     Missing,
     Token(Digest),
     Certificate(Arc<Certificate>),
+}
+
+impl Credential {
+    /// Returns what PD needs to check this client's permissions itself.
+    #[must_use]
+    pub fn author(&self) -> Author {
+        match self {
+            Self::NotRequired => Author::Trusted,
+            Self::Certificate(it) if it.is_of_node => Author::Trusted,
+            Self::Certificate(it) => Author::User(it.name.clone()),
+            Self::Token(digest) => Author::Token(digest.clone()),
+            // No user has an empty name.
+            Self::Missing => Author::User(String::new()),
+        }
+    }
 }
 
 /// One version of [`Access`], prepared for lookups.

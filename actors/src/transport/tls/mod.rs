@@ -169,22 +169,29 @@ impl Tls {
     }
 
     /// Reloads and checks for expiry every second, until the last clone is dropped. The disk may stall,
-    /// so this has a thread of its own.
+    /// so each has a thread of its own.
     pub fn keep_reloading(&self) {
+        self.repeat(|tls| tls.withdraw_invalid(SystemClock.unix()));
+        let mut last_error = None;
+        self.repeat(move |tls| {
+            let result = tls.reload();
+            match &result {
+                Ok(true) => tracing::info!("reloaded the certificates"),
+                Err(error) if last_error.as_ref() != Some(error) => {
+                    tracing::warn!(%error, "keeping the previous certificates");
+                }
+                Ok(false) | Err(_) => {}
+            }
+            last_error = result.err();
+        });
+    }
+
+    fn repeat(&self, mut task: impl FnMut(&Self) + Send + 'static) {
         let shared = Arc::downgrade(&self.0);
         std::thread::spawn(move || {
-            let mut last_error = None;
             while let Some(tls) = shared.upgrade().map(Self) {
-                tls.withdraw_invalid(SystemClock.unix());
-                let result = tls.reload();
-                match &result {
-                    Ok(true) => tracing::info!("reloaded the certificates"),
-                    Err(error) if last_error.as_ref() != Some(error) => {
-                        tracing::warn!(%error, "keeping the previous certificates");
-                    }
-                    Ok(false) | Err(_) => {}
-                }
-                last_error = result.err();
+                task(&tls);
+                drop(tls);
                 std::thread::sleep(RELOAD_INTERVAL);
             }
         });

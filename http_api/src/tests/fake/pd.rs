@@ -189,12 +189,14 @@ impl Fake {
     fn access(&self, request: AccessRequest) -> Result<AccessReply, PdError> {
         let mut access = self.access.lock().unwrap();
         // Changes to join tokens only show in the version.
-        if request.is_change() && !matches!(request, AccessRequest::Change(_)) {
+        if request.is_change() && !matches!(request, AccessRequest::Change(..)) {
             Arc::make_mut(&mut access).version += 1;
         }
         match request {
-            AccessRequest::Change(change) => {
-                let changed = access.changed(change, SystemClock.unix());
+            AccessRequest::Change(change, author) => {
+                let now = SystemClock.unix();
+                let changed =
+                    access.check_author(&author, now).and_then(|()| access.changed(change, now));
                 *access =
                     Arc::new(changed.map_err(|(code, detail)| PdError::Refused { code, detail })?);
             }

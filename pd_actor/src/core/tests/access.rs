@@ -1,6 +1,6 @@
 //! Tests join tokens, certificates and the revocation of removed nodes.
 use super::*;
-use troupe_types::access::{Access, AccessChange, Digest, User};
+use troupe_types::access::{Access, AccessChange, Author, Digest, Token, User};
 use troupe_types::pd::access::{AccessReply, AccessRequest, Authority, NodeKey};
 
 fn digest(text: &str) -> Digest {
@@ -18,7 +18,12 @@ fn authority(name: &str, valid_from: u64) -> AccessRequest {
 }
 
 fn add_token(token: &str) -> AccessRequest {
-    AccessRequest::AddJoinToken { token: digest(token), expires_at: UnixMillis(UNIX + 60_000) }
+    add_token_as(token, Author::Trusted)
+}
+
+fn add_token_as(token: &str, author: Author) -> AccessRequest {
+    let expires_at = UnixMillis(UNIX + 60_000);
+    AccessRequest::AddJoinToken { token: digest(token), expires_at, author }
 }
 
 fn node_key(key: &str) -> NodeKey {
@@ -157,6 +162,32 @@ fn a_node_gets_the_users_only_if_they_have_changed() {
     let poll = || AccessRequest::Poll { node: NodeId(1), key: None, version: Some(0) };
     assert_eq!(pd.access(poll()), Ok(AccessReply::Done));
     let change = AccessChange::PutUser("ann".to_owned(), User::default());
-    let changed = pd.access(AccessRequest::Change(change));
+    let changed = pd.access(AccessRequest::Change(change, Author::Trusted));
     assert_eq!(pd.successor().access(poll()), changed);
+}
+
+/// Regression: requests that a gateway had already authorized undid the revocation.
+#[test]
+fn a_revoked_administrator_cannot_change_access() {
+    let eve = |roles: &[&str]| {
+        let roles = roles.iter().map(|role| (*role).to_owned()).collect();
+        AccessChange::PutUser("eve".to_owned(), User { id: 7, roles, ..User::default() })
+    };
+    let token = Token { user: "eve".to_owned(), created_at: UnixMillis(0), expires_at: None };
+    let (by_token, by_name) = (Author::Token(digest("e")), Author::User("eve".to_owned()));
+    for (author, revocation) in [
+        (by_token.clone(), AccessChange::DeleteToken(digest("e"))),
+        (by_token, eve(&["monitor"])),
+        (by_name, AccessChange::DeleteUser("eve".to_owned())),
+    ] {
+        let mut pd = Bench::with_authority();
+        for change in [eve(&["admin"]), AccessChange::AddToken(digest("e"), token.clone())] {
+            pd.access(AccessRequest::Change(change, Author::Trusted)).unwrap();
+        }
+        pd.access(AccessRequest::Change(revocation, author.clone())).unwrap();
+        let restore = AccessRequest::Change(eve(&["admin"]), author.clone());
+        for request in [restore, add_token_as("u", author)] {
+            assert!(pd.access(request).unwrap_err().contains("may no longer administer"));
+        }
+    }
 }

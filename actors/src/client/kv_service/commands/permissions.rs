@@ -6,7 +6,7 @@ use crate::client::kv_service::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::txn::session::{
-    Idempotency, OneShot, SessionReply, SessionRequest, TxnId, TxnOp,
+    DEFAULT_LOCK_WAIT_MS, Idempotency, OneShot, SessionReply, SessionRequest, TxnId, TxnMode, TxnOp,
 };
 
 impl KvService {
@@ -17,7 +17,7 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         separate(&mut request.idempotency, &options.caller);
-        options.caller.check_keys(Level::Read, request.conditions.iter().map(|it| &it.key))?;
+        authorize_conditions(request, &options.caller)?;
         self.authorize_steps([&request.then, &request.otherwise], Missing::LeftToCommit, options)
             .await
     }
@@ -65,6 +65,19 @@ impl KvService {
         options.caller.check(Need::AnyKey(Level::Read))?;
         self.leases.check_owners(&Vec::from_iter(leases), missing, options).await
     }
+}
+
+/// The keys of conditions are locked too. A user who may only read them must not hold them for long.
+fn authorize_conditions(request: &mut OneShot, caller: &Caller) -> Result<(), ServiceError> {
+    let keys = || request.conditions.iter().map(|condition| &condition.key);
+    if request.settings.mode == TxnMode::Pessimistic {
+        return caller.check_keys(Level::Write, keys());
+    }
+    if !keys().all(|key| caller.allows(Need::Key(Level::Write, key))) {
+        let wait_ms = &mut request.settings.lock_wait_ms;
+        *wait_ms = wait_ms.map(|ms| ms.min(DEFAULT_LOCK_WAIT_MS));
+    }
+    caller.check_keys(Level::Read, keys())
 }
 
 fn check_step(step: &TxnOp, caller: &Caller) -> Result<(), ServiceError> {

@@ -18,7 +18,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::{
-    CommittedBy, OneShot, OneShotOutcome, SessionError, TxnMode, TxnOp, TxnOpResult,
+    CommittedBy, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode, TxnOp,
+    TxnOpResult,
 };
 use troupe_types::{Code, Key, Moment, Timestamp};
 
@@ -170,8 +171,8 @@ impl Coordinator {
             Code::IdempotentInProgress => true,
             // Yielding to an older transaction must not shorten the total lock wait.
             Code::LockWaitTimeout => {
-                let wait = Duration::from_millis(request.settings.lock_wait_ms.unwrap_or(1_000));
-                self.client.now().since(began) < wait
+                let wait = request.settings.lock_wait_ms.unwrap_or(DEFAULT_LOCK_WAIT_MS);
+                self.client.now().since(began) < Duration::from_millis(wait)
             }
             _ => false,
         }

@@ -90,9 +90,7 @@ impl Coordinator {
             return Ok(true);
         }
         // From here on, any of the keys may be locked unless the Region rejects them all.
-        let new: Vec<Key> =
-            part.iter().filter(|key| !txn.may_be_locked.contains(*key)).cloned().collect();
-        txn.may_be_locked.extend(new.iter().cloned());
+        let new = txn.prepare_to_lock(part)?;
         txn.newly_locked.extend(part.iter().cloned());
         let mut causes = Causes::default();
         // Set before the request, so that it stays set if this future is dropped.

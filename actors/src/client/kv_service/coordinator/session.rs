@@ -15,9 +15,6 @@ use troupe_types::txn::TxnError;
 use troupe_types::txn::session::{Idempotency, TxnId, TxnOp, TxnOpResult, TxnSettings};
 use troupe_types::{Code, Moment, Timestamp};
 
-/// Locks that failed requests could not release are not charged to any memory limit.
-const MAX_STRAY_LOCK_BYTES: usize = 1 << 20;
-
 impl Coordinator {
     /// Begins a transaction at a fresh timestamp.
     ///
@@ -70,11 +67,6 @@ impl Coordinator {
                 txn.reads.undo();
             }
             self.release_new_locks(txn, options).await;
-            if txn.stray_lock_bytes() > MAX_STRAY_LOCK_BYTES {
-                let detail = "the transaction was rolled back, because failed requests left too \
-                    many locks behind; begin a new one, and use a longer timeout";
-                return Err(ServiceError::new(Code::TxnExpired, detail));
-            }
         }
         txn.buffer.release_savepoint();
         (txn.bytes_read, txn.request_bytes) = (0, 0);

@@ -170,9 +170,7 @@ impl Coordinator {
         };
         let command = TxnCommand::LockFirst { lock, rows: taken.wanted(), bytes: taken.budget };
         // Until the Region replies, any of the keys may be locked.
-        let new: Vec<Key> =
-            keys.iter().filter(|key| !txn.may_be_locked.contains(*key)).cloned().collect();
-        txn.may_be_locked.extend(new.iter().cloned());
+        let new = txn.prepare_to_lock(keys)?;
         let may_lock_late = std::mem::replace(&mut txn.may_lock_late, true);
         let mut causes = Causes::default();
         let result = self.client.send_command(&keys[0], command, options, &mut causes).await;

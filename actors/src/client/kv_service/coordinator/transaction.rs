@@ -1,5 +1,6 @@
 //! The state of a transaction between its steps.
 use super::core::buffer::WriteBuffer;
+use super::core::key_set::KeySet;
 use super::core::read_set::{ReadSet, SnapshotReads};
 use super::retry_queue::HeldTurn;
 use crate::client::kv_service::{CallOptions, ServiceError};
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use troupe_types::txn::TxnRow;
-use troupe_types::txn::session::{TxnIsolation, TxnMode, TxnSettings};
+use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, TxnIsolation, TxnMode, TxnSettings};
 use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
@@ -55,7 +56,7 @@ pub(crate) struct Transaction {
     /// reacquired by a late duplicate request, so other transactions may have committed in between.
     pub(crate) locked: BTreeMap<Key, Timestamp>,
     /// The keys in `locked`, plus those whose lock request has an unknown outcome.
-    pub(crate) may_be_locked: BTreeSet<Key>,
+    pub(crate) may_be_locked: KeySet,
     /// A lock request went unanswered. It may still arrive, even if a later request got the lock.
     pub(crate) may_lock_late: bool,
     /// Keys that the current request has locked or tried to lock.
@@ -86,7 +87,7 @@ impl Transaction {
             take_bytes: u64::MAX,
             snapshot_reads: SnapshotReads::default(),
             locked: BTreeMap::new(),
-            may_be_locked: BTreeSet::new(),
+            may_be_locked: KeySet::default(),
             may_lock_late: false,
             newly_locked: Vec::new(),
             last_heartbeat: began,
@@ -114,8 +115,7 @@ impl Transaction {
 
     /// Returns the lock wait timeout.
     pub(super) fn lock_wait_ms(&self) -> u64 {
-        const DEFAULT_MS: u64 = 1_000;
-        self.settings.lock_wait_ms.unwrap_or(DEFAULT_MS)
+        self.settings.lock_wait_ms.unwrap_or(DEFAULT_LOCK_WAIT_MS)
     }
 
     /// See [`ttl_from`].
@@ -177,10 +177,16 @@ impl Transaction {
         self.newly_locked.retain(|key| !read.contains(key));
     }
 
-    /// Returns the size of the keys that are remembered only to release their locks at the end.
-    pub(super) fn stray_lock_bytes(&self) -> usize {
-        let strays = self.may_be_locked.iter().filter(|key| !self.locked.contains_key(*key));
-        strays.map(|key| key.len() + size_of::<Key>()).sum()
+    /// Adds `keys` to those that may be locked, and returns the new ones. Their memory is reserved
+    /// first, because a failed request may have to leave them there until the transaction ends.
+    pub(super) fn prepare_to_lock(&mut self, keys: &[Key]) -> Result<Vec<Key>, ServiceError> {
+        let new: Vec<Key> =
+            keys.iter().filter(|key| self.may_be_locked.insert(key)).cloned().collect();
+        if let Err(full) = self.resize_share() {
+            new.iter().for_each(|key| self.may_be_locked.remove(key));
+            return Err(ServiceError::new(Code::ServerBusy, full));
+        }
+        Ok(new)
     }
 
     pub(super) fn check_size(&self, options: &CallOptions) -> Result<(), ServiceError> {
@@ -203,16 +209,19 @@ impl Transaction {
 
     /// Updates the memory accounting. Rows read are charged to the current request.
     pub(crate) fn reserve_memory(&self, options: &CallOptions) -> Result<(), ServiceError> {
-        let (written, read, request) =
-            (self.buffer.bytes(), self.reads.bytes(), self.request_bytes);
-        let resized = match &self.share {
-            Some(share) => share
-                .resize((written + read) as u64)
-                .and_then(|()| options.memory.resize(request as u64 + self.bytes_read)),
+        let bytes = match self.share {
+            Some(_) => self.request_bytes,
             // Buffered writes share their memory with the request.
-            None => options.memory.resize((written.max(request) + read) as u64 + self.bytes_read),
+            None => self.buffer.bytes().max(self.request_bytes) + self.reads.bytes(),
         };
-        resized.map_err(|full| ServiceError::new(Code::ServerBusy, full))
+        self.resize_share()
+            .and_then(|()| options.memory.resize(bytes as u64 + self.bytes_read))
+            .map_err(|full| ServiceError::new(Code::ServerBusy, full))
+    }
+
+    fn resize_share(&self) -> Result<(), String> {
+        let bytes = self.buffer.bytes() + self.reads.bytes() + self.may_be_locked.bytes();
+        self.share.as_ref().map_or(Ok(()), |share| share.resize(bytes as u64))
     }
 }
 

@@ -305,7 +305,7 @@ impl Leases {
         let is_bound = match is_bound.await {
             Ok(is_bound) => is_bound,
             Err(error) => {
-                let keys = txn.may_be_locked.into_iter().collect();
+                let keys = txn.may_be_locked.iter().cloned().collect();
                 self.coordinator.clean_up(Cleanup::RollBack { keys, start_ts: txn.start_ts });
                 return Err(error);
             }

@@ -5,10 +5,12 @@
 //! | [`buffer`] | buffered writes and read-your-writes |
 //! | [`read_set`] | what a transaction has read, for validation |
 //! | [`eval`] | conditions and integer addition |
+//! | [`key_set`] | the keys that may be locked |
 //! | [`lock_wait`] | how long a transaction waits for locks |
 //! | [`plan`] | a commit's mutations, primary and protocol |
 pub mod buffer;
 pub mod eval;
+pub mod key_set;
 pub mod lock_wait;
 pub mod plan;
 pub mod read_set;

@@ -142,17 +142,26 @@ async fn locks_not_released_in_time_are_released_when_the_transaction_ends() {
 
 /// Regression: their keys piled up outside every memory limit.
 #[actix::test]
-async fn too_many_unreleased_locks_end_the_transaction() {
+async fn unreleased_locks_count_towards_the_memory_limit() {
     let world = World::new();
     let mut holder = SessionClient::begin(&world, waiting(0)).await;
     holder.ops(vec![lock(&["z"])]).await.unwrap();
     let mut txn = SessionClient::begin(&world.of_node(1), waiting(0)).await;
+    let memory = crate::client::memory::MemoryLimit::strict(150_000, "the limit");
+    txn.charge_to(&memory);
     world.refuse_releases();
     tokio::time::pause();
-    let keys: Vec<_> = (0..300).map(|number| format!("a{number:04000}")).collect();
-    let keys: Vec<_> = keys.iter().map(String::as_str).chain(["z"]).collect();
-    let refused = txn.ops_within(vec![lock(&keys)], 2000).await.unwrap_err();
-    assert_eq!(refused.code, Code::TxnExpired, "{refused}");
+    for (prefix, code) in [('a', Code::LockWaitTimeout), ('b', Code::ServerBusy)] {
+        let keys: Vec<_> = (0..100).map(|number| format!("{prefix}{number:01000}")).collect();
+        let keys: Vec<_> = keys.iter().map(String::as_str).chain(["z"]).collect();
+        let refused = txn.ops_within(vec![lock(&keys)], 2000).await.unwrap_err();
+        assert_eq!(refused.code, code, "{refused}");
+        assert!((100_000..110_000).contains(&memory.bytes()), "{}", memory.bytes());
+    }
+    world.engine.lock().unwrap().instead = None;
+    holder.roll_back().await;
+    txn.roll_back().await;
+    assert_eq!((world.engine.lock().unwrap().locks(), memory.bytes()), (vec![], 0));
 }
 
 /// Regression: a duplicate release arrived after the transaction had locked the key again. For a

@@ -2,6 +2,8 @@
 use super::*;
 use crate::client::kv_service::ServiceError;
 use crate::client::kv_service::coordinator::{Cleanup, Committed, Transaction, session_key};
+use crate::client::memory::MemoryLimit;
+use std::sync::Arc;
 use troupe_types::txn::session::{TxnId, TxnOpResult, TxnSettings};
 
 /// A client that calls the coordinator the way a transaction's actor does.
@@ -45,6 +47,11 @@ impl SessionClient {
     /// Limits the size of the write buffer and of the read set.
     pub(super) fn limit(&mut self, bytes: usize) {
         self.txn.size_limit = bytes;
+    }
+
+    /// Charges the memory held between requests to `memory`.
+    pub(super) fn charge_to(&mut self, memory: &Arc<MemoryLimit>) {
+        self.txn.share = Some(memory.share());
     }
 
     pub(super) async fn commit(&mut self) -> Result<Committed, ServiceError> {
