@@ -129,8 +129,14 @@ fails_with "does not hold this authority" --certs other cert node 10.0.0.1 --out
 step "with the data of a cluster without TLS"
 start_on 4
 wait_until 30 "that cluster is ready" on 4 curl -sSf http://127.0.0.1:20180/readyz
+wait_until 10 "it has saved its address" grep -q 127.0.0.1 data-4/nodes.json
 kill_on 4
 is_refused "data belongs to another cluster" --data data-4 "${JOIN[@]}" --token "$(new_token)"
+step "(that cluster can switch to TLS on its own)"
+"$TROUPE_BIN" init --host 10.0.0.4 --data data-4 --out alone >/dev/null
+start_on 4
+wait_until 30 "it is ready" "$TROUPE_BIN" --url 10.0.0.4:20180 --certs alone ctl cluster
+kill_on 4
 rm -r data-4
 step "with a certificate from another authority"
 issue_node other/ca forged 4

@@ -93,6 +93,7 @@ impl HttpState {
             Admission::new(limits, parts.service.memory().clone(), parts.env.clone()).into();
         let anonymous =
             if parts.tls.is_some() { parts.config.http.anonymous_per_second } else { 0 };
+        let certified = parts.tls.as_ref().map(|tls| tls.certificate().key.hosts.clone());
         let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
         Ok(Arc::new(Self {
             streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
@@ -110,7 +111,7 @@ impl HttpState {
             metrics: Metrics::new()?,
             admission,
             connections: Connections::new(&parts.config.http, parts.env.clone()).into(),
-            hosts: HostRule::new(&parts.config, &parts.node),
+            hosts: HostRule::new(&parts.config, &parts.node, &certified.unwrap_or_default()),
             strangers: Strangers::new(anonymous, parts.env.clock.clone()),
             sign_ins: SignIns::default(),
             openapi: OnceLock::new(),

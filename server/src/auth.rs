@@ -119,7 +119,10 @@ fn print(format: OutputFormat, command: &AuthCommand, answer: &Value) -> Result<
         AuthCommand::Audit { .. } => print_list(format, answer, EVENTS),
         _ if format != OutputFormat::Table => print_object(format, answer),
         AuthCommand::Whoami if answer["user"].is_null() => {
-            write_line("no user; everything is allowed")
+            write_line(match answer["credential"].as_str() {
+                Some("none") => "no credentials are needed; everything is allowed",
+                _ => "signed in with a node's certificate; everything is allowed",
+            })
         }
         AuthCommand::Whoami => {
             let user = json!({ "user": answer["user"], "credential": answer["credential"], "limits": answer["limits"] });

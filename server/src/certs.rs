@@ -64,6 +64,11 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), CliError> {
                 .to_string(),
         );
     }
+    // A node that has run alone keeps its former host too, or it would take its data for a copy.
+    if let [(own, _)] = &crate::boot::nodes_known_to(&args.data)[..] {
+        let former = host_of(&own.grpc_address).map(|host| host.to_str().into_owned());
+        hosts.extend(former.filter(|host| !hosts.contains(host)));
+    }
     check_hosts(&hosts)?;
     create_folder(&args.data).map_err(cannot_write(&args.data))?;
     let authority = create(&args.out)?;

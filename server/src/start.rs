@@ -56,8 +56,8 @@ pub fn layers(
     Ok(layers)
 }
 
-/// Lets a node that has a certificate in its data directory, or is about to get one, start without
-/// further options. Sets only what the user has not.
+/// Lets a node that has a certificate, or is about to get one, start without further options.
+/// Sets only what the user has not.
 fn implied_by_certificate(layers: &mut Layers, has_token: bool) -> Result<(), CliError> {
     let loaded = layers.clone().load()?;
     let node = &loaded.config.node;
@@ -75,7 +75,9 @@ fn implied_by_certificate(layers: &mut Layers, has_token: bool) -> Result<(), Cl
             certs::HOW_TO_REPLACE
         )));
     }
-    if !has_token && (node.certs.is_some() || pem.is_none()) {
+    let certified = pem.as_deref().and_then(Certificate::from_pem);
+    let certified = certified.and_then(|certificate| certificate.key.hosts.first().cloned());
+    if !has_token && (pem.is_none() || (node.certs.is_some() && certified.is_none())) {
         return Ok(());
     }
     let origin = if pem.is_some() { "certs/node.crt" } else { "--token" };
@@ -92,14 +94,13 @@ fn implied_by_certificate(layers: &mut Layers, has_token: bool) -> Result<(), Cl
         .filter(|(listen, advertise, ..)| !is_default(listen) || !is_default(advertise));
     let chosen =
         chosen.filter_map(|(.., address)| Some(host_of(address)?.to_str().into_owned())).next();
-    let certified = || Certificate::from_pem(pem.as_deref()?)?.key.hosts.first().cloned();
     let routed = || Some(certs::own_address(seed?).ok()?.to_string());
     let unknown = || {
         CliError::Usage(
-            "cannot find this node's own address; check --join, or pass --http".to_owned(),
+            "cannot find this node's own address; check that --join is HOST or HOST:PORT, or pass --http".to_owned(),
         )
     };
-    let host = chosen.or_else(certified).or_else(routed).ok_or_else(unknown)?;
+    let host = chosen.or(certified).or_else(routed).ok_or_else(unknown)?;
     for (listen, advertise, port, _) in ports.into_iter().filter(|(listen, ..)| is_default(listen))
     {
         // A name may resolve to a loopback address on its own machine.

@@ -250,7 +250,8 @@ impl Access {
     fn delete_role(&mut self, name: &str) -> Result<(), Refusal> {
         check_not_built_in(name)?;
         if let Some((user, _)) = self.users.iter().find(|(_, user)| user.roles.contains(name)) {
-            let detail = format!("user {user} still has the role {name}; take it away first");
+            let detail =
+                format!("user {user} still has the role {name}; remove it from the user first");
             return Err((Code::OperatorConflict, detail));
         }
         self.roles.remove(name);

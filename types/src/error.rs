@@ -121,7 +121,7 @@ impl Code {
             Self::BadConsistency => "The consistency parameters are invalid",
             Self::BadParameter => "A parameter has an invalid value",
             Self::BadHost => "The request's Host or Origin is not allowed",
-            Self::Unauthenticated => "The client has not proved who it is",
+            Self::Unauthenticated => "Valid credentials are required",
             Self::Forbidden => "The user may not do this",
             Self::PrefixForbidden => "The user has no permission for these keys",
             Self::RateLimited => "The client has reached one of its limits",

@@ -3,6 +3,7 @@
 //! Each request has one share, which counts the memory it currently holds: its body, the rows it
 //! reads and its response. A share of up to [`SMALL`] bytes always fits, so large requests cannot
 //! starve small ones. Open transactions are long-lived, so they use [`MemoryLimit::strict`].
+//! The requests of a user with limits may together hold a quarter of the budget, plus one request.
 //!
 //! # Waiting
 //! A request may wait for memory while holding some. Waiters cannot deadlock: a waiter is rejected
@@ -36,6 +37,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 const LOCK_WAIT_DIVISOR: u64 = 4;
 /// How often a waiting share checks whether memory can be freed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A user's request may grow only if its others hold at most the limit divided by this.
+const USER_DIVISOR: u64 = 4;
 
 type MakeRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -120,7 +123,14 @@ impl MemoryLimit {
 
     fn new_share(self: &Arc<Self>, holder: Holder) -> Arc<MemoryShare> {
         let (limit, bytes, waits) = (self.clone(), AtomicU64::new(0), AtomicU64::new(0));
-        Arc::new(MemoryShare { limit, bytes, waits, holder, revoked: Notify::new() })
+        Arc::new(MemoryShare {
+            limit,
+            bytes,
+            waits,
+            holder,
+            user: OnceLock::new(),
+            revoked: Notify::new(),
+        })
     }
 
     /// Returns the number of requests in progress.
@@ -156,6 +166,8 @@ pub struct MemoryShare {
     /// Number of live [`Waiting`] guards. Changes only while `limit.held` is locked.
     waits: AtomicU64,
     holder: Holder,
+    /// The total of all shares of the same user, if that is limited.
+    user: OnceLock<Arc<AtomicU64>>,
     revoked: Notify,
 }
 
@@ -166,11 +178,39 @@ impl MemoryShare {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Counts this share, which must be empty, towards a user's `total`.
+    pub(super) fn count_towards(&self, total: Arc<AtomicU64>) {
+        debug_assert_eq!(self.bytes(), 0);
+        let _ = self.user.set(total);
+    }
+
+    /// Returns whether the user's other requests leave room for this one to grow to `bytes`.
+    fn is_fair(&self, bytes: u64) -> bool {
+        let own = self.bytes();
+        self.user.get().is_none_or(|total| {
+            bytes <= own.max(self.limit.small)
+                || total.load(Ordering::Relaxed).saturating_sub(own)
+                    <= self.limit.max / USER_DIVISOR
+        })
+    }
+
+    /// Called before waiting or evicting anyone, neither of which would help.
+    fn check_fair(&self, bytes: u64) -> Result<(), String> {
+        if self.is_fair(bytes) {
+            return Ok(());
+        }
+        let MemoryLimit { max, setting, .. } = &*self.limit;
+        Err(format!(
+            "this user's requests hold a quarter of {max} bytes ({setting}); try again later"
+        ))
+    }
+
     /// Sets the size of the share to `bytes`.
     ///
     /// # Errors
     /// Fails if the new size does not fit, leaving the share unchanged.
     pub fn resize(&self, bytes: u64) -> Result<(), String> {
+        self.check_fair(bytes)?;
         while !self.set(bytes, self.limit.max) {
             if !self.limit.make_room.get().is_some_and(|make_room| make_room()) {
                 return Err(self.limit.full());
@@ -193,7 +233,7 @@ impl MemoryShare {
 
     /// Grows the share to at least `bytes` if that fits.
     fn fits(&self, bytes: u64) -> bool {
-        self.set(bytes.max(self.bytes()), self.limit.max)
+        self.is_fair(bytes) && self.set(bytes.max(self.bytes()), self.limit.max)
     }
 
     /// Sets the size to `bytes` even if it exceeds the limit, for data that is already in memory.
@@ -235,6 +275,7 @@ impl MemoryShare {
         }
         let _first = self.limit.line.lock().await;
         while !self.fits(bytes) {
+            self.check_fair(bytes)?;
             // Disconnect one client at a time, since memory may be released anyway.
             let _ = self.limit.make_room.get().is_some_and(|make_room| make_room());
             self.wait_for_release(bytes, for_first, env).await?;
@@ -252,6 +293,7 @@ impl MemoryShare {
         returned: &Notify,
         env: &Env,
     ) -> Result<(), String> {
+        self.check_fair(bytes)?;
         let by_others = self.limit.held.lock().waiting.saturating_sub(self.bytes());
         if by_others.saturating_add(bytes) > self.limit.max {
             return Err(self.limit.full());
@@ -314,6 +356,9 @@ impl MemoryShare {
         held.all = after;
         if self.waits.load(Ordering::Relaxed) > 0 {
             held.waiting = held.waiting - before + bytes;
+        }
+        if let Some(total) = self.user.get() {
+            total.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
         self.bytes.store(bytes, Ordering::Relaxed);
         drop(held);

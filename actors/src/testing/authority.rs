@@ -19,6 +19,8 @@ pub enum Holder {
     Node,
     ExpiredNode,
     Client,
+    /// Has no extendedKeyUsage, which is openssl's default.
+    Unspecified,
 }
 
 impl Authority {
@@ -37,8 +39,11 @@ impl Authority {
         let hosts: Vec<_> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let (mut params, key) =
             (CertificateParams::new(hosts).unwrap(), KeyPair::generate().unwrap());
-        params.extended_key_usages = vec![Usage::ClientAuth];
-        params.extended_key_usages.extend((holder != Holder::Client).then_some(Usage::ServerAuth));
+        params.extended_key_usages = match holder {
+            Holder::Node | Holder::ExpiredNode => vec![Usage::ClientAuth, Usage::ServerAuth],
+            Holder::Client => vec![Usage::ClientAuth],
+            Holder::Unspecified => Vec::new(),
+        };
         if holder == Holder::ExpiredNode {
             params.not_after = rcgen::date_time_ymd(2020, 1, 1);
         }

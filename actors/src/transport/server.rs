@@ -152,7 +152,7 @@ fn incoming(
                 .await
                 .inspect_err(|_| unverified.remove(from))
                 .ok()?;
-            if stream.certificate().is_some_and(|it| it.is_of_node && !it.is_revoked) {
+            if stream.is_from_node() {
                 strangers.forgive(from.ip());
             }
             Some(stream)

@@ -75,16 +75,17 @@ pub(crate) fn follow(
     Some(account)
 }
 
-/// Counts the request against the limits of its user, or else of its address.
+/// Counts the request against the limits of its user, or else of its address. Returns the user.
 pub(super) fn throttle(
     request: &HttpRequest,
     state: &HttpState,
     (id, credential): (u64, &Credential),
-) -> Result<(), Problem> {
+) -> Result<Option<Arc<Account>>, Problem> {
     let connection = request.conn_data::<Arc<Connection>>();
     if matches!(credential, Credential::NotRequired) {
         // A proxy may have used this connection for a request with a token.
-        return Ok(connection.map_or(Ok(()), |connection| connection.seat(None))?);
+        connection.map_or(Ok(()), |connection| connection.seat(None))?;
+        return Ok(None);
     }
     let address = connection.and_then(|connection| connection.client());
     let account = match caller(state, credential) {
@@ -95,7 +96,7 @@ pub(super) fn throttle(
                 connection.leave_seat();
             }
             if address.is_none_or(|address| state.strangers.admit(address)) {
-                return Ok(());
+                return Ok(None);
             }
             let detail = "this address has made too many attempts without valid credentials";
             return Err(Problem::new(Code::RateLimited, detail));
@@ -117,7 +118,8 @@ pub(super) fn throttle(
         audit::sign_in(state, request, (id, credential));
     }
     connection.map_or(Ok(()), |connection| connection.seat(account.as_ref()))?;
-    Ok(account.map_or(Ok(()), |account| account.admit(state.parts.env.now()))?)
+    account.as_ref().map_or(Ok(()), |account| account.admit(state.parts.env.now()))?;
+    Ok(account)
 }
 
 /// Delays the refusal of request `id`. Meanwhile, another client may take over the connection's slot.

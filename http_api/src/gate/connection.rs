@@ -34,7 +34,7 @@ const MAX_SPARE: usize = 16;
 const MAX_SPARE_EACH: usize = 4;
 
 /// How much of a refused body is read for a stranger, or for a user with limits.
-const MAX_DISCARDED_BYTES: u64 = 1 << 20;
+const MAX_DISCARDED_BYTES: u64 = 128 << 10;
 
 /// What a connection is waiting for.
 #[derive(Clone, Copy, Debug)]

@@ -28,14 +28,17 @@ pub struct HostRule {
 }
 
 impl HostRule {
-    /// Allows loopback names, the node's own addresses and `http.allowed-hosts`.
+    /// Allows loopback names, the node's own addresses, the hosts in its certificate and `http.allowed-hosts`.
     #[must_use]
-    pub fn new(config: &Config, node: &NodeInfo) -> Self {
+    pub fn new(config: &Config, node: &NodeInfo, certified: &[String]) -> Self {
         let own = [&node.http_address[..], &config.node.http_address, config.node.reachable_http()];
         let own = own.iter().map(|address| host_of(address).to_ascii_lowercase());
         let configured = config.http.allowed_hosts.iter().map(|host| host.to_ascii_lowercase());
+        let certified = certified
+            .iter()
+            .map(|host| if host.contains(':') { format!("[{host}]") } else { host.clone() });
         let local = LOCAL.iter().map(|host| (*host).to_owned());
-        Self { allowed: local.chain(own).chain(configured).collect() }
+        Self { allowed: local.chain(own).chain(certified).chain(configured).collect() }
     }
 
     /// Checks the host and origin of a request.

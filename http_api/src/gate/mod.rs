@@ -142,7 +142,7 @@ pub async fn gate<B: MessageBody + 'static>(
     let mut response =
         answer::send(render_problem(response?, &state, &context), turn, &state, &context);
     finish(&state, &context, &mut response);
-    if is_last || (!response.status().is_success() && may_abandon_body(response.request())) {
+    if is_last || (may_abandon_body(response.request()) && !has_read_body(&response)) {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     Ok(response)
@@ -155,7 +155,7 @@ fn pass(
     client: (u64, &Credential),
     lacks_slot: bool,
 ) -> Result<Arc<MemoryShare>, Problem> {
-    auth::throttle(request.request(), state, client)?;
+    let account = auth::throttle(request.request(), state, client)?;
     state.hosts.check(request.head())?;
     if is_probe(request.path()) {
         return Ok(state.admission.memory.share());
@@ -163,10 +163,17 @@ fn pass(
     if lacks_slot {
         return Err(state.admission.refuse("connections", state.connections.max as u64));
     }
-    state.admission.admit()
+    let memory = state.admission.admit()?;
+    account.inspect(|account| account.charge_memory(&memory));
+    Ok(memory)
 }
 
-/// Returns whether the node may stop reading the body of this refused request. actix itself closes
+fn has_read_body(response: &ServiceResponse) -> bool {
+    response.status().is_success()
+        && matched(response.request()).is_some_and(|it| it.body != body::BodyKind::None)
+}
+
+/// Returns whether the node may stop reading a body that this request has left unread. actix itself closes
 /// the connection after an unread body, unless that is chunked.
 fn may_abandon_body(request: &HttpRequest) -> bool {
     request.chunked().unwrap_or(false)

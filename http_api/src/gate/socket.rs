@@ -26,6 +26,11 @@ const VERSION: &[u8] = b"HTTP/1.";
 const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 /// How long a client that is still sending has to read its refusal.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
+/// actix parses an incomplete head again after every read. So beyond a few reads that are shorter than
+/// this, the socket pauses for longer and longer, and a client that drips its head costs little.
+const SHORT_READ_BYTES: usize = 8 << 10;
+const FREE_SHORT_READS: u32 = 8;
+const MAX_PAUSE_MS: u64 = 1000;
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
@@ -40,6 +45,9 @@ pub struct Socket {
     has_responded: bool,
     /// Runs once the node has stopped reading.
     last_chance: Option<Pin<Box<Sleep>>>,
+    /// Counted since the last response.
+    short_reads: u32,
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -53,6 +61,20 @@ impl Socket {
             is_flushed: false,
             has_responded: false,
             last_chance: None,
+            short_reads: 0,
+            pause: None,
+        }
+    }
+
+    fn note_read(&mut self, bytes: usize) {
+        self.connection.charge_input(bytes);
+        self.pause = None;
+        if (1..SHORT_READ_BYTES).contains(&bytes) {
+            self.short_reads = self.short_reads.saturating_add(1);
+            if self.short_reads > FREE_SHORT_READS && self.connection.is_idle() {
+                let ms = 2_u64.saturating_pow(self.short_reads - FREE_SHORT_READS);
+                self.pause = Some(Box::pin(sleep(Duration::from_millis(ms.min(MAX_PAUSE_MS)))));
+            }
         }
     }
 
@@ -115,8 +137,11 @@ impl AsyncRead for Socket {
         }
         let (start, is_new_input) = (buf.filled().len(), this.held_back.is_empty());
         if is_new_input {
+            if let Some(pause) = &mut this.pause {
+                ready!(pause.as_mut().poll(cx));
+            }
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            this.connection.charge_input(buf.filled().len() - start);
+            this.note_read(buf.filled().len() - start);
             let end = start + this.credit.spend(&buf.filled()[start..]);
             this.held_back = Bytes::copy_from_slice(&buf.filled()[end..]);
             buf.set_filled(end);
@@ -145,6 +170,7 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
+        self.short_reads = 0;
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.connection.charge(written);
         Poll::Ready(Ok(written))

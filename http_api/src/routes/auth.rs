@@ -265,8 +265,9 @@ async fn users(call: Call) -> HandlerResult {
 async fn put_user(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let UserBody { roles, limits } = call.json(body).await?;
     call.note_for_audit(&format!(
-        "roles: {}",
-        roles.iter().map(|it| audit::shown(it)).collect::<Vec<_>>().join(", ")
+        "roles: {}; limits: {}",
+        roles.iter().map(|it| audit::shown(it)).collect::<Vec<_>>().join(", "),
+        serde_json::json!(limits)
     ));
     let id = u64::from_ne_bytes(secrets::random());
     let user = User { id, roles: roles.into_iter().collect(), limits: limits.into() };

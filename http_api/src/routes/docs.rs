@@ -153,5 +153,5 @@ async fn swagger(request: HttpRequest, _call: Call) -> HandlerResult {
     if served.gzpipped {
         reply.insert_header((header::CONTENT_ENCODING, "gzip"));
     }
-    Ok(reply.content_type(served.content_type).body(served.bytes.into_owned()))
+    Ok(reply.content_type(served.content_type).body(served.bytes))
 }

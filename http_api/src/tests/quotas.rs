@@ -99,6 +99,35 @@ async fn the_refusal_of_a_chunked_body_closes_the_connection() {
     server.stop(false).await;
 }
 
+/// Regression: a stranger could send a body of tiny chunks with every probe.
+#[actix_web::test]
+async fn an_unread_chunked_body_closes_the_connection_even_on_success() {
+    let server = limited(json!({})).await.0;
+    let mut client = Client::connect(&server);
+    client.send("GET /livez HTTP/1.1\r\nauthorization: Bearer troupe_guess\r\ntransfer-encoding: chunked\r\n");
+    let reply = client.read_until("\r\n\r\n");
+    assert!(reply.starts_with("HTTP/1.1 200") && reply.contains("connection: close"), "{reply}");
+    server.stop(false).await;
+}
+
+/// Regression: four slow responses to one user left no memory for anyone else.
+#[actix_web::test]
+async fn a_user_with_limits_cannot_take_all_memory() {
+    let (server, ann) = limited(json!({ "requests_per_second": 100 })).await;
+    let (state, mut client) = (server.state(), Client::connect(&server));
+    let credential = Credential::Token(secrets::digest(ann.as_bytes()));
+    let Ok(Caller::User(account)) = auth::caller(state, &credential) else { panic!("ann") };
+    let other_request = state.admission.admit().unwrap();
+    account.charge_memory(&other_request);
+    other_request.resize(state.parts.config.limits.in_flight_bytes.bytes() / 3).unwrap();
+    assert!(put(&mut client, &ann, 100).starts_with("HTTP/1.1 200"));
+    assert!(put(&mut client, &ann, 100_000).starts_with("HTTP/1.1 503"));
+    assert!(put(&mut Client::connect(&server), "", 100_000).starts_with("HTTP/1.1 200"));
+    drop(other_request);
+    assert!(put(&mut Client::connect(&server), &ann, 100_000).starts_with("HTTP/1.1 200"));
+    server.stop(false).await;
+}
+
 #[actix_web::test]
 async fn a_request_without_a_token_is_not_charged_to_the_previous_user() {
     let (server, ann) = limited(json!({ "bytes_per_second": 5000 })).await;

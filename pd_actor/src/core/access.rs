@@ -95,8 +95,8 @@ impl Serving {
     }
 
     fn authority(&self) -> Result<&Authority, PdError> {
-        let detail =
-            "this cluster has no certificate authority of its own; `troupe init` creates one";
+        let detail = "this cluster was not created with `troupe init`, so it cannot issue certificates; a new \
+             node needs one from your own authority, or none if the cluster does not use TLS";
         self.state.authority.as_ref().map_or_else(|| refuse(Code::OperatorConflict, detail), Ok)
     }
 
@@ -141,7 +141,7 @@ impl Serving {
         let Some(known) =
             self.state.join_tokens.get(token).filter(|it| it.expires_at > now).cloned()
         else {
-            return rejected("is unknown or has expired".to_owned());
+            return rejected("is unknown, has expired or was revoked".to_owned());
         };
         if let Some((admitted, its_key)) = &known.used_by
             && (its_key != key

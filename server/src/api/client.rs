@@ -219,8 +219,11 @@ impl Client {
         } else if tls_failure.is_some() {
             format!("cannot connect securely to {node} (see --certs)")
         } else {
-            let is_only = self.nodes.len() == 1;
-            let hint = if is_only { " (is one running? try `troupe demo`)" } else { "" };
+            let hint = match self.nodes.len() {
+                1 if node.to_string().starts_with("https:") => " (see --url)",
+                1 => " (is one running? try `troupe demo`)",
+                _ => "",
+            };
             format!("cannot reach a node at {node}{hint}")
         };
         let outcome_unknown = connected && request.is_write();

@@ -29,7 +29,7 @@ pub(super) struct AccessTasks {
     pub tls: Option<Tls>,
 }
 
-fn revoked_file(data: &std::path::Path) -> PathBuf {
+pub(super) fn revoked_file(data: &std::path::Path) -> PathBuf {
     data.join("revoked.json")
 }
 

@@ -280,8 +280,12 @@ fn directory_file(folder: &Path) -> PathBuf {
 /// Loads the last known list of nodes. Without it, nodes could not find each other after a full
 /// restart: PD has their addresses, but PD itself runs on those nodes.
 pub(super) fn remembered_directory(disks: &[Disk]) -> DirectoryList {
-    let Some(first) = disks.first() else { return Vec::new() };
-    let Ok(text) = std::fs::read_to_string(directory_file(&first.disks.folder)) else {
+    disks.first().map(|first| nodes_known_to(&first.disks.folder)).unwrap_or_default()
+}
+
+/// Returns the list of nodes in the data directory `folder`.
+pub(crate) fn nodes_known_to(folder: &Path) -> DirectoryList {
+    let Ok(text) = std::fs::read_to_string(directory_file(folder)) else {
         return Vec::new();
     };
     serde_json::from_str(&text).unwrap_or_else(|error| {

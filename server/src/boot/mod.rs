@@ -30,6 +30,7 @@ mod seeds;
 mod server;
 mod settings;
 
+pub(crate) use identity::nodes_known_to;
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
 pub(crate) use settings::certificates;

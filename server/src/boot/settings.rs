@@ -40,6 +40,7 @@ impl BootConfig {
     pub fn load(layers: Layers, token: Option<JoinToken>) -> Result<Self, ConfigError> {
         let own = layers.clone().load()?.config;
         own.validate()?;
+        check_not_downgraded(&own)?;
         // The file is only a cache, so a node can start without it.
         let text = std::fs::read(settings_file(&own)).unwrap_or_default();
         let saved = serde_json::from_slice(&text).unwrap_or_default();
@@ -103,6 +104,20 @@ pub(crate) fn certificates(config: &Config) -> Result<Option<Tls>, ConfigError> 
     let tls =
         Tls::load(folder.as_ref(), &[config.node.reachable_grpc(), config.node.reachable_http()]);
     tls.map(Some).map_err(invalid_certs)
+}
+
+/// Otherwise, forgetting `--certs` once would open the data to every local process.
+fn check_not_downgraded(config: &Config) -> Result<(), ConfigError> {
+    // Every node that uses TLS writes this file.
+    let mark = config.node.data.first().map(|data| super::access::revoked_file(data));
+    let Some(mark) = mark.filter(|mark| config.node.certs.is_none() && mark.exists()) else {
+        return Ok(());
+    };
+    let problem = format!(
+        "this node has run with TLS; pass --certs, or delete {} if the whole cluster is to run without",
+        mark.display()
+    );
+    Err(ConfigError::Invalid(vec![Finding { key: "node.certs", problem }]))
 }
 
 fn own_authority(config: &Config) -> Result<Option<Authority>, ConfigError> {

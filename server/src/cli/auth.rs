@@ -27,7 +27,7 @@ pub enum AuthCommand {
         /// Maximum number of events
         #[arg(long)]
         limit: Option<u64>,
-        /// Ask the nodes from this id on
+        /// Start at the node with this id
         #[arg(long, value_name = "ID")]
         first_node: Option<u64>,
     },
@@ -42,7 +42,7 @@ pub enum RoleCommand {
     Set {
         /// Name of the role
         name: String,
-        /// Allow reading the keys with a prefix, e.g. kv:shop/ or raw:; may be repeated
+        /// Allow reading the keys with a prefix, e.g. kv:shop/ or raw: (no wildcards); may be repeated
         #[arg(long, value_name = "SPACE:PREFIX")]
         read: Vec<String>,
         /// Allow reading and writing the keys with a prefix; may be repeated
@@ -147,7 +147,7 @@ pub enum CertCommand {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Issue a certificate for a node that moves, or whose certificate has expired
+    /// Issue a certificate for a node
     Node {
         /// Names or IP addresses of the node; it listens at the first by default
         #[arg(required = true)]

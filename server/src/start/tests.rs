@@ -108,6 +108,7 @@ fn a_token_or_a_certificate_in_the_data_directory_implies_the_addresses() {
         crate::certs::issue_node(&authority, &[host.to_owned()], &data.path().join("certs"))
             .unwrap();
         assert_eq!(addresses(""), expected);
+        assert_eq!(addresses(&format!("--certs {}/certs", data.path().display())), expected);
     }
 }
 
@@ -117,4 +118,14 @@ fn a_node_that_has_lost_its_certificate_does_not_start_without_tls() {
     crate::certs::create(&data.path().join("certs")).unwrap();
     let error = layers(&args(&format!("--data {}", data.path().display())), []).unwrap_err();
     assert!(error.to_string().contains("node.crt is missing"));
+}
+
+/// Regression: it served its data to every local process.
+#[test]
+fn a_node_that_has_used_tls_does_not_start_without_its_certificates() {
+    let data = tempfile::tempdir().unwrap();
+    std::fs::write(data.path().join("revoked.json"), "[]").unwrap();
+    let layers = layers(&args(&format!("--data {}", data.path().display())), []).unwrap();
+    let error = BootConfig::load(layers, None).err().unwrap().to_string();
+    assert!(error.contains("has run with TLS; pass --certs"), "{error}");
 }

@@ -2,6 +2,7 @@
 use super::quota::Quota;
 use crate::client::kv_service::ServiceError;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
 use troupe_types::access::{ClusterLevel, Level, Need, Role, User};
 use troupe_types::key::txn_key;
@@ -16,6 +17,8 @@ pub struct Account {
     pub roles: Vec<Arc<Role>>,
     pub(super) quotas: Vec<Arc<Quota>>,
     pub(super) pauses: Arc<Semaphore>,
+    /// The bytes that the user's requests hold.
+    pub(super) memory: Arc<AtomicU64>,
 }
 
 /// On whose behalf a request runs.

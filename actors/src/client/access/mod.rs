@@ -77,11 +77,13 @@ impl Accounts {
                 .iter()
                 .map(|role| format!("role {role}"))
                 .chain([format!("user {name}")]);
-            let pauses = before.and_then(|it| it.by_name.get(name)).map(|it| it.pauses.clone());
+            let former = before.and_then(|it| it.by_name.get(name));
             let account = Account {
                 name: name.clone(),
                 user: user.clone(),
-                pauses: pauses.unwrap_or_else(|| Arc::new(Semaphore::new(MAX_PAUSES))),
+                pauses: former
+                    .map_or_else(|| Semaphore::new(MAX_PAUSES).into(), |it| it.pauses.clone()),
+                memory: former.map(|it| it.memory.clone()).unwrap_or_default(),
                 roles: user
                     .roles
                     .iter()

@@ -1,6 +1,7 @@
 //! Enforces the limits of users and roles on this node.
 use super::caller::Account;
 use super::meter::Meter;
+use crate::client::memory::MemoryShare;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -73,6 +74,13 @@ impl Account {
     #[must_use]
     pub fn is_limited(&self) -> bool {
         !self.quotas.is_empty()
+    }
+
+    /// Counts the memory of a new request against the user, if it has limits.
+    pub fn charge_memory(&self, request: &MemoryShare) {
+        if self.is_limited() {
+            request.count_towards(self.memory.clone());
+        }
     }
 
     /// Counts bytes that have been sent or received.

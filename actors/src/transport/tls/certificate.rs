@@ -19,7 +19,7 @@ pub struct Certificate {
     pub key: NodeKey,
     pub valid_from: UnixMillis,
     pub valid_until: UnixMillis,
-    /// Whether it is also valid for a server, which a client's certificate is not.
+    /// Whether it names a host and is explicitly meant for a server. Any other belongs to a user.
     pub is_of_node: bool,
     /// Whether its key was revoked before the connection opened.
     pub is_revoked: bool,
@@ -31,7 +31,12 @@ impl Certificate {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let names = parsed.subject_alternative_name().ok()?;
-        let hosts = names.iter().flat_map(|it| &it.value.general_names).filter_map(host).collect();
+        let hosts: Vec<_> =
+            names.iter().flat_map(|it| &it.value.general_names).filter_map(host).collect();
+        // A verifier takes a missing extension to allow every use, but it is usually an oversight.
+        let is_for_server =
+            parsed.extended_key_usage().ok()?.is_some_and(|it| it.value.server_auth);
+        let is_of_node = is_for_server && !hosts.is_empty();
         let public_key = Bytes::copy_from_slice(parsed.public_key().raw);
         let millis =
             |time: ASN1Time| UnixMillis(u64::try_from(time.timestamp()).unwrap_or(0) * 1000);
@@ -41,7 +46,7 @@ impl Certificate {
             key: NodeKey { digest: digest(&public_key), public_key, hosts },
             valid_from: millis(parsed.validity().not_before),
             valid_until: millis(parsed.validity().not_after),
-            is_of_node: false,
+            is_of_node,
             is_revoked: false,
             is_withdrawn: AtomicBool::new(false),
         })

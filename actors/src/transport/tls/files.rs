@@ -132,9 +132,15 @@ impl Files {
         as_both.map_err(|error| self.chain.error(defect(&error)))?;
         let certificate =
             Arc::new(Certificate::parse(own).ok_or_else(|| self.chain.error("cannot be parsed"))?);
+        if !certificate.is_of_node {
+            let problem = "needs serverAuth in extendedKeyUsage, and a host in subjectAltName";
+            return Err(self.chain.error(problem));
+        }
         if let Some(address) = addresses.iter().find(|address| !certificate.names(address)) {
             let problem = format!(
-                "does not name the host of {address}; add it to subjectAltName, e.g. with `troupe cert node`"
+                "does not name the host of {address}; pass --http and --grpc with one that it names ({}), or \
+                 issue another certificate",
+                certificate.key.hosts.join(", ")
             );
             return Err(self.chain.error(problem));
         }
@@ -171,7 +177,7 @@ impl NodeCredentials {
     pub(super) fn certificate_of(&self, chain: &[CertificateDer<'_>]) -> Option<Certificate> {
         let (own, issuers) = chain.split_first()?;
         let mut certificate = Certificate::parse(own)?;
-        certificate.is_of_node = verify_as_server(own, issuers, &self.roots).is_ok();
+        certificate.is_of_node &= verify_as_server(own, issuers, &self.roots).is_ok();
         Some(certificate)
     }
 }

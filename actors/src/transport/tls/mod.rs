@@ -46,6 +46,8 @@ use troupe_types::access::Digest;
 use troupe_types::pd::access::Authority;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// How much the node port reads from a client or a removed node: enough to tell it why it is refused.
+const MAX_INTRUDER_BYTES: usize = 16 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets requests go first, and still leaves handshakes a quarter of a busy core.
 #[cfg(target_os = "linux")]
@@ -246,7 +248,12 @@ impl Tls {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
                 let certificate = chain.and_then(|chain| credentials.certificate_of(chain));
-                Ok(Stream::encrypted(stream.into(), certificate.map(|it| self.track(it, port))))
+                let certificate = certificate.map(|it| self.track(it, port));
+                let mut stream = Stream::encrypted(stream.into(), certificate);
+                if matches!(port, Port::Nodes) && !stream.is_from_node() {
+                    stream.limit_input(MAX_INTRUDER_BYTES);
+                }
+                Ok(stream)
             }
             Err((error, socket)) => {
                 if let Some(why) = explain(&error) {

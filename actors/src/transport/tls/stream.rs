@@ -13,6 +13,8 @@ use tokio_rustls::{TlsConnector, TlsStream};
 pub struct Stream {
     io: Io,
     certificate: Option<Arc<Certificate>>,
+    /// Reads fail once this many more bytes have arrived.
+    allowance: Option<usize>,
 }
 
 enum Io {
@@ -25,7 +27,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 impl From<TcpStream> for Stream {
     fn from(socket: TcpStream) -> Self {
-        Self { io: Io::Plain(socket), certificate: None }
+        Self { io: Io::Plain(socket), certificate: None, allowance: None }
     }
 }
 
@@ -34,7 +36,12 @@ impl Stream {
         stream: TlsStream<TcpStream>,
         certificate: Option<Arc<Certificate>>,
     ) -> Self {
-        Self { io: Io::Encrypted(Box::new(stream)), certificate }
+        Self { io: Io::Encrypted(Box::new(stream)), certificate, allowance: None }
+    }
+
+    /// Ends the connection after about `bytes` of input.
+    pub(super) fn limit_input(&mut self, bytes: usize) {
+        self.allowance = Some(bytes);
     }
 
     /// Performs the handshake with the server at `address`, whose certificate must name that host.
@@ -51,6 +58,12 @@ impl Stream {
     #[must_use]
     pub fn certificate(&self) -> Option<&Arc<Certificate>> {
         self.certificate.as_ref()
+    }
+
+    /// Returns whether the other end has a node's certificate, and its key was not revoked.
+    #[must_use]
+    pub fn is_from_node(&self) -> bool {
+        self.certificate.as_ref().is_some_and(|it| it.is_of_node && !it.is_revoked)
     }
 
     /// Returns the TCP connection underneath.
@@ -73,14 +86,18 @@ impl Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.certificate.as_ref().is_some_and(|it| it.is_withdrawn()) {
+        let is_withdrawn = self.certificate.as_ref().is_some_and(|it| it.is_withdrawn());
+        if is_withdrawn || self.allowance == Some(0) {
             return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
         }
-        Poll::Ready(match ready!(self.io().poll_read(cx, buf)) {
+        let room = buf.remaining();
+        let result = ready!(self.as_mut().io().poll_read(cx, buf));
+        self.allowance = self.allowance.map(|bytes| bytes.saturating_sub(room - buf.remaining()));
+        Poll::Ready(match result {
             // Many clients close without telling TLS. HTTP detects a truncated message by itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             result => result,

@@ -49,6 +49,7 @@ fn a_node_rejects_its_own_certificate_if_others_would() {
     let error = |holder, host| load_error(&issued(&ours, holder, &[host]));
     assert_eq!(error(Holder::ExpiredNode, HOST), "node.crt has expired");
     assert!(error(Holder::Client, HOST).starts_with("node.crt is not meant for this use"));
+    assert!(error(Holder::Unspecified, HOST).starts_with("node.crt needs serverAuth"));
     assert!(error(Holder::Node, "10.0.0.9").contains("does not name the host of 127.0.0.1:1"));
 
     let foreign = issued(&Authority::new("other"), Holder::Node, &[HOST]);
@@ -66,6 +67,37 @@ fn a_node_rejects_its_own_certificate_if_others_would() {
     assert_eq!(with("ca.crt", b""), "ca.crt is not a certificate in PEM format");
     assert_eq!(with("node.key", b"secret"), "node.key is not an unencrypted key in PEM format");
     assert!(load_error(&tempdir().unwrap()).starts_with("ca.crt cannot be read"));
+}
+
+/// Regression: a user's certificate without extensions had full access.
+#[tokio::test]
+async fn only_an_explicit_server_certificate_is_a_nodes() {
+    let ours = Authority::new("ours");
+    let server = ours.node(tempdir().unwrap().path(), &[HOST]);
+    for (holder, hosts, is_of_node) in [
+        (Holder::Node, &[HOST][..], true),
+        (Holder::Node, &[], false),
+        (Holder::Unspecified, &[HOST], false),
+    ] {
+        let certificate = connect(&server, &issued(&ours, holder, hosts)).await.unwrap();
+        assert_eq!(certificate.is_of_node, is_of_node, "{holder:?} {hosts:?}");
+    }
+}
+
+/// Regression: a deleted user could stall Raft by sending endless HTTP/2 frames.
+#[tokio::test]
+async fn the_node_port_reads_little_from_anyone_but_a_node() {
+    let ours = Authority::new("ours");
+    let server = ours.node(tempdir().unwrap().path(), &[HOST]);
+    for (holder, is_read) in [(Holder::Node, true), (Holder::Client, false)] {
+        let client = client_config(issued(&ours, holder, &[HOST]).path()).unwrap();
+        let (here, there) = ends_at(Port::Nodes, &server, client).await;
+        let (mut here, mut there) = (here.unwrap(), there.unwrap());
+        let mut bytes = vec![0; 3 * MAX_INTRUDER_BYTES];
+        there.write_all(&bytes).await.unwrap();
+        there.flush().await.unwrap();
+        assert_eq!(here.read_exact(&mut bytes).await.is_ok(), is_read, "{holder:?}");
+    }
 }
 
 #[test]
@@ -187,9 +219,17 @@ fn signed_node(signer: &OwnAuthority, shown: &OwnAuthority, lifetime: Duration) 
 
 /// Returns the server's and the client's end of a connection.
 async fn ends(server: &Tls, client: ClientConfig) -> (io::Result<Stream>, io::Result<Stream>) {
+    ends_at(Port::Clients, server, client).await
+}
+
+async fn ends_at(
+    port: Port,
+    server: &Tls,
+    client: ClientConfig,
+) -> (io::Result<Stream>, io::Result<Stream>) {
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let accepted = server.accept(listener.accept().await.unwrap().0, Port::Clients);
+    let accepted = server.accept(listener.accept().await.unwrap().0, port);
     tokio::join!(accepted, Stream::connect(Arc::new(client), socket, "127.0.0.1:1"))
 }
 

@@ -59,3 +59,26 @@ async fn an_evicted_connection_stops_before_the_next_request() {
     let length = socket.read(&mut buffer).await.unwrap();
     assert_eq!(&buffer[..length], b"end of body GET / ");
 }
+
+/// Regression: 120,000 blank lines were parsed again for each further one.
+#[actix_web::test]
+async fn a_dripping_head_is_read_less_and_less_often() {
+    let (mut client, mut socket) = connect("").await;
+    client.set_nodelay(true).unwrap();
+    let drip = async {
+        for _ in 0..100 {
+            client.write_all(b"\n").await.unwrap();
+            sleep(Duration::from_millis(2)).await;
+        }
+        client.shutdown().await.unwrap();
+    };
+    let count_reads = async {
+        let mut reads = 0;
+        while socket.read(&mut [0; 4096]).await.unwrap() > 0 {
+            reads += 1;
+        }
+        reads
+    };
+    let ((), reads) = tokio::join!(drip, count_reads);
+    assert!(reads < 25, "{reads} reads");
+}

@@ -94,12 +94,12 @@ fn a_join_token_admits_one_node_however_often_it_asks() {
 #[test]
 fn a_join_token_must_be_known_and_current() {
     let mut pd = Bench::with_authority();
-    assert!(pd.certified(enrol("other", "a", 50)).contains("unknown or has expired"));
+    assert!(pd.certified(enrol("other", "a", 50)).contains("unknown, has expired"));
     pd.access(AccessRequest::RevokeJoinTokens).unwrap();
-    assert!(pd.certified(enrol("t", "a", 50)).contains("unknown or has expired"));
+    assert!(pd.certified(enrol("t", "a", 50)).contains("unknown, has expired"));
     pd.access(add_token("u")).unwrap();
     pd.unix.0 += 60_000;
-    assert!(pd.certified(enrol("u", "a", 50)).contains("unknown or has expired"));
+    assert!(pd.certified(enrol("u", "a", 50)).contains("unknown, has expired"));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn only_a_newer_authority_replaces_the_stored_one() {
 fn join_tokens_do_not_outlast_their_authority() {
     let mut pd = Bench::with_authority();
     pd.access(authority("newer", 2)).unwrap();
-    assert!(pd.successor().certified(enrol("t", "a", 50)).contains("unknown or has expired"));
+    assert!(pd.successor().certified(enrol("t", "a", 50)).contains("unknown, has expired"));
 }
 
 #[test]
