@@ -32,18 +32,26 @@ BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
 # Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
-CRATES := types config storage actors pd-actor http-api server tests bench
+CRATES := types config storage actors pd-actor http-api server tests real bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
-UNIT := cargo test --locked $(UNOPTIMISED) --config profile.dev.package.clap_builder.debug-assertions=true
-# Tests spend little time in these crates, and optimising for size halves their build. The one short benchmark needs no optimising.
+CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
+UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
+# Tests spend little time in these crates, and optimising for size halves their build.
 SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
-INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) --config profile.dev.package.troupe-bench.opt-level=0
+# The clients of the real crashes and of the one short benchmark need no optimising.
+CLIENTS := $(foreach crate,real bench,--config profile.dev.package.troupe-$(crate).opt-level=0)
+INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
+# These two have no library to test. Between them they use every dependency, which keeps its features.
+SAME_FEATURES := --package troupe-simulated --package troupe-bench
+# Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
+unit_of = cargo test --locked $(SMALL) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
+	$(foreach setting,opt-level=0 codegen-units=256 debug=false,--config profile.dev.package.troupe-$(crate).$(setting)))
 UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-foreground test-background test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -65,7 +73,8 @@ test: setup fmt-check ## check formatting, then run clippy, all tests and all sc
 # wait for the builds in the background.
 test-foreground:
 	"$(TROUPE)" scenario run all
-	$(MAKE) unit
+	$(MAKE) test-unit
+	$(INTEGRATION) --doc
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
 # The simulator is built first, so that it can use the cores that the other builds leave idle.
@@ -74,7 +83,20 @@ test-background:
 	@.ci/beside test-builds test-simulated
 
 test-builds: lint
-	$(UNIT) $(UNIT_TESTS) --no-run
+	$(MAKE) test-unit ARGS=--no-run
+
+# Runs the same tests as `unit`, but builds no library again. Crates on one line do not depend on each other.
+test-unit:
+	$(call unit_of,golden) $(ARGS)
+	$(call unit_of,types) $(ARGS)
+	$(call unit_of,config tidy) $(ARGS)
+	$(call unit_of,storage) $(ARGS)
+	$(call unit_of,actors) $(ARGS)
+	$(call unit_of,pd-actor) $(MUTANTS) $(ARGS)
+	$(call unit_of,http-api) $(MUTANTS) $(ARGS)
+	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS) $(ARGS)
+	$(call unit_of,tests) $(MUTANTS) $(ARGS)
+	$(call unit_of,real) $(MUTANTS) $(ARGS)
 
 # Together, because a few long tests at the end of `simulated` would leave a core idle.
 test-simulated:
@@ -96,8 +118,7 @@ lint:
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
 	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
-	@# The other two have no library to test. Between them they use every dependency, which keeps its features.
-	$(UNIT) --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) --package troupe-simulated --package troupe-bench --lib -- $(ARGS)
+	$(UNIT) --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) $(SAME_FEATURES) --lib -- $(ARGS)
 else
 	$(UNIT) $(UNIT_TESTS) -- $(ARGS)
 	$(UNIT) --workspace --doc -- $(ARGS)

@@ -18,7 +18,7 @@ leads() {
 }
 
 step "a node joins whose disk can be slowed down"
-cc -shared -fPIC -O1 -o "$LIBRARY" "$(dirname "$0")/../tests/src/nemesis/faulty_disk.c" -ldl
+cc -shared -fPIC -O1 -o "$LIBRARY" "$(dirname "$0")/../tests/real/src/nemesis/faulty_disk.c" -ldl
 head -c 64 /dev/zero >"$CONTROL"
 LD_PRELOAD=$LIBRARY NEMESIS_CONTROL=$CONTROL NEMESIS_DATA=/node-4/ join_node
 ctl config set schedule.cooldown=2s

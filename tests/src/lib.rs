@@ -1,10 +1,7 @@
-//! Shared code for the test suites in `tests/tests/` and `tests/simulated/`.
+//! The simulator, and the models, workloads and checkers that the test suites share.
 pub mod leases;
-pub mod nemesis;
 pub mod placement;
-pub mod replace;
 pub mod sim;
-pub mod tidy;
 pub mod workload;
 
 /// Uses the server's allocator, because simulated clusters allocate heavily.

@@ -29,7 +29,7 @@ export class Cluster {
   /** Starts three nodes with these arguments for `troupe demo`. The disk of node 2 can be slowed down. */
   async start(...args) {
     const [library, description] = ["faulty_disk.so", "nodes.json"].map((name) => path.join(this.#folder, name));
-    execFileSync("cc", ["-shared", "-fPIC", "-O1", "-o", library, path.join(process.env.TROUPE_ROOT, "tests/src/nemesis/faulty_disk.c"), "-ldl"]);
+    execFileSync("cc", ["-shared", "-fPIC", "-O1", "-o", library, path.join(process.env.TROUPE_ROOT, "tests/real/src/nemesis/faulty_disk.c"), "-ldl"]);
     fs.writeFileSync(this.#control, Buffer.alloc(64));
     const env = { ...process.env, LD_PRELOAD: library, NEMESIS_CONTROL: this.#control, NEMESIS_DATA: "/node-2/" };
     const options = ["--processes", "--keep", path.join(this.#folder, "data"), "--control-file", description, "--set", "log.level=info"];

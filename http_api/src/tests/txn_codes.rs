@@ -1,5 +1,5 @@
 //! Transaction errors that need outside interference: other transactions, readers, lost replies or
-//! safe points. `tests/src/tidy/codes.rs` lists which test triggers each code.
+//! safe points. `tests/tidy/src/codes.rs` lists which test triggers each code.
 use super::fake::{CommandHook, Fake, TestResponse, app, gateway, request, send};
 use futures::join;
 use serde_json::{Value, json};

@@ -1,0 +1,92 @@
+//! Rules for `Cargo.toml` and the output of `cargo metadata`.
+use super::Finding;
+use serde_json::Value;
+
+/// Crates from lowest to highest. Each may depend only on earlier ones.
+const LAYERS: [&str; 14] = [
+    "troupe-golden",
+    "troupe-types",
+    "troupe-tidy",
+    "troupe-config",
+    "troupe-storage",
+    "troupe-actors",
+    "troupe-pd-actor",
+    "troupe-http-api",
+    "troupe-grpc-api",
+    "troupe-server",
+    "troupe-bench",
+    "troupe-tests",
+    "troupe-real",
+    "troupe-simulated",
+];
+
+/// Crates that must not depend on an async runtime or the actor library.
+const RUNTIME_FREE: [&str; 3] = ["troupe-types", "troupe-config", "troupe-storage"];
+
+/// Dependencies forbidden in [`RUNTIME_FREE`] crates.
+const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];
+
+fn finding(package: &str, problem: String) -> Finding {
+    Finding { path: format!("{package}/Cargo.toml"), line: 0, problem }
+}
+
+/// Reports dependencies that violate the layering.
+#[must_use]
+pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (package, dependency) in dependencies(metadata) {
+        let from = LAYERS.iter().position(|name| *name == package);
+        let to = LAYERS.iter().position(|name| *name == dependency);
+        match (from, to) {
+            (None, _) => findings.push(finding(&package, "this crate has no layer".to_owned())),
+            (Some(from), Some(to)) if to >= from => {
+                findings.push(finding(&package, format!("may not depend on {dependency}")));
+            }
+            (Some(_), Some(_) | None) => {}
+        }
+    }
+    findings
+}
+
+/// Reports low-level crates that depend on a runtime.
+#[must_use]
+pub fn runtime_below_actors(metadata: &Value) -> Vec<Finding> {
+    let pairs = dependencies(metadata).into_iter();
+    pairs
+        .filter(|(package, _)| RUNTIME_FREE.contains(&package.as_str()))
+        .filter(|(_, dependency)| RUNTIMES.contains(&dependency.as_str()))
+        .map(|(package, dependency)| finding(&package, format!("may not depend on {dependency}")))
+        .collect()
+}
+
+/// Returns all (package, dependency) pairs in the workspace.
+fn dependencies(metadata: &Value) -> Vec<(String, String)> {
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let name = |value: &Value| value["name"].as_str().unwrap_or_default().to_owned();
+    list(&metadata["packages"])
+        .iter()
+        .flat_map(|package| {
+            let from = name(package);
+            let targets = list(&package["dependencies"]);
+            targets.iter().map(|to| (from.clone(), name(to))).collect::<Vec<_>>()
+        })
+        .collect()
+}
+
+/// Reports profiles that do not unwind. Supervision relies on catching panics.
+#[must_use]
+pub fn profiles_that_abort(manifest: &toml::Table) -> Vec<Finding> {
+    let profile = |name: &str| manifest.get("profile").and_then(|all| all.get(name));
+    ["dev", "release"]
+        .into_iter()
+        .filter(|name| {
+            let panic = profile(name).and_then(|profile| profile.get("panic"));
+            panic.and_then(toml::Value::as_str) != Some("unwind")
+        })
+        .map(|name| Finding {
+            path: "Cargo.toml".to_owned(),
+            line: 0,
+            problem: format!("profile.{name} needs `panic = \"unwind\"`"),
+        })
+        .collect()
+}
