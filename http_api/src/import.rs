@@ -363,7 +363,7 @@ impl Import {
     /// batch is written, across any retries.
     fn reserve_for_batch(&self, bytes: usize) -> Arc<MemoryShare> {
         self.lines.body.keep(self.lines.buffer.len());
-        let memory = self.call.service().memory().share();
+        let memory = self.call.context.memory.sibling();
         memory.hold(bytes as u64);
         memory
     }

@@ -184,6 +184,19 @@ impl MemoryShare {
         let _ = self.user.set(total);
     }
 
+    /// Creates an empty share of the same limit, for the same user.
+    #[must_use]
+    pub fn sibling(&self) -> Arc<Self> {
+        let share = self.limit.share();
+        self.user.get().inspect(|total| share.count_towards(Arc::clone(total)));
+        share
+    }
+
+    /// Returns whether the share belongs to a user with limits.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.user.get().is_some()
+    }
+
     /// Returns whether the user's other requests leave room for this one to grow to `bytes`.
     fn is_fair(&self, bytes: u64) -> bool {
         let own = self.bytes();
@@ -211,6 +224,11 @@ impl MemoryShare {
     /// Fails if the new size does not fit, leaving the share unchanged.
     pub fn resize(&self, bytes: u64) -> Result<(), String> {
         self.check_fair(bytes)?;
+        self.evict_for(bytes)
+    }
+
+    /// Sets the size to `bytes`, disconnecting slow clients until that fits.
+    fn evict_for(&self, bytes: u64) -> Result<(), String> {
         while !self.set(bytes, self.limit.max) {
             if !self.limit.make_room.get().is_some_and(|make_room| make_room()) {
                 return Err(self.limit.full());
@@ -238,7 +256,7 @@ impl MemoryShare {
 
     /// Sets the size to `bytes` even if it exceeds the limit, for data that is already in memory.
     pub fn hold(&self, bytes: u64) {
-        if self.resize(bytes).is_err() {
+        if self.evict_for(bytes).is_err() {
             self.set(bytes, u64::MAX);
         }
     }
@@ -256,6 +274,10 @@ impl MemoryShare {
     ) -> Result<(), String> {
         if self.bytes() > MAX_WAITER_BYTES {
             return self.grow(bytes);
+        }
+        // Not in the queue, where it would hold up other users.
+        while !self.is_fair(bytes) && env.now() < deadline {
+            env.spawner.sleep(POLL_INTERVAL).await;
         }
         let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_wait());
         let room = env.within(deadline, self.room(bytes, env)).await;

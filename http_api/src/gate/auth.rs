@@ -84,7 +84,7 @@ pub(super) fn throttle(
     let connection = request.conn_data::<Arc<Connection>>();
     if matches!(credential, Credential::NotRequired) {
         // A proxy may have used this connection for a request with a token.
-        connection.map_or(Ok(()), |connection| connection.seat(None))?;
+        connection.map_or(Ok(()), |connection| connection.admit(None))?;
         return Ok(None);
     }
     let address = connection.and_then(|connection| connection.client());
@@ -117,8 +117,11 @@ pub(super) fn throttle(
     if before != tag {
         audit::sign_in(state, request, (id, credential));
     }
-    connection.map_or(Ok(()), |connection| connection.seat(account.as_ref()))?;
-    account.as_ref().map_or(Ok(()), |account| account.admit(state.parts.env.now()))?;
+    match (connection, &account) {
+        (Some(connection), _) => connection.admit(account.as_ref())?,
+        (None, Some(account)) => account.admit(state.parts.env.now())?,
+        (None, None) => {}
+    }
     Ok(account)
 }
 

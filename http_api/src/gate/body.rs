@@ -297,7 +297,7 @@ impl FromRequest for BodyStream {
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         // The body is read while the response is sent, so it needs its own share, as does each
         // batch being written.
-        let memory = state_of(request).admission.memory.share();
+        let memory = context_of(request).memory.sibling();
         std::future::ready(Ok(Self(PacedBody::new(request, payload, memory))))
     }
 }

@@ -73,25 +73,29 @@ pub struct Connection {
     uncharged: AtomicU64,
     /// Whether the latest request came from a stranger, or from a user with limits.
     is_limited: AtomicBool,
+    /// Whether the latest request was over a limit. Its bytes are not charged, or a client that keeps
+    /// sending would never get out of debt.
+    is_throttled: AtomicBool,
     /// A number for the latest valid credential that it has carried; 0 before the first.
     credential: AtomicU64,
 }
 
 impl Connection {
-    /// Makes `account` the connection's user.
-    pub(super) fn seat(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
+    /// Makes `account` the connection's user, and counts a request against its limits.
+    pub(super) fn admit(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
         self.is_limited.store(account.is_some_and(|it| it.is_limited()), Ordering::Relaxed);
+        let bytes = self.uncharged.swap(0, Ordering::Relaxed);
         let mut seat = self.seat.lock();
         let is_new = seat.as_ref().map(|it| Arc::as_ptr(it.account())) != account.map(Arc::as_ptr);
         if is_new {
             *seat = None;
             *seat = account.map(Seat::take).transpose()?;
         }
-        let bytes = self.uncharged.swap(0, Ordering::Relaxed);
-        if let Some(account) = account {
-            account.charge_bytes(bytes, self.env.now());
-        }
-        Ok(())
+        let Some(account) = account else { return Ok(()) };
+        let now = self.env.now();
+        let admitted = account.admit(now).inspect(|()| account.charge_bytes(bytes, now));
+        self.is_throttled.store(admitted.is_err(), Ordering::Relaxed);
+        admitted
     }
 
     /// Moves the connection to a newer version of its user, even if that has no seat left.
@@ -125,7 +129,9 @@ impl Connection {
 
     /// Charges bytes to the connection's user.
     pub(super) fn charge(&self, bytes: usize) {
-        if let Some(seat) = &*self.seat.lock() {
+        if let Some(seat) = &*self.seat.lock()
+            && !self.is_throttled.load(Ordering::Relaxed)
+        {
             seat.account().charge_bytes(bytes as u64, self.env.now());
         }
     }
@@ -322,6 +328,7 @@ impl Connections {
             seat: Mutex::default(),
             uncharged: AtomicU64::new(0),
             is_limited: AtomicBool::new(false),
+            is_throttled: AtomicBool::new(false),
             credential: AtomicU64::new(0),
         });
         places.note(now, &connection);

@@ -31,6 +31,8 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 const SHORT_READ_BYTES: usize = 8 << 10;
 const FREE_SHORT_READS: u32 = 8;
 const MAX_PAUSE_MS: u64 = 1000;
+/// actix rejects a longer head, so more input than this is a body that is being discarded.
+const MAX_HEAD_BYTES: usize = 128 << 10;
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
@@ -45,8 +47,9 @@ pub struct Socket {
     has_responded: bool,
     /// Runs once the node has stopped reading.
     last_chance: Option<Pin<Box<Sleep>>>,
-    /// Counted since the last response.
+    /// Counted since the last response, like `input_bytes`.
     short_reads: u32,
+    input_bytes: usize,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -62,6 +65,7 @@ impl Socket {
             has_responded: false,
             last_chance: None,
             short_reads: 0,
+            input_bytes: 0,
             pause: None,
         }
     }
@@ -69,8 +73,9 @@ impl Socket {
     fn note_read(&mut self, bytes: usize) {
         self.connection.charge_input(bytes);
         self.pause = None;
-        if (1..SHORT_READ_BYTES).contains(&bytes) {
-            self.short_reads = self.short_reads.saturating_add(1);
+        self.input_bytes += bytes;
+        if (1..SHORT_READ_BYTES).contains(&bytes) && self.input_bytes <= MAX_HEAD_BYTES {
+            self.short_reads += 1;
             if self.short_reads > FREE_SHORT_READS && self.connection.is_idle() {
                 let ms = 2_u64.saturating_pow(self.short_reads - FREE_SHORT_READS);
                 self.pause = Some(Box::pin(sleep(Duration::from_millis(ms.min(MAX_PAUSE_MS)))));
@@ -128,10 +133,12 @@ impl AsyncRead for Socket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.connection.has_discarded_enough() {
+        if this.held_back.is_empty() && this.connection.has_discarded_enough() {
             let timer = this.last_chance.get_or_insert_with(|| Box::pin(sleep(LAST_CHANCE)));
             return timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into()));
         }
+        // One large read can exceed the allowance before its request is admitted.
+        this.last_chance = None;
         if std::mem::take(&mut this.is_flushed) && this.connection.needs_input() {
             this.renew_credit();
         }
@@ -170,7 +177,7 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
-        self.short_reads = 0;
+        (self.short_reads, self.input_bytes) = (0, 0);
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.connection.charge(written);
         Poll::Ready(Ok(written))

@@ -1,14 +1,15 @@
 //! The limits of users over real sockets, and the events that reach the audit log.
 use super::access::{Gateway, on, text};
 use super::connections::{Client, server_over_fake, until};
-use super::fake::parts;
+use super::fake::{gateway_with_sessions, parts};
 use crate::gate::auth;
 use crate::server::HttpServer;
 use crate::state::HttpState;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::sync::{Arc, Mutex};
-use troupe_actors::client::access::{Caller, Credential, Seat};
+use troupe_actors::client::access::{Account, Caller, Credential, Seat};
+use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
 use troupe_actors::transport::tls::secrets;
@@ -21,6 +22,20 @@ async fn limited(limits: Value) -> (HttpServer, String) {
     role["limits"] = limits;
     let token = Gateway::of(server.state().clone()).await.user("ann", role).await;
     (server, token)
+}
+
+fn account_of(state: &HttpState, token: &str) -> Arc<Account> {
+    let credential = Credential::Token(secrets::digest(token.as_bytes()));
+    let Ok(Caller::User(account)) = auth::caller(state, &credential) else { panic!("no user") };
+    account
+}
+
+/// Returns a request of this user that holds a third of the node's memory.
+fn hold_a_third(state: &HttpState, token: &str) -> Arc<MemoryShare> {
+    let request = state.admission.admit().unwrap();
+    account_of(state, token).charge_memory(&request);
+    request.resize(state.parts.config.limits.in_flight_bytes.bytes() / 3).unwrap();
+    request
 }
 
 fn put(client: &mut Client, token: &str, bytes: usize) -> String {
@@ -115,16 +130,52 @@ async fn an_unread_chunked_body_closes_the_connection_even_on_success() {
 async fn a_user_with_limits_cannot_take_all_memory() {
     let (server, ann) = limited(json!({ "requests_per_second": 100 })).await;
     let (state, mut client) = (server.state(), Client::connect(&server));
-    let credential = Credential::Token(secrets::digest(ann.as_bytes()));
-    let Ok(Caller::User(account)) = auth::caller(state, &credential) else { panic!("ann") };
-    let other_request = state.admission.admit().unwrap();
-    account.charge_memory(&other_request);
-    other_request.resize(state.parts.config.limits.in_flight_bytes.bytes() / 3).unwrap();
+    let other_request = hold_a_third(state, &ann);
     assert!(put(&mut client, &ann, 100).starts_with("HTTP/1.1 200"));
     assert!(put(&mut client, &ann, 100_000).starts_with("HTTP/1.1 503"));
     assert!(put(&mut Client::connect(&server), "", 100_000).starts_with("HTTP/1.1 200"));
     drop(other_request);
     assert!(put(&mut Client::connect(&server), &ann, 100_000).starts_with("HTTP/1.1 200"));
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn imports_and_transactions_count_towards_a_users_memory() {
+    let state = gateway_with_sessions(Config::default()).0;
+    let (gateway, mut role) = (Gateway::of(state.clone()).await, on("", "write"));
+    role["limits"] = json!({ "connections": 100 });
+    let ann = gateway.user("ann", role).await;
+    gateway.ok(&ann, "PUT /v1/kv/keys/a", "x".repeat(10_000)).await;
+    let id = text(&gateway.ok(&ann, "POST /v1/txns", "{}").await["txn"]);
+    let gets = vec![json!({ "get": { "key": "a" } }); 100];
+    let requests = [
+        ("POST /v1/txn".to_owned(), json!({ "then": gets })),
+        (format!("POST /v1/txns/{id}/ops"), json!({ "ops": gets })),
+        ("POST /v1/kv/import".to_owned(), json!({ "key": "b", "value": "1" })),
+    ];
+    tokio::time::pause();
+    let other_request = hold_a_third(&state, &ann);
+    for (line, body) in &requests {
+        assert_eq!(gateway.send(&ann, line, body).await.code(), "SERVER_BUSY", "{line}");
+    }
+    drop(other_request);
+    for (line, body) in &requests {
+        assert_eq!(gateway.send(&ann, line, body).await.status, 200, "{line}");
+    }
+}
+
+/// Regression: a client that went on sending after a refusal was never served again.
+#[actix_web::test]
+async fn a_throttled_request_adds_no_debt() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 500 })).await;
+    let (mut client, account) = (Client::connect(&server), account_of(server.state(), &ann));
+    let now = server.state().parts.env.now();
+    account.charge_bytes(50_000, now);
+    let debt = account.pause(now);
+    for _ in 0..2 {
+        assert!(put(&mut client, &ann, 0).starts_with("HTTP/1.1 429"));
+    }
+    assert_eq!(account.pause(now), debt);
     server.stop(false).await;
 }
 
@@ -177,10 +228,7 @@ async fn a_new_limit_applies_to_an_import_in_progress() {
         .await;
     let is_limited = (0..500).any(|_| {
         client.0.write_all(line.as_bytes()).unwrap();
-        let credential = Credential::Token(secrets::digest(ann.as_bytes()));
-        let Ok(Caller::User(account)) = auth::caller(server.state(), &credential) else {
-            panic!("ann")
-        };
+        let account = account_of(server.state(), &ann);
         std::thread::sleep(std::time::Duration::from_millis(10));
         !account.pause(server.state().parts.env.now()).is_zero()
     });
@@ -216,10 +264,7 @@ async fn a_new_limit_applies_to_an_open_stream() {
     client.read_until("data: {");
     let user = json!({ "roles": ["ann"], "limits": { "connections": 1 } });
     gateway.ok("", "PUT /v1/auth/users/ann", user).await;
-    let credential = Credential::Token(secrets::digest(ann.as_bytes()));
-    let Ok(Caller::User(account)) = auth::caller(server.state(), &credential) else {
-        panic!("ann")
-    };
+    let account = account_of(server.state(), &ann);
     until("the stream has taken the seat", || Seat::take(&account).is_err()).await;
     server.stop(false).await;
 }

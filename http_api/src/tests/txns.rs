@@ -1,9 +1,13 @@
 //! Interactive transactions, end to end.
 use super::fake::{app, gateway_with_sessions, request, send};
 use super::txn_codes::put_of;
+use crate::gate::answer;
+use crate::gate::call::Call;
+use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use troupe_actors::client::access::Credential;
 use troupe_config::Config;
 use troupe_types::key::txn_key;
 use troupe_types::request::RegionReply;
@@ -254,12 +258,29 @@ async fn open_transactions_share_a_limit_in_bytes() {
 #[actix_web::test]
 async fn step_results_are_returned_even_when_memory_is_short() {
     let (state, _fake) = gateway_with_sessions(Config::default());
+    let others = state.admission.memory.share();
+    others.hold(state.parts.config.limits.in_flight_bytes.bytes());
+    let operation = crate::routes::find("/v1/txns/{id}/ops", &Method::POST).unwrap();
+    let (state, timeout) = (state.into(), Duration::from_secs(1));
+    let mut call =
+        Call::internal(&state, Credential::NotRequired, (operation, ""), timeout).unwrap();
+    call.writes = operation.writes;
+    let results = bytes::Bytes::from(vec![0; 100 << 10]);
+    answer::make(&call, results, Ok).await.unwrap();
+}
+
+#[actix_web::test]
+async fn steps_are_undone_if_there_is_no_memory_for_their_results() {
+    let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({}));
     let value = "v".repeat(100 << 10);
     ops!(app, path, json!([{"put": {"key": "a", "value": value}}]));
     let others = state.admission.memory.share();
     others.hold(state.parts.config.limits.in_flight_bytes.bytes());
+    let refused = ops!(app, path, json!([{"get": {"key": "a"}}, {"delete": {"key": "a"}}]));
+    assert_eq!(refused.code(), "SERVER_BUSY");
+    drop(others);
     let done = ops!(app, path, json!([{"get": {"key": "a"}}]));
     assert_eq!(done.json()["results"][0]["value"], value);
 }

@@ -68,7 +68,8 @@ impl SessionGateway {
     }
 
     /// Sends `request` to the owner. A remote owner may return large results only once this node has
-    /// reserved memory for them; until then, it undoes the steps and reports the size needed.
+    /// reserved memory for them; until then, it undoes the steps and reports the size needed. So does
+    /// a local one for a user with limits, because it does not know whose memory to charge.
     async fn send_with_reservation(
         &self,
         mut request: SessionRequest,
@@ -76,7 +77,7 @@ impl SessionGateway {
     ) -> (SessionRequest, Result<SessionReply, ServiceError>) {
         let before = options.memory.bytes();
         if let SessionRequest::Ops { id, ops } = &mut request
-            && !self.client.local.has_store(id.store)
+            && (!self.client.local.has_store(id.store) || options.memory.is_limited())
         {
             let (id, ops, max_bytes) = (*id, std::mem::take(ops), SMALL_READ);
             request = SessionRequest::OpsWithin { id, ops, max_bytes };
@@ -157,7 +158,7 @@ impl SessionGateway {
             let is_write = !request.is_repeatable();
             // A local owner takes over the request's memory accounting.
             let held = options.memory.bytes();
-            if self.client.local.has_store(owner) {
+            if self.client.local.has_store(owner) && !options.memory.is_limited() {
                 options.memory.hold(0);
             }
             let failure = match self.client.send_to_store(sent, is_write, options).await {

@@ -93,10 +93,11 @@ async fn the_node_port_reads_little_from_anyone_but_a_node() {
         let client = client_config(issued(&ours, holder, &[HOST]).path()).unwrap();
         let (here, there) = ends_at(Port::Nodes, &server, client).await;
         let (mut here, mut there) = (here.unwrap(), there.unwrap());
-        let mut bytes = vec![0; 3 * MAX_INTRUDER_BYTES];
+        let mut bytes = vec![0; MAX_INTRUDER_BYTES + 1];
         there.write_all(&bytes).await.unwrap();
         there.flush().await.unwrap();
-        assert_eq!(here.read_exact(&mut bytes).await.is_ok(), is_read, "{holder:?}");
+        here.read_exact(&mut bytes[..MAX_INTRUDER_BYTES]).await.unwrap();
+        assert_eq!(here.read_u8().await.is_ok(), is_read, "{holder:?}");
     }
 }
 

@@ -82,3 +82,26 @@ async fn a_dripping_head_is_read_less_and_less_often() {
     let ((), reads) = tokio::join!(drip, count_reads);
     assert!(reads < 25, "{reads} reads");
 }
+
+#[actix_web::test]
+async fn a_discarded_body_is_read_without_pauses() {
+    let (_client, mut socket) = connect("").await;
+    socket.note_read(MAX_HEAD_BYTES);
+    (0..100).for_each(|_| socket.note_read(1400));
+    assert!(socket.pause.is_none());
+}
+
+/// Regression: the second such request of a user with limits found its time already up.
+#[actix_web::test]
+async fn a_large_first_read_does_not_count_against_later_requests() {
+    let (_client, mut socket) = connect("").await;
+    tokio::time::pause();
+    for _ in 0..2 {
+        socket.connection.leave_seat();
+        socket.connection.charge_input(1 << 20);
+        assert!(socket.read(&mut [0]).now_or_never().is_none());
+        socket.connection.admit(None).unwrap();
+        assert!(socket.read(&mut [0]).now_or_never().is_none());
+        sleep(2 * LAST_CHANCE).await;
+    }
+}

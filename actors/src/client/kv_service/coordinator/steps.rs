@@ -94,6 +94,11 @@ impl Coordinator {
             let error = TxnError::ReplyTooLong { bytes };
             return Err(ServiceError::from(error));
         }
+        if bytes > txn.bytes_read {
+            // A row that several steps return was read only once, but the response repeats it.
+            txn.bytes_read = bytes;
+            txn.reserve_memory(options)?;
+        }
         Ok(results)
     }
 

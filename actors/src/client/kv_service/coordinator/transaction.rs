@@ -220,7 +220,8 @@ impl Transaction {
     }
 
     fn resize_share(&self) -> Result<(), String> {
-        let bytes = self.buffer.bytes() + self.reads.bytes() + self.may_be_locked.bytes();
+        // The buffer normally holds the locked keys too.
+        let bytes = self.buffer.bytes().max(self.may_be_locked.bytes()) + self.reads.bytes();
         self.share.as_ref().map_or(Ok(()), |share| share.resize(bytes as u64))
     }
 }
