@@ -85,13 +85,12 @@ test-background:
 test-builds: lint
 	$(MAKE) test-unit ARGS=--no-run
 
-# Runs the same tests as `unit`, but builds no library again. Crates on one line do not depend on each other.
+# Runs the same tests as `unit`, but reuses most libraries. Its third line checks the build without mutants.
 test-unit:
 	$(call unit_of,golden) $(ARGS)
 	$(call unit_of,types) $(ARGS)
 	$(call unit_of,config tidy) $(ARGS)
-	$(call unit_of,storage) $(ARGS)
-	$(call unit_of,actors) $(ARGS)
+	$(call unit_of,storage actors) $(ARGS)
 	$(call unit_of,pd-actor) $(MUTANTS) $(ARGS)
 	$(call unit_of,http-api) $(MUTANTS) $(ARGS)
 	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS) $(ARGS)

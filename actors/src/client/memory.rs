@@ -3,7 +3,7 @@
 //! Each request has one share, which counts the memory it currently holds: its body, the rows it
 //! reads and its response. A share of up to [`SMALL`] bytes always fits, so large requests cannot
 //! starve small ones. Open transactions are long-lived, so they use [`MemoryLimit::strict`].
-//! The requests of a user with limits may together hold a quarter of the budget, plus one request.
+//! The requests of a user with limits may together hold about a quarter of the budget.
 //!
 //! # Waiting
 //! A request may wait for memory while holding some. Waiters cannot deadlock: a waiter is rejected
@@ -265,7 +265,8 @@ impl MemoryShare {
     /// already large does not wait, because other requests may be waiting for its memory.
     ///
     /// # Errors
-    /// Fails if the memory is not available in time, or is held by other waiters.
+    /// Fails if the memory is not available in time, or is held by other waiters. Fails at once if the
+    /// user holds too much, because a waiting request keeps its connection.
     pub async fn wait_for(
         self: &Arc<Self>,
         bytes: u64,
@@ -274,10 +275,6 @@ impl MemoryShare {
     ) -> Result<(), String> {
         if self.bytes() > MAX_WAITER_BYTES {
             return self.grow(bytes);
-        }
-        // Not in the queue, where it would hold up other users.
-        while !self.is_fair(bytes) && env.now() < deadline {
-            env.spawner.sleep(POLL_INTERVAL).await;
         }
         let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_wait());
         let room = env.within(deadline, self.room(bytes, env)).await;

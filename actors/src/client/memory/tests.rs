@@ -101,3 +101,16 @@ async fn memory_waiters_do_not_deadlock() {
     let ended = futures::future::join_all(waits).await;
     assert_eq!(ended.iter().filter(|end| end.is_err()).count(), 1, "{ended:?}");
 }
+
+/// Regression: such requests waited out their deadline, and so could take every connection.
+#[actix::test]
+async fn a_user_who_holds_too_much_does_not_wait() {
+    let (limit, env) = (MemoryLimit::new(MAX, "limits.some"), real_env(CellOptions::default(), 16));
+    let first = limit.request();
+    first.count_towards(Arc::default());
+    first.resize(MAX / 2).unwrap();
+    let (second, deadline) = (first.sibling(), env.now().after(Duration::from_secs(60)));
+    let refused = futures::FutureExt::now_or_never(second.wait_for(2 * SMALL, &env, deadline));
+    assert!(refused.unwrap().unwrap_err().starts_with("this user's requests hold a quarter"));
+    limit.request().resize(MAX / 2).expect("others may use the rest");
+}
