@@ -42,7 +42,7 @@ SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.tr
 # The clients of the real crashes and of the one short benchmark need no optimising.
 CLIENTS := $(foreach crate,real bench,--config profile.dev.package.troupe-$(crate).opt-level=0)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
-# These two have no library to test. Between them they use every dependency, which keeps its features.
+# Selecting these two packages keeps every dependency's features unchanged, and adds no library tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
 # Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
 unit_of = cargo test --locked $(SMALL) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
@@ -85,7 +85,8 @@ test-background:
 test-builds: lint
 	$(MAKE) test-unit ARGS=--no-run
 
-# Runs the same tests as `unit`, but reuses most libraries. Its third line checks the build without mutants.
+# Runs the same tests as `unit`, but reuses the libraries of INTEGRATION, which takes one call for each layer.
+# `storage` and `actors` are tested without mutants. Add new crates here.
 test-unit:
 	$(call unit_of,golden) $(ARGS)
 	$(call unit_of,types) $(ARGS)
