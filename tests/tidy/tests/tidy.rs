@@ -90,6 +90,23 @@ fn make_test_runs_every_test_binary() {
 }
 
 #[test]
+fn make_test_runs_the_unit_tests_of_every_crate() {
+    let makefile = std::fs::read_to_string(root().join("Makefile")).expect("a Makefile");
+    let lists = makefile.lines().filter_map(|line| line.strip_prefix("\t$(call unit_of,"));
+    let lists = lists.filter_map(|rest| rest.split(')').next());
+    let listed: Vec<_> = lists.flat_map(str::split_whitespace).collect();
+    for package in metadata()["packages"].as_array().expect("a list") {
+        let name = package["name"].as_str().expect("a name").trim_start_matches("troupe-");
+        let targets = package["targets"].as_array().expect("a list");
+        let has_unit_tests = targets.iter().any(|it| it["test"] == true && it["kind"][0] != "test");
+        assert!(
+            !has_unit_tests || listed.contains(&name),
+            "add {name} to `test-unit` in the Makefile"
+        );
+    }
+}
+
+#[test]
 fn every_profile_unwinds() {
     let text = std::fs::read_to_string(root().join("Cargo.toml")).expect("the workspace manifest");
     let table = text.parse().expect("the manifest is TOML");
