@@ -42,10 +42,10 @@ SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.tr
 # The clients of the real crashes and of the one short benchmark need no optimising.
 CLIENTS := $(foreach crate,real bench,--config profile.dev.package.troupe-$(crate).opt-level=0)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
-# Selecting these two packages keeps every dependency's features unchanged, and adds no library tests.
+# With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
 # Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
-unit_of = cargo test --locked $(SMALL) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
+unit_of = cargo test --locked $(NO_RUN) $(SMALL) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
 	$(foreach setting,opt-level=0 codegen-units=256 debug=false,--config profile.dev.package.troupe-$(crate).$(setting)))
 UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
@@ -83,20 +83,20 @@ test-background:
 	@.ci/beside test-builds test-simulated
 
 test-builds: lint
-	$(MAKE) test-unit ARGS=--no-run
+	$(MAKE) test-unit NO_RUN=--no-run
 
-# Runs the same tests as `unit`, but reuses the libraries of INTEGRATION, which takes one call for each layer.
-# `storage` and `actors` are tested without mutants. Add new crates here.
+# Runs the same tests as `unit`. With one cargo call per layer, each crate links against the libraries that INTEGRATION built.
+# `storage` and `actors` are tested without mutants. Add new crates here and to CRATES.
 test-unit:
-	$(call unit_of,golden) $(ARGS)
-	$(call unit_of,types) $(ARGS)
-	$(call unit_of,config tidy) $(ARGS)
-	$(call unit_of,storage actors) $(ARGS)
-	$(call unit_of,pd-actor) $(MUTANTS) $(ARGS)
-	$(call unit_of,http-api) $(MUTANTS) $(ARGS)
-	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS) $(ARGS)
-	$(call unit_of,tests) $(MUTANTS) $(ARGS)
-	$(call unit_of,real) $(MUTANTS) $(ARGS)
+	$(call unit_of,golden)
+	$(call unit_of,types)
+	$(call unit_of,config tidy)
+	$(call unit_of,storage actors)
+	$(call unit_of,pd-actor) $(MUTANTS)
+	$(call unit_of,http-api) $(MUTANTS)
+	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS)
+	$(call unit_of,tests) $(MUTANTS)
+	$(call unit_of,real) $(MUTANTS)
 
 # Together, because a few long tests at the end of `simulated` would leave a core idle.
 test-simulated:
@@ -111,7 +111,7 @@ fmt: ## format all sources
 fmt-check:
 	cargo fmt --all --check
 
-# The feature only adds code, so one pass is enough.
+# The `mutants` feature only adds code, so one pass covers both builds.
 lint:
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 

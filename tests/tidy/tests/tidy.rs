@@ -103,6 +103,14 @@ fn make_test_runs_the_unit_tests_of_every_crate() {
             !has_unit_tests || listed.contains(&name),
             "add {name} to `test-unit` in the Makefile"
         );
+        for binary in targets.iter().filter(|it| it["test"] == true && it["kind"][0] == "bin") {
+            let option = format!(") --bin {} ", binary["name"].as_str().expect("a name"));
+            assert!(
+                makefile.contains(&option),
+                "set `test = false`, or add `{}` to `test-unit`",
+                &option[2..]
+            );
+        }
     }
 }
 
