@@ -66,6 +66,7 @@ has_three_replicas() {
     ctl regions
     expect '.items | length == 3 and all(.peers | map(select(.role == "voter")) | length == 3)'
 }
+fingerprint_of() { openssl x509 -in "$1" -outform DER | sha256sum | cut -c -64; }
 lasts_a_month() { openssl x509 -in "$1" -noout -checkend $((30 * 24 * 3600)); }
 
 ip link add name hub up type bridge
@@ -100,7 +101,7 @@ for host in 1 2 3; do
     curl -sSf "$(url "$host")/v1/kv/keys/large?raw" | cmp - value
 done
 "$TROUPE_BIN" --url 10.0.0.2:20180 kv put hello world >/dev/null
-[ "$("$TROUPE_BIN" --url 10.0.0.3:20180 kv get hello)" = world ] || fail "troupe read another value"
+[ "$("$TROUPE_BIN" --url 10.0.0.3 kv get hello)" = world ] || fail "troupe read another value"
 BODY=$(no_proxy='*' bash -c "$("$TROUPE_BIN" --show-curl ctl cluster)")
 expect '.nodes | length == 3'
 [ -z "$(find data-{1,2} admin -perm /077)" ] || fail "other users can access $(find data-{1,2} admin -perm /077)"
@@ -116,15 +117,18 @@ step "without credentials, only the probes work"
     [[ $BODY == *"requires TLS"* ]] || fail "expected advice to use TLS"
 )
 fails_with "is not encrypted" --url http://10.0.0.1:20180 kv put hello again
+TROUPE_CERTS='' fails_with "requires TLS" kv get hello
 TROUPE_CERTS='' fails_with "is not encrypted" --token troupe_secret kv get hello
 
-step "a fourth host is refused: with a used token"
+step "a fourth host is refused: without a token"
+is_refused "other machines cannot reach" --data empty "${JOIN[@]}"
+is_refused "requires TLS" --data plain "${AT_4[@]}" --insecure "${JOIN[@]}"
+step "with a used token"
 is_refused "already used by node 2" --data empty "${JOIN[@]}" --token "$used"
 is_refused "interrupted while joining" --data empty
 step "with the token of another cluster"
 "$TROUPE_BIN" init --host 10.0.0.4 --data other-data --out other >/dev/null
-fingerprint=$(openssl x509 -in other/ca.crt -outform DER | sha256sum | cut -c -64)
-is_refused "from another cluster than the join token" --data empty "${JOIN[@]}" --token "troupe_join_${fingerprint}_${used##*_}"
+is_refused "from another cluster than the join token" --data empty "${JOIN[@]}" --token "troupe_join_$(fingerprint_of other/ca.crt)_${used##*_}"
 fails_with "does not hold this authority" --certs other cert node 10.0.0.1 --out data-1/certs
 step "with the data of a cluster without TLS"
 start_on 4
@@ -143,6 +147,9 @@ issue_node other/ca forged 4
 cat admin/ca.crt other/ca.crt >forged/ca.crt
 is_refused "comes from an authority that it does not trust" --data empty --certs forged "${AT_4[@]}" "${JOIN[@]}"
 has_logged 1 "was not signed by an authority" || fail "node 1 did not log the refusal"
+step "with a certificate for another host"
+"$TROUPE_BIN" cert node 10.0.0.9 --out elsewhere 2>/dev/null
+is_refused "node.crt names 10.0.0.9" --data empty --certs elsewhere "${JOIN[@]}"
 step "with an expired certificate"
 issue_node admin/ca expired 4 0
 cp admin/ca.crt expired
@@ -202,8 +209,11 @@ for host in 1 2; do
 done
 
 step "node 3 reconnects with its new certificate, and takes over from node 1"
+cp next.key data-3/certs/ca.key
 start_on 3
 wait_ready 60 3
+[[ $(new_token) != *"$(fingerprint_of next.crt)"* ]] || fail "PD has stored the key of your own authority"
+has_logged 3 "ignoring ca.key" || fail "node 3 did not warn of that key"
 kill_on 1
 use_node 3
 get '/v1/kv/keys/hello?timeout=25s'

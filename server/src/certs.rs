@@ -42,6 +42,13 @@ pub(crate) fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Adds the default HTTP port to an address that has no port.
+pub(crate) fn with_http_port(node: &str) -> String {
+    let host = node.trim_start_matches('[').trim_end_matches(']');
+    let is_host = !node.contains([':', '/']) || host.parse::<IpAddr>().is_ok();
+    if is_host { address(host, crate::start::HTTP_PORT) } else { node.to_owned() }
+}
+
 /// Creates the cluster's authority, an administrator's certificate and the first node's.
 pub(crate) fn init(args: &InitArgs) -> Result<(), CliError> {
     let node = of_node(&args.data);
@@ -53,22 +60,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), CliError> {
         );
         return Err(CliError::Usage(problem));
     }
-    let mut hosts = args.host.clone();
-    if hosts.is_empty() {
-        let found = own_address(ANY_REMOTE_ADDRESS);
-        hosts.push(
-            found
-                .map_err(|source| {
-                    CliError::io("cannot find this machine's address; pass --host", source)
-                })?
-                .to_string(),
-        );
-    }
-    // A node that has run alone keeps its former host too, or it would take its data for a copy.
-    if let [(own, _)] = &crate::boot::nodes_known_to(&args.data)[..] {
-        let former = host_of(&own.grpc_address).map(|host| host.to_str().into_owned());
-        hosts.extend(former.filter(|host| !hosts.contains(host)));
-    }
+    let hosts = first_hosts(args)?;
     check_hosts(&hosts)?;
     create_folder(&args.data).map_err(cannot_write(&args.data))?;
     let authority = create(&args.out)?;
@@ -93,6 +85,36 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), CliError> {
         address(&hosts[0], crate::start::HTTP_PORT),
         out.display(),
     ))
+}
+
+/// Returns the hosts of the first node. It listens on the first, and keeps any former one, or it would
+/// take its data for a copy.
+fn first_hosts(args: &InitArgs) -> Result<Vec<String>, CliError> {
+    // The list does not say which entry is this node's.
+    let nodes = crate::boot::nodes_known_to(&args.data);
+    let is_alone = nodes.len() <= 1;
+    let addresses = nodes.iter().map(|(node, _)| &node.grpc_address);
+    let former = addresses.filter(|address| is_alone || is_local(address));
+    let former: Vec<_> = former.filter_map(|it| Some(host_of(it)?.to_str().into_owned())).collect();
+    let mut hosts = args.host.clone();
+    // A node stays where its peers know it.
+    if hosts.is_empty() && (is_alone || former.is_empty()) {
+        let unknown =
+            |source| CliError::io("cannot find this machine's address; pass --host", source);
+        hosts.push(own_address(ANY_REMOTE_ADDRESS).map_err(unknown)?.to_string());
+    }
+    for host in former {
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    Ok(hosts)
+}
+
+/// Returns whether the host of `address` is this machine.
+fn is_local(address: &str) -> bool {
+    let mut all = address.to_socket_addrs().into_iter().flatten();
+    all.any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }
 
 /// Issues a certificate with the authority's key in the directory that `--certs` names.
@@ -198,3 +220,6 @@ pub(crate) fn key(folder: &Path, owner: &str) -> io::Result<Bytes> {
     let unreadable = || io::Error::other(format!("{owner}.key is not an unencrypted PKCS #8 key"));
     authority::public_key(&std::fs::read_to_string(&path)?).ok_or_else(unreadable)
 }
+
+#[cfg(test)]
+mod tests;

@@ -147,10 +147,8 @@ fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {
         }
     }
     let data = args.data.iter().map(|path| path.display().to_string()).collect::<Vec<_>>();
-    let with_port = |seed: &str| {
-        if seed.contains(':') { seed.to_owned() } else { certs::address(seed, HTTP_PORT) }
-    };
-    let join = args.join.iter().flat_map(|list| list.split(',')).map(with_port).collect();
+    let join =
+        args.join.iter().flat_map(|list| list.split(',')).map(certs::with_http_port).collect();
     let lists = [
         ("--data", "node.data", &data),
         ("--join", "cluster.join", &join),

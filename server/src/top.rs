@@ -3,6 +3,7 @@
 use crate::api::{ApiRequest, curl_line};
 use crate::cli::{ClientArgs, OutputFormat, TopArgs};
 use crate::error::CliError;
+use crate::exit::Exit;
 use crate::kv::fetch;
 use crate::output::{Cell, Column, column, print_object, table, write_line, write_stdout};
 use serde_json::{Value, json};
@@ -59,8 +60,12 @@ pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
     if client.output != OutputFormat::Table {
         return print_object(client.output, &fetch(client, &nodes).await?);
     }
-    let look = async || {
-        let (nodes, hot) = tokio::join!(fetch(client, &nodes), fetch(client, &hot));
+    // Hot Regions show keys, so a monitor is refused. Asking again would fill the audit log.
+    let mut is_refused = false;
+    let mut look = async || {
+        let hot = async { if is_refused { Ok(Value::Null) } else { fetch(client, &hot).await } };
+        let (nodes, hot) = tokio::join!(fetch(client, &nodes), hot);
+        is_refused |= hot.as_ref().is_err_and(|error| error.exit() == Exit::Denied);
         // The nodes' figures matter most when PD is unavailable.
         nodes.map(|nodes| screen(&nodes, &hot.unwrap_or_default(), args.limit.into()))
     };

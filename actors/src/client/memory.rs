@@ -37,7 +37,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 const LOCK_WAIT_DIVISOR: u64 = 4;
 /// How often a waiting share checks whether memory can be freed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A user's request may grow only if its others hold at most the limit divided by this.
+/// A user's request may not grow once the user's other requests hold the limit divided by this.
 const USER_DIVISOR: u64 = 4;
 
 type MakeRoom = Box<dyn Fn() -> bool + Send + Sync>;

@@ -21,6 +21,8 @@ pub enum Holder {
     Client,
     /// Has no extendedKeyUsage, which is openssl's default.
     Unspecified,
+    /// Is marked as an authority, which is the default of `openssl req -x509`.
+    Authority,
 }
 
 impl Authority {
@@ -42,10 +44,13 @@ impl Authority {
         params.extended_key_usages = match holder {
             Holder::Node | Holder::ExpiredNode => vec![Usage::ClientAuth, Usage::ServerAuth],
             Holder::Client => vec![Usage::ClientAuth],
-            Holder::Unspecified => Vec::new(),
+            Holder::Unspecified | Holder::Authority => Vec::new(),
         };
         if holder == Holder::ExpiredNode {
             params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        }
+        if holder == Holder::Authority {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         }
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         std::fs::write(folder.join("ca.crt"), &self.pem).unwrap();

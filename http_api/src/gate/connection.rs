@@ -162,7 +162,11 @@ impl Connection {
 
     /// Returns whether the node is waiting for a request, or for more of its body.
     pub(super) fn needs_input(&self) -> bool {
-        self.is_idle() || self.body_late.load(Ordering::Relaxed) != Moment::NEVER.0
+        self.is_idle() || self.waits_for_body()
+    }
+
+    pub(super) fn waits_for_body(&self) -> bool {
+        self.body_late.load(Ordering::Relaxed) != Moment::NEVER.0
     }
 
     pub(super) fn client(&self) -> Option<IpAddr> {
@@ -244,9 +248,13 @@ impl RequestGuard {
     /// Marks the request's connection as busy. Returns `None` if there is no socket, as in tests.
     #[must_use]
     pub fn begin(request: &ServiceRequest) -> Option<Self> {
-        let turn = Self(request.conn_data::<Arc<Connection>>()?.clone());
+        request.conn_data().map(Self::of)
+    }
+
+    pub(super) fn of(connection: &Arc<Connection>) -> Self {
+        let turn = Self(connection.clone());
         turn.enter(Phase::Working);
-        Some(turn)
+        turn
     }
 
     /// Returns whether the connection has no regular slot. It then serves only a probe, and closes.

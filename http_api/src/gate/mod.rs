@@ -168,6 +168,7 @@ fn pass(
     Ok(memory)
 }
 
+/// Returns whether the handler is known to have read the whole body.
 fn has_read_body(response: &ServiceResponse) -> bool {
     response.status().is_success()
         && matched(response.request()).is_some_and(|it| it.body != body::BodyKind::None)

@@ -26,10 +26,9 @@ const VERSION: &[u8] = b"HTTP/1.";
 const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 /// How long a client that is still sending has to read its refusal.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
-/// actix parses an incomplete head again after every read. So beyond a few reads that are shorter than
-/// this, the socket pauses for longer and longer, and a client that drips its head costs little.
-const SHORT_READ_BYTES: usize = 8 << 10;
-const FREE_SHORT_READS: u32 = 8;
+/// actix parses an incomplete head again whenever its task wakes, even if only part of a TLS record has
+/// arrived. After this many wakes without a response, the socket pauses for longer and longer.
+const FREE_WAKES: u32 = 8;
 const MAX_PAUSE_MS: u64 = 1000;
 /// actix rejects a longer head, so more input than this is a body that is being discarded.
 const MAX_HEAD_BYTES: usize = 128 << 10;
@@ -47,9 +46,10 @@ pub struct Socket {
     has_responded: bool,
     /// Runs once the node has stopped reading.
     last_chance: Option<Pin<Box<Sleep>>>,
-    /// Counted since the last response, like `input_bytes`.
-    short_reads: u32,
+    /// Counted since the last write, like `input_bytes`.
+    wakes: u32,
     input_bytes: usize,
+    /// First polled at the next wake, so that a silent connection runs no timer.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -64,23 +64,64 @@ impl Socket {
             is_flushed: false,
             has_responded: false,
             last_chance: None,
-            short_reads: 0,
+            wakes: 0,
             input_bytes: 0,
             pause: None,
         }
     }
 
-    fn note_read(&mut self, bytes: usize) {
-        self.connection.charge_input(bytes);
-        self.pause = None;
-        self.input_bytes += bytes;
-        if (1..SHORT_READ_BYTES).contains(&bytes) && self.input_bytes <= MAX_HEAD_BYTES {
-            self.short_reads += 1;
-            if self.short_reads > FREE_SHORT_READS && self.connection.is_idle() {
-                let ms = 2_u64.saturating_pow(self.short_reads - FREE_SHORT_READS);
-                self.pause = Some(Box::pin(sleep(Duration::from_millis(ms.min(MAX_PAUSE_MS)))));
-            }
+    /// Returns whether actix is reading or discarding a body, which it parses only once.
+    fn is_in_body(&self) -> bool {
+        self.connection.waits_for_body()
+            || (self.input_bytes > MAX_HEAD_BYTES && self.connection.is_idle())
+    }
+
+    /// actix reads until the socket is pending, so that happens once per wake.
+    fn count_wake(&mut self) {
+        self.wakes = self.wakes.saturating_add(1);
+        if self.wakes > FREE_WAKES && !self.is_in_body() {
+            let ms = 2_u64.saturating_pow(self.wakes - FREE_WAKES).min(MAX_PAUSE_MS);
+            self.pause = Some(Box::pin(sleep(Duration::from_millis(ms))));
         }
+    }
+
+    fn poll_pause(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(pause) = &mut self.pause {
+            self.connection.reader.register(cx.waker());
+            if !self.connection.waits_for_body() {
+                ready!(pause.as_mut().poll(cx));
+            }
+            self.pause = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// Passes on as much input as the credit covers, and holds back the rest.
+    fn poll_input(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let (start, is_new_input) = (buf.filled().len(), self.held_back.is_empty());
+        if is_new_input {
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+            let end = start + self.credit.spend(&buf.filled()[start..]);
+            self.held_back = Bytes::copy_from_slice(&buf.filled()[end..]);
+            buf.set_filled(end);
+        } else {
+            let fits = self.held_back.len().min(buf.remaining());
+            let length = self.credit.spend(&self.held_back[..fits]);
+            buf.put_slice(&self.held_back.split_to(length));
+        }
+        // What is held back is charged later, to the request that it belongs to.
+        let passed = buf.filled().len() - start;
+        self.connection.charge_input(passed);
+        self.input_bytes += passed;
+        if self.held_back.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        self.connection.reader.register(cx.waker());
+        if (is_new_input || passed > 0) && self.connection.is_idle() {
+            // While it drains a rejected body, actix does not flush again until it is woken.
+            cx.waker().wake_by_ref();
+        }
+        if passed > 0 { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     fn renew_credit(&mut self) {
@@ -139,34 +180,15 @@ impl AsyncRead for Socket {
         }
         // One large read can exceed the allowance before its request is admitted.
         this.last_chance = None;
+        ready!(this.poll_pause(cx));
         if std::mem::take(&mut this.is_flushed) && this.connection.needs_input() {
             this.renew_credit();
         }
-        let (start, is_new_input) = (buf.filled().len(), this.held_back.is_empty());
-        if is_new_input {
-            if let Some(pause) = &mut this.pause {
-                ready!(pause.as_mut().poll(cx));
-            }
-            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            this.note_read(buf.filled().len() - start);
-            let end = start + this.credit.spend(&buf.filled()[start..]);
-            this.held_back = Bytes::copy_from_slice(&buf.filled()[end..]);
-            buf.set_filled(end);
-        } else {
-            let fits = this.held_back.len().min(buf.remaining());
-            let length = this.credit.spend(&this.held_back[..fits]);
-            buf.put_slice(&this.held_back.split_to(length));
+        let input = this.poll_input(cx, buf);
+        if input.is_pending() {
+            this.count_wake();
         }
-        if this.held_back.is_empty() {
-            return Poll::Ready(Ok(()));
-        }
-        this.connection.reader.register(cx.waker());
-        let has_passed_input = buf.filled().len() > start;
-        if (is_new_input || has_passed_input) && this.connection.is_idle() {
-            // While it drains a rejected body, actix does not flush again until it is woken.
-            cx.waker().wake_by_ref();
-        }
-        if has_passed_input { Poll::Ready(Ok(())) } else { Poll::Pending }
+        input
     }
 }
 
@@ -177,7 +199,11 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
-        (self.short_reads, self.input_bytes) = (0, 0);
+        (self.wakes, self.input_bytes) = (0, 0);
+        if self.pause.take().is_some() {
+            // Its timer may have been all that would wake the reader.
+            cx.waker().wake_by_ref();
+        }
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.connection.charge(written);
         Poll::Ready(Ok(written))
@@ -185,7 +211,10 @@ impl AsyncWrite for Socket {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_flushed = true;
-        if !self.held_back.is_empty() && self.connection.needs_input() {
+        if !self.held_back.is_empty()
+            && self.connection.needs_input()
+            && self.poll_pause(cx).is_ready()
+        {
             self.connection.reader.wake();
         }
         Pin::new(&mut self.stream).poll_flush(cx)

@@ -62,6 +62,11 @@ impl AccessTasks {
     }
 
     async fn offer(&self, authority: Authority) {
+        if !authority::is_from_init(&authority) {
+            return tracing::warn!(
+                "ignoring ca.key, which is not from `troupe init`; remove it from this node's directory"
+            );
+        }
         loop {
             match self.ask(AccessRequest::SetAuthority(authority.clone())).await {
                 Ok(_) => return,

@@ -118,6 +118,11 @@ pub enum BootError {
     /// This node and the cluster do not accept each other's certificates.
     #[error("cannot join the cluster through {why}")]
     Untrusted { why: String },
+    /// A new node has the certificate of another machine.
+    #[error(
+        "node.crt names {hosts}, but this machine cannot listen there; issue a certificate for its own address, or pass --http and --grpc"
+    )]
+    ForeignCertificate { hosts: String },
     /// The data directory belongs to a node on another host.
     #[error("this data directory belongs elsewhere: {why}")]
     WrongHost { why: String },
@@ -180,6 +185,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
                 | BootError::BadIdentity { .. }
                 | BootError::JoinRejected { .. }
                 | BootError::Untrusted { .. }
+                | BootError::ForeignCertificate { .. }
                 | BootError::WrongHost { .. }
                 | BootError::JoinFailed { .. }
                 | BootError::CrashLoop { .. } => ExitCode::FAILURE,

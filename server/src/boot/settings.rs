@@ -1,6 +1,6 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
 use super::files::Saver;
-use super::{BootError, options, seeds};
+use super::{BootError, identity, options, seeds};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
@@ -53,21 +53,22 @@ impl BootConfig {
         })
     }
 
-    /// Recognises a data directory that was copied from another host, along with its certificate.
+    /// Recognises a certificate for another machine, which may have come with a copy of a data directory.
     pub(super) fn explain(&self, error: BootError) -> BootError {
-        match &error {
-            BootError::Listen { address, source }
-                if source.kind() == ErrorKind::AddrNotAvailable
-                    && self.tls.as_ref().is_some_and(|it| it.certificate().names(address)) =>
-            {
-                let why = format!(
-                    "its node runs at {address}, which is not an address of this machine; never start a copy of a data \
-                     directory, and to move a node, give it a certificate that names both hosts"
-                );
-                BootError::WrongHost { why }
-            }
-            _ => error,
+        let (BootError::Listen { address, source }, Some(tls)) = (&error, &self.tls) else {
+            return error;
+        };
+        if source.kind() != ErrorKind::AddrNotAvailable || !tls.certificate().names(address) {
+            return error;
         }
+        if !self.config.node.data.iter().any(|it| identity::may_have_served(it).unwrap_or(true)) {
+            return BootError::ForeignCertificate { hosts: tls.certificate().key.hosts.join(", ") };
+        }
+        let why = format!(
+            "its node runs at {address}, which is not an address of this machine; never start a copy of a data \
+             directory, and to move a node, give it a certificate that names both hosts"
+        );
+        BootError::WrongHost { why }
     }
 
     /// Returns the pause between two polls of PD.

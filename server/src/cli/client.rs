@@ -58,7 +58,11 @@ impl ClientArgs {
 
 fn node_url(text: &str) -> Result<String, &'static str> {
     let url = text.trim();
-    if url.is_empty() { Err("an address cannot be empty") } else { Ok(url.to_owned()) }
+    if url.is_empty() {
+        Err("an address cannot be empty")
+    } else {
+        Ok(crate::certs::with_http_port(url))
+    }
 }
 
 /// The format of a command's output.

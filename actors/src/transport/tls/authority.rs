@@ -12,6 +12,7 @@ use std::time::Duration;
 use troupe_types::pd::access::{Authority, NodeKey};
 use troupe_types::{UnixMillis, to_millis};
 
+const NAME: &str = "Troupe authority ";
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Certificates are valid from this long before they are signed, because clocks differ.
 const BACKDATING: Duration = Duration::from_secs(3600);
@@ -59,12 +60,19 @@ pub fn node_key(public_key: Bytes, addresses: &[&str]) -> Option<NodeKey> {
 #[must_use]
 pub fn create(now: UnixMillis) -> Authority {
     let key = generate();
-    let name = format!("Troupe authority {}", digest(key.public_key_raw()).id());
+    let name = format!("{NAME}{}", digest(key.public_key_raw()).id());
     let mut params = params(CertificateParams::default(), &name, (now, LIFETIME));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let certificate = params.self_signed(&key).expect("invariant: the parameters are valid").pem();
     matching(&certificate, &key.serialize_pem()).expect("invariant: it has that key")
+}
+
+/// Returns whether `authority` comes from [`create`]. Any other may also sign for other systems.
+#[must_use]
+pub fn is_from_init(authority: &Authority) -> bool {
+    let certificate = Certificate::from_pem(authority.certificate.as_bytes());
+    certificate.is_some_and(|it| it.name.starts_with(NAME))
 }
 
 /// Reads `ca.key` in `folder`, and its certificate from `ca.crt`.

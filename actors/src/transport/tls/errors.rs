@@ -80,6 +80,10 @@ pub(super) fn defect(error: &rustls::Error) -> String {
             Defect::InvalidPurpose | Defect::InvalidPurposeContext { .. } => {
                 "is not meant for this use: a client needs clientAuth, and a node also serverAuth"
             }
+            // rustls has no variant for this error of its verifier.
+            Defect::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
+                "is marked as an authority; issue it with basicConstraints=CA:FALSE"
+            }
             other => return format!("is invalid: {}", shortened(other)),
         },
         other => return format!("is invalid: {}", shortened(other)),

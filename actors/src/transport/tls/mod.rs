@@ -58,8 +58,11 @@ const LINGER: Duration = Duration::from_secs(1);
 const REFUSALS_LOGGED_PER_SECOND: u32 = 10;
 /// The first byte of every TLS connection.
 const HANDSHAKE_RECORD: u8 = 22;
-const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n\
-    This port requires TLS. Use an https:// address, and pass --certs to troupe.\n";
+/// Has the form of the API's errors, so that clients and joining nodes can show it.
+const TLS_REQUIRED: &[u8] = b"HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nWWW-Authenticate: Bearer\r\n\
+    Content-Type: application/problem+json\r\n\r\n\
+    {\"code\":\"UNAUTHENTICATED\",\"retryable\":false,\"outcome\":\"not_applied\",\
+    \"detail\":\"this port requires TLS; use https://, pass --certs to troupe, or start a new node with --token\"}\n";
 
 /// Anyone can ask for a handshake, so they run on threads that serve no requests. Each [`Port`] has
 /// its own, so that nodes do not queue behind clients after a restart.

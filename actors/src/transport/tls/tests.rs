@@ -50,6 +50,7 @@ fn a_node_rejects_its_own_certificate_if_others_would() {
     assert_eq!(error(Holder::ExpiredNode, HOST), "node.crt has expired");
     assert!(error(Holder::Client, HOST).starts_with("node.crt is not meant for this use"));
     assert!(error(Holder::Unspecified, HOST).starts_with("node.crt needs serverAuth"));
+    assert!(error(Holder::Authority, HOST).ends_with("CA:FALSE"));
     assert!(error(Holder::Node, "10.0.0.9").contains("does not name the host of 127.0.0.1:1"));
 
     let foreign = issued(&Authority::new("other"), Holder::Node, &[HOST]);

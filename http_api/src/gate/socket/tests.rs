@@ -1,6 +1,6 @@
-//! Tests of how many pipelined requests are passed on.
+//! Tests of how much input is passed on, and how often.
 use super::*;
-use crate::gate::connection::Connections;
+use crate::gate::connection::{BodyWait, Connections, Phase, RequestGuard};
 use crate::tests::fake::parts;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -60,35 +60,84 @@ async fn an_evicted_connection_stops_before_the_next_request() {
     assert_eq!(&buffer[..length], b"end of body GET / ");
 }
 
-/// Regression: 120,000 blank lines were parsed again for each further one.
-#[actix_web::test]
-async fn a_dripping_head_is_read_less_and_less_often() {
-    let (mut client, mut socket) = connect("").await;
+/// Reads and flushes as actix does, until the input ends. Returns the number of wakes.
+async fn count_wakes(socket: &mut Socket) -> u32 {
+    let mut wakes = 0;
+    std::future::poll_fn(|cx| {
+        wakes += 1;
+        let mut bytes = [0; 4096];
+        loop {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            match Pin::new(&mut *socket).poll_read(cx, &mut buffer) {
+                Poll::Ready(_) if buffer.filled().is_empty() => return Poll::Ready(wakes),
+                Poll::Ready(_) => {}
+                Poll::Pending => break,
+            }
+        }
+        assert!(Pin::new(&mut *socket).poll_flush(cx).is_ready());
+        Poll::Pending
+    })
+    .await
+}
+
+/// Sends a hundred single bytes, and returns how often the reader woke.
+async fn drip(mut client: TcpStream, socket: &mut Socket) -> u32 {
     client.set_nodelay(true).unwrap();
-    let drip = async {
+    let send = async {
         for _ in 0..100 {
             client.write_all(b"\n").await.unwrap();
             sleep(Duration::from_millis(2)).await;
         }
         client.shutdown().await.unwrap();
     };
-    let count_reads = async {
-        let mut reads = 0;
-        while socket.read(&mut [0; 4096]).await.unwrap() > 0 {
-            reads += 1;
-        }
-        reads
-    };
-    let ((), reads) = tokio::join!(drip, count_reads);
-    assert!(reads < 25, "{reads} reads");
+    tokio::join!(send, count_wakes(socket)).1
+}
+
+/// Regression: 120,000 blank lines were parsed again for each further one.
+#[actix_web::test]
+async fn a_dripping_head_is_read_less_and_less_often() {
+    for phase in [Phase::Idle(Moment(0)), Phase::Working] {
+        let (client, mut socket) = connect("").await;
+        let request = RequestGuard::of(&socket.connection);
+        request.enter(phase);
+        let wakes = drip(client, &mut socket).await;
+        assert!(wakes < 40, "{wakes} wakes while {phase:?}");
+    }
+}
+
+/// Regression: each of these lines made actix parse the whole head again.
+#[actix_web::test]
+async fn a_head_full_of_version_strings_is_passed_on_less_and_less_often() {
+    let (mut client, mut socket) = connect(&"X: HTTP/1.1\r\n".repeat(90)).await;
+    client.shutdown().await.unwrap();
+    let all = tokio::time::timeout(Duration::from_millis(200), count_wakes(&mut socket));
+    assert!(all.await.is_err());
 }
 
 #[actix_web::test]
-async fn a_discarded_body_is_read_without_pauses() {
+async fn a_body_is_read_without_pauses() {
     let (_client, mut socket) = connect("").await;
-    socket.note_read(MAX_HEAD_BYTES);
-    (0..100).for_each(|_| socket.note_read(1400));
-    assert!(socket.pause.is_none());
+    let pauses = |socket: &mut Socket| {
+        (0..100).for_each(|_| drop(socket.read(&mut [0]).now_or_never()));
+        socket.pause.is_some()
+    };
+    assert!(pauses(&mut socket));
+    let connection = socket.connection.clone();
+    let awaited = BodyWait::begin(&connection, Moment(0));
+    assert!(!pauses(&mut socket));
+    drop(awaited);
+    socket.input_bytes = MAX_HEAD_BYTES + 1;
+    assert!(!pauses(&mut socket), "this one is being discarded");
+}
+
+/// Regression: bytes that arrived with a throttled request were never charged.
+#[actix_web::test]
+async fn input_is_charged_only_when_it_is_passed_on() {
+    let (_client, mut socket) = connect(&format!("{REQUEST}{REQUEST}{:1000}", "")).await;
+    socket.connection.leave_seat();
+    socket.connection.charge_input((128 << 10) - 100);
+    assert_eq!(socket.read(&mut [0; 4096]).await.unwrap() / REQUEST.len(), 1);
+    assert!(!socket.connection.has_discarded_enough());
 }
 
 /// Regression: the second such request of a user with limits found its time already up.

@@ -1,0 +1,38 @@
+//! Tests of the hosts and addresses that commands fill in.
+use super::*;
+use troupe_types::pd::NodeInfo;
+use troupe_types::{NodeId, StoreId};
+
+/// Returns the hosts that `troupe init` certifies for a node that knows of nodes at `known`.
+fn hosts(given: &[&str], known: &[&str]) -> Vec<String> {
+    let data = tempfile::tempdir().unwrap();
+    let entry = |address: &&str| {
+        let (grpc_address, http_address) = ((*address).to_owned(), String::new());
+        let node = NodeInfo { id: NodeId(1), grpc_address, http_address, version: String::new() };
+        (node, [StoreId(1)])
+    };
+    let list = serde_json::to_vec(&known.iter().map(entry).collect::<Vec<_>>()).unwrap();
+    std::fs::write(data.path().join("nodes.json"), list).unwrap();
+    let host = given.iter().map(|host| (*host).to_owned()).collect();
+    first_hosts(&InitArgs { host, data: data.path().to_owned(), out: PathBuf::new() }).unwrap()
+}
+
+/// Regression: a node of a larger cluster took its own data for a copy.
+#[test]
+fn init_keeps_the_host_at_which_the_node_has_run() {
+    assert_eq!(hosts(&["db1"], &["192.0.2.7:1"]), ["db1", "192.0.2.7"]);
+    let cluster = ["192.0.2.7:1", "127.0.0.1:2", "127.0.0.1:3"];
+    assert_eq!(hosts(&[], &cluster), ["127.0.0.1"]);
+    assert_eq!(hosts(&["db1"], &cluster), ["db1", "127.0.0.1"]);
+}
+
+#[test]
+fn only_a_bare_host_gets_the_default_port() {
+    for (node, expected) in [("db1", "db1:20180"), ("::1", "[::1]:20180"), ("[::1]", "[::1]:20180")]
+    {
+        assert_eq!(with_http_port(node), expected);
+    }
+    for node in ["db1:1", "[::1]:1", "https://db1", "proxy/troupe"] {
+        assert_eq!(with_http_port(node), node);
+    }
+}
