@@ -275,7 +275,7 @@ fn raft_and_limits(raft: &RaftConfig, limits: &LimitsConfig, findings: &mut Find
 
 fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Findings) {
     findings.size("storage.block-cache", storage.block_cache, ByteSize::mib(1)..=ByteSize(1 << 50));
-    // A Store counts its disk as full unless it has space for several of them.
+    // A Store counts its disk as full unless it has space for several write buffers.
     let buffer = ByteSize::mib(1)..=ByteSize::mib(4096);
     findings.size("storage.write-buffer", storage.write_buffer, buffer);
     findings.within("storage.background-jobs", storage.background_jobs, 1..=64);
@@ -376,7 +376,7 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
-    // A window that has passed by the time it is durable is of no use, and neither is the next.
+    // A shorter window could end before it is durable, so PD could issue no timestamps.
     findings.at_least("pd.tso-window", pd.tso_window, Duration::from_secs(1));
     let problem =
         "must be at most 1m: timestamps may jump ahead by this much when PD's leader changes";

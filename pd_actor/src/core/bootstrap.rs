@@ -3,13 +3,10 @@ use super::Turn;
 use super::rows::{CLUSTER, ClusterRow, RowChange, initial_key, put};
 use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
-use troupe_types::pd::{NodeInfo, StoreInfo, StoreState};
+use troupe_types::pd::{NodeInfo, StoreInfo, StoreRegistration, StoreState};
 use troupe_types::{
     ClusterId, Key, KeyRange, Merge, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
 };
-
-/// A Store as registered by its node: id, identity, labels.
-pub type Registration = (StoreId, u64, Vec<(String, String)>);
 
 /// The parameters with which the first node creates a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +16,7 @@ pub struct BootstrapPlan {
     /// The first node.
     pub node: NodeInfo,
     /// The node's Stores. The first one holds the initial replica of the system Region.
-    pub stores: Vec<Registration>,
+    pub stores: Vec<StoreRegistration>,
     /// Target number of voters per data Region.
     pub replicas: u32,
     /// Target number of voters for the system Region.

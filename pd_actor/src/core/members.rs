@@ -1,12 +1,12 @@
 //! Membership of nodes and Stores: join, register, drain, undrain and remove.
 use super::Turn;
-use super::bootstrap::Registration;
 use super::rows::{State, node_key, put, store_key};
 use super::rules::layout::Layout;
 use super::serving::{Serving, refuse};
 use std::collections::BTreeSet;
 use troupe_types::pd::{
-    MAX_STORES_PER_NODE, NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreState,
+    MAX_STORES_PER_NODE, NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreRegistration,
+    StoreState,
 };
 use troupe_types::{Code, Moment, NodeId, StoreId, codec};
 
@@ -158,7 +158,7 @@ impl Serving {
     pub(super) fn on_register(
         &mut self,
         node: NodeInfo,
-        stores: Vec<Registration>,
+        stores: Vec<StoreRegistration>,
         turn: &mut Turn<'_>,
     ) -> PdResult {
         if !self.state.nodes.contains_key(&node.id) {

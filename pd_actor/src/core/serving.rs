@@ -295,7 +295,7 @@ impl Serving {
         if route.is_none() && self.cluster()?.bootstrapped && !self.routes.cover_all_keys() {
             let detail =
                 format!("PD does not know Region {region}, but not all Regions have reported");
-            return Err(PdError::Refused { code: Code::RegionUnavailable, detail });
+            return refuse(Code::RegionUnavailable, detail);
         }
         Ok(route)
     }

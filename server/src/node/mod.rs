@@ -31,11 +31,10 @@ use troupe_actors::runtime::cell::ReplyTo;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::runtime::supervision::ChildHandle;
-use troupe_pd_actor::core::bootstrap::Registration;
 use troupe_pd_actor::{BootstrapPlan, PdHandle, PdParts};
 use troupe_storage::StorageError;
 use troupe_types::NodeId;
-use troupe_types::pd::PdRequest;
+use troupe_types::pd::{PdRequest, StoreRegistration};
 
 /// The parent of a node's top-level actors.
 pub(crate) const ROOT: ActorId = ActorId(0);
@@ -232,7 +231,7 @@ fn bootstrap_plan(parts: &NodeParts) -> Option<BootstrapPlan> {
     })
 }
 
-fn registrations(parts: &NodeParts) -> Vec<Registration> {
+fn registrations(parts: &NodeParts) -> Vec<StoreRegistration> {
     let idents = parts.data.iter().map(|data| &data.ident);
     idents.map(|ident| (ident.store, ident.identity, parts.options.labels.clone())).collect()
 }

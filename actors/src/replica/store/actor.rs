@@ -177,7 +177,7 @@ impl Store {
     fn do_chore(&mut self, chore: Chore, cx: &mut Cx<'_, Self>) {
         match chore {
             Chore::Tick => self.tick(cx),
-            Chore::Heartbeat => self.measure(),
+            Chore::Heartbeat => self.measure_disk(),
             Chore::CutLogs => self.cut_logs(),
             Chore::PurgeLog => self.purge_log(),
             Chore::CheckHealth => {
@@ -219,7 +219,7 @@ impl Store {
         self.parts.chores.run(essential("the Store's chores", work));
     }
 
-    fn measure(&mut self) {
+    fn measure_disk(&mut self) {
         if self.heartbeat_in_flight {
             return;
         }

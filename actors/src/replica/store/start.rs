@@ -156,7 +156,7 @@ pub struct StoreParts {
     pub(super) gc_worker: Arc<dyn Worker>,
     pub(super) wake_reads: Arc<dyn Worker>,
     pub(super) garbage: Arc<GcStats>,
-    pub(super) figures: Arc<ApplyStats>,
+    pub(super) apply_stats: Arc<ApplyStats>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
     pub(super) stats: Arc<ArcSwap<StoreStats>>,
@@ -212,7 +212,7 @@ pub struct StoreHandle {
     pub siblings: WeakStores,
     /// Number of reads served.
     pub reads: Arc<AtomicU64>,
-    pub figures: Arc<ApplyStats>,
+    pub apply_stats: Arc<ApplyStats>,
     pub garbage: Arc<GcStats>,
     /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
@@ -282,7 +282,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let space = Arc::new(space);
     // Check the disk now, or the replicas would initially report plenty of free space.
     space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
-    let figures = Arc::new(ApplyStats::default());
+    let apply_stats = Arc::new(ApplyStats::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     chores::or_fatal(upgrade_layout(&*engine, ident));
     let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
@@ -305,7 +305,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let (faults, ranges) = (env.faults.clone(), Ranges::new(setup.found.ranges.clone()));
     let both = (engine.clone(), disks.log.clone());
     let apply = |store: &Mailbox<Store>| ApplyParts {
-        executor: Executor::new(both, ranges.clone(), faults, ident.store, figures.clone()),
+        executor: Executor::new(both, ranges.clone(), faults, ident.store, apply_stats.clone()),
         store: store.port(),
         engine,
         thread: thread("apply", options.apply_threads),
@@ -360,7 +360,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         siblings: siblings.clone(),
         transport: setup.transport.clone(),
         pd: setup.pd.clone(),
-        apply: figures.clone(),
+        apply: apply_stats.clone(),
         interval: options.check_interval,
         heartbeat_interval: options.core.heartbeat_interval(),
     };
@@ -402,7 +402,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         gc_worker: thread("gc", 1),
         wake_reads: thread("wake", options.read_threads),
         garbage: garbage.clone(),
-        figures: figures.clone(),
+        apply_stats: apply_stats.clone(),
         reads: reads.clone(),
         health: health.clone(),
         stats: stats.clone(),
@@ -450,7 +450,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         deadlocks: Arc::default(),
         siblings,
         reads,
-        figures,
+        apply_stats,
         garbage,
         health,
         stats,

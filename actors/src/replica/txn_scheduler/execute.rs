@@ -312,7 +312,7 @@ impl Executor {
     }
 
     fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
-        let Job { id, mut task, flight, .. } = job;
+        let Job { id, task, flight, .. } = job;
         let Attempt { place, mut executed, publication } = attempt;
         let result = match (executed.result.take(), executed.waits_for.take()) {
             (Some(result), _) => result,
@@ -328,7 +328,6 @@ impl Executor {
         };
         let effects = effects_of(&task, place.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
-        task.wait_until = None;
         let completion = PendingCompletion {
             executor: self.clone(),
             id,
@@ -424,8 +423,7 @@ impl PendingCompletion {
 }
 
 /// Returns whether `command` derives its commit timestamp from this Store's `max_ts`.
-#[must_use]
-pub fn chooses_commit_ts(command: &TxnCommand) -> bool {
+fn chooses_commit_ts(command: &TxnCommand) -> bool {
     matches!(command, TxnCommand::Prewrite(p) if p.async_commit.is_some() || p.try_one_pc)
 }
 

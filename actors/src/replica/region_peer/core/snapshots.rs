@@ -173,9 +173,7 @@ impl<W> RegionCore<W> {
     /// a later index than is applied here will repeat its request.
     pub(super) fn maybe_generate_snapshot(&mut self, out: &mut Vec<Output<W>>) {
         // Let requests accumulate during the backoff, so the next attempt lists every receiver.
-        if let NextSnapshot::Idle { not_before } = self.snapshots.next
-            && self.now < not_before
-        {
+        if self.snapshots.not_before().is_some_and(|until| self.now < until) {
             return;
         }
         let mut wanted = self.node.store().take_wanted();

@@ -36,7 +36,7 @@ impl Store {
             regions: (self.children.len() + self.quarantined.len()) as u64,
             leaders: leaders as u64,
             halted: (halted + self.quarantined.len()) as u64,
-            writes_total: self.parts.figures.commands.load(Relaxed),
+            writes_total: self.parts.apply_stats.commands.load(Relaxed),
             reads_total: self.parts.reads.load(Relaxed),
         }
     }

@@ -64,7 +64,7 @@ impl Store {
             // The sender already has the initial Regions. Send PD a heartbeat now to get them too.
             Unrouted::Wait if !self.bootstrapped && envelope.epoch == RegionEpoch::INITIAL => {
                 if !self.bootstrapping {
-                    self.measure();
+                    self.measure_disk();
                 }
             }
             Unrouted::Wait => self.suspect_holder(&start, envelope.epoch),

@@ -77,7 +77,7 @@ impl StoreHandle {
         (index, safe_point): (LogIndex, Timestamp),
         deadline: Moment,
     ) -> Result<CheckReply, RegionError> {
-        let Some(snapshot) = self.figures.pinned.take(region, index) else {
+        let Some(snapshot) = self.apply_stats.pinned.take(region, index) else {
             return Ok(CheckReply::Unable { why: NO_SNAPSHOT.to_owned() });
         };
         let permit = self.checker.permits.clone().try_acquire_owned();
