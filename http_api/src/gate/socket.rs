@@ -29,7 +29,8 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 /// actix parses an incomplete head again whenever its task wakes, even if only part of a TLS record has
 /// arrived. After this many wakes without a response, the socket pauses for longer and longer.
 const FREE_WAKES: u32 = 8;
-const MAX_PAUSE_MS: u64 = 1000;
+/// A pause is no longer than it takes to receive the head at this rate, so short heads hardly wait.
+const HEAD_BYTES_PER_MS: usize = 128;
 /// actix rejects a longer head, so more input than this is a body that is being discarded.
 const MAX_HEAD_BYTES: usize = 128 << 10;
 
@@ -46,9 +47,12 @@ pub struct Socket {
     has_responded: bool,
     /// Runs once the node has stopped reading.
     last_chance: Option<Pin<Box<Sleep>>>,
-    /// Counted since the last write, like `input_bytes`.
+    /// Counted since the last write.
     wakes: u32,
+    /// Passed on since the last response ended.
     input_bytes: usize,
+    /// Passed on with the previous request. These may include the start of the current head.
+    earlier_bytes: usize,
     /// First polled at the next wake, so that a silent connection runs no timer.
     pause: Option<Pin<Box<Sleep>>>,
 }
@@ -66,6 +70,7 @@ impl Socket {
             last_chance: None,
             wakes: 0,
             input_bytes: 0,
+            earlier_bytes: 0,
             pause: None,
         }
     }
@@ -80,8 +85,9 @@ impl Socket {
     fn count_wake(&mut self) {
         self.wakes = self.wakes.saturating_add(1);
         if self.wakes > FREE_WAKES && !self.is_in_body() {
-            let ms = 2_u64.saturating_pow(self.wakes - FREE_WAKES).min(MAX_PAUSE_MS);
-            self.pause = Some(Box::pin(sleep(Duration::from_millis(ms))));
+            let head = (self.earlier_bytes + self.input_bytes).min(MAX_HEAD_BYTES);
+            let ms = 2_usize.saturating_pow(self.wakes - FREE_WAKES).min(head / HEAD_BYTES_PER_MS);
+            self.pause = Some(Box::pin(sleep(Duration::from_millis(ms as u64))));
         }
     }
 
@@ -126,12 +132,14 @@ impl Socket {
 
     fn renew_credit(&mut self) {
         self.credit.bytes = MAX_READ_AHEAD_BYTES;
+        let is_served = std::mem::take(&mut self.has_responded) && self.connection.is_idle();
+        if is_served {
+            self.earlier_bytes = std::mem::take(&mut self.input_bytes);
+        }
         // The usual case, in which the next request need not be held back first. On an evicted
         // connection it must be, because actix closes only between requests.
-        let is_served = std::mem::take(&mut self.has_responded)
-            && self.connection.is_idle()
-            && !self.connection.is_evicted();
-        if is_served || request_lines(&self.held_back).next() == Some(0) {
+        let is_due = is_served && !self.connection.is_evicted();
+        if is_due || request_lines(&self.held_back).next() == Some(0) {
             self.credit.requests = 1;
         }
     }
@@ -199,13 +207,13 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
-        (self.wakes, self.input_bytes) = (0, 0);
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.connection.charge(written);
+        self.wakes = 0;
         if self.pause.take().is_some() {
             // Its timer may have been all that would wake the reader.
             cx.waker().wake_by_ref();
         }
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        self.connection.charge(written);
         Poll::Ready(Ok(written))
     }
 

@@ -68,8 +68,8 @@ impl SessionGateway {
     }
 
     /// Sends `request` to the owner. A remote owner may return large results only once this node has
-    /// reserved memory for them; until then, it undoes the steps and reports the size needed. So does
-    /// a local one for a user with limits, because it does not know whose memory to charge.
+    /// reserved memory for them; until then, it undoes the steps and reports the size needed. A local
+    /// owner does the same for a user with limits, because only this gateway can charge that user.
     async fn send_with_reservation(
         &self,
         mut request: SessionRequest,

@@ -83,21 +83,25 @@ async fn count_wakes(socket: &mut Socket) -> u32 {
 /// Sends a hundred single bytes, and returns how often the reader woke.
 async fn drip(mut client: TcpStream, socket: &mut Socket) -> u32 {
     client.set_nodelay(true).unwrap();
-    let send = async {
+    tokio::spawn(async move {
         for _ in 0..100 {
             client.write_all(b"\n").await.unwrap();
             sleep(Duration::from_millis(2)).await;
         }
         client.shutdown().await.unwrap();
-    };
-    tokio::join!(send, count_wakes(socket)).1
+    });
+    count_wakes(socket).await
 }
 
 /// Regression: 120,000 blank lines were parsed again for each further one.
 #[actix_web::test]
 async fn a_dripping_head_is_read_less_and_less_often() {
     for phase in [Phase::Idle(Moment(0)), Phase::Working] {
-        let (client, mut socket) = connect("").await;
+        // The head begins before the previous request is answered.
+        let (client, mut socket) = connect(&format!("{REQUEST}{}", "\n".repeat(30_000))).await;
+        socket.read_exact(&mut vec![0; 30_000]).await.unwrap();
+        socket.write_all(b"response").await.unwrap();
+        socket.flush().await.unwrap();
         let request = RequestGuard::of(&socket.connection);
         request.enter(phase);
         let wakes = drip(client, &mut socket).await;
@@ -108,7 +112,8 @@ async fn a_dripping_head_is_read_less_and_less_often() {
 /// Regression: each of these lines made actix parse the whole head again.
 #[actix_web::test]
 async fn a_head_full_of_version_strings_is_passed_on_less_and_less_often() {
-    let (mut client, mut socket) = connect(&"X: HTTP/1.1\r\n".repeat(90)).await;
+    let (mut client, mut socket) =
+        connect(&("\n".repeat(30_000) + &"X: HTTP/1.1\r\n".repeat(90))).await;
     client.shutdown().await.unwrap();
     let all = tokio::time::timeout(Duration::from_millis(200), count_wakes(&mut socket));
     assert!(all.await.is_err());
