@@ -121,8 +121,9 @@ TROUPE_CERTS='' fails_with "requires TLS" kv get hello
 TROUPE_CERTS='' fails_with "is not encrypted" --token troupe_secret kv get hello
 
 step "a fourth host is refused: without a token"
-is_refused "other machines cannot reach" --data empty "${JOIN[@]}"
-is_refused "requires TLS" --data plain "${AT_4[@]}" --insecure "${JOIN[@]}"
+is_refused "requires TLS" --data plain "${JOIN[@]}"
+step "with a loopback address"
+is_refused "other machines cannot reach" --data empty --http 127.0.0.1:20180 "${JOIN[@]}" --token "$(new_token)"
 step "with a used token"
 is_refused "already used by node 2" --data empty "${JOIN[@]}" --token "$used"
 is_refused "interrupted while joining" --data empty

@@ -158,7 +158,6 @@ const BROKEN: &[Broken] = &[
     ("node.data", |c| c.node.data.push("data".into())),
     ("cluster.name", |c| c.cluster.name = "two words".into()),
     ("cluster.name", |c| c.cluster.name.clear()),
-    ("node.grpc-address", |c| c.cluster.join.push("10.0.0.1:1".into())),
     ("cluster.join", |c| c.cluster.join.push("host".into())),
     ("cluster.replicas", |c| c.cluster.replicas = 2),
     ("cluster.pd-replicas", |c| c.cluster.pd_replicas = 9),

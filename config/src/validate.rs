@@ -84,7 +84,6 @@ impl Config {
         let mut findings = Findings(Vec::new());
         node(&self.node, &mut findings);
         cluster(&self.cluster, &mut findings);
-        node_and_cluster(&self.node, &self.cluster, &mut findings);
         cluster_and_raft(&self.cluster, &self.raft, &mut findings);
         raft(&self.raft, &mut findings);
         raft_and_limits(&self.raft, &self.limits, &mut findings);
@@ -186,22 +185,6 @@ fn cluster(cluster: &ClusterConfig, findings: &mut Findings) {
         let problem = format!("must be odd, not {count}: an even number adds no fault tolerance");
         findings.require(count % 2 == 1 || count == 0, key, problem);
     }
-}
-
-/// The cluster would admit such a node, and then fail to reach it.
-fn node_and_cluster(node: &NodeConfig, cluster: &ClusterConfig, findings: &mut Findings) {
-    let is_remote =
-        |seed: &String| seed.parse().is_ok_and(|seed: SocketAddr| !seed.ip().is_loopback());
-    let own = node.reachable_grpc();
-    let problem = format!(
-        "other machines cannot reach this node at `{own}`: join with --token, or pass --http and --grpc \
-         with this machine's address"
-    );
-    findings.require(
-        !is_loopback(own) || !cluster.join.iter().any(is_remote),
-        "node.grpc-address",
-        problem,
-    );
 }
 
 fn raft(raft: &RaftConfig, findings: &mut Findings) {

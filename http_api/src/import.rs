@@ -39,6 +39,8 @@ const BATCH_ROWS: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 /// The closing line is kept until the body ends, and is not charged to the memory limit.
 const MAX_TRAILER_BYTES: usize = 1 << 10;
+/// Each pause ends a batch, and many small writes would slow other clients more than a few large ones.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of batches in flight.
 pub const IN_FLIGHT: usize = 8;
 
@@ -252,7 +254,7 @@ impl Import {
             if self.batch.rows.len() >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
                 self.send().await?;
             }
-            if !self.call.pause().is_zero() {
+            if self.call.pause() >= MIN_PAUSE {
                 // A pause cannot be evicted, so it must hold next to no memory.
                 self.send().await?;
                 self.drain().await?;

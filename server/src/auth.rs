@@ -94,10 +94,12 @@ fn request(command: &AuthCommand) -> Result<ApiRequest, CliError> {
 
 fn grant(level: &str, text: &str) -> Result<Value, CliError> {
     match text.split_once(':') {
-        Some((_, prefix)) if prefix.ends_with('*') => Err(CliError::Usage(format!(
-            "--{level} {text}: a prefix is not a pattern; omit the `*`"
-        ))),
         Some((space @ ("kv" | "raw"), prefix)) => {
+            if prefix.ends_with('*') {
+                eprintln!(
+                    "troupe: --{level} {text}: a prefix is not a pattern, so the `*` matches only itself"
+                );
+            }
             Ok(json!({ "space": space, "prefix": prefix, "allow": level }))
         }
         Some(_) | None => {

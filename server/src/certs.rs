@@ -170,7 +170,7 @@ pub(crate) fn create(folder: &Path) -> Result<Authority, CliError> {
     Ok(authority)
 }
 
-/// Writes `ca.key`. A node that finds it passes it on to PD.
+/// Writes `ca.key`. A node that finds such a key passes it on to PD.
 pub(crate) fn keep_key(authority: &Authority, folder: &Path) -> Result<(), CliError> {
     let written = create_folder(folder)
         .and_then(|()| replace(&folder.join("ca.key"), authority.key.as_bytes()));

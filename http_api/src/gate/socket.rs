@@ -31,6 +31,8 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 const FREE_WAKES: u32 = 8;
 /// A pause is no longer than it takes to receive the head at this rate, so short heads hardly wait.
 const HEAD_BYTES_PER_MS: usize = 128;
+/// A body cannot be paused, so each version string in it is charged as this much input instead.
+const STOP_BYTES: usize = 1 << 10;
 /// actix rejects a longer head, so more input than this is a body that is being discarded.
 const MAX_HEAD_BYTES: usize = 128 << 10;
 
@@ -117,7 +119,9 @@ impl Socket {
         }
         // What is held back is charged later, to the request that it belongs to.
         let passed = buf.filled().len() - start;
-        self.connection.charge_input(passed);
+        let is_stop_in_body =
+            passed > 0 && !self.held_back.is_empty() && self.connection.waits_for_body();
+        self.connection.charge_input(if is_stop_in_body { passed.max(STOP_BYTES) } else { passed });
         self.input_bytes += passed;
         if self.held_back.is_empty() {
             return Poll::Ready(Ok(()));
@@ -182,7 +186,7 @@ impl AsyncRead for Socket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.held_back.is_empty() && this.connection.has_discarded_enough() {
+        if this.connection.has_discarded_enough() {
             let timer = this.last_chance.get_or_insert_with(|| Box::pin(sleep(LAST_CHANCE)));
             return timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -221,6 +225,7 @@ impl AsyncWrite for Socket {
         self.is_flushed = true;
         if !self.held_back.is_empty()
             && self.connection.needs_input()
+            && !self.connection.has_discarded_enough()
             && self.poll_pause(cx).is_ready()
         {
             self.connection.reader.wake();

@@ -6,7 +6,8 @@ use crate::gate::auth;
 use crate::server::HttpServer;
 use crate::state::HttpState;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{Read, Write};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use troupe_actors::client::access::{Account, Caller, Credential, Seat};
 use troupe_actors::client::memory::MemoryShare;
@@ -249,6 +250,45 @@ async fn a_paused_import_holds_no_memory() {
     client.read_until("\"rows\":0");
     let memory = &server.state().admission.memory;
     until("the line is no longer charged", || memory.bytes() < 1000).await;
+    server.stop(false).await;
+}
+
+/// Regression: it wrote after every read, which doubled the p99 of other clients.
+#[actix_web::test]
+async fn a_throttled_import_still_writes_large_batches() {
+    let (server, fake) = server_over_fake(|_| ());
+    let mut role = json!({ "grants": [{ "space": "raw", "prefix": "", "allow": "write" }] });
+    role["limits"] = json!({ "bytes_per_second": 1 << 20 });
+    let ann = Gateway::of(server.state().clone()).await.user("ann", role).await;
+    let line = |number| {
+        format!("{}\n", json!({ "key": format!("a{number}"), "value": "x".repeat(10_000) }))
+    };
+    let body: String = (0..250).map(line).collect();
+    let mut client = Client::connect(&server);
+    client.send(&format!(
+        "POST /v1/raw/import HTTP/1.1\r\nauthorization: Bearer {ann}\r\ncontent-length: {}\r\n",
+        body.len()
+    ));
+    client.0.write_all(body.as_bytes()).unwrap();
+    client.read_until("\"rows\":250");
+    let writes = fake.writes.load(Ordering::Relaxed);
+    assert!((1..=5).contains(&writes), "{writes} writes");
+    server.stop(false).await;
+}
+
+/// Regression: each line woke the handler, so 3 MB a second could keep a core busy.
+#[actix_web::test]
+async fn a_stranger_cannot_send_a_body_full_of_version_strings() {
+    let server = limited(json!({})).await.0;
+    let (mut client, body) = (Client::connect(&server), "HTTP/1.1\n".repeat(5000));
+    let head = format!("authorization: Bearer troupe_guess\r\ncontent-length: {}", body.len());
+    write!(client.0, "POST /v1/join HTTP/1.1\r\nhost: localhost\r\n{head}\r\n\r\n{body}").unwrap();
+    let mut reply = [0; 4096];
+    let length = client.0.read(&mut reply).unwrap_or(0);
+    assert!(
+        !String::from_utf8_lossy(&reply[..length]).contains("BAD_JSON"),
+        "the node read it all"
+    );
     server.stop(false).await;
 }
 

@@ -4,6 +4,7 @@ use super::rows::{State, node_key, put, store_key};
 use super::rules::layout::Layout;
 use super::serving::{Serving, refuse};
 use std::collections::BTreeSet;
+use troupe_config::validate::is_loopback;
 use troupe_types::pd::{
     MAX_STORES_PER_NODE, NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreRegistration,
     StoreState,
@@ -55,6 +56,7 @@ impl Serving {
         node.id = self.joining_node(&distinct)?;
         self.check_not_a_copy(&node)?;
         self.check_addresses(&node)?;
+        self.check_reachable(&node)?;
         self.check_store_count(node.id, distinct)?;
         let stores = identities.iter().map(|identity| self.join_store(node.id, *identity));
         let stores: Vec<StoreId> = stores.collect();
@@ -152,6 +154,19 @@ impl Serving {
             }
         }
         Ok(())
+    }
+
+    /// A loopback address works only in a cluster that runs on one machine.
+    fn check_reachable(&self, node: &NodeInfo) -> Result<(), PdError> {
+        let is_local = |node: &NodeInfo| is_loopback(&node.grpc_address);
+        if !is_local(node) || self.state.nodes.values().any(is_local) {
+            return Ok(());
+        }
+        let detail = format!(
+            "other machines cannot reach {}; pass --http and --grpc with this machine's address",
+            node.grpc_address
+        );
+        refuse(Code::BadParameter, detail)
     }
 
     /// Registers a node at startup. Writes only what has changed.

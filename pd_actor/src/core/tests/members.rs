@@ -59,6 +59,7 @@ fn invalid_joins_are_rejected() {
     for (what, request) in [
         ("address of another node", join("a:1", "b:2", &[7])),
         ("its other address", join("b:1", "a:2", &[7])),
+        ("a loopback address", join("127.0.0.1:1", "b:2", &[7])),
         ("no Store", join("b:1", "b:2", &[])),
         ("no identity", join("b:1", "b:2", &[0])),
         ("thousands of Stores", join("b:1", "b:2", &(10_000..13_000).collect::<Vec<_>>())),
