@@ -243,6 +243,9 @@ impl Import {
             self.drain().await?;
         }
         read?;
+        // Pays the last debt, or the user's next request would be refused. The import has succeeded either way.
+        self.lines.body.keep(0);
+        let _ = self.call.pace().await;
         Ok(Finished { expired: self.expired, verified: self.check_trailer()? })
     }
 

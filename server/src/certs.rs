@@ -87,8 +87,8 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), CliError> {
     ))
 }
 
-/// Returns the hosts of the first node. It listens on the first, and keeps any former one, or it would
-/// take its data for a copy.
+/// Returns the hosts for the first node's certificate. The node listens on the first host. Former hosts
+/// stay, or the node would mistake its data for a copy.
 fn first_hosts(args: &InitArgs) -> Result<Vec<String>, CliError> {
     // The list does not say which entry is this node's.
     let nodes = crate::boot::nodes_known_to(&args.data);

@@ -32,7 +32,7 @@ const FREE_WAKES: u32 = 8;
 /// A pause is no longer than it takes to receive the head at this rate, so short heads hardly wait.
 const HEAD_BYTES_PER_MS: usize = 128;
 /// A body cannot be paused, so each version string in it is charged as this much input instead.
-const STOP_BYTES: usize = 1 << 10;
+const VERSION_COST_BYTES: usize = 1 << 10;
 /// actix rejects a longer head, so more input than this is a body that is being discarded.
 const MAX_HEAD_BYTES: usize = 128 << 10;
 
@@ -83,7 +83,7 @@ impl Socket {
             || (self.input_bytes > MAX_HEAD_BYTES && self.connection.is_idle())
     }
 
-    /// actix reads until the socket is pending, so that happens once per wake.
+    /// Counts a wake, and starts a pause after too many. actix reads until `Pending`, so each `Pending` ends one wake.
     fn count_wake(&mut self) {
         self.wakes = self.wakes.saturating_add(1);
         if self.wakes > FREE_WAKES && !self.is_in_body() {
@@ -119,9 +119,13 @@ impl Socket {
         }
         // What is held back is charged later, to the request that it belongs to.
         let passed = buf.filled().len() - start;
-        let is_stop_in_body =
+        let is_version_in_body =
             passed > 0 && !self.held_back.is_empty() && self.connection.waits_for_body();
-        self.connection.charge_input(if is_stop_in_body { passed.max(STOP_BYTES) } else { passed });
+        self.connection.charge_input(if is_version_in_body {
+            passed.max(VERSION_COST_BYTES)
+        } else {
+            passed
+        });
         self.input_bytes += passed;
         if self.held_back.is_empty() {
             return Poll::Ready(Ok(()));

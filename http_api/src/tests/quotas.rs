@@ -270,7 +270,9 @@ async fn a_throttled_import_still_writes_large_batches() {
         body.len()
     ));
     client.0.write_all(body.as_bytes()).unwrap();
-    client.read_until("\"rows\":250");
+    client.read_until("\"done\":true");
+    let debt = account_of(server.state(), &ann).pause(server.state().parts.env.now());
+    assert!(debt.as_millis() < 50, "it has left a debt of {debt:?}");
     let writes = fake.writes.load(Ordering::Relaxed);
     assert!((1..=5).contains(&writes), "{writes} writes");
     server.stop(false).await;

@@ -156,16 +156,27 @@ impl Serving {
         Ok(())
     }
 
-    /// A loopback address works only in a cluster that runs on one machine.
+    /// Keeps loopback addresses and others apart. Most members decide, so that one with a wrong address can be replaced.
     fn check_reachable(&self, node: &NodeInfo) -> Result<(), PdError> {
-        let is_local = |node: &NodeInfo| is_loopback(&node.grpc_address);
-        if !is_local(node) || self.state.nodes.values().any(is_local) {
+        let stores = self.state.stores.values().filter(|store| store.state != StoreState::Removed);
+        let members: BTreeSet<NodeId> = stores.map(|store| store.node).collect();
+        let addresses =
+            members.iter().filter_map(|id| Some(&self.state.nodes.get(id)?.grpc_address));
+        let (own, is_local) = (&node.grpc_address, is_loopback(&node.grpc_address));
+        let unlike: Vec<_> = addresses.filter(|address| is_loopback(address) != is_local).collect();
+        if unlike.len() <= members.len() / 2 {
             return Ok(());
         }
-        let detail = format!(
-            "other machines cannot reach {}; pass --http and --grpc with this machine's address",
-            node.grpc_address
-        );
+        let detail = if is_local {
+            format!(
+                "other machines cannot reach {own}; pass --http and --grpc with this machine's address"
+            )
+        } else {
+            format!(
+                "a member runs at {}, which other machines cannot reach; move it to its machine's address first",
+                unlike[0]
+            )
+        };
         refuse(Code::BadParameter, detail)
     }
 

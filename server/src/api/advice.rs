@@ -21,7 +21,7 @@ pub(super) fn advice(code: Code) -> &'static str {
              `troupe ctl cluster` shows."
         }
         Code::Unauthenticated => {
-            "Set TROUPE_TOKEN to a valid token, or pass --certs with a client certificate."
+            "Pass --certs, with a client certificate or with a valid token in TROUPE_TOKEN."
         }
         Code::Forbidden | Code::PrefixForbidden => {
             "`troupe auth whoami` lists your permissions. Ask an administrator for more."

@@ -120,7 +120,7 @@ pub enum BootError {
     Untrusted { why: String },
     /// A new node has the certificate of another machine.
     #[error(
-        "node.crt names {hosts}, but this machine cannot listen there; issue a certificate for its own address, or pass --http and --grpc"
+        "node.crt names {hosts}, but this machine cannot listen there; issue another with `troupe cert node HOST`, or, behind NAT, set node.advertise-http and node.advertise-grpc"
     )]
     ForeignCertificate { hosts: String },
     /// The data directory belongs to a node on another host.

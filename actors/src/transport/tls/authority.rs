@@ -12,7 +12,7 @@ use std::time::Duration;
 use troupe_types::pd::access::{Authority, NodeKey};
 use troupe_types::{UnixMillis, to_millis};
 
-const NAME: &str = "Troupe authority ";
+const NAME_PREFIX: &str = "Troupe authority ";
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Certificates are valid from this long before they are signed, because clocks differ.
 const BACKDATING: Duration = Duration::from_secs(3600);
@@ -60,7 +60,7 @@ pub fn node_key(public_key: Bytes, addresses: &[&str]) -> Option<NodeKey> {
 #[must_use]
 pub fn create(now: UnixMillis) -> Authority {
     let key = generate();
-    let name = format!("{NAME}{}", digest(key.public_key_raw()).id());
+    let name = format!("{NAME_PREFIX}{}", digest(key.public_key_raw()).id());
     let mut params = params(CertificateParams::default(), &name, (now, LIFETIME));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -68,11 +68,11 @@ pub fn create(now: UnixMillis) -> Authority {
     matching(&certificate, &key.serialize_pem()).expect("invariant: it has that key")
 }
 
-/// Returns whether `authority` comes from [`create`]. Any other may also sign for other systems.
+/// Returns whether `authority` comes from [`create`]. PD must not store any other's key, which may also sign for other systems.
 #[must_use]
 pub fn is_from_init(authority: &Authority) -> bool {
     let certificate = Certificate::from_pem(authority.certificate.as_bytes());
-    certificate.is_some_and(|it| it.name.starts_with(NAME))
+    certificate.is_some_and(|it| it.name.starts_with(NAME_PREFIX))
 }
 
 /// Reads `ca.key` in `folder`, and its certificate from `ca.crt`.

@@ -51,9 +51,13 @@ fn rejection(error: &rustls::Error) -> Option<String> {
             AlertDescription::UnknownCA => ours("comes from an authority that it does not trust"),
             AlertDescription::CertificateExpired => ours("has expired or is not valid yet"),
             AlertDescription::UnsupportedCertificate => ours("is not meant for this use"),
+            AlertDescription::CertificateRequired => {
+                "it requires a certificate, so this may be the node port; use the HTTP port"
+                    .to_owned()
+            }
             AlertDescription::DecryptError => ours("has an invalid signature"),
             AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-                ours("is invalid")
+                ours("is invalid; the node's log says why")
             }
             _ => return None,
         },

@@ -62,7 +62,7 @@ const HANDSHAKE_RECORD: u8 = 22;
 const TLS_REQUIRED: &[u8] = b"HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nWWW-Authenticate: Bearer\r\n\
     Content-Type: application/problem+json\r\n\r\n\
     {\"code\":\"UNAUTHENTICATED\",\"retryable\":false,\"outcome\":\"not_applied\",\
-    \"detail\":\"this port requires TLS; use https://, pass --certs to troupe, or start a new node with --token\"}\n";
+    \"detail\":\"this port requires TLS: pass --certs to troupe, --token to a new node, or an https:// address to curl\"}\n";
 
 /// Anyone can ask for a handshake, so they run on threads that serve no requests. Each [`Port`] has
 /// its own, so that nodes do not queue behind clients after a restart.

@@ -75,6 +75,17 @@ fn invalid_joins_are_rejected() {
     }
 }
 
+/// Regression: the remote node became a voter, although it could not reach the others.
+#[test]
+fn a_remote_node_cannot_join_a_cluster_on_loopback() {
+    let mut pd = Bench::first(3, 4);
+    let moved = NodeInfo { grpc_address: "127.0.0.1:1".to_owned(), ..node(1) };
+    let stores = vec![(StoreId(1), 1001, Vec::new())];
+    assert_eq!(pd.code(PdRequest::Register { node: moved, stores }), "ok");
+    assert_eq!(pd.code(join("b:1", "b:2", &[7])), "BAD_PARAMETER");
+    assert_eq!(pd.code(join("127.0.0.1:2", "b:2", &[7])), "ok");
+}
+
 #[test]
 fn register_checks_identity_and_writes_only_changes() {
     let mut pd = Bench::first(3, 4);
