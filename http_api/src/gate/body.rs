@@ -5,7 +5,7 @@
 //! not penalised when a slow cluster stalls a streamed body. The same rules apply to responses.
 use crate::error::Problem;
 use crate::gate::call::{context_of, state_of};
-use crate::gate::connection::{BodyWait, Connection};
+use crate::gate::connection::{BodyWait, Connection, MAX_VERSION_LINES};
 use crate::gate::waiting::{EVICTION_GRACE, Wait};
 use crate::routes::ResourceOps;
 use crate::state::HttpState;
@@ -186,6 +186,17 @@ impl PacedBody {
         Ok(part)
     }
 
+    fn check_version_lines(&self) -> Result<(), Problem> {
+        if !self.connection.as_deref().is_some_and(Connection::has_too_many_version_lines) {
+            return Ok(());
+        }
+        let detail = format!(
+            "the body has more than {MAX_VERSION_LINES} lines that end in `HTTP/1.x`; send such a value inside JSON"
+        );
+        let problem = Problem::new(Code::TooLarge, detail).with("what", "version_lines");
+        Err(problem.with("limit", MAX_VERSION_LINES))
+    }
+
     /// Reads the whole body.
     ///
     /// # Errors
@@ -202,6 +213,7 @@ impl PacedBody {
         let mut part = Some(first);
         while let Some(bytes) = part {
             limit.check(whole.len() as u64 + bytes.len() as u64)?;
+            self.check_version_lines()?;
             whole.extend_from_slice(&bytes);
             part = self.next_counted(whole.len()).await?;
         }

@@ -36,6 +36,14 @@ const MAX_SPARE_EACH: usize = 4;
 /// How much of a refused body is read for a stranger, or for a user with limits.
 const MAX_DISCARDED_BYTES: u64 = 128 << 10;
 
+/// A throttled request is not charged, so one with more input than this loses its connection.
+const MAX_FREE_BYTES: u64 = 8 << 10;
+
+/// A body cannot be paused, so each version string in it is charged as this much input instead.
+const VERSION_COST_BYTES: usize = 1 << 10;
+/// Charging does not stop a body that has begun, so a user with limits may send only this many in one.
+pub(super) const MAX_VERSION_LINES: u64 = 10_000;
+
 /// What a connection is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub enum Phase {
@@ -76,6 +84,10 @@ pub struct Connection {
     /// Whether the latest request was over a limit. Its bytes are not charged, or a client that keeps
     /// sending would never get out of debt.
     is_throttled: AtomicBool,
+    /// The input that had arrived when the latest request was admitted or refused.
+    head_bytes: AtomicU64,
+    /// The lines of the latest request's body that were charged extra.
+    version_lines: AtomicU64,
     /// A number for the latest valid credential that it has carried; 0 before the first.
     credential: AtomicU64,
 }
@@ -85,6 +97,8 @@ impl Connection {
     pub(super) fn admit(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
         self.is_limited.store(account.is_some_and(|it| it.is_limited()), Ordering::Relaxed);
         let bytes = self.uncharged.swap(0, Ordering::Relaxed);
+        self.head_bytes.store(bytes, Ordering::Relaxed);
+        self.version_lines.store(0, Ordering::Relaxed);
         let mut seat = self.seat.lock();
         let is_new = seat.as_ref().map(|it| Arc::as_ptr(it.account())) != account.map(Arc::as_ptr);
         if is_new {
@@ -144,6 +158,16 @@ impl Connection {
             true => drop(self.uncharged.fetch_add(bytes as u64, Ordering::Relaxed)),
             false => self.charge(bytes),
         }
+    }
+
+    /// Charges the `bytes` of a body that precede a version string, at which the socket has stopped.
+    pub(super) fn charge_version_line(&self, bytes: usize) {
+        self.version_lines.fetch_add(u64::from(bytes < VERSION_COST_BYTES), Ordering::Relaxed);
+        self.charge_input(bytes.max(VERSION_COST_BYTES));
+    }
+
+    pub(super) fn has_too_many_version_lines(&self) -> bool {
+        self.version_lines.load(Ordering::Relaxed) > MAX_VERSION_LINES && self.is_limited()
     }
 
     /// Returns when the connection became eligible for eviction, or `None` if it is not eligible.
@@ -263,8 +287,9 @@ impl RequestGuard {
     }
 
     /// Returns whether the connection counts against a user's limit on connections.
-    pub(super) fn has_seat(&self) -> bool {
-        self.0.seat.lock().is_some()
+    /// Returns whether the connection may stay open after this request has been throttled.
+    pub(super) fn survives_throttling(&self) -> bool {
+        self.0.seat.lock().is_some() && self.0.head_bytes.load(Ordering::Relaxed) <= MAX_FREE_BYTES
     }
 
     pub(super) fn connection(&self) -> Arc<Connection> {
@@ -337,6 +362,8 @@ impl Connections {
             uncharged: AtomicU64::new(0),
             is_limited: AtomicBool::new(false),
             is_throttled: AtomicBool::new(false),
+            head_bytes: AtomicU64::new(0),
+            version_lines: AtomicU64::new(0),
             credential: AtomicU64::new(0),
         });
         places.note(now, &connection);

@@ -124,8 +124,9 @@ pub async fn gate<B: MessageBody + 'static>(
             if is_throttled {
                 Box::pin(auth::hold(&state, id, turn.as_ref())).await;
             }
-            let is_unseated = is_throttled && !turn.as_ref().is_some_and(RequestGuard::has_seat);
-            if is_last || is_unseated || may_abandon_body(request.request()) {
+            let is_dismissed =
+                is_throttled && !turn.as_ref().is_some_and(RequestGuard::survives_throttling);
+            if is_last || is_dismissed || may_abandon_body(request.request()) {
                 reply.head_mut().set_connection_type(ConnectionType::Close);
             }
             return Ok(request.into_response(reply));

@@ -31,8 +31,6 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 const FREE_WAKES: u32 = 8;
 /// A pause is no longer than it takes to receive the head at this rate, so short heads hardly wait.
 const HEAD_BYTES_PER_MS: usize = 128;
-/// A body cannot be paused, so each version string in it is charged as this much input instead.
-const VERSION_COST_BYTES: usize = 1 << 10;
 /// actix rejects a longer head, so more input than this is a body that is being discarded.
 const MAX_HEAD_BYTES: usize = 128 << 10;
 
@@ -119,13 +117,11 @@ impl Socket {
         }
         // What is held back is charged later, to the request that it belongs to.
         let passed = buf.filled().len() - start;
-        let is_version_in_body =
-            passed > 0 && !self.held_back.is_empty() && self.connection.waits_for_body();
-        self.connection.charge_input(if is_version_in_body {
-            passed.max(VERSION_COST_BYTES)
+        if passed > 0 && !self.held_back.is_empty() && self.connection.waits_for_body() {
+            self.connection.charge_version_line(passed);
         } else {
-            passed
-        });
+            self.connection.charge_input(passed);
+        }
         self.input_bytes += passed;
         if self.held_back.is_empty() {
             return Poll::Ready(Ok(()));

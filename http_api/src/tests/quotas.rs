@@ -294,6 +294,39 @@ async fn a_stranger_cannot_send_a_body_full_of_version_strings() {
     server.stop(false).await;
 }
 
+/// Regression: such a body was charged but read to its end, so 32 of them took 14 s of CPU time.
+#[actix_web::test]
+async fn a_user_with_limits_cannot_send_a_body_full_of_version_strings() {
+    let (server, ann) = limited(json!({ "requests_per_second": 1000 })).await;
+    let mut client = Client::connect(&server);
+    for (lines, status) in [(9000, "200"), (9000, "200"), (10_100, "413")] {
+        let body = "HTTP/1.1\n".repeat(lines);
+        let head = format!("authorization: Bearer {ann}\r\ncontent-length: {}", body.len());
+        write!(client.0, "PUT /v1/kv/keys/a HTTP/1.1\r\nhost: localhost\r\n{head}\r\n\r\n{body}")
+            .unwrap();
+        assert_eq!(&client.read_until("}\n")[9..12], status);
+    }
+    server.stop(false).await;
+}
+
+/// Regression: throttled requests are not charged, so a user limited to 1 MiB/s sent 100 MB/s of heads.
+#[actix_web::test]
+async fn a_throttled_request_with_a_large_head_loses_its_connection() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 500 })).await;
+    let mut client = Client::connect(&server);
+    put(&mut client, &ann, 50_000);
+    for (padding, is_closed) in [(100, false), (20_000, true)] {
+        let padding = "x".repeat(padding);
+        client.send(&format!(
+            "GET /v1/ts HTTP/1.1\r\nauthorization: Bearer {ann}\r\na: {padding}\r\n"
+        ));
+        let refusal = client.read_until("}\n");
+        assert!(refusal.starts_with("HTTP/1.1 429"), "{refusal}");
+        assert_eq!(refusal.contains("connection: close"), is_closed, "{refusal}");
+    }
+    server.stop(false).await;
+}
+
 #[actix_web::test]
 async fn a_new_limit_applies_to_an_open_stream() {
     let server = server_over_fake(|_| ()).0;
