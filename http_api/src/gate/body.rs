@@ -108,7 +108,7 @@ impl PacedBody {
     /// bytes the caller still holds. Cancel safe: no data is lost and the timeout keeps running.
     ///
     /// # Errors
-    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, or `BAD_PARAMETER` for a truncated or malformed body.
+    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, `TOO_LARGE`, or `BAD_PARAMETER` for a truncated or malformed body.
     pub async fn reserve_and_read(&mut self, kept: usize) -> Result<Option<Bytes>, Problem> {
         self.keep(kept);
         let (env, limits) = (&self.state.parts.env, &self.state.parts.config.limits);
@@ -125,7 +125,7 @@ impl PacedBody {
     /// keeps running.
     ///
     /// # Errors
-    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, or `BAD_PARAMETER` for a truncated or malformed body.
+    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, `TOO_LARGE`, or `BAD_PARAMETER` for a truncated or malformed body.
     async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         let limits = &self.state.parts.config.limits;
         let left = self.pace.left(limits, self.state.parts.env.now());
@@ -148,6 +148,7 @@ impl PacedBody {
             Ok(None) => Ok(None),
             Ok(Some(Ok(part))) => {
                 self.pace.add(part.len() as u64);
+                self.check_version_lines()?;
                 Ok(Some(part))
             }
             Ok(Some(Err(error))) => Err(self.broken(&error)),
@@ -191,7 +192,7 @@ impl PacedBody {
             return Ok(());
         }
         let detail = format!(
-            "the body has more than {MAX_VERSION_LINES} lines that end in `HTTP/1.x`; send such a value inside JSON"
+            "the body has more than {MAX_VERSION_LINES} short lines that end in `HTTP/1.x`, which is a fixed limit; send such a value inside JSON"
         );
         let problem = Problem::new(Code::TooLarge, detail).with("what", "version_lines");
         Err(problem.with("limit", MAX_VERSION_LINES))
@@ -213,7 +214,6 @@ impl PacedBody {
         let mut part = Some(first);
         while let Some(bytes) = part {
             limit.check(whole.len() as u64 + bytes.len() as u64)?;
-            self.check_version_lines()?;
             whole.extend_from_slice(&bytes);
             part = self.next_counted(whole.len()).await?;
         }

@@ -37,7 +37,7 @@ const MAX_SPARE_EACH: usize = 4;
 const MAX_DISCARDED_BYTES: u64 = 128 << 10;
 
 /// A throttled request is not charged, so one with more input than this loses its connection.
-const MAX_FREE_BYTES: u64 = 8 << 10;
+const MAX_THROTTLED_BYTES: u64 = 8 << 10;
 
 /// A body cannot be paused, so each version string in it is charged as this much input instead.
 const VERSION_COST_BYTES: usize = 1 << 10;
@@ -84,8 +84,8 @@ pub struct Connection {
     /// Whether the latest request was over a limit. Its bytes are not charged, or a client that keeps
     /// sending would never get out of debt.
     is_throttled: AtomicBool,
-    /// The input that had arrived when the latest request was admitted or refused.
-    head_bytes: AtomicU64,
+    /// The input since the previous request was served. Up to date only if the latest one is throttled.
+    request_bytes: AtomicU64,
     /// The lines of the latest request's body that were charged extra.
     version_lines: AtomicU64,
     /// A number for the latest valid credential that it has carried; 0 before the first.
@@ -97,7 +97,7 @@ impl Connection {
     pub(super) fn admit(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
         self.is_limited.store(account.is_some_and(|it| it.is_limited()), Ordering::Relaxed);
         let bytes = self.uncharged.swap(0, Ordering::Relaxed);
-        self.head_bytes.store(bytes, Ordering::Relaxed);
+        self.request_bytes.store(bytes, Ordering::Relaxed);
         self.version_lines.store(0, Ordering::Relaxed);
         let mut seat = self.seat.lock();
         let is_new = seat.as_ref().map(|it| Arc::as_ptr(it.account())) != account.map(Arc::as_ptr);
@@ -124,6 +124,7 @@ impl Connection {
     pub(super) fn leave_seat(&self) {
         *self.seat.lock() = None;
         self.uncharged.store(0, Ordering::Relaxed);
+        self.version_lines.store(0, Ordering::Relaxed);
         self.is_limited.store(true, Ordering::Relaxed);
     }
 
@@ -156,6 +157,9 @@ impl Connection {
         let is_stranger = self.is_limited() && self.seat.lock().is_none();
         match self.is_idle() || is_stranger {
             true => drop(self.uncharged.fetch_add(bytes as u64, Ordering::Relaxed)),
+            false if self.is_throttled.load(Ordering::Relaxed) => {
+                self.request_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            }
             false => self.charge(bytes),
         }
     }
@@ -286,10 +290,10 @@ impl RequestGuard {
         self.0.is_extra || self.0.is_evicted()
     }
 
-    /// Returns whether the connection counts against a user's limit on connections.
     /// Returns whether the connection may stay open after this request has been throttled.
     pub(super) fn survives_throttling(&self) -> bool {
-        self.0.seat.lock().is_some() && self.0.head_bytes.load(Ordering::Relaxed) <= MAX_FREE_BYTES
+        self.0.seat.lock().is_some()
+            && self.0.request_bytes.load(Ordering::Relaxed) <= MAX_THROTTLED_BYTES
     }
 
     pub(super) fn connection(&self) -> Arc<Connection> {
@@ -362,7 +366,7 @@ impl Connections {
             uncharged: AtomicU64::new(0),
             is_limited: AtomicBool::new(false),
             is_throttled: AtomicBool::new(false),
-            head_bytes: AtomicU64::new(0),
+            request_bytes: AtomicU64::new(0),
             version_lines: AtomicU64::new(0),
             credential: AtomicU64::new(0),
         });

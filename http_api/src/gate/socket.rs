@@ -117,7 +117,7 @@ impl Socket {
         }
         // What is held back is charged later, to the request that it belongs to.
         let passed = buf.filled().len() - start;
-        if passed > 0 && !self.held_back.is_empty() && self.connection.waits_for_body() {
+        if passed > 0 && self.held_back.starts_with(VERSION) && self.connection.waits_for_body() {
             self.connection.charge_version_line(passed);
         } else {
             self.connection.charge_input(passed);

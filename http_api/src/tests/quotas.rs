@@ -298,14 +298,19 @@ async fn a_stranger_cannot_send_a_body_full_of_version_strings() {
 #[actix_web::test]
 async fn a_user_with_limits_cannot_send_a_body_full_of_version_strings() {
     let (server, ann) = limited(json!({ "requests_per_second": 1000 })).await;
+    let send = |client: &mut Client, line: &str, lines: usize| {
+        let body = "HTTP/1.1\r".repeat(lines);
+        let head = format!("authorization: Bearer {ann}\r\ncontent-length: {}", body.len());
+        write!(client.0, "{line} HTTP/1.1\r\nhost: localhost\r\n{head}\r\n\r\n{body}").unwrap();
+    };
     let mut client = Client::connect(&server);
     for (lines, status) in [(9000, "200"), (9000, "200"), (10_100, "413")] {
-        let body = "HTTP/1.1\n".repeat(lines);
-        let head = format!("authorization: Bearer {ann}\r\ncontent-length: {}", body.len());
-        write!(client.0, "PUT /v1/kv/keys/a HTTP/1.1\r\nhost: localhost\r\n{head}\r\n\r\n{body}")
-            .unwrap();
+        send(&mut client, "PUT /v1/kv/keys/a", lines);
         assert_eq!(&client.read_until("}\n")[9..12], status);
     }
+    let mut client = Client::connect(&server);
+    send(&mut client, "POST /v1/kv/import", 10_100);
+    client.read_until("version_lines");
     server.stop(false).await;
 }
 
@@ -324,6 +329,12 @@ async fn a_throttled_request_with_a_large_head_loses_its_connection() {
         assert!(refusal.starts_with("HTTP/1.1 429"), "{refusal}");
         assert_eq!(refusal.contains("connection: close"), is_closed, "{refusal}");
     }
+    // The next head arrives while the refusal is being delayed.
+    let (mut client, state) = (Client::connect(&server), server.state());
+    client.send(&format!("GET /v1/ts HTTP/1.1\r\nauthorization: Bearer {ann}\r\n"));
+    until("it is refused", || state.metrics.render(state).contains("\"429\"} 3")).await;
+    write!(client.0, "GET /v1/ts?{}", "x".repeat(9000)).unwrap();
+    assert!(client.read_until("}\n").contains("connection: close"));
     server.stop(false).await;
 }
 
