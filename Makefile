@@ -20,6 +20,7 @@ SEED ?= 1
 EVENTS ?= 60
 GIB ?= 0.1
 CASES ?= 20000
+PLANS ?= 10000
 NAME ?= hello
 ARGS ?=
 
@@ -32,7 +33,7 @@ BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
 # Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
-CRATES := types config storage actors pd-actor http-api server tests real bench
+CRATES := types config storage coprocessor actors pd-actor http-api server tests real bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
 CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
@@ -52,7 +53,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -86,12 +87,12 @@ test-builds: lint
 	$(MAKE) test-unit NO_RUN=--no-run
 
 # Runs the same tests as `unit`. With one cargo call per layer, each crate links against the libraries that INTEGRATION built.
-# `storage` and `actors` are tested without mutants. Add new crates here and to CRATES.
+# `storage`, `coprocessor` and `actors` are tested without mutants. Add new crates here and to CRATES.
 test-unit:
 	$(call unit_of,golden)
 	$(call unit_of,types)
 	$(call unit_of,config tidy)
-	$(call unit_of,storage actors)
+	$(call unit_of,storage coprocessor actors)
 	$(call unit_of,pd-actor) $(MUTANTS)
 	$(call unit_of,http-api) $(MUTANTS)
 	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS)
@@ -154,6 +155,9 @@ sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDL
 
 sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 BALANCE=1]
 	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" $(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
+
+queries: ## compare random queries with a model while Regions split and leaders move: make queries PLANS=10000
+	QUERY_PLANS="$(PLANS)" $(INTEGRATION) --test simulated -- --nocapture queries::
 
 placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/placement.svg
 	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" \

@@ -346,9 +346,12 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::IdempotentInProgress => StatusCode::CONFLICT,
         Code::CasMismatch => StatusCode::PRECONDITION_FAILED,
         Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        Code::NotUtf8 | Code::NotAnInteger | Code::IdempotencyMismatch => {
-            StatusCode::UNPROCESSABLE_ENTITY
-        }
+        Code::NotUtf8
+        | Code::NotAnInteger
+        | Code::IdempotencyMismatch
+        | Code::PlanInvalid
+        | Code::PlanTooCostly
+        | Code::QueryFailed => StatusCode::UNPROCESSABLE_ENTITY,
         Code::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
         Code::ServerBusy
         | Code::RegionUnavailable

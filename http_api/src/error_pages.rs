@@ -267,6 +267,21 @@ const fn advice_on(code: Code) -> Advice {
             "A numeric operation found a value that is not a 64-bit decimal integer.",
             "Write the value as a decimal number of at most 64 characters, or use another operation.",
         ),
+        Code::PlanInvalid => advice(
+            "An expression of the query cannot be parsed or uses an unknown name, or the parts of the query \
+             do not fit together.",
+            "Correct the query. Expressions are CEL, not SQL: `json.day == 'mon' && json.total > 1`.",
+        ),
+        Code::PlanTooCostly => advice(
+            "The query scans more than `limits.query-rows` or `limits.query-bytes`, sorting or grouping needs more \
+             memory than `limits.read-bytes`, or the expressions need too much work for a single row.",
+            "To scan less, narrow the range. To use less memory, filter more rows, use fewer groups or lower \
+             `limit`. If the error names a key, simplify the expressions.",
+        ),
+        Code::QueryFailed => advice(
+            "An expression overflowed or divided by zero for the row that the error names.",
+            "Exclude such rows with `where`, or guard the operation, as in `json.n != 0 ? 1 / json.n : null`.",
+        ),
         Code::DataNotReady => advice(
             "No replica within reach is known to be as recent as a stale read requires. Replicas are normally one \
              to two seconds behind, and fall further behind while they are cut off from their leader.",

@@ -164,7 +164,8 @@ fn has_long_escapes(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok() && bytes.iter().filter(is_long).count() > MAX_LONG_ESCAPES
 }
 
-fn line<T: serde::Serialize>(lines: &mut Vec<u8>, content: &T) -> Result<(), Problem> {
+/// Appends `content` as one line.
+pub(crate) fn line<T: serde::Serialize>(lines: &mut Vec<u8>, content: &T) -> Result<(), Problem> {
     // Serialise into a separate buffer, so that a failure does not leave half a line behind.
     lines.extend_from_slice(&to_json(content)?);
     lines.push(b'\n');

@@ -183,7 +183,7 @@ fn common_params(data: bool) -> Vec<Param> {
         Param { holds: TRACE, ..header("Kv-Trace", "Same as `trace`.") },
     ];
     if data {
-        let about = "Read consistency. Default: leader. `stale` is only for gets and scans. Can also be set with Kv-Consistency.";
+        let about = "Read consistency. Default: leader. `stale` is only for gets, scans and queries. Can also be set with Kv-Consistency.";
         params.push(query("consistency", ParamType::Choice(CONSISTENCIES), about));
         let twin = header("Kv-Consistency", "Same as `consistency`.");
         params.push(Param { holds: ParamType::Choice(CONSISTENCIES), ..twin });

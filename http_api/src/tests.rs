@@ -17,6 +17,7 @@ mod node;
 mod permissions;
 mod placement;
 mod problems;
+mod query;
 mod quotas;
 mod ranges;
 mod raw;

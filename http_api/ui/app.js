@@ -12,6 +12,7 @@ import { KeySpace } from "./pages/keyspace.js";
 import { Logs } from "./pages/logs.js";
 import { Overview } from "./pages/overview.js";
 import { Placement } from "./pages/placement.js";
+import { Query } from "./pages/query.js";
 import { Region, Regions } from "./pages/region.js";
 import { Settings } from "./pages/settings.js";
 import { SignIn } from "./pages/signin.js";
@@ -28,6 +29,7 @@ const PAGES = [
   ["placement", "Placement", "p", Placement],
   ["transactions", "Transactions", "x", Transactions],
   ["data", "Data", "d", Data],
+  ["query", "Query", "q", Query],
   ["settings", "Settings", "s", Settings],
   ["logs", "Logs", "l", Logs],
 ];

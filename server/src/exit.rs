@@ -66,6 +66,9 @@ impl Exit {
             | Code::MethodNotAllowed
             | Code::TooLarge
             | Code::NotAnInteger
+            | Code::PlanInvalid
+            | Code::PlanTooCostly
+            | Code::QueryFailed
             | Code::IdempotencyMismatch => Self::Usage,
             Code::KeyNotFound
             | Code::RegionNotFound

@@ -38,6 +38,7 @@ pub mod logs;
 pub mod node;
 pub mod output;
 pub mod profile;
+pub mod query;
 pub mod scenario;
 pub mod start;
 mod sys;
@@ -72,6 +73,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::SampleConfig => output::write_stdout(troupe_config::sample::sample().as_bytes())
             .map(|()| ExitCode::SUCCESS),
         Command::Kv(args) => in_runtime(kv::run(&cli.client, &args)),
+        Command::Query(args) => in_runtime(query::run(&cli.client, &args)),
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),

@@ -104,6 +104,7 @@ pub fn read(
         ReadCommand::ScanExpired { range, now, limit, max_rows } => {
             mvcc::expired::scan_expired(snapshot, range, *now, (*limit, *max_rows))
         }
+        ReadCommand::Query(_) => unreachable!("the coprocessor executes queries"),
     }
 }
 

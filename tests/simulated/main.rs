@@ -14,6 +14,7 @@ mod left_behind;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod placement;
+mod queries;
 #[cfg(feature = "mutants")]
 mod replay;
 mod sessions;

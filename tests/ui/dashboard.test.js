@@ -11,7 +11,7 @@ import { Cluster, PREFIXES, until } from "./cluster.js";
 const ROOT = process.env.TROUPE_ROOT;
 const IMAGES = process.env.TROUPE_IMAGES;
 const REGIONS = Number(process.env.UI_REGIONS ?? 10_000);
-const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "settings", "logs"];
+const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "query", "settings", "logs"];
 
 let browser;
 let complaints = [];
@@ -135,6 +135,19 @@ describe("a shop on three nodes", () => {
     await cluster.request("PUT", `/v1/raw/keys/${encodeURIComponent(text)}`, text);
     const page = await open(cluster, "data?space=raw");
     assert.equal(await page.getByRole("cell", { name: text, exact: true }).count(), 2);
+  });
+
+  test("a query shows exact numbers, a plot and its cost", async () => {
+    const totals = [["Oslo", "0.1"], ["Oslo", "1200.20000000000000000001"], ["Lima", "830.5"], ["Pune", "-75"]];
+    for (const [i, [city, total]] of totals.entries()) await cluster.request("PUT", `/v1/kv/keys/sale/${i}`, `{"city":"${city}","total":${total}}`);
+    const page = await open(cluster, "query");
+    await page.getByRole("textbox", { name: "Query" }).fill('{"from": {"prefix": "sale/"}, "group_by": "json.city", "agg": [{"sum": "json.total"}], "explain": true}');
+    await page.getByRole("button", { name: "Run" }).click();
+    await heading(page, "3 rows from 4 documents");
+    assert.deepEqual(await columns(page, "json.city", "sum(json.total)"), ["Lima | 830.5", "Oslo | 1200.30000000000000000001", "Pune | -75"]);
+    assert.equal(await page.getByRole("img", { name: /^Bars/ }).locator("rect").count(), 3);
+    assert.deepEqual(await flaws(page), []);
+    await picture(page, "query");
   });
 
   test("figures equal those of the API", async () => {

@@ -354,6 +354,38 @@ pub enum ReadCommand {
         /// If the reply would be larger, only its size is returned ([`ReadReply::TooLong`]).
         max_bytes: u64,
     },
+    /// Runs part of a query over transactional rows, stopping at the first blocking lock.
+    Query(Box<QueryTask>),
+}
+
+/// A query's work in one Region. The plan and the output are encoded, because their types belong to
+/// the coprocessor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryTask {
+    /// Must lie inside the Region.
+    pub range: KeyRange,
+    pub view: ReadView,
+    pub plan: Bytes,
+    /// Maximum size of the result once it is decoded.
+    pub max_bytes: u64,
+}
+
+/// The result of a [`QueryTask`] for the start of its range.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryPage {
+    pub output: Bytes,
+    /// The memory that `output` needs, encoded or decoded.
+    pub memory_bytes: u64,
+    /// The task stopped because of its `max_bytes`.
+    pub is_full: bool,
+    /// `output` ends with an error, which another task for `rest` would only repeat.
+    pub has_failed: bool,
+    /// Total size of the user keys and values that it read.
+    pub scanned_bytes: u64,
+    /// The range still to scan, if any.
+    pub rest: Option<KeyRange>,
+    /// The lock that must be resolved before reading `rest`.
+    pub lock: Option<Box<LockInfo>>,
 }
 
 impl ReadCommand {
@@ -372,6 +404,7 @@ impl ReadCommand {
             | Self::ScanLocks { range: part, .. }
             | Self::MvccByStart { range: part, .. }
             | Self::ScanExpired { range: part, .. } => range.covers(part),
+            Self::Query(task) => range.covers(&task.range),
         }
     }
 
@@ -384,6 +417,7 @@ impl ReadCommand {
             | Self::TxnGet { max_bytes, .. }
             | Self::TxnScan { max_bytes, .. }
             | Self::History { max_bytes, .. } => Some(*max_bytes),
+            Self::Query(task) => Some(task.max_bytes),
             Self::RawChecksum { .. }
             | Self::SystemScan { .. }
             | Self::TxnBufferGet { .. }
@@ -394,11 +428,12 @@ impl ReadCommand {
         }
     }
 
-    /// Returns the read view, if this is a transactional get or scan.
+    /// Returns the read view, if this is a transactional get, scan or query.
     #[must_use]
     pub fn view(&self) -> Option<&ReadView> {
         match self {
             Self::TxnGet { view, .. } | Self::TxnScan { view, .. } => Some(view),
+            Self::Query(task) => Some(&task.view),
             Self::RawGet { .. }
             | Self::RawScan { .. }
             | Self::RawChecksum { .. }
@@ -505,6 +540,8 @@ pub enum ReadReply {
     },
     /// The first value or row does not fit in `max_bytes`. Holds the number of bytes required.
     TooLong(u64),
+    /// Reply to [`ReadCommand::Query`].
+    Query(Box<QueryPage>),
 }
 
 #[cfg(test)]

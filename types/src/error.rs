@@ -100,6 +100,9 @@ codes! {
     Forbidden = "FORBIDDEN",
     PrefixForbidden = "PREFIX_FORBIDDEN",
     RateLimited = "RATE_LIMITED",
+    PlanInvalid = "PLAN_INVALID",
+    PlanTooCostly = "PLAN_TOO_COSTLY",
+    QueryFailed = "QUERY_FAILED",
 }
 
 impl Code {
@@ -169,6 +172,9 @@ impl Code {
                 "The Idempotency-Key was already used for a different request"
             }
             Self::NotAnInteger => "A value is not a decimal integer",
+            Self::PlanInvalid => "The query is not valid",
+            Self::PlanTooCostly => "The query needs too much work or memory",
+            Self::QueryFailed => "An expression failed for one of the rows",
             Self::DataNotReady => "No replica is as fresh as requested",
             Self::TxnOutcomeUnknown => "The transaction may or may not have committed",
             Self::TxnCommitted => "The transaction has already committed",
@@ -203,6 +209,9 @@ impl Code {
             | Self::TxnNotFound
             | Self::LeaseNotFound
             | Self::IdempotencyMismatch
+            | Self::PlanInvalid
+            | Self::PlanTooCostly
+            | Self::QueryFailed
             | Self::NotAnInteger => Class::BadInput,
             Self::OperatorConflict
             | Self::OperatorRunning

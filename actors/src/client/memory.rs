@@ -19,7 +19,7 @@ use crate::runtime::env::Env;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 use troupe_types::Moment;
@@ -130,6 +130,7 @@ impl MemoryLimit {
             holder,
             user: OnceLock::new(),
             revoked: Notify::new(),
+            dependent: Mutex::default(),
         })
     }
 
@@ -169,6 +170,7 @@ pub struct MemoryShare {
     /// The total of all shares of the same user, if that is limited.
     user: OnceLock<Arc<AtomicU64>>,
     revoked: Notify,
+    dependent: Mutex<Weak<Self>>,
 }
 
 impl MemoryShare {
@@ -189,6 +191,14 @@ impl MemoryShare {
     pub fn sibling(&self) -> Arc<Self> {
         let share = self.limit.share();
         self.user.get().inspect(|total| share.count_towards(Arc::clone(total)));
+        share
+    }
+
+    /// Creates a sibling that is revoked together with this share. Only the latest one is.
+    #[must_use]
+    pub fn dependent(&self) -> Arc<Self> {
+        let share = self.sibling();
+        *self.dependent.lock() = Arc::downgrade(&share);
         share
     }
 
@@ -351,6 +361,7 @@ impl MemoryShare {
     pub fn revoke(&self) {
         self.hold(0);
         self.revoked.notify_one();
+        self.dependent.lock().upgrade().inspect(|dependent| dependent.revoke());
     }
 
     /// Returns a guard for the part of the share above `before` bytes.

@@ -75,6 +75,11 @@ pub trait Spawner: Send + Sync + 'static {
     /// Creates a worker with `threads` threads.
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker>;
 
+    /// Like [`Spawner::worker`], but its threads get less CPU time than others when there is not enough.
+    fn background_worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
+        self.worker(name, threads)
+    }
+
     /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
 

@@ -107,8 +107,28 @@ impl Drop for ThreadSpawner {
     }
 }
 
+/// Gives a background thread about a tenth of the CPU time of a normal one.
+const BACKGROUND_NICENESS: i32 = 10;
+
 struct Threads {
     jobs: Sender<Job>,
+}
+
+impl Threads {
+    fn start(name: &str, threads: usize, niceness: i32) -> Arc<Self> {
+        let (jobs, queue) = channel::<Job>();
+        let queue = Arc::new(std::sync::Mutex::new(queue));
+        for i in 0..threads.max(1) {
+            let queue = queue.clone();
+            let built = std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || {
+                // On Linux, this affects only the calling thread.
+                let _ = rustix::process::nice(niceness);
+                work(&queue);
+            });
+            built.expect("invariant: the OS can spawn a thread");
+        }
+        Arc::new(Self { jobs })
+    }
 }
 
 impl Worker for Threads {
@@ -120,15 +140,11 @@ impl Worker for Threads {
 
 impl Spawner for ThreadSpawner {
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
-        let (jobs, queue) = channel::<Job>();
-        let queue = Arc::new(std::sync::Mutex::new(queue));
-        for i in 0..threads.max(1) {
-            let queue = queue.clone();
-            let built =
-                std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || work(&queue));
-            built.expect("invariant: the OS can spawn a thread");
-        }
-        Arc::new(Threads { jobs })
+        Threads::start(name, threads, 0)
+    }
+
+    fn background_worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
+        Threads::start(name, threads, BACKGROUND_NICENESS)
     }
 
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {

@@ -11,8 +11,8 @@ use troupe_types::command::{RawChange, RawRow};
 use troupe_types::pd::RegionRoute;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnResult};
 use troupe_types::{
-    Key, KeyRange, Peer, ReadCommand, ReadReply, Region, Timestamp, UnixMillis, WriteCommand,
-    WriteReply,
+    Key, KeyRange, Moment, Peer, ReadCommand, ReadReply, Region, Timestamp, UnixMillis,
+    WriteCommand, WriteReply,
 };
 
 /// The data of all Regions. A test's `RegionService` adds routing and failures on top.
@@ -31,7 +31,13 @@ impl MemoryStore {
         if let Some(view) = command.view().filter(|view| view.ts != Timestamp::MAX) {
             *max_ts = view.ts.max(*max_ts);
         }
-        read::read(&*self.engine.snapshot(), command, now).unwrap()
+        let snapshot = &*self.engine.snapshot();
+        match command {
+            ReadCommand::Query(task) => {
+                troupe_coprocessor::task::run(snapshot, task, &|| Moment(0)).unwrap()
+            }
+            _ => read::read(snapshot, command, now).unwrap(),
+        }
     }
 
     /// Applies a write.

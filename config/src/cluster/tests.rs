@@ -79,7 +79,7 @@ fn no_count_that_a_node_starts_with_is_unbounded() {
         Scope::of(key) == Scope::Restart && Layers::new().check_settings(&huge).is_ok()
     };
     let unbounded: Vec<String> = counts.map(|it| it.key).filter(accepts).collect();
-    assert_eq!(unbounded, ["raft.log-keep-entries"], "a mere threshold");
+    assert_eq!(unbounded, ["raft.log-keep-entries", "limits.query-rows"], "mere thresholds");
 }
 
 /// Regression: a tiny `pd.tso-window` stopped all timestamps, and other timers kept a core busy.
@@ -120,6 +120,7 @@ fn only_budgets_and_thresholds_may_have_any_size() {
         "storage.reserve",
         "snapshot.rate-per-second",
         "limits.scan-bytes",
+        "limits.query-bytes",
         "limits.txn-open-bytes",
         "limits.import-line",
         "limits.body-min-rate",

@@ -15,8 +15,8 @@ section! {
         /// Maximum size of the keys and values in a batch.
         batch_bytes: ByteSize = ByteSize::mib(8),
         /// Maximum size of the keys and values that a batch or a transaction's steps may read. In a
-        /// transaction, each row counts an extra 128 bytes. Scans are paginated instead. Between
-        /// `value` and 64MiB.
+        /// transaction, each row counts an extra 128 bytes. Scans are paginated instead. Also the
+        /// memory in which a query may sort or group. Between `value` and 64MiB.
         read_bytes: ByteSize = ByteSize::mib(32),
         /// Default number of rows per scan page.
         scan_rows_default: usize = 100,
@@ -25,6 +25,10 @@ section! {
         /// A scan page ends once its keys and values reach this size; the last row may exceed it.
         /// Each row counts an extra 128 bytes.
         scan_bytes: ByteSize = ByteSize::mib(8),
+        /// Maximum number of rows that a query may scan.
+        query_rows: u64 = 100_000_000,
+        /// Maximum size of the keys and values that a query may scan.
+        query_bytes: ByteSize = ByteSize::mib(32 << 10),
         /// Maximum number of transaction conditions and steps per request.
         txn_ops: usize = 4096,
         /// Maximum size of a transaction's keys and values per request. Up to 64MiB.

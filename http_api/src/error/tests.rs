@@ -56,7 +56,10 @@ fn statuses_match_the_published_table() {
         (412, "CAS_MISMATCH"),
         (413, "TOO_LARGE"),
         (421, "BAD_HOST"),
-        (422, "NOT_UTF8 NOT_AN_INTEGER IDEMPOTENCY_MISMATCH"),
+        (
+            422,
+            "NOT_UTF8 NOT_AN_INTEGER IDEMPOTENCY_MISMATCH PLAN_INVALID PLAN_TOO_COSTLY QUERY_FAILED",
+        ),
         (429, "RATE_LIMITED"),
         (500, "INTERNAL ACTOR_CRASHED CORRUPTION"),
         (501, "NOT_SUPPORTED"),

@@ -208,7 +208,7 @@ impl Call {
         let Some(staleness) = at.map(Staleness::Exactly).or(bound.map(Staleness::AtMost)) else {
             return Err(Problem::new(
                 Code::BadConsistency,
-                "`consistency=stale` needs `max_staleness`, or `at` in /v1/kv",
+                "`consistency=stale` needs `max_staleness`, or `at` in /v1/kv or /v1/query",
             ));
         };
         let read = async |at, options| read(Some(at), options).await;
@@ -433,7 +433,7 @@ impl OptionSources<'_> {
             "stale" if operation.params.iter().any(|param| param.name == MAX_STALENESS) => Ok(None),
             "stale" => Err(Problem::new(
                 Code::BadConsistency,
-                "only gets and scans outside transactions can be stale",
+                "only gets, scans and queries outside transactions can be stale",
             )),
             other => {
                 let problem = not_one_of(CONSISTENCY, other, CONSISTENCIES);

@@ -1,4 +1,5 @@
 //! OpenAPI schemas for the lines of streamed responses.
+use super::query::{QueryEnd, QueryHead, QueryProgress, ResultRow};
 use super::reply::{ExportEnd, ExportRow, ImportEnd, Progress};
 use crate::openapi::ProblemBody;
 use utoipa::ToSchema;
@@ -34,5 +35,21 @@ pub enum ImportLine {
         rows: u64,
         /// Number of the failed line, starting at 1. For a failed write, the first line of its batch.
         line: u64,
+    },
+}
+
+/// A line of a query's result: first the columns, then the rows. The last line has `done`, or `error`
+/// if the query failed.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub enum QueryLine {
+    Head(QueryHead),
+    Row(ResultRow),
+    Progress(QueryProgress),
+    End(QueryEnd),
+    /// The last line of a query that failed.
+    Broken {
+        /// Why it failed.
+        error: ProblemBody,
     },
 }

@@ -10,6 +10,7 @@
 //! | [`reply`] | common response types; responses for the raw space |
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
+//! | [`query`] | queries and their results |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
@@ -30,6 +31,7 @@ pub mod node;
 mod objects;
 pub mod operators;
 pub mod placement;
+pub mod query;
 pub mod ranges;
 pub mod reply;
 pub mod request;

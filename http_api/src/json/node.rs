@@ -157,6 +157,10 @@ pub struct LimitsOut {
     pub scan_rows_max: usize,
     /// Size at which a scan page ends.
     pub scan_bytes: u64,
+    /// Maximum number of rows that a query may scan.
+    pub query_rows: u64,
+    /// Maximum size of the keys and values that a query may scan.
+    pub query_bytes: u64,
     /// Maximum number of conditions and steps in a single-request transaction.
     pub txn_ops: usize,
     /// Maximum total size of the conditions and steps in a single-request transaction.

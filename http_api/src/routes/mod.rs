@@ -11,6 +11,7 @@
 //! | [`key`] | `/v1/{kv,raw}/keys/{key}` |
 //! | [`batch`] | `/v1/{kv,raw}/{get,put,delete,touch}` |
 //! | [`scan`] | `/v1/{kv,raw}/scan`, also as a stream (export) |
+//! | [`query`] | `/v1/query` |
 //! | [`import`] | `/v1/{kv,raw}/import` |
 //! | [`range`] | `/v1/{kv,raw}/delete-range`, `/v1/raw/checksum` |
 //! | [`cas`], [`history`] | `/v1/raw/cas`, `/v1/kv/history/{key}` |
@@ -51,6 +52,7 @@ pub mod operators;
 mod pages;
 mod params;
 pub mod placement;
+pub mod query;
 pub mod range;
 pub mod ranges;
 pub mod regions;
@@ -96,6 +98,7 @@ pub fn all() -> Vec<&'static Operation> {
         key::OPERATIONS,
         batch::OPERATIONS,
         scan::OPERATIONS,
+        query::OPERATIONS,
         import::OPERATIONS,
         range::OPERATIONS,
         cas::OPERATIONS,

@@ -151,6 +151,8 @@ async fn limits(call: Call) -> HandlerResult {
         scan_rows_default: limits.scan_rows_default,
         scan_rows_max: limits.scan_rows_max,
         scan_bytes: limits.scan_bytes.bytes(),
+        query_rows: limits.query_rows,
+        query_bytes: limits.query_bytes.bytes(),
         txn_ops: limits.txn_ops,
         txn_bytes: limits.txn_bytes.bytes(),
         txn_session_bytes: limits.txn_session_bytes.bytes(),

@@ -89,6 +89,7 @@ fn sample(operation: &routes::Operation, draw: &Draw) -> (String, String) {
             "import" => format!("{}\n{}\n", row(a), row(b)),
             "scan_post" | "checksum" | "locks_resolve" => range.to_string(),
             "delete_range" => with(range, "dry_run", json!(form % 3 == 0)),
+            "query" => json!({ "from": range, "agg": [{ "count": {} }, { "checksum": {} }] }).to_string(),
             "cas" => json!({ "key": a, "expect": { "value": "1" }, "put": "2" }).to_string(),
             "txn" => json!({ "if": [{ "key": b, "exists": true }], "then": [step(draw)], "else": [step(&(b, a, form / 10))] }).to_string(),
             "txns_ops" => json!({ "ops": [step(draw)] }).to_string(),

@@ -8,6 +8,7 @@ mod kv;
 mod lease;
 mod node;
 mod placement;
+mod query;
 mod scenario;
 mod top;
 mod txn;
@@ -29,6 +30,7 @@ pub use kv::{
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
+pub use query::QueryArgs;
 pub use scenario::{ScenarioArgs, ScenarioCommand, ScenarioRunArgs};
 pub use top::TopArgs;
 pub use txn::{TxnArgs, TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
@@ -87,6 +89,8 @@ pub enum Command {
     Cert(CertCommand),
     /// Read and write keys and values
     Kv(KvArgs),
+    /// Filter, sort and aggregate JSON documents on the nodes that hold them
+    Query(Box<QueryArgs>),
     /// Run transactions over any number of keys
     Txn(TxnArgs),
     /// Manage leases, which expire groups of keys together

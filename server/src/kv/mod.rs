@@ -1,7 +1,7 @@
 //! `troupe kv`: each command sends one documented request and prints the response.
 mod history;
 mod request;
-mod stream;
+pub(crate) mod stream;
 
 pub(crate) use request::once;
 pub use request::request;

@@ -150,7 +150,7 @@ fn closing(line: &[u8]) -> Option<Closing> {
 }
 
 /// Converts a mid-stream problem to an error: a partial success if any rows were processed.
-fn stopped(error: &Value, done: &str, rows: u64) -> CliError {
+pub(crate) fn stopped(error: &Value, done: &str, rows: u64) -> CliError {
     let status = error.get("status").and_then(Value::as_u64).unwrap_or(500);
     let status = u16::try_from(status).unwrap_or(500);
     let problem = Problem::from_reply(status, error.to_string().as_bytes());
@@ -167,7 +167,7 @@ fn interrupted(error: CliError, rows: u64) -> CliError {
     CliError::Partial(format!("{error}\nat least {rows} rows were imported"))
 }
 
-fn parse(line: &[u8]) -> Result<Value, CliError> {
+pub(crate) fn parse(line: &[u8]) -> Result<Value, CliError> {
     serde_json::from_slice(line).map_err(|error| CliError::BadResponse(error.to_string()))
 }
 
@@ -176,7 +176,7 @@ fn number(answer: &Value, name: &str) -> u64 {
 }
 
 /// Splits a byte stream into lines, skipping empty ones.
-fn lines(
+pub(crate) fn lines(
     chunks: impl Stream<Item = Result<Bytes, CliError>>,
 ) -> impl Stream<Item = Result<Bytes, CliError>> {
     let start = (Box::pin(chunks), BytesMut::new(), false);

@@ -4,7 +4,7 @@ mod table;
 
 pub use progress::Progress;
 pub use table::{Cell, Column, column, table};
-pub(crate) use table::{cell, size};
+pub(crate) use table::{cell, grid, size};
 
 use crate::cli::OutputFormat;
 use crate::error::CliError;

@@ -43,14 +43,23 @@ pub const fn column(title: &'static str, pointer: &'static str, cell: Cell) -> C
 /// Renders `items` as a table, one per row.
 #[must_use]
 pub fn table(columns: &[Column], items: &[Value]) -> String {
+    let row = |item: &Value| {
+        let cell = |column: &Column| {
+            item.pointer(column.pointer).map_or("-".to_owned(), |value| text(value, column.cell))
+        };
+        columns.iter().map(cell).collect()
+    };
+    grid(
+        columns.iter().map(|column| column.title.to_owned()).collect(),
+        items.iter().map(row).collect(),
+    )
+}
+
+/// Aligns cells under their titles.
+pub(crate) fn grid(titles: Vec<String>, rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    table.set_header(columns.iter().map(|column| column.title));
-    for item in items {
-        table.add_row(columns.iter().map(|column| {
-            item.pointer(column.pointer).map_or("-".to_owned(), |value| text(value, column.cell))
-        }));
-    }
+    table.set_header(titles).add_rows(rows);
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }

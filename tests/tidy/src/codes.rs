@@ -65,6 +65,9 @@ pub const fn provoked(code: Code) -> Provoked {
         Code::DataNotReady => By(CODES, "data_not_ready_says_that_no_replica_meets_the_bound"),
         Code::ActorCrashed | Code::NotSupported => Nowhere,
         Code::BadHost
+        | Code::PlanInvalid
+        | Code::PlanTooCostly
+        | Code::QueryFailed
         | Code::Unauthenticated
         | Code::Forbidden
         | Code::PrefixForbidden

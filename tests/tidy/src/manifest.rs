@@ -3,12 +3,13 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 14] = [
+const LAYERS: [&str; 15] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
     "troupe-config",
     "troupe-storage",
+    "troupe-coprocessor",
     "troupe-actors",
     "troupe-pd-actor",
     "troupe-http-api",
@@ -21,7 +22,8 @@ const LAYERS: [&str; 14] = [
 ];
 
 /// Crates that must not depend on an async runtime or the actor library.
-const RUNTIME_FREE: [&str; 3] = ["troupe-types", "troupe-config", "troupe-storage"];
+const RUNTIME_FREE: [&str; 4] =
+    ["troupe-types", "troupe-config", "troupe-storage", "troupe-coprocessor"];
 
 /// Dependencies forbidden in [`RUNTIME_FREE`] crates.
 const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];

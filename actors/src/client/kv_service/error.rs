@@ -1,5 +1,6 @@
 //! The error of a failed request.
 use super::region_client::Causes;
+use troupe_coprocessor::QueryError;
 use troupe_storage::failure::redact;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::SessionError;
@@ -28,6 +29,12 @@ pub struct ServiceError {
 impl From<TxnError> for ServiceError {
     fn from(error: TxnError) -> Self {
         Self::from_txn(error, &Causes::default())
+    }
+}
+
+impl From<QueryError> for ServiceError {
+    fn from(error: QueryError) -> Self {
+        Self::new(error.code, error.detail)
     }
 }
 

@@ -8,6 +8,7 @@
 //! | `SessionGateway` | `session_gateway` | forwards to the owner of an interactive transaction |
 //! | `Leases` | `leases` | keys that expire together |
 //! | `Coordinator` | `coordinator` | runs a transaction's steps and commits it |
+//! | `Queries` | `query` | sends the tasks of a query to Regions and merges their results |
 //! | `SnapshotReader` | `reader` | reads at a timestamp |
 //! | `LockResolver` | `resolver` | resolves the locks of other transactions |
 //! | `Oracle` | `oracle` | timestamps and the cluster's time |
@@ -17,6 +18,7 @@ pub(crate) mod coordinator;
 mod error;
 mod leases;
 mod oracle;
+mod query;
 mod reader;
 mod region_client;
 mod resolver;
@@ -28,6 +30,7 @@ pub(crate) use commands::ROWS_PER_SCAN;
 pub use commands::{KvService, Staleness};
 pub use error::ServiceError;
 pub use leases::{Lease, LeaseList, LeaseRounds, Revoked};
+pub use query::{Query, QueryStats, ScanCost};
 pub use types::{
     CallOptions, ResolvedLocks, ScanOptions, ScanPage, ServedBy, ServiceParts, StoppedBy, Swapped,
     TxnScanPage, Walked, WriteOutcome,

@@ -114,3 +114,13 @@ async fn a_user_who_holds_too_much_does_not_wait() {
     assert!(refused.unwrap().unwrap_err().starts_with("this user's requests hold a quarter"));
     limit.request().resize(MAX / 2).expect("others may use the rest");
 }
+
+#[test]
+fn revoking_a_share_releases_its_dependent() {
+    let limit = MemoryLimit::new(1 << 20, "the limit");
+    let request = limit.request();
+    let dependent = request.dependent();
+    dependent.hold(1000);
+    request.revoke();
+    assert_eq!(limit.bytes(), 0);
+}

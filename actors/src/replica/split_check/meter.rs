@@ -44,6 +44,8 @@ impl Meter {
             }
             // Sampled from the reply, because the limit usually ends a scan before its range does.
             ReadCommand::RawScan { .. } | ReadCommand::TxnScan { .. } => {}
+            // Not sampled: a query reads on both sides of any split key.
+            ReadCommand::Query(_) => {}
             ReadCommand::RawChecksum { .. }
             | ReadCommand::SystemScan { .. }
             | ReadCommand::TxnBufferGet { .. }
@@ -77,6 +79,7 @@ impl Meter {
                 self.sample(|| span(rows.iter().map(|row| &row.key)));
                 rows.iter().map(txn).sum()
             }
+            ReadReply::Query(page) => page.scanned_bytes as usize,
             ReadReply::Checksum { .. }
             | ReadReply::Locks { .. }
             | ReadReply::Mvcc(_)

@@ -3,7 +3,8 @@
 //!
 //! While the lease is valid, a leader read runs on the caller's thread without messaging the
 //! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
-//! disk have their own pool, so they never wait for a scan. The caller's thread never blocks on disk.
+//! disk have their own pool, so they never wait for a scan, and so do queries. The caller's thread never
+//! blocks on disk.
 use super::inbox::LocalStores;
 use super::{StoreHandle, StoreMessage, chores, rows};
 use crate::node::RegionService;
@@ -34,6 +35,7 @@ mod check;
 mod last_locks;
 mod locks;
 mod middle;
+mod query;
 mod stale;
 mod txn;
 
@@ -283,6 +285,7 @@ impl StoreHandle {
         self.split_check.record_read(target.region, &handle.view.meter, &command);
         let blocking_locks = self.note_read(&command);
         let asked = (!blocking_locks.is_empty()).then(|| command.clone());
+        let command = blocking_locks.shorten(command);
         let by_lease = match consistency {
             Consistency::Leader => handle.view.lease_snapshot(&*self.engine, &*self.env.clock),
             Consistency::Linearizable | Consistency::Follower | Consistency::Stale { .. } => None,
@@ -417,6 +420,9 @@ impl StoreHandle {
         let engine = (self.mailbox.entry().as_ref(), "engine");
         let causes = trace::current().tags;
         let _span = OpenSpan::begin(&self.env, &causes, SpanKind::EngineRead, "read", engine);
+        if let ReadCommand::Query(task) = command {
+            return self.run_query(region, *task, snapshot, deadline).await;
+        }
         let now = self.env.clock.unix();
         let points = match &command {
             ReadCommand::RawGet { keys, max_bytes }

@@ -326,6 +326,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
             | ReadCommand::MvccByStart { range, .. }
             | ReadCommand::ScanExpired { range, .. } => range_bytes(range),
             ReadCommand::MvccByKey { key, .. } | ReadCommand::History { key, .. } => key.len(),
+            ReadCommand::Query(task) => range_bytes(&task.range) + task.plan.len(),
         },
         RegionBody::Txn(command) => command.approximate_bytes(),
         RegionBody::Session(request) => session_bytes(request),

@@ -7,7 +7,7 @@
 //! | file | subject |
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
-//! | `txn` | timestamps, snapshot reads, transactions |
+//! | `txn` | timestamps, snapshot reads, queries, transactions |
 //! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
@@ -37,6 +37,7 @@ use super::ServiceParts;
 use super::coordinator::Coordinator;
 use super::leases::Leases;
 use super::oracle::Oracle;
+use super::query::Queries;
 use super::reader::SnapshotReader;
 use super::region_client::RegionClient;
 use super::resolver::LockResolver;
@@ -56,6 +57,7 @@ pub struct KvService {
     oracle: Arc<Oracle>,
     resolver: Arc<LockResolver>,
     reader: Arc<SnapshotReader>,
+    queries: Arc<Queries>,
     pub(crate) coordinator: Arc<Coordinator>,
     leases: Arc<Leases>,
     gateway: Arc<SessionGateway>,
@@ -71,11 +73,22 @@ impl KvService {
         let oracle = Oracle::new(&client);
         let resolver = LockResolver::new(&client, &oracle);
         let reader = SnapshotReader::new(&client, &oracle, &resolver);
+        let queries = Queries::new(&client, &resolver);
         let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader);
         let leases = Leases::new(&client, &oracle, &resolver, &reader, &coordinator);
         let gateway = SessionGateway::new(&client, &coordinator);
         let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
-        Self { client, oracle, resolver, reader, coordinator, leases, gateway, trace_permits }
+        Self {
+            client,
+            oracle,
+            resolver,
+            reader,
+            queries,
+            coordinator,
+            leases,
+            gateway,
+            trace_permits,
+        }
     }
 
     /// Returns the memory limit shared by all requests.

@@ -2,8 +2,9 @@
 use super::KvService;
 use super::permissions::with_callers_ids;
 use crate::client::kv_service::{
-    CallOptions, ScanOptions, ServedBy, ServiceError, TxnScanPage, WriteOutcome,
+    CallOptions, Query, ScanCost, ScanOptions, ServedBy, ServiceError, TxnScanPage, WriteOutcome,
 };
+use troupe_coprocessor::{Plan, Row};
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, OneShotOutcome, SessionReply, SessionRequest, TxnOp};
@@ -80,6 +81,39 @@ impl KvService {
             .scan(range, scan, at, options)
             .await
             .map_err(|error| options.caller.censor(error))
+    }
+
+    /// Prepares a query of `range` as of `at`, by default now. [`KvService::query_rows`] runs it.
+    ///
+    /// # Errors
+    /// `PLAN_INVALID`, or an error from the oracle.
+    pub async fn query(
+        &self,
+        range: KeyRange,
+        plan: Plan,
+        max_cost: ScanCost,
+        at: Option<Timestamp>,
+        options: &CallOptions,
+    ) -> Result<Query, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, &range))?;
+        let options = &self.traced("query", options);
+        let ts = self.oracle.read_ts(at, options).await?;
+        self.queries.prepare(range, plan, max_cost, self.reader.context(ts), options).await
+    }
+
+    /// Runs at most one round of `query`, and returns its next rows. There may be none even if it is not done.
+    ///
+    /// # Errors
+    /// `QUERY_FAILED`, `PLAN_TOO_COSTLY`, or as [`KvService::txn_get`]. After `DATA_NOT_READY`, the query
+    /// can continue; after any other error it must be dropped.
+    pub async fn query_rows(
+        &self,
+        query: &mut Query,
+        options: &CallOptions,
+    ) -> Result<Vec<Row>, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, query.range()))?;
+        let options = &self.traced("query_rows", options);
+        self.queries.next_rows(query, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Runs a one-shot transaction, retrying with a new snapshot on conflicts. Its reads and writes

@@ -229,6 +229,7 @@ fn read_index_request(command: &ReadCommand) -> RegionBody {
             snapshot(keys.iter().map(one).collect(), view)
         }
         ReadCommand::TxnScan { range, view, .. } => snapshot(vec![range.clone()], view),
+        ReadCommand::Query(task) => snapshot(vec![task.range.clone()], &task.view),
         ReadCommand::RawGet { .. }
         | ReadCommand::RawScan { .. }
         | ReadCommand::RawChecksum { .. }

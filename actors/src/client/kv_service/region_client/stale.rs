@@ -26,6 +26,7 @@ fn oldest_lock(reply: &ReadReply) -> Option<Timestamp> {
     match reply {
         ReadReply::TxnValues(values) => values.iter().filter_map(of_value).min(),
         ReadReply::TxnRows { lock, .. } => lock.as_ref().map(|lock| lock.start_ts),
+        ReadReply::Query(page) => page.lock.as_ref().map(|lock| lock.start_ts),
         _ => None,
     }
 }
@@ -102,9 +103,15 @@ impl RegionClient {
         body: RegionBody,
         options: &CallOptions,
     ) -> Result<RegionReply, Failure> {
+        // The time of a query says little about distance.
+        let is_query = matches!(
+            body,
+            RegionBody::Read { command: ReadCommand::Query(_), .. }
+                | RegionBody::ReadAt { command: ReadCommand::Query(_), .. }
+        );
         let began = self.now();
         let result = self.send_to_peer(route, peer, body, options).await;
-        if !self.local.has_store(peer.store) {
+        if !is_query && !self.local.has_store(peer.store) {
             let took = self.now().since(began);
             let mut distances = self.distances.lock();
             // The others fade, so that a Store that was slow once is tried again some day.

@@ -30,7 +30,7 @@ const RESOLVE_PAGE: u32 = 256;
 pub(super) struct BlockingLocks {
     /// For a point read: each blocked key's position and its lock.
     pub(super) of_keys: Vec<(usize, LockInfo)>,
-    /// For a scan: the first blocking lock.
+    /// For a scan or query: the first blocking lock.
     pub(super) of_scan: Option<LockInfo>,
 }
 
@@ -49,6 +49,9 @@ impl StoreHandle {
             }
             ReadCommand::TxnScan { range, reverse, .. } => {
                 found.of_scan = self.concurrency.first_blocking(range, *reverse, view);
+            }
+            ReadCommand::Query(task) => {
+                found.of_scan = self.concurrency.first_blocking(&task.range, false, view);
             }
             ReadCommand::RawGet { .. }
             | ReadCommand::RawScan { .. }
@@ -265,6 +268,14 @@ impl BlockingLocks {
         self.of_keys.is_empty() && self.of_scan.is_none()
     }
 
+    /// Ends a query at the blocking lock, because rows cannot be taken out of its result afterwards.
+    pub(super) fn shorten(&self, mut command: ReadCommand) -> ReadCommand {
+        if let (ReadCommand::Query(task), Some(lock)) = (&mut command, &self.of_scan) {
+            task.range.end = lock.key.clone();
+        }
+        command
+    }
+
     /// Applies the blocking locks to `reply`, hiding the values that they block.
     pub(super) fn merge(self, command: &ReadCommand, reply: RegionReply) -> RegionReply {
         let Self { of_keys, of_scan } = self;
@@ -296,6 +307,13 @@ impl BlockingLocks {
                 };
                 let Page { rows, rest, lock } = page;
                 RegionReply::Read(ReadReply::TxnRows { rows, rest, lock })
+            }
+            (RegionReply::Read(ReadReply::Query(mut page)), ReadCommand::Query(task)) => {
+                if let (None, Some(lock)) = (&page.rest, of_scan) {
+                    page.rest = Some(KeyRange::new(lock.key.clone(), task.range.end.clone()));
+                    page.lock = Some(Box::new(lock));
+                }
+                RegionReply::Read(ReadReply::Query(page))
             }
             (reply, _) => reply,
         }

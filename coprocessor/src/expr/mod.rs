@@ -1,0 +1,55 @@
+//! Expressions: CEL's syntax, with SQL's treatment of nulls.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `parse`, `compile` | from text to [`Expr`] |
+//! | `inputs` | the columns that expressions read from rows |
+//! | `eval` | evaluates an expression for many rows at once |
+//! | `functions`, `pattern` | operators and functions; regular expressions |
+mod compile;
+mod eval;
+mod functions;
+mod inputs;
+mod parse;
+mod pattern;
+
+pub(crate) use compile::Compiler;
+pub(crate) use eval::{Column, Fuel, Scope};
+pub(crate) use inputs::{Inputs, user_key};
+pub(crate) use pattern::Patterns;
+
+use crate::value::Value;
+use functions::{Binary, Unary};
+use pattern::Pattern;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// A compiled expression.
+pub(crate) enum Expr {
+    Constant(Value),
+    /// Level 0 has the inputs. Each enclosing quantifier adds a level, whose only column is its variable.
+    Column {
+        level: usize,
+        index: usize,
+    },
+    Unary(Unary, Box<Expr>),
+    Binary(Binary, Box<[Expr; 2]>),
+    Matches(Rc<Pattern>, Box<Expr>),
+    /// `in` with a list of constants.
+    InList(BTreeSet<Value>, Box<Expr>),
+    /// `in` with an array or object.
+    In(Box<[Expr; 2]>),
+    /// `||` if `decisive` is true, otherwise `&&`. An operand with that value decides the result.
+    Logic {
+        decisive: bool,
+        operands: Box<[Expr; 2]>,
+    },
+    /// `exists` if `decisive` is true, otherwise `all`.
+    Quantifier {
+        decisive: bool,
+        array: Box<Expr>,
+        test: Box<Expr>,
+    },
+    /// `condition ? then : otherwise`.
+    Conditional(Box<[Expr; 3]>),
+}

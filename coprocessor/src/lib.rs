@@ -1,0 +1,43 @@
+//! Executes queries where the data is. Pure: snapshots and the clock are passed in.
+//!
+//! ```text
+//! gateway                         Store
+//! Plan ── one task per Region ──► scan ► sample ► decode ► filter ► project or aggregate ► top-N
+//! Merger ◄── partial results ─────┘
+//! ```
+//! A result never depends on how the rows were divided among tasks and batches: arithmetic is
+//! exact, and ties are broken by key. `docs/QUERIES.md` describes the language.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `plan` | what a user asks for, and the layout of its result |
+//! | [`task`] | runs a plan over part of a Region, within limits |
+//! | `program` | a compiled plan; turns one batch of rows into a partial result |
+//! | `expr` | expressions: parsing, and evaluation one column at a time |
+//! | `aggregate` | the states of aggregate functions |
+//! | `partial`, `merger` | partial results, and how they become the final one |
+//! | `value`, `number`, `document` | values, exact arithmetic, and reading JSON |
+//! | `profile` | rows and time for each executor |
+mod aggregate;
+mod document;
+mod error;
+mod expr;
+mod merger;
+mod number;
+mod partial;
+mod plan;
+mod profile;
+mod program;
+pub mod task;
+mod value;
+
+pub use aggregate::Function;
+pub use error::QueryError;
+pub use merger::Merger;
+pub use number::Number;
+pub use plan::{Aggregate, Order, Plan};
+pub use profile::{Executor, Profile, Work};
+pub use value::{Row, Value, row_bytes};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! Combines the outputs of tasks into the rows of the result.
+use crate::error::QueryError;
+use crate::partial::{Partial, TaskOutput};
+use crate::plan::{Layout, Plan};
+use crate::profile::{Executor, Profile, Stopwatch};
+use crate::program::Program;
+use crate::value::{Row, row_bytes};
+use std::collections::VecDeque;
+use troupe_types::{Moment, codec};
+
+/// The gateway's half of a query.
+#[derive(Debug)]
+pub struct Merger {
+    layout: Layout,
+    max_bytes: u64,
+    /// What is known so far of a result that is sorted or grouped.
+    partial: Partial,
+    /// Final rows that have not been taken, and their size.
+    ready: VecDeque<Row>,
+    ready_bytes: u64,
+    /// How many more rows may become ready. Zero once the result is complete.
+    wanted: usize,
+    profile: Profile,
+}
+
+impl Merger {
+    /// Starts a query that may use `max_bytes` of memory for sorting and grouping.
+    ///
+    /// # Errors
+    /// `PLAN_INVALID`.
+    pub fn new(plan: &Plan, max_bytes: u64) -> Result<Self, QueryError> {
+        let Program { layout, .. } = Program::compile(plan)?;
+        Ok(Self {
+            wanted: layout.limit,
+            layout,
+            max_bytes,
+            partial: Partial::default(),
+            ready: VecDeque::new(),
+            ready_bytes: 0,
+            profile: Profile::default(),
+        })
+    }
+
+    /// Returns whether rows become ready as outputs are added. If so, outputs must be added in key order.
+    #[must_use]
+    pub fn is_streaming(&self) -> bool {
+        self.layout.is_streaming()
+    }
+
+    /// Returns whether the query may be complete before it has scanned its whole range.
+    #[must_use]
+    pub fn may_stop_early(&self) -> bool {
+        self.is_streaming() && self.layout.limit < usize::MAX
+    }
+
+    /// Returns whether further outputs would change nothing.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.wanted == 0
+    }
+
+    /// Returns the memory in use.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.partial.bytes() + self.ready_bytes
+    }
+
+    /// Returns the work of all tasks and of the merger.
+    #[must_use]
+    pub fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
+    /// Adds the output of a task.
+    ///
+    /// # Errors
+    /// The task's failure, or `PLAN_TOO_COSTLY` if the result has grown too large.
+    pub fn add(&mut self, output: &[u8], clock: &dyn Fn() -> Moment) -> Result<(), QueryError> {
+        let mut watch = Stopwatch::start(clock);
+        let output =
+            codec::decode(output).map_err(|_| QueryError::malformed("the output of a task"))?;
+        let TaskOutput { partial, profile, failure } = output;
+        self.profile.merge(profile);
+        if self.is_streaming() {
+            self.release(partial, &mut watch);
+        } else {
+            self.partial.merge(partial, &self.layout)?;
+            watch.lap(Executor::Merge, 0);
+        }
+        self.profile.merge(watch.profile);
+        if self.partial.bytes() > self.max_bytes {
+            return Err(QueryError::out_of_memory(self.max_bytes));
+        }
+        failure.filter(|_| !self.is_complete()).map_or(Ok(()), Err)
+    }
+
+    /// Completes the result after the last output.
+    pub fn finish(&mut self, clock: &dyn Fn() -> Moment) {
+        let (mut watch, partial) = (Stopwatch::start(clock), std::mem::take(&mut self.partial));
+        self.release(partial, &mut watch);
+        self.profile.merge(watch.profile);
+        self.wanted = 0;
+    }
+
+    fn release(&mut self, partial: Partial, watch: &mut Stopwatch<'_>) {
+        let mut rows = partial.finish(&self.layout);
+        rows.truncate(self.wanted);
+        self.wanted -= rows.len();
+        self.ready_bytes += rows.iter().map(row_bytes).sum::<u64>();
+        watch.lap(Executor::Merge, rows.len());
+        self.ready.extend(rows);
+    }
+
+    /// Returns whether there are rows to take.
+    #[must_use]
+    pub fn has_rows(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Removes the next rows that are ready. Only the last may exceed `max_bytes`.
+    pub fn take(&mut self, max_bytes: u64) -> Vec<Row> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while bytes < max_bytes
+            && let Some(row) = self.ready.pop_front()
+        {
+            bytes += row_bytes(&row);
+            rows.push(row);
+        }
+        self.ready_bytes -= bytes;
+        rows
+    }
+}

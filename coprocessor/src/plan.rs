@@ -1,0 +1,180 @@
+//! What a user asks for, and the layout of the result.
+use crate::aggregate::Function;
+use crate::error::{QueryError, shortened};
+use crate::value::Row;
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+
+/// Maximum total length of a plan's expressions. Each task parses them.
+const MAX_TEXT_BYTES: usize = 16 << 10;
+/// Maximum number of columns, and of columns to sort by.
+const MAX_COLUMNS: usize = 64;
+
+/// A query, apart from its range and snapshot. Expressions are CEL.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The fraction of rows to look at, chosen by a hash of the key.
+    pub sample: Option<f64>,
+    pub filter: Option<String>,
+    /// The columns of a query that neither groups nor aggregates. The default is `key` and `value`.
+    pub select: Vec<String>,
+    pub group_by: Vec<String>,
+    pub aggregates: Vec<Aggregate>,
+    /// Ties are in key order, or in the order of their groups.
+    pub order_by: Vec<Order>,
+    /// Maximum number of result rows; at least 1.
+    pub limit: Option<u64>,
+}
+
+/// A call of an aggregate function.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aggregate {
+    pub function: Function,
+    /// Optional for `count`, and absent for `checksum`.
+    pub argument: Option<String>,
+}
+
+/// One criterion for sorting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// The name of a column or, in a query without groups, any expression.
+    pub by: String,
+    pub descending: bool,
+}
+
+/// How partial results are laid out and combined.
+#[derive(Clone, Debug)]
+pub(crate) struct Layout {
+    /// The expressions of a row, or of a group's key. Those that only serve for sorting come last.
+    pub(crate) expressions: Vec<String>,
+    /// `None` if rows are not grouped.
+    pub(crate) functions: Option<Vec<Function>>,
+    /// The number of columns that the user sees.
+    pub(crate) width: usize,
+    /// Columns to sort by, and whether in descending order. Unless this is empty, no two rows tie.
+    order: Vec<(usize, bool)>,
+    pub(crate) limit: usize,
+}
+
+impl Aggregate {
+    fn column(&self) -> String {
+        match &self.argument {
+            Some(argument) => format!("{}({argument})", self.function.name()),
+            None => self.function.name().to_owned(),
+        }
+    }
+
+    fn check(&self) -> Result<(), QueryError> {
+        let name = self.function.name();
+        match (self.function, &self.argument) {
+            (Function::Checksum, Some(_)) => {
+                Err(QueryError::invalid("`checksum` takes no expression"))
+            }
+            (Function::Count | Function::Checksum, _) | (_, Some(_)) => Ok(()),
+            (_, None) => Err(QueryError::invalid(format!(
+                "`{name}` needs an expression, such as `json.total`"
+            ))),
+        }
+    }
+}
+
+impl Plan {
+    /// Returns the names of the result's columns.
+    #[must_use]
+    pub fn columns(&self) -> Vec<String> {
+        if self.is_grouped() {
+            self.group_by
+                .iter()
+                .cloned()
+                .chain(self.aggregates.iter().map(Aggregate::column))
+                .collect()
+        } else if self.select.is_empty() {
+            vec!["key".to_owned(), "value".to_owned()]
+        } else {
+            self.select.clone()
+        }
+    }
+
+    fn is_grouped(&self) -> bool {
+        !self.group_by.is_empty() || !self.aggregates.is_empty()
+    }
+
+    pub(crate) fn layout(&self) -> Result<Layout, QueryError> {
+        self.check()?;
+        let mut columns = self.columns();
+        let width = columns.len();
+        let mut order = Vec::new();
+        for Order { by, descending } in &self.order_by {
+            order.push((self.sort_column(&mut columns, by)?, *descending));
+        }
+        let limit = self.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
+        if self.is_grouped() {
+            order.extend((0..self.group_by.len()).map(|column| (column, false)));
+            let functions = Some(self.aggregates.iter().map(|it| it.function).collect());
+            return Ok(Layout {
+                expressions: self.group_by.clone(),
+                functions,
+                width,
+                order,
+                limit,
+            });
+        }
+        if !order.is_empty() {
+            order.push((self.sort_column(&mut columns, "key")?, false));
+        }
+        Ok(Layout { expressions: columns, functions: None, width, order, limit })
+    }
+
+    /// Returns the position of the column `name`, and adds it if necessary and possible.
+    fn sort_column(&self, columns: &mut Vec<String>, name: &str) -> Result<usize, QueryError> {
+        if let Some(position) = columns.iter().position(|column| column == name) {
+            return Ok(position);
+        }
+        if self.is_grouped() {
+            let (name, known) = (shortened(name), shortened(&columns.join(", ")));
+            return Err(QueryError::invalid(format!(
+                "cannot sort by `{name}`; the columns are {known}"
+            )));
+        }
+        columns.push(name.to_owned());
+        Ok(columns.len() - 1)
+    }
+
+    fn check(&self) -> Result<(), QueryError> {
+        let arguments = self.aggregates.iter().flat_map(|it| &it.argument);
+        let texts = self.filter.iter().chain(&self.select).chain(&self.group_by).chain(arguments);
+        let bytes: usize =
+            texts.chain(self.order_by.iter().map(|it| &it.by)).map(String::len).sum();
+        let columns = self.select.len() + self.group_by.len() + self.aggregates.len();
+        let problem = if bytes > MAX_TEXT_BYTES {
+            format!("the expressions have {bytes} bytes in total; the limit is {MAX_TEXT_BYTES}")
+        } else if columns.max(self.order_by.len()) > MAX_COLUMNS {
+            format!("a query may return or sort by at most {MAX_COLUMNS} columns")
+        } else if self.is_grouped() && !self.select.is_empty() {
+            "`select` cannot be combined with `group_by` or `agg`, which define the columns"
+                .to_owned()
+        } else if self.sample.is_some_and(|fraction| !(fraction > 0.0 && fraction <= 1.0)) {
+            "`sample` must be above 0 and at most 1".to_owned()
+        } else if self.limit == Some(0) {
+            "`limit` must be at least 1".to_owned()
+        } else {
+            return self.aggregates.iter().try_for_each(Aggregate::check);
+        };
+        Err(QueryError::invalid(problem))
+    }
+}
+
+impl Layout {
+    /// Returns whether the result is in key order, so that rows are final as soon as they are found.
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.functions.is_none() && self.order.is_empty()
+    }
+
+    pub(crate) fn compare(&self, a: &Row, b: &Row) -> Ordering {
+        let mut orders = self.order.iter().map(|&(column, descending)| {
+            let ascending = a[column].cmp(&b[column]);
+            if descending { ascending.reverse() } else { ascending }
+        });
+        orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+    }
+}

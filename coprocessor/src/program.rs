@@ -1,0 +1,142 @@
+//! A compiled plan, which turns a batch of rows into a partial result.
+use crate::aggregate::Function;
+use crate::error::{Fault, QueryError, shortened};
+use crate::expr::{Column, Compiler, Expr, Fuel, Inputs, Patterns, Scope, user_key};
+use crate::partial::{Groups, Partial, new_states};
+use crate::plan::{Layout, Plan};
+use crate::profile::{Executor, Stopwatch};
+use crate::value::{Row, Value};
+use indexmap::Equivalent;
+use troupe_types::txn::TxnRow;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) struct Program {
+    pub(crate) layout: Layout,
+    inputs: Inputs,
+    patterns: Patterns,
+    /// A row is in the sample if the hash of its key is at most this value.
+    max_hash: Option<u64>,
+    filter: Option<Expr>,
+    /// See [`Layout::expressions`].
+    columns: Vec<Expr>,
+    /// The argument of each aggregate function.
+    arguments: Vec<Expr>,
+}
+
+impl Program {
+    pub(crate) fn compile(plan: &Plan) -> Result<Self, QueryError> {
+        let layout = plan.layout()?;
+        let mut compiler = Compiler::default();
+        let filter = plan.filter.as_ref().map(|text| compiler.compile(text)).transpose()?;
+        let columns = layout.expressions.iter().map(|text| compiler.compile(text));
+        let columns: Vec<Expr> = columns.collect::<Result<_, _>>()?;
+        // In SQL, a number here means a column. Sorting by that number would silently do nothing.
+        for (text, column) in layout.expressions.iter().zip(&columns) {
+            let is_key =
+                plan.group_by.contains(text) || plan.order_by.iter().any(|it| it.by == *text);
+            if is_key && matches!(column, Expr::Constant(_)) {
+                return Err(QueryError::invalid(format!(
+                    "cannot sort or group by the constant `{}`; name a column, such as `json.total`",
+                    shortened(text)
+                )));
+            }
+        }
+        // A function without an argument sees every row.
+        let arguments = plan
+            .aggregates
+            .iter()
+            .map(|it| compiler.compile(it.argument.as_deref().unwrap_or("true")));
+        let arguments = arguments.collect::<Result<_, _>>()?;
+        let max_hash = plan.sample.map(|fraction| (fraction * u64::MAX as f64) as u64);
+        let Compiler { inputs, patterns, .. } = compiler;
+        Ok(Self { layout, inputs, patterns, max_hash, filter, columns, arguments })
+    }
+
+    pub(crate) fn needs_values(&self) -> bool {
+        self.inputs.needs_values()
+            || self.layout.functions.iter().flatten().any(|it| *it == Function::Checksum)
+    }
+
+    pub(crate) fn run(
+        &self,
+        batch: &[TxnRow],
+        watch: &mut Stopwatch<'_>,
+    ) -> Result<Partial, Fault> {
+        // Only a single row can fail for lack of fuel, and that must not depend on earlier rows.
+        if batch.len() == 1 {
+            self.patterns.reset();
+        }
+        let mut rows: Vec<&TxnRow> = batch.iter().collect();
+        if let Some(max_hash) = self.max_hash {
+            rows.retain(|row| xxh3_64(user_key(row)) <= max_hash);
+            watch.lap(Executor::Sample, rows.len());
+        }
+        let (inputs, fuel) = (self.inputs.decode(&rows), Fuel::for_rows(batch.len()));
+        watch.lap(Executor::Decode, rows.len());
+        let mut scope = Scope::new(&inputs, rows.len(), &fuel);
+        if let Some(filter) = &self.filter {
+            let matching = filter.filter(&scope)?;
+            scope = scope.select(&matching);
+            rows = matching.into_iter().map(|row| rows[row]).collect();
+            watch.lap(Executor::Filter, rows.len());
+        }
+        let columns = eval_all(&self.columns, &scope)?;
+        let Some(functions) = &self.layout.functions else {
+            return Ok(self.project(&columns, rows.len(), watch));
+        };
+        let groups = aggregate(&rows, &columns, functions, &eval_all(&self.arguments, &scope)?);
+        watch.lap(Executor::Aggregate, groups.len());
+        Ok(Partial::of_groups(groups))
+    }
+
+    fn project(&self, columns: &[Column<'_>], rows: usize, watch: &mut Stopwatch<'_>) -> Partial {
+        let projected = (0..rows).map(|row| row_at(columns, row)).collect();
+        watch.lap(Executor::Project, rows);
+        let partial = Partial::of_rows(projected, &self.layout);
+        if !self.layout.is_streaming() {
+            watch.lap(Executor::TopN, partial.len());
+        }
+        partial
+    }
+}
+
+fn eval_all<'a>(expressions: &'a [Expr], scope: &'a Scope<'a>) -> Result<Vec<Column<'a>>, Fault> {
+    expressions.iter().map(|expression| expression.eval(scope)).collect()
+}
+
+fn row_at(columns: &[Column<'_>], row: usize) -> Row {
+    columns.iter().map(|column| column.get(row).clone()).collect()
+}
+
+/// Finds the group of each row, and then updates the states one function at a time.
+fn aggregate(
+    rows: &[&TxnRow],
+    keys: &[Column<'_>],
+    functions: &[Function],
+    arguments: &[Column<'_>],
+) -> Groups {
+    let (mut groups, mut key) = (Groups::new(), BorrowedKey(Vec::new()));
+    let find_group = |row| {
+        key.0.clear();
+        key.0.extend(keys.iter().map(|column| column.get(row)));
+        let known = groups.get_index_of(&key);
+        known.unwrap_or_else(|| groups.insert_full(row_at(keys, row), new_states(functions)).0)
+    };
+    let group_of: Vec<usize> = (0..rows.len()).map(find_group).collect();
+    for (i, (function, argument)) in functions.iter().zip(arguments).enumerate() {
+        for (row, group) in group_of.iter().enumerate() {
+            groups[*group][i].add(*function, rows[row], argument.get(row));
+        }
+    }
+    groups
+}
+
+/// Looks up a group without copying its key. It hashes like the [`Row`] with the same values.
+#[derive(Hash)]
+struct BorrowedKey<'a>(Vec<&'a Value>);
+
+impl Equivalent<Row> for BorrowedKey<'_> {
+    fn equivalent(&self, key: &Row) -> bool {
+        self.0.iter().copied().eq(key)
+    }
+}

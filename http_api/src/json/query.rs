@@ -1,0 +1,254 @@
+//! Queries and their results.
+use crate::error::Problem;
+use crate::json::bytes::{BytesIn, BytesOut, Enc};
+use crate::json::formats::Time;
+use crate::json::reply::Decimal;
+use crate::json::strict::unknown;
+use serde::ser::Error as _;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use troupe_actors::client::kv_service::QueryStats;
+use troupe_coprocessor::{Aggregate, Executor, Function, Number, Order, Plan, Row, Value};
+use troupe_types::Code;
+use utoipa::ToSchema;
+
+/// A query. Expressions are CEL over `key`, `value` and `json`, the value as a document.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QueryBody {
+    /// The keys to read. Default: the whole transactional space.
+    #[serde(default)]
+    pub from: QueryRange,
+    /// Look only at this fraction of the rows. The same keys are chosen every time.
+    #[schema(exclusive_minimum = 0, maximum = 1)]
+    pub sample: Option<f64>,
+    /// Keep the rows for which this expression is true.
+    #[serde(rename = "where")]
+    pub filter: Option<String>,
+    /// The columns to return. Default: `key` and `value`. Cannot be combined with `group_by` or `agg`.
+    pub select: Option<Expressions>,
+    /// Return one row for each combination of these values.
+    pub group_by: Option<Expressions>,
+    /// Aggregates, such as `{"count":{}}` or `{"sum":"json.total"}`: `count`, `distinct`, `sum`, `avg`,
+    /// `var_pop`, `var_samp`, `min`, `max`, `first`, `bit_and`, `bit_or`, `bit_xor` or `checksum`.
+    #[serde(default)]
+    pub agg: Vec<BTreeMap<String, Argument>>,
+    /// How to sort. Default: by key, or by group.
+    pub order_by: Option<SortOrder>,
+    /// Maximum number of rows to return.
+    #[schema(minimum = 1)]
+    pub limit: Option<u64>,
+    /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
+    #[schema(value_type = Option<Time>)]
+    pub at: Option<String>,
+    /// Also report what the query cost.
+    #[serde(default)]
+    pub explain: bool,
+}
+
+/// The keys that a query reads.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QueryRange {
+    /// Key prefix. Cannot be combined with `start` or `end`.
+    pub prefix: Option<BytesIn>,
+    /// Start of the range, inclusive.
+    pub start: Option<BytesIn>,
+    /// End of the range, exclusive.
+    pub end: Option<BytesIn>,
+}
+
+/// One expression, or several.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(untagged, expecting = "must be an expression or an array of expressions")]
+pub enum Expressions {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// The argument of an aggregate function: an expression, or `{}` for none.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(untagged, deny_unknown_fields, expecting = "must be an expression, or {} for none")]
+pub enum Argument {
+    Expression(String),
+    None {},
+}
+
+/// One column to sort by, or several.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(
+    untagged,
+    expecting = "must be a column, {\"desc\":COLUMN} for descending order, or an array of these"
+)]
+pub enum SortOrder {
+    Many(Vec<SortBy>),
+    One(SortBy),
+}
+
+/// A column to sort by, such as `count` or `sum(json.total)`. Without groups, any expression is allowed.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(untagged, deny_unknown_fields)]
+pub enum SortBy {
+    Ascending(String),
+    Descending { desc: String },
+}
+
+impl QueryBody {
+    /// Takes the plan out of the body.
+    ///
+    /// # Errors
+    /// `UNKNOWN_FIELD` or `PLAN_INVALID` for an entry of `agg` that is not one known function.
+    pub fn take_plan(&mut self) -> Result<Plan, Problem> {
+        let list = |expressions: Option<Expressions>| match expressions {
+            Some(Expressions::One(one)) => vec![one],
+            Some(Expressions::Many(many)) => many,
+            None => Vec::new(),
+        };
+        let order = |sort| match sort {
+            SortBy::Ascending(by) => Order { by, descending: false },
+            SortBy::Descending { desc: by } => Order { by, descending: true },
+        };
+        Ok(Plan {
+            sample: self.sample,
+            filter: self.filter.take(),
+            select: list(self.select.take()),
+            group_by: list(self.group_by.take()),
+            aggregates: self.agg.drain(..).map(aggregate).collect::<Result<_, _>>()?,
+            order_by: match self.order_by.take() {
+                Some(SortOrder::One(one)) => vec![order(one)],
+                Some(SortOrder::Many(many)) => many.into_iter().map(order).collect(),
+                None => Vec::new(),
+            },
+            limit: self.limit,
+        })
+    }
+}
+
+fn aggregate(mut call: BTreeMap<String, Argument>) -> Result<Aggregate, Problem> {
+    let Some((name, argument)) = call.pop_first().filter(|_| call.is_empty()) else {
+        let detail = "each entry of `agg` must have one field, as in {\"sum\":\"json.total\"}";
+        return Err(Problem::new(Code::PlanInvalid, detail));
+    };
+    let function = Function::ALL.into_iter().find(|function| function.name() == name);
+    let function =
+        function.ok_or_else(|| unknown("function", &name, &Function::ALL.map(Function::name)))?;
+    Ok(match argument {
+        Argument::Expression(text) => Aggregate { function, argument: Some(text) },
+        Argument::None {} => Aggregate { function, argument: None },
+    })
+}
+
+/// The result of a query.
+#[derive(Serialize, ToSchema)]
+pub struct QueryResult {
+    /// The name of each column.
+    pub columns: Vec<String>,
+    pub rows: Vec<ResultRow>,
+    /// Timestamp of the snapshot.
+    #[schema(value_type = String)]
+    pub read_ts: Decimal,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explain: Option<Explanation>,
+}
+
+/// The first line of a streamed result.
+#[derive(Serialize, ToSchema)]
+pub struct QueryHead {
+    /// The name of each column.
+    pub columns: Vec<String>,
+    /// Timestamp of the snapshot.
+    #[schema(value_type = String)]
+    pub read_ts: Decimal,
+}
+
+/// A line that a stream sends while it finds no rows.
+#[derive(Serialize, ToSchema)]
+pub struct QueryProgress {
+    pub rows_scanned: u64,
+}
+
+/// The last line of a streamed result.
+#[derive(Serialize, ToSchema)]
+pub struct QueryEnd {
+    /// Always true.
+    pub done: bool,
+    /// Number of rows.
+    pub rows: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explain: Option<Explanation>,
+}
+
+/// One value for each column. Numbers are exact, and may have more digits than a float can hold. A
+/// string that is not UTF-8 is `{"b64":…}`.
+#[derive(ToSchema)]
+#[schema(value_type = Vec<serde_json::Value>)]
+pub struct ResultRow(pub Row);
+
+impl Serialize for ResultRow {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.0.iter().map(ResultValue))
+    }
+}
+
+struct ResultValue<'a>(&'a Value);
+
+impl Serialize for ResultValue<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let verbatim = |json: &str, to| {
+            serde_json::from_str::<&RawValue>(json).map_err(S::Error::custom)?.serialize(to)
+        };
+        match self.0 {
+            Value::Null => to.serialize_none(),
+            Value::Bool(truth) => to.serialize_bool(*truth),
+            Value::Number(Number::Int(int)) => to.serialize_i64(*int),
+            Value::Number(decimal) => verbatim(&decimal.to_string(), to),
+            Value::Text(text) => BytesOut::key(text.clone().into(), Enc::Utf8OrAuto).serialize(to),
+            Value::Json(json) => verbatim(json, to),
+        }
+    }
+}
+
+/// What a query cost.
+#[derive(Serialize, ToSchema)]
+pub struct Explanation {
+    /// Number of requests that Regions executed. A large Region takes several.
+    pub tasks: u64,
+    pub regions: u64,
+    pub rows_scanned: u64,
+    /// Total size of the keys and values that the Stores read.
+    pub bytes_scanned: u64,
+    /// Total size of the partial results that the Stores sent to this node.
+    pub bytes_received: u64,
+    /// In the order of execution.
+    pub executors: Vec<ExecutorCost>,
+}
+
+/// The work of one executor, summed over all tasks.
+#[derive(Serialize, ToSchema)]
+pub struct ExecutorCost {
+    /// `scan`, `sample`, `decode`, `filter`, `project`, `aggregate`, `top_n` or `merge`.
+    #[schema(value_type = String)]
+    pub name: Executor,
+    /// Number of rows or groups that it passed on.
+    pub rows: u64,
+    pub time_us: u64,
+}
+
+impl From<QueryStats> for Explanation {
+    fn from(stats: QueryStats) -> Self {
+        let executors = stats.profile.0.iter().map(|(name, work)| ExecutorCost {
+            name: *name,
+            rows: work.rows,
+            time_us: work.time.as_micros().try_into().unwrap_or(u64::MAX),
+        });
+        Self {
+            tasks: stats.tasks,
+            regions: stats.regions.len() as u64,
+            rows_scanned: stats.profile.scanned_rows(),
+            bytes_scanned: stats.scanned_bytes,
+            bytes_received: stats.received_bytes,
+            executors: executors.collect(),
+        }
+    }
+}
