@@ -110,6 +110,13 @@ describe("a shop on three nodes", () => {
       return trace.spans.filter((span) => span.name === "EntriesApplied").length === 3 && trace;
     });
   };
+  const freeStreams = async () => {
+    const streams = await Promise.all(Array.from({ length: 16 }, () => fetch(`${cluster.url}/v1/stream?topics=log`)));
+    await Promise.all(streams.map((stream) => stream.body.cancel()));
+    // The node notices that a client has left with its next heartbeat or two.
+    await sleep(5000);
+    return streams.filter((stream) => stream.ok).length;
+  };
   let region;
   before(() => cluster.start("--set", "http.slow-request=50ms", "--set", "schedule.hot-requests=30", "--set", "schedule.cooldown=10m"));
   after(() => cluster.stop());
@@ -221,6 +228,8 @@ describe("a shop on three nodes", () => {
     await transactions.close();
     await Promise.all([waiting, lock(second, "account/ada")]);
     for (const [width, colorScheme] of [[1024, "light"], [1024, "dark"], [1920, "light"], [1920, "dark"], [1440, "light"]]) {
+      // Each page opens a stream, and two quick rounds would exceed the node's limit.
+      await until("all streams are free", async () => (await freeStreams()) === 16);
       const [trace, other] = [await tracedPut(), await tracedPut()];
       const details = { trace: `trace/${trace.id}`, waterfall: `trace/${trace.id}?view=waterfall&with=${other.id}`, region: `region/${region}`, keyspace: "keyspace?last=2m", settings: "settings?find=schedule." };
       const page = await (await newWindow({ width, colorScheme })).newPage();
@@ -248,13 +257,6 @@ describe("a shop on three nodes", () => {
 
   test("closed tabs leave no stream behind", async () => {
     const page = await open(cluster, "actors");
-    const freeStreams = async () => {
-      const streams = await Promise.all(Array.from({ length: 16 }, () => fetch(`${cluster.url}/v1/stream?topics=log`)));
-      await Promise.all(streams.map((stream) => stream.body.cancel()));
-      // The node notices that a client has left with its next heartbeat or two.
-      await sleep(5000);
-      return streams.filter((stream) => stream.ok).length;
-    };
     await until("the tab has the only stream", async () => (await freeStreams()) === 15);
     await page.close();
     await until("all streams are free", async () => (await freeStreams()) === 16);

@@ -148,6 +148,7 @@ async fn respond_with_stream(call: Call, request: Request) -> HandlerResult {
         let env = &call.state.parts.env;
         let (mut rows, until) = (Vec::new(), env.now().after(PROGRESS_INTERVAL));
         while rows.is_empty() && !query.is_done() && env.now() < until {
+            let options = CallOptions { deadline: call.deadline(), ..options.clone() };
             rows = call.service().query_rows(&mut query, &options).await?;
         }
         Ok((query, rows))

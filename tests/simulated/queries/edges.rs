@@ -7,8 +7,8 @@ use std::cell::Cell;
 use troupe_coprocessor::{Plan, Value};
 use troupe_tests::sim::plan::READ_BYTES;
 use troupe_types::key::{txn_key, txn_range};
-use troupe_types::txn::TxnCommand;
 use troupe_types::txn::session::{OneShot, TxnOp};
+use troupe_types::txn::{Prewrite, TxnCommand};
 use troupe_types::{Code, Key, NodeId};
 
 fn stored(number: usize) -> Key {
@@ -144,5 +144,38 @@ fn concurrent_queries_share_the_memory_for_their_tasks() {
             () = watch => {}
         }
         assert!((1 << 20..=READ_BYTES + (1 << 20)).contains(&peak.get()), "{peak:?}");
+    });
+}
+
+/// A stream gives each round a new deadline, so a round must not end while it is still blocked.
+#[test]
+fn a_lock_that_stays_times_out_a_round() {
+    in_cluster(plan(6), |cluster| async move {
+        let (keys, start_ts) = ([stored(1), stored(2)], cluster.timestamp().await);
+        let async_commit = Some(keys[1..].to_vec());
+        let command =
+            Prewrite { lock_ttl_ms: 60_000, async_commit, ..prewrite(&keys, 0, start_ts) };
+        cluster.prewritten(&keys[0], command).await;
+        let (service, options) =
+            (cluster.service(NodeId(1)), || cluster.options(NodeId(1), SECOND));
+        let (range, plan) = (txn_range(0, b"q", b"r"), select(&["key"], None));
+        let mut query = service.query(range, plan, UNLIMITED, None, &options()).await.unwrap();
+        assert_eq!(service.query_rows(&mut query, &options()).await, Ok(Vec::new()));
+        let error = service.query_rows(&mut query, &options()).await.unwrap_err();
+        assert!(matches!(error.code, Code::LockWaitTimeout | Code::DeadlineExceeded), "{error}");
+    });
+}
+
+#[test]
+fn a_request_that_holds_rows_does_not_wait_for_memory() {
+    in_cluster(plan(7), |cluster| async move {
+        let (service, options) =
+            (cluster.service(NodeId(1)), cluster.options(NodeId(1), 10 * SECOND));
+        options.memory.hold(1 << 40);
+        let began = service.env().now();
+        let outcome =
+            execute(&service, &(key(0)..key(9)), &select(&["key"], None), None, &options).await;
+        assert_eq!(outcome.unwrap_err().code, Code::ServerBusy);
+        assert!(service.env().now().since(began) < SECOND);
     });
 }

@@ -13,7 +13,7 @@ use super::region_client::{Causes, Read, RegionClient, remaining_range};
 use super::resolver::{LockResolver, ReadContext};
 use super::{CallOptions, ServiceError};
 use crate::client::access::Caller;
-use crate::client::memory::MemoryShare;
+use crate::client::memory::{MemoryShare, SMALL};
 use crate::runtime::env::Worker;
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
@@ -106,6 +106,14 @@ impl Query {
     fn bytes(&self) -> u64 {
         self.merger.lock().bytes() + self.parts.output_bytes()
     }
+}
+
+/// What the tasks of a round need from their query.
+#[derive(Clone, Copy)]
+struct Shared<'a> {
+    plan: &'a Bytes,
+    stats: &'a Mutex<QueryStats>,
+    memory: &'a Arc<MemoryShare>,
 }
 
 /// Runs the queries that this node has received.
@@ -230,22 +238,27 @@ impl Queries {
         // Otherwise a few dozen queries would reserve all the memory that other requests need.
         let fair_bytes = self.client.read_bytes / (Arc::strong_count(&self.active) as u64 - 1);
         let Some((first, others)) = parts.begin_round(fair_bytes) else { return Ok(()) };
-        let reserved =
-            memory.wait_for(held + first.allowance_bytes, &self.client.env, options.deadline);
-        reserved.await.map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
+        let bytes = held + first.allowance_bytes;
+        // A request that has collected rows must not wait, because others may be waiting for that memory.
+        let reserved = match options.memory.bytes() {
+            ..=SMALL => memory.wait_for(bytes, &self.client.env, options.deadline).await,
+            _ => memory.grow(bytes),
+        };
+        reserved.map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
+        let shared = Shared { plan, stats, memory };
         let others = others
             .into_iter()
             .take_while(|part| memory.try_grow(memory.bytes() + part.allowance_bytes));
         let run_other = async |part: &mut Part| {
             if !is_streaming {
-                return self.run_task(part, plan, stats, options).await;
+                return self.run_task(part, shared, options).await;
             }
             // The query may reach its limit before this part, so an error or delay here must not fail or stall it.
             let options = &self.for_reading_ahead(options);
-            part.is_deferred = self.run_task(part, plan, stats, options).await.is_err();
+            part.is_deferred = self.run_task(part, shared, options).await.is_err();
             Ok(())
         };
-        try_join(self.run_task(first, plan, stats, options), try_join_all(others.map(run_other)))
+        try_join(self.run_task(first, shared, options), try_join_all(others.map(run_other)))
             .await?;
         Ok(())
     }
@@ -273,13 +286,17 @@ impl Queries {
     async fn run_task(
         &self,
         part: &mut Part,
-        plan: &Bytes,
-        stats: &Mutex<QueryStats>,
+        Shared { plan, stats, memory }: Shared<'_>,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
-        let mut causes = Causes::default();
+        let (mut causes, waits) = (Causes::default(), part.context.waits());
         while let Some(whole) = part.rest.clone() {
             if let Some(lock) = part.lock.take() {
+                // Most locks are resolved at once. Only one that is not counts the query as waiting.
+                let waiting = (part.context.waits() > waits).then(|| memory.wait_for_lock());
+                let _waiting = waiting
+                    .transpose()
+                    .map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
                 self.resolver.unblock_read(&[*lock], &mut part.context, options).await?;
             }
             let route = self.client.route_or_wait(&whole.start, options, &mut causes).await?;
@@ -288,6 +305,12 @@ impl Queries {
             let task = QueryTask { range: range.clone(), view, plan: plan.clone(), max_bytes };
             let command = ReadCommand::Query(Box::new(task));
             match self.client.read(&range.start, &command, options, &mut causes).await? {
+                // Without progress the round goes on, so that its deadline ends the wait for the lock.
+                Read::Reply(ReadReply::Query(page), _)
+                    if page.lock.as_ref().is_some_and(|lock| lock.key == range.start) =>
+                {
+                    part.lock = page.lock;
+                }
                 Read::Reply(ReadReply::Query(mut page), by) => {
                     self.record_cost(&page, by.region, stats, options);
                     let rest = remaining_range(&whole, &range, page.rest.take(), false);

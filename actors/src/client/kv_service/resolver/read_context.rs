@@ -26,6 +26,11 @@ impl ReadContext {
         self.view.ts
     }
 
+    /// Returns how often the read has waited for a lock.
+    pub(crate) fn waits(&self) -> u32 {
+        self.waits
+    }
+
     /// Returns the view to send with a read command.
     pub(crate) fn view(&self) -> ReadView {
         self.view.clone()
