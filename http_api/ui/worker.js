@@ -12,7 +12,7 @@ const tabs = new Map();
 const latest = new Map();
 let streams = new AbortController();
 let headers = {};
-let subscribed = "";
+let subscribed = [];
 let lostSince = null;
 let timer;
 
@@ -71,7 +71,7 @@ function wanted() {
 function connect() {
   const topics = wanted();
   streams.abort();
-  [streams, subscribed] = [new AbortController(), topics.join()];
+  [streams, subscribed] = [new AbortController(), [...topics]];
   const { signal } = streams;
   for (const topic of latest.keys()) if (!topics.includes(topic)) latest.delete(topic);
   clearTimeout(timer);
@@ -82,7 +82,7 @@ function connect() {
 }
 
 function refresh() {
-  if (wanted().join() !== subscribed) connect();
+  if (wanted().join() !== subscribed.join()) connect();
 }
 
 function serve(port) {
@@ -92,7 +92,8 @@ function serve(port) {
     tabs.set(port, { topics, seen: Date.now() });
     port.postMessage({ lostSince });
     for (const topic of added) if (latest.has(topic)) port.postMessage(latest.get(topic));
-    refresh();
+    // A node takes seconds to notice a closed stream, and allows few. Unused topics are dropped at the next heartbeat.
+    if (lostSince || topics.some((topic) => !subscribed.includes(topic))) refresh();
   };
 }
 
