@@ -32,7 +32,6 @@ pub enum Function {
 }
 
 impl Function {
-    /// All functions.
     pub const ALL: [Self; 13] = [
         Self::Count,
         Self::Distinct,

@@ -540,7 +540,6 @@ pub enum ReadReply {
     },
     /// The first value or row does not fit in `max_bytes`. Holds the number of bytes required.
     TooLong(u64),
-    /// Reply to [`ReadCommand::Query`].
     Query(Box<QueryPage>),
 }
 

@@ -24,7 +24,6 @@ use pattern::Pattern;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// A compiled expression.
 pub(crate) enum Expr {
     Constant(Value),
     /// Level 0 has the inputs. Each enclosing quantifier adds a level, whose only column is its variable.

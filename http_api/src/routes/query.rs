@@ -69,7 +69,6 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     ..READ
 }];
 
-/// A validated query.
 struct Request {
     range: KeyRange,
     plan: Plan,
