@@ -3,8 +3,8 @@
 //!
 //! While the lease is valid, a leader read runs on the caller's thread without messaging the
 //! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
-//! disk have their own pool, so they never wait for a scan, and so do queries. The caller's thread never
-//! blocks on disk.
+//! disk have their own pool, so they never wait for a scan. Queries have a third pool. The caller's
+//! thread never blocks on disk.
 use super::inbox::LocalStores;
 use super::{StoreHandle, StoreMessage, chores, rows};
 use crate::node::RegionService;
