@@ -35,8 +35,9 @@ use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Class, Code, UnixMillis};
 
 const BATCH_ROWS: usize = 512;
-/// A batch is sent once it reaches this size.
-const BATCH_BYTES: usize = 1 << 20;
+/// A batch is sent once it reaches this size. A command holds 1 MiB, and the margin keeps the last row
+/// from needing one of its own.
+const BATCH_BYTES: usize = (1 << 20) - (64 << 10);
 /// The closing line is kept until the body ends, and is not charged to the memory limit.
 const MAX_TRAILER_BYTES: usize = 1 << 10;
 /// Each pause ends a batch, and many small writes would slow other clients more than a few large ones.

@@ -274,7 +274,8 @@ async fn a_throttled_import_still_writes_large_batches() {
     let debt = account_of(server.state(), &ann).pause(server.state().parts.env.now());
     assert!(debt.as_millis() < 50, "it has left a debt of {debt:?}");
     let writes = fake.writes.load(Ordering::Relaxed);
-    assert!((1..=5).contains(&writes), "{writes} writes");
+    // Three batches, one of which a pause may cut in two.
+    assert!((3..=4).contains(&writes), "{writes} writes");
     server.stop(false).await;
 }
 
