@@ -53,7 +53,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -194,6 +194,10 @@ bench-split: ## measure a load before, while and after its Region splits into ei
 bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (three minutes)
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" idle --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-query: ## aggregate a million JSON documents, against scans, SQLite and DuckDB (two minutes)
+	$(BUILD_WITH_BENCH)
+	"$(TROUPE_BENCH)" query --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
 	$(BUILD) --features troupe-actors/untraced

@@ -1,4 +1,4 @@
-"""The good client and the attackers of the floods scenario. TOKENS holds their users' tokens.
+"""The good client and the attackers of the floods and modules scenarios. TOKENS holds their users' tokens.
 
     floods.py read URL SECONDS           reads a key, and prints the 99th percentile in milliseconds
     floods.py attack NAME URL NODE_PORT  attacks until the file `stop` exists
@@ -104,6 +104,13 @@ def endless(url, _):
         yield "paused" if time.monotonic() - began > 0.2 else "sent"
 
 
+def modules(url):
+    connection = connect(url, "127.0.0.8")
+    while True:
+        for function in ("trap", "spin", "grow", "flood"):
+            yield ask(connection, "POST", "/v1/query", '{"where":"wasm.hostile.%s(key)"}' % function, GREEDY)
+
+
 # Each attack's threads, and the outcome that shows that the node has pushed back.
 ATTACKS = {
     "requests": (requests, 64, 429),
@@ -113,6 +120,7 @@ ATTACKS = {
     "slow": (slow, 100, "closed"),
     "huge": (huge, 2, "closed"),
     "endless": (endless, 2, "paused"),
+    "modules": (modules, 8, 422),
 }
 
 

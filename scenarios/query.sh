@@ -6,11 +6,18 @@
 source "$(dirname "$0")/lib.sh"
 HERE=$(dirname "$0")
 
+step "in the background, build an index over users while they change"
+python3 "$HERE/query_index.py" "$(url 2)" "$(url 3)" &
+indexing=$!
+
 step "import one JSON document for each named character"
 read -r rows _ < <(python3 "$HERE/unicode.py" rows "$TROUPE_SCRATCH/rows.ndjson")
 BODY=$(curl -sS -N --max-time 200 -X POST -T "$TROUPE_SCRATCH/rows.ndjson" "$(url 1)/v1/kv/import" | tail -n 1)
 expect_json .rows "$rows"
 imported=$(jq -r .checksum <<<"$BODY")
+
+step "filters, top-N and groups use the index until it is dropped; a repeated query hits the cache until a write"
+wait "$indexing" || fail "a check of the index or the cache failed"
 
 step "count the $rows characters by category; only the counts travel"
 use_node 2

@@ -1,14 +1,13 @@
 //! Aggregate functions. Their states can be merged in any order, with the same result.
 use crate::error::QueryError;
-use crate::expr::user_key;
-use crate::number::{self, Number, decimal_bytes, quotient};
+use crate::number::{self, INT_DIGITS, Number, decimal_bytes, quotient};
 use crate::value::Value;
 use bigdecimal::BigDecimal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use troupe_storage::mvcc::batch::RowRef;
 use troupe_types::Footprint;
 use troupe_types::command::RawChecksum;
-use troupe_types::txn::TxnRow;
 
 /// An aggregate function. Each ignores nulls, and values of a type that it cannot use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,9 +28,12 @@ pub enum Function {
     BitXor,
     /// The checksum that an export of the same rows ends with.
     Checksum,
+    /// An aggregate of a module. Its argument is the whole call, such as `wasm.stats.mode(json.n)`.
+    Wasm,
 }
 
 impl Function {
+    /// The built-in functions.
     pub const ALL: [Self; 13] = [
         Self::Count,
         Self::Distinct,
@@ -65,6 +67,7 @@ impl Function {
             Self::BitOr => "bit_or",
             Self::BitXor => "bit_xor",
             Self::Checksum => "checksum",
+            Self::Wasm => "wasm",
         }
     }
 }
@@ -85,6 +88,8 @@ pub(crate) enum State {
     /// A stored key and its value.
     First(Option<(Vec<u8>, Value)>),
     Checksum(RawChecksum),
+    /// The input of the module's next [`crate::user_code::Step`], or in the end its result.
+    Wasm(Vec<Value>),
 }
 
 impl State {
@@ -101,17 +106,19 @@ impl State {
             | Function::BitOr
             | Function::BitXor => Self::Folded(Value::Null),
             Function::First => Self::First(None),
+            Function::Wasm => Self::Wasm(Vec::new()),
             Function::Checksum => Self::Checksum(RawChecksum::default()),
         }
     }
 
     /// Adds the value of the function's argument for `row`. Rows must arrive in key order.
-    pub(crate) fn add(&mut self, function: Function, row: &TxnRow, value: &Value) {
+    pub(crate) fn add(&mut self, function: Function, row: RowRef<'_>, value: &Value) {
         if value.is_null() {
             return;
         }
         match self {
             Self::Count(count) => *count += 1,
+            Self::Wasm(values) => values.push(value.clone()),
             Self::Distinct(distinct) => distinct.add(value),
             Self::Moments { count, sum, squares } => {
                 let Value::Number(number) = value else { return };
@@ -125,7 +132,7 @@ impl State {
             Self::First(first) => {
                 first.get_or_insert_with(|| (row.key.to_vec(), value.clone()));
             }
-            Self::Checksum(checksum) => checksum.add(user_key(row), &row.value),
+            Self::Checksum(checksum) => checksum.add(row.user_key(), row.value),
         }
     }
 
@@ -148,6 +155,7 @@ impl State {
                 *first = first.take().into_iter().chain(other).min();
             }
             (Self::Checksum(checksum), Self::Checksum(other)) => checksum.merge(&other),
+            (Self::Wasm(states), Self::Wasm(other)) => states.extend(other),
             _ => return Err(QueryError::malformed("the state of an aggregate")),
         }
         Ok(())
@@ -162,6 +170,7 @@ impl State {
                 result.map_or(Value::Null, |it| Value::Number(Number::from_decimal(&it)))
             }
             Self::Folded(value) => value,
+            Self::Wasm(mut result) => result.pop().unwrap_or(Value::Null),
             Self::First(first) => first.map_or(Value::Null, |(_, value)| value),
             Self::Checksum(checksum) => Value::Text(format!("{:016x}", checksum.xor).into()),
         }
@@ -177,6 +186,7 @@ impl Footprint for State {
                 decimal_bytes(&sum.rest) + decimal_bytes(&squares.rest)
             }
             Self::Folded(value) => value.footprint(),
+            Self::Wasm(values) => values.footprint(),
             Self::First(Some((key, value))) => key.len() as u64 + value.footprint(),
         };
         size_of::<Self>() as u64 + heap
@@ -239,42 +249,43 @@ impl Distinct {
     }
 }
 
-/// An exact sum that cannot overflow. Adding an integer allocates nothing.
+/// An exact sum that cannot overflow. Adding an ordinary number allocates nothing.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Total {
-    ints: i128,
+    /// See [`Number::fixed_point`].
+    fixed: i128,
     #[serde(with = "number::encoding")]
     rest: BigDecimal,
 }
 
 impl Total {
     fn add(&mut self, number: &Number) {
-        match number {
-            Number::Int(int) => self.add_int(i128::from(*int)),
-            Number::Decimal(decimal) => self.rest += decimal,
+        match number.fixed_point() {
+            Some(fixed) => self.add_fixed(fixed),
+            None => self.rest += &*number.decimal(),
         }
     }
 
     fn add_square(&mut self, number: &Number) {
         match number {
-            Number::Int(int) => self.add_int(i128::from(*int).pow(2)),
-            Number::Decimal(decimal) => self.rest += decimal.square(),
+            Number::Int(int) if i32::try_from(*int).is_ok() => self.add(&Number::Int(int * int)),
+            _ => self.rest += number.decimal().square(),
         }
     }
 
-    fn add_int(&mut self, int: i128) {
-        match self.ints.checked_add(int) {
-            Some(sum) => self.ints = sum,
-            None => self.rest += BigDecimal::from(int),
+    fn add_fixed(&mut self, fixed: i128) {
+        match self.fixed.checked_add(fixed) {
+            Some(sum) => self.fixed = sum,
+            None => *self = Self { fixed, rest: std::mem::take(self).finish() },
         }
     }
 
     fn merge(&mut self, other: Self) {
-        self.add_int(other.ints);
+        self.add_fixed(other.fixed);
         self.rest += other.rest;
     }
 
     fn finish(self) -> BigDecimal {
-        self.rest + BigDecimal::from(self.ints)
+        self.rest + BigDecimal::new(self.fixed.into(), INT_DIGITS as i64)
     }
 }

@@ -1,4 +1,8 @@
 //! Reads parts of JSON text without building a tree.
+mod plain;
+
+pub(crate) use plain::visit_plain_members;
+
 use crate::number::Number;
 use crate::value::Value;
 use serde::de::{Deserializer, MapAccess, Visitor};
@@ -13,7 +17,11 @@ pub(crate) fn parse(document: &[u8]) -> Value {
 
 /// Converts valid JSON. A number with too many digits and a string with half a surrogate pair are null.
 pub(crate) fn value_of(json: &RawValue) -> Value {
-    let text = json.get();
+    value_of_text(json.get())
+}
+
+/// Like [`value_of`]. `text` must be valid JSON without whitespace around it.
+pub(crate) fn value_of_text(text: &str) -> Value {
     match text.as_bytes() {
         [b'n', ..] => Value::Null,
         [b't', ..] => Value::Bool(true),

@@ -1,5 +1,7 @@
 //! The ways in which a query fails.
+use crate::wasm::Trap;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use troupe_types::Code;
 
 /// Maximum number of characters of an expression or key that an error quotes.
@@ -36,7 +38,7 @@ impl QueryError {
 }
 
 /// Why an expression has no value for a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("integer overflow")]
     IntegerOverflow,
@@ -46,6 +48,10 @@ pub(crate) enum Fault {
     DivisionByZero,
     #[error("the expressions exceed the work limit for one row")]
     OutOfFuel,
+    #[error("{0} in `{1}`")]
+    Trap(Trap, Arc<str>),
+    #[error("the module returned invalid JSON from `{0}`")]
+    BadOutput(Arc<str>),
 }
 
 impl Fault {
@@ -54,6 +60,15 @@ impl Fault {
         let code = if self == Self::OutOfFuel { Code::PlanTooCostly } else { Code::QueryFailed };
         let key = shortened(&String::from_utf8_lossy(key));
         QueryError { code, detail: format!("{self} at key {key:?}") }
+    }
+
+    /// Returns the error for a fault while a module's aggregate merges or finishes its states.
+    pub(crate) fn in_aggregate(self) -> QueryError {
+        let detail = match self {
+            Self::OutOfFuel => "the states of the module's aggregate are too large".to_owned(),
+            fault => format!("{fault} while merging or finishing an aggregate"),
+        };
+        QueryError { code: Code::QueryFailed, detail }
     }
 }
 

@@ -17,11 +17,16 @@
 //! | `aggregate` | the states of aggregate functions |
 //! | `partial`, `merger` | partial results, and how they become the final one |
 //! | `value`, `number`, `document` | values, exact arithmetic, and reading JSON |
+//! | [`index`] | the entries of secondary indexes, and which of them a plan needs |
+//! | [`wasm`], `user_code` | the sandbox for modules, and calls into it |
+//! | `cache` | the results of recent tasks |
 //! | `profile` | rows and time for each executor |
 mod aggregate;
+mod cache;
 mod document;
 mod error;
 mod expr;
+pub mod index;
 mod merger;
 mod number;
 mod partial;
@@ -29,14 +34,17 @@ mod plan;
 mod profile;
 mod program;
 pub mod task;
+mod user_code;
 mod value;
+pub mod wasm;
 
 pub use aggregate::Function;
 pub use error::QueryError;
 pub use merger::Merger;
 pub use number::Number;
-pub use plan::{Aggregate, Order, Plan};
+pub use plan::{Aggregate, IndexChoice, Order, Plan};
 pub use profile::{Executor, Profile, Work};
+pub use user_code::ModulesByName;
 pub use value::{Row, Value, row_bytes};
 
 #[cfg(test)]

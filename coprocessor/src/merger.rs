@@ -1,9 +1,12 @@
 //! Combines the outputs of tasks into the rows of the result.
-use crate::error::QueryError;
+use crate::error::{Fault, QueryError};
+use crate::expr::Fuel;
+use crate::index::Position;
 use crate::partial::{Partial, TaskOutput};
 use crate::plan::{Layout, Plan};
 use crate::profile::{Executor, Profile, Stopwatch};
 use crate::program::Program;
+use crate::user_code::{ModulesByName, Step};
 use crate::value::{Row, row_bytes};
 use std::collections::VecDeque;
 use troupe_types::{Moment, codec};
@@ -20,6 +23,8 @@ pub struct Merger {
     ready_bytes: u64,
     /// How many more rows may become ready. Zero once the result is complete.
     wanted: usize,
+    /// How many rows will be found again after starting over.
+    repeated: usize,
     profile: Profile,
 }
 
@@ -28,10 +33,11 @@ impl Merger {
     ///
     /// # Errors
     /// `PLAN_INVALID`.
-    pub fn new(plan: &Plan, max_bytes: u64) -> Result<Self, QueryError> {
-        let Program { layout, .. } = Program::compile(plan)?;
+    pub fn new(plan: &Plan, modules: ModulesByName, max_bytes: u64) -> Result<Self, QueryError> {
+        let Program { layout, .. } = Program::compile(plan, modules)?;
         Ok(Self {
             wanted: layout.limit,
+            repeated: 0,
             layout,
             max_bytes,
             partial: Partial::default(),
@@ -82,33 +88,79 @@ impl Merger {
         let TaskOutput { partial, profile, failure } = output;
         self.profile.merge(profile);
         if self.is_streaming() {
-            self.release(partial, &mut watch);
+            watch.lap(Executor::Merge, self.release(partial)?);
         } else {
             self.partial.merge(partial, &self.layout)?;
+            self.partial
+                .call_modules(Step::Merge, &self.layout, &Fuel::for_groups())
+                .map_err(Fault::in_aggregate)?;
             watch.lap(Executor::Merge, 0);
         }
         self.profile.merge(watch.profile);
-        if self.partial.bytes() > self.max_bytes {
+        if self.is_out_of_memory() {
             return Err(QueryError::out_of_memory(self.max_bytes));
         }
         failure.filter(|_| !self.is_complete()).map_or(Ok(()), Err)
     }
 
-    /// Completes the result after the last output.
-    pub fn finish(&mut self, clock: &dyn Fn() -> Moment) {
-        let (mut watch, partial) = (Stopwatch::start(clock), std::mem::take(&mut self.partial));
-        self.release(partial, &mut watch);
-        self.profile.merge(watch.profile);
-        self.wanted = 0;
+    /// Returns whether the rows or groups that are not final exceed the memory limit.
+    #[must_use]
+    pub fn is_out_of_memory(&self) -> bool {
+        self.partial.bytes() > self.max_bytes
     }
 
-    fn release(&mut self, partial: Partial, watch: &mut Stopwatch<'_>) {
-        let mut rows = partial.finish(&self.layout);
+    /// Forgets all outputs, so that the query can read its rows another way. Rows that are final are not repeated.
+    pub fn start_over(&mut self) {
+        (self.partial, self.repeated) = (Partial::default(), self.layout.limit - self.wanted);
+    }
+
+    /// Completes the rows or groups that sort before `position`. The outputs for all index entries up to
+    /// there must have been added.
+    ///
+    /// # Errors
+    /// `QUERY_FAILED` if a module's aggregate fails.
+    pub fn finish_before(
+        &mut self,
+        position: &Position,
+        clock: &dyn Fn() -> Moment,
+    ) -> Result<(), QueryError> {
+        let mut watch = Stopwatch::start(clock);
+        let (column, _) =
+            self.layout.first_order().expect("invariant: only a sorted plan has positions");
+        let passed = self.partial.split_off(|row| position.has_passed(&row[column]));
+        let executor = if self.layout.functions.is_some() {
+            Executor::StreamAggregate
+        } else {
+            Executor::Merge
+        };
+        watch.lap(executor, self.release(passed)?);
+        self.profile.merge(watch.profile);
+        Ok(())
+    }
+
+    /// Completes the result after the last output. Fails like [`Merger::finish_before`].
+    pub fn finish(&mut self, clock: &dyn Fn() -> Moment) -> Result<(), QueryError> {
+        let (mut watch, partial) = (Stopwatch::start(clock), std::mem::take(&mut self.partial));
+        watch.lap(Executor::Merge, self.release(partial)?);
+        self.profile.merge(watch.profile);
+        self.wanted = 0;
+        Ok(())
+    }
+
+    /// Makes the rows of `partial` ready, and returns their number.
+    fn release(&mut self, partial: Partial) -> Result<usize, QueryError> {
+        let mut rows = partial.finish(&self.layout).map_err(Fault::in_aggregate)?;
+        self.repeated -= rows.drain(..self.repeated.min(rows.len())).len();
         rows.truncate(self.wanted);
-        self.wanted -= rows.len();
-        self.ready_bytes += rows.iter().map(row_bytes).sum::<u64>();
-        watch.lap(Executor::Merge, rows.len());
+        let (count, bytes) = (rows.len(), rows.iter().map(row_bytes).sum::<u64>());
+        // A module's results can be larger than its states.
+        if bytes > self.max_bytes {
+            return Err(QueryError::out_of_memory(self.max_bytes));
+        }
+        self.wanted -= count;
+        self.ready_bytes += bytes;
         self.ready.extend(rows);
+        Ok(count)
     }
 
     /// Returns whether there are rows to take.

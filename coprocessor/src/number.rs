@@ -12,7 +12,7 @@ const MAX_DIGITS: i64 = 400;
 /// Longer text is not parsed, because that takes quadratic time.
 const MAX_TEXT_BYTES: usize = 1000;
 /// Any number with this many digits fits in an `i64`.
-const INT_DIGITS: usize = 18;
+pub(crate) const INT_DIGITS: usize = 18;
 /// Minimum number of significant digits in a quotient.
 const QUOTIENT_DIGITS: i64 = 20;
 
@@ -20,6 +20,11 @@ const QUOTIENT_DIGITS: i64 = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Number {
     Int(i64),
+    /// A fraction with at most 18 digits and 18 places, such as a price. It needs no allocation.
+    Short {
+        digits: i64,
+        places: u8,
+    },
     Decimal(#[serde(with = "encoding")] BigDecimal),
 }
 
@@ -36,27 +41,46 @@ impl Number {
 
     /// Parses a number that has few digits and no exponent. Most do, and this is much faster.
     fn parse_short(text: &str) -> Option<Self> {
-        let Some((whole, fraction)) = text.split_once('.') else {
+        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        if !(1..=INT_DIGITS).contains(&unsigned.len()) {
             return text.parse().ok().map(Self::Int);
-        };
-        let fraction = fraction.trim_end_matches('0');
-        if whole.len() + fraction.len() > INT_DIGITS {
-            return None;
         }
-        let mut digits = whole.trim_start_matches('-').chars().chain(fraction.chars());
-        let size =
-            digits.try_fold(0, |sum, digit| Some(sum * 10 + i64::from(digit.to_digit(10)?)))?;
-        let signed = if whole.starts_with('-') { -size } else { size };
-        Some(match fraction.len() {
-            0 => Self::Int(signed),
-            places => Self::Decimal(BigDecimal::new(signed.into(), places as i64)),
-        })
+        let (mut size, mut places) = (0, 0);
+        for (i, byte) in unsigned.bytes().enumerate() {
+            match byte {
+                b'0'..=b'9' => size = size * 10 + i64::from(byte - b'0'),
+                b'.' => places = (unsigned.len() - i - 1) as u8,
+                _ => return None,
+            }
+        }
+        while places > 0 && size % 10 == 0 {
+            (size, places) = (size / 10, places - 1);
+        }
+        let digits = if unsigned.len() < text.len() { -size } else { size };
+        Some(if places == 0 { Self::Int(digits) } else { Self::Short { digits, places } })
     }
 
     pub(crate) fn from_decimal(decimal: &BigDecimal) -> Self {
         let decimal = decimal.normalized();
-        let may_fit = (-(INT_DIGITS as i64)..=0).contains(&decimal.fractional_digit_count());
-        may_fit.then(|| decimal.to_i64()).flatten().map_or(Self::Decimal(decimal), Self::Int)
+        let small = match decimal.as_bigint_and_scale() {
+            (_, places) if places.unsigned_abs() > INT_DIGITS as u64 => None,
+            (_, ..=0) => decimal.to_i64().map(Self::Int),
+            _ if decimal.digits() > INT_DIGITS as u64 => None,
+            (digits, places) => {
+                digits.to_i64().map(|digits| Self::Short { digits, places: places as u8 })
+            }
+        };
+        small.unwrap_or(Self::Decimal(decimal))
+    }
+
+    /// Returns the number with [`INT_DIGITS`] places and no point, unless it is a `Decimal`.
+    pub(crate) fn fixed_point(&self) -> Option<i128> {
+        let (digits, places) = match self {
+            Self::Int(int) => (*int, 0),
+            Self::Short { digits, places } => (*digits, u32::from(*places)),
+            Self::Decimal(_) => return None,
+        };
+        Some(i128::from(digits) * i128::from(10_i64.pow(INT_DIGITS as u32 - places)))
     }
 
     /// Limits the size of intermediate results, which could double with each multiplication.
@@ -72,6 +96,9 @@ impl Number {
     pub(crate) fn decimal(&self) -> Cow<'_, BigDecimal> {
         match self {
             Self::Int(int) => Cow::Owned((*int).into()),
+            Self::Short { digits, places } => {
+                Cow::Owned(BigDecimal::new((*digits).into(), (*places).into()))
+            }
             Self::Decimal(decimal) => Cow::Borrowed(decimal),
         }
     }
@@ -79,7 +106,7 @@ impl Number {
     /// Returns a bound on the memory that the digits take, also when they are printed.
     pub(crate) fn heap_bytes(&self) -> u64 {
         match self {
-            Self::Int(_) => 0,
+            Self::Int(_) | Self::Short { .. } => 0,
             Self::Decimal(decimal) => decimal_bytes(decimal),
         }
     }
@@ -148,7 +175,7 @@ pub(crate) fn quotient(a: &BigDecimal, b: &BigDecimal) -> BigDecimal {
 }
 
 /// Returns the position of the first digit: 3 for 123.4, and -1 for 0.01.
-fn magnitude(decimal: &BigDecimal) -> i64 {
+pub(crate) fn magnitude(decimal: &BigDecimal) -> i64 {
     decimal.digits() as i64 - decimal.fractional_digit_count()
 }
 
@@ -159,8 +186,8 @@ pub(crate) fn decimal_bytes(decimal: &BigDecimal) -> u64 {
 
 impl Ord for Number {
     fn cmp(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (Self::Int(a), Self::Int(b)) => a.cmp(b),
+        match (self.fixed_point(), other.fixed_point()) {
+            (Some(a), Some(b)) => a.cmp(&b),
             _ => self.decimal().cmp(&other.decimal()),
         }
     }
@@ -177,7 +204,7 @@ impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Int(int) => int.fmt(f),
-            Self::Decimal(decimal) => decimal.write_plain_string(f),
+            Self::Short { .. } | Self::Decimal(_) => self.decimal().write_plain_string(f),
         }
     }
 }

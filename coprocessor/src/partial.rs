@@ -1,8 +1,10 @@
 //! The result of a plan over some of its rows. The same type serves a batch, a task and the whole query.
 use crate::aggregate::{Function, State};
-use crate::error::QueryError;
+use crate::error::{Fault, QueryError};
+use crate::expr::Fuel;
 use crate::plan::Layout;
 use crate::profile::Profile;
+use crate::user_code::Step;
 use crate::value::{Row, row_bytes};
 use indexmap::IndexMap;
 use indexmap::map::Entry;
@@ -110,10 +112,49 @@ impl Partial {
         self.bytes -= self.rows.drain(layout.limit..).map(|row| row_bytes(&row)).sum::<u64>();
     }
 
+    /// Runs one step of the modules' aggregates for every group.
+    pub(crate) fn call_modules(
+        &mut self,
+        step: Step,
+        layout: &Layout,
+        fuel: &Fuel,
+    ) -> Result<(), Fault> {
+        for (position, aggregate) in &layout.user_aggregates {
+            for states in self.groups.values_mut() {
+                if let Some(State::Wasm(values)) = states.get_mut(*position) {
+                    let before = values.footprint();
+                    aggregate.run(step, values, fuel)?;
+                    self.bytes = self.bytes + values.footprint() - before;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the rows, or the groups with the keys, for which `is_final` holds.
+    pub(crate) fn split_off(&mut self, is_final: impl Fn(&Row) -> bool) -> Self {
+        let mut part =
+            Self::of_groups(self.groups.extract_if(.., |key, _| is_final(key)).collect());
+        part.rows = self.rows.extract_if(.., |row| is_final(row)).collect();
+        part.bytes += part.rows.iter().map(row_bytes).sum::<u64>();
+        self.bytes -= part.bytes;
+        part
+    }
+
     /// Returns the rows as the user sees them.
-    pub(crate) fn finish(self, layout: &Layout) -> Vec<Row> {
+    pub(crate) fn finish(mut self, layout: &Layout) -> Result<Vec<Row>, Fault> {
+        let fuel = &Fuel::for_groups();
+        // As in SQL, aggregates without groups return one row even if there is no input.
+        if let Some(functions) = &layout.functions
+            && layout.expressions.is_empty()
+            && self.groups.is_empty()
+        {
+            self.groups.insert(Row::new(), new_states(functions));
+            self.call_modules(Step::Fold, layout, fuel)?;
+        }
+        self.call_modules(Step::Finish, layout, fuel)?;
         let mut rows = match &layout.functions {
-            Some(functions) => finish_groups(self.groups, functions, layout),
+            Some(functions) => finish_groups(self.groups, functions),
             None => self.rows,
         };
         if !layout.is_streaming() {
@@ -124,7 +165,7 @@ impl Partial {
             row.truncate(layout.width);
             row.shrink_to_fit();
         }
-        rows
+        Ok(rows)
     }
 }
 
@@ -136,11 +177,7 @@ fn group_bytes(key: &Row, states: &[State]) -> u64 {
     GROUP_BYTES + row_bytes(key) + states.footprint()
 }
 
-fn finish_groups(mut groups: Groups, functions: &[Function], layout: &Layout) -> Vec<Row> {
-    // As in SQL, aggregates without groups return one row even if there is no input.
-    if layout.expressions.is_empty() && groups.is_empty() {
-        groups.insert(Row::new(), new_states(functions));
-    }
+fn finish_groups(groups: Groups, functions: &[Function]) -> Vec<Row> {
     let finish = |(mut row, states): (Row, Vec<State>)| {
         row.reserve_exact(states.len());
         row.extend(

@@ -1,14 +1,20 @@
 //! What a user asks for, and the layout of the result.
 use crate::aggregate::Function;
 use crate::error::{QueryError, shortened};
+use crate::expr::module_names;
+use crate::user_code::UserAggregate;
 use crate::value::Row;
+use crate::wasm::Digest;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum total length of a plan's expressions. Each task parses them.
 const MAX_TEXT_BYTES: usize = 16 << 10;
 /// Maximum number of columns, and of columns to sort by.
 const MAX_COLUMNS: usize = 64;
+/// Maximum number of modules in a plan. A task may have to carry the code of them all.
+const MAX_MODULES: usize = 4;
 
 /// A query, apart from its range and snapshot. Expressions are CEL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +30,20 @@ pub struct Plan {
     pub order_by: Vec<Order>,
     /// Maximum number of result rows; at least 1.
     pub limit: Option<u64>,
+    pub index: IndexChoice,
+    /// Neither use nor fill the Stores' result caches.
+    pub skips_cache: bool,
+    /// The digest for each of [`Plan::module_names`]. The gateway fills this in.
+    pub modules: BTreeMap<String, Digest>,
+}
+
+/// Which secondary index a query uses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexChoice {
+    #[default]
+    Automatic,
+    None,
+    Named(String),
 }
 
 /// A call of an aggregate function.
@@ -49,6 +69,8 @@ pub(crate) struct Layout {
     pub(crate) expressions: Vec<String>,
     /// `None` if rows are not grouped.
     pub(crate) functions: Option<Vec<Function>>,
+    /// The aggregates of modules, and their positions in `functions`. Set by the compiler.
+    pub(crate) user_aggregates: Vec<(usize, UserAggregate)>,
     /// The number of columns that the user sees.
     pub(crate) width: usize,
     /// Columns to sort by, and whether in descending order. Unless this is empty, no two rows tie.
@@ -59,6 +81,7 @@ pub(crate) struct Layout {
 impl Aggregate {
     fn column(&self) -> String {
         match &self.argument {
+            Some(call) if self.function == Function::Wasm => call.clone(),
             Some(argument) => format!("{}({argument})", self.function.name()),
             None => self.function.name().to_owned(),
         }
@@ -95,6 +118,27 @@ impl Plan {
         }
     }
 
+    /// Returns the names of the modules that the plan calls.
+    ///
+    /// # Errors
+    /// `PLAN_INVALID`.
+    pub fn module_names(&self) -> Result<BTreeSet<&str>, QueryError> {
+        self.check()?;
+        let names: BTreeSet<_> = self.expressions().flat_map(|text| module_names(text)).collect();
+        if names.len() > MAX_MODULES {
+            return Err(QueryError::invalid(format!(
+                "a query may call at most {MAX_MODULES} modules"
+            )));
+        }
+        Ok(names)
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &String> {
+        let arguments = self.aggregates.iter().flat_map(|it| &it.argument);
+        let texts = self.filter.iter().chain(&self.select).chain(&self.group_by).chain(arguments);
+        texts.chain(self.order_by.iter().map(|it| &it.by))
+    }
+
     fn is_grouped(&self) -> bool {
         !self.group_by.is_empty() || !self.aggregates.is_empty()
     }
@@ -108,21 +152,22 @@ impl Plan {
             order.push((self.sort_column(&mut columns, by)?, *descending));
         }
         let limit = self.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
+        let functions =
+            self.is_grouped().then(|| self.aggregates.iter().map(|it| it.function).collect());
         if self.is_grouped() {
             order.extend((0..self.group_by.len()).map(|column| (column, false)));
-            let functions = Some(self.aggregates.iter().map(|it| it.function).collect());
-            return Ok(Layout {
-                expressions: self.group_by.clone(),
-                functions,
-                width,
-                order,
-                limit,
-            });
-        }
-        if !order.is_empty() {
+            columns.truncate(self.group_by.len());
+        } else if !order.is_empty() {
             order.push((self.sort_column(&mut columns, "key")?, false));
         }
-        Ok(Layout { expressions: columns, functions: None, width, order, limit })
+        Ok(Layout {
+            expressions: columns,
+            functions,
+            user_aggregates: Vec::new(),
+            width,
+            order,
+            limit,
+        })
     }
 
     /// Returns the position of the column `name`, and adds it if necessary and possible.
@@ -141,10 +186,7 @@ impl Plan {
     }
 
     fn check(&self) -> Result<(), QueryError> {
-        let arguments = self.aggregates.iter().flat_map(|it| &it.argument);
-        let texts = self.filter.iter().chain(&self.select).chain(&self.group_by).chain(arguments);
-        let bytes: usize =
-            texts.chain(self.order_by.iter().map(|it| &it.by)).map(String::len).sum();
+        let bytes: usize = self.expressions().map(String::len).sum();
         let columns = self.select.len() + self.group_by.len() + self.aggregates.len();
         let problem = if bytes > MAX_TEXT_BYTES {
             format!("the expressions have {bytes} bytes in total; the limit is {MAX_TEXT_BYTES}")
@@ -168,6 +210,11 @@ impl Layout {
     /// Returns whether the result is in key order, so that rows are final as soon as they are found.
     pub(crate) fn is_streaming(&self) -> bool {
         self.functions.is_none() && self.order.is_empty()
+    }
+
+    /// Returns the first column to sort by and whether it is descending, unless it is an aggregate.
+    pub(crate) fn first_order(&self) -> Option<(usize, bool)> {
+        self.order.first().copied().filter(|(column, _)| *column < self.expressions.len())
     }
 
     pub(crate) fn compare(&self, a: &Row, b: &Row) -> Ordering {

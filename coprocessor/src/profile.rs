@@ -8,6 +8,8 @@ use troupe_types::Moment;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Executor {
+    /// Reads index entries on the gateway.
+    IndexScan,
     Scan,
     Sample,
     Decode,
@@ -17,6 +19,8 @@ pub enum Executor {
     TopN,
     /// Combines the results of tasks on the gateway.
     Merge,
+    /// Completes groups on the gateway as an index scan passes them.
+    StreamAggregate,
 }
 
 /// The work of one executor, summed over all tasks.
@@ -38,13 +42,15 @@ impl Profile {
         self.0.get(&Executor::Scan).map_or(0, |work| work.rows)
     }
 
-    pub(crate) fn add(&mut self, executor: Executor, rows: u64, time: Duration) {
+    /// Adds to the work of `executor`.
+    pub fn add(&mut self, executor: Executor, rows: u64, time: Duration) {
         let work = self.0.entry(executor).or_default();
         work.rows += rows;
         work.time += time;
     }
 
-    pub(crate) fn merge(&mut self, other: Self) {
+    /// Adds all the work in `other`.
+    pub fn merge(&mut self, other: Self) {
         for (executor, Work { rows, time }) in other.0 {
             self.add(executor, rows, time);
         }

@@ -1,13 +1,14 @@
 //! A compiled plan, which turns a batch of rows into a partial result.
 use crate::aggregate::Function;
 use crate::error::{Fault, QueryError, shortened};
-use crate::expr::{Column, Compiler, Expr, Fuel, Inputs, Patterns, Scope, user_key};
+use crate::expr::{Column, Compiler, Expr, Fuel, Inputs, Patterns, Scope};
 use crate::partial::{Groups, Partial, new_states};
 use crate::plan::{Layout, Plan};
 use crate::profile::{Executor, Stopwatch};
+use crate::user_code::{ModulesByName, Step};
 use crate::value::{Row, Value};
 use indexmap::Equivalent;
-use troupe_types::txn::TxnRow;
+use troupe_storage::mvcc::batch::RowRef;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) struct Program {
@@ -24,9 +25,10 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) fn compile(plan: &Plan) -> Result<Self, QueryError> {
-        let layout = plan.layout()?;
+    pub(crate) fn compile(plan: &Plan, modules: ModulesByName) -> Result<Self, QueryError> {
+        let mut layout = plan.layout()?;
         let mut compiler = Compiler::default();
+        compiler.modules = modules;
         let filter = plan.filter.as_ref().map(|text| compiler.compile(text)).transpose()?;
         let columns = layout.expressions.iter().map(|text| compiler.compile(text));
         let columns: Vec<Expr> = columns.collect::<Result<_, _>>()?;
@@ -41,12 +43,18 @@ impl Program {
                 )));
             }
         }
-        // A function without an argument sees every row.
-        let arguments = plan
-            .aggregates
-            .iter()
-            .map(|it| compiler.compile(it.argument.as_deref().unwrap_or("true")));
-        let arguments = arguments.collect::<Result<_, _>>()?;
+        let mut arguments = Vec::new();
+        for (position, aggregate) in plan.aggregates.iter().enumerate() {
+            // A function without an argument sees every row.
+            let text = aggregate.argument.as_deref().unwrap_or("true");
+            if aggregate.function == Function::Wasm {
+                let (aggregate, argument) = compiler.user_aggregate(text)?;
+                layout.user_aggregates.push((position, aggregate));
+                arguments.push(argument);
+            } else {
+                arguments.push(compiler.compile(text)?);
+            }
+        }
         let max_hash = plan.sample.map(|fraction| (fraction * u64::MAX as f64) as u64);
         let Compiler { inputs, patterns, .. } = compiler;
         Ok(Self { layout, inputs, patterns, max_hash, filter, columns, arguments })
@@ -59,16 +67,16 @@ impl Program {
 
     pub(crate) fn run(
         &self,
-        batch: &[TxnRow],
+        batch: &[RowRef<'_>],
         watch: &mut Stopwatch<'_>,
     ) -> Result<Partial, Fault> {
         // Only a single row can fail for lack of fuel, and that must not depend on earlier rows.
         if batch.len() == 1 {
             self.patterns.reset();
         }
-        let mut rows: Vec<&TxnRow> = batch.iter().collect();
+        let mut rows = batch.to_vec();
         if let Some(max_hash) = self.max_hash {
-            rows.retain(|row| xxh3_64(user_key(row)) <= max_hash);
+            rows.retain(|row| xxh3_64(row.user_key()) <= max_hash);
             watch.lap(Executor::Sample, rows.len());
         }
         let (inputs, fuel) = (self.inputs.decode(&rows), Fuel::for_rows(batch.len()));
@@ -80,13 +88,15 @@ impl Program {
             rows = matching.into_iter().map(|row| rows[row]).collect();
             watch.lap(Executor::Filter, rows.len());
         }
-        let columns = eval_all(&self.columns, &scope)?;
+        let columns = Expr::eval_all(&self.columns, &scope)?;
         let Some(functions) = &self.layout.functions else {
             return Ok(self.project(&columns, rows.len(), watch));
         };
-        let groups = aggregate(&rows, &columns, functions, &eval_all(&self.arguments, &scope)?);
-        watch.lap(Executor::Aggregate, groups.len());
-        Ok(Partial::of_groups(groups))
+        let arguments = Expr::eval_all(&self.arguments, &scope)?;
+        let mut partial = Partial::of_groups(aggregate(&rows, &columns, functions, &arguments));
+        partial.call_modules(Step::Fold, &self.layout, &fuel)?;
+        watch.lap(Executor::Aggregate, partial.len());
+        Ok(partial)
     }
 
     fn project(&self, columns: &[Column<'_>], rows: usize, watch: &mut Stopwatch<'_>) -> Partial {
@@ -100,17 +110,13 @@ impl Program {
     }
 }
 
-fn eval_all<'a>(expressions: &'a [Expr], scope: &'a Scope<'a>) -> Result<Vec<Column<'a>>, Fault> {
-    expressions.iter().map(|expression| expression.eval(scope)).collect()
-}
-
 fn row_at(columns: &[Column<'_>], row: usize) -> Row {
     columns.iter().map(|column| column.get(row).clone()).collect()
 }
 
 /// Finds the group of each row, and then updates the states one function at a time.
 fn aggregate(
-    rows: &[&TxnRow],
+    rows: &[RowRef<'_>],
     keys: &[Column<'_>],
     functions: &[Function],
     arguments: &[Column<'_>],

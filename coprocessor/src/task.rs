@@ -1,43 +1,90 @@
 //! Runs a plan over the start of a range, until it reaches a limit or a lock. The gateway sends
 //! another task for the rest, so a long query holds no thread or snapshot for long.
+pub use crate::cache::DataVersion;
+
+use crate::cache::ResultCache;
 use crate::error::{Fault, QueryError};
-use crate::expr::user_key;
 use crate::partial::TaskOutput;
 use crate::plan::Plan;
-use crate::profile::{Clock, Executor, Stopwatch};
+use crate::profile::{Clock, Executor, Profile, Stopwatch};
 use crate::program::Program;
+use crate::user_code::ModulesByName;
+use crate::wasm::ModuleCache;
+use parking_lot::Mutex;
 use std::time::Duration;
 use troupe_storage::StorageError;
 use troupe_storage::engine::KvSnapshot;
-use troupe_storage::mvcc::scan::{Scan, scan};
+use troupe_storage::mvcc::batch::{BATCH_ROWS, Batch, RowRef};
 use troupe_types::command::{QueryPage, QueryTask};
-use troupe_types::txn::{LockInfo, TxnRow};
-use troupe_types::{KeyRange, Moment, ReadReply, codec};
+use troupe_types::txn::LockInfo;
+use troupe_types::{KeyRange, Moment, ReadReply, Timestamp, codec};
 
-/// Maximum size of a batch. A larger row is a batch of its own.
-const BATCH_ROWS: u32 = 1024;
-const BATCH_BYTES: u64 = 256 << 10;
 /// A batch that fails or returns too much is retried in this many parts.
 const RETRY_PARTS: usize = 8;
 /// A task stops after this long, so that the tasks of other queries get their turn.
 const TIME_SLICE: Duration = Duration::from_millis(50);
 /// Bounds a task even if the clock stands still, as it does in the simulator.
 const MAX_SCANS: usize = 64;
+/// A result is cached only if it is this many times smaller than the rows that were read for it.
+const CACHE_RATIO: u64 = 2;
 
-/// Executes `task`. Returns [`ReadReply::Query`], or [`ReadReply::TooLong`] if the result for the
-/// first row does not fit.
-pub fn run(
-    snapshot: &dyn KvSnapshot,
-    task: &QueryTask,
-    clock: &dyn Fn() -> Moment,
-) -> Result<ReadReply, StorageError> {
-    let plan = codec::decode::<Plan>(&task.plan).map_err(|_| QueryError::malformed("the plan"));
-    let mut runner = TaskRunner::new(task, clock);
-    match plan.and_then(|plan| Program::compile(&plan)) {
-        Ok(program) => runner.run(snapshot.uncached().as_deref().unwrap_or(snapshot), &program)?,
-        Err(error) => runner.output.failure = Some(error),
+/// Executes the tasks of one Store.
+#[derive(Default)]
+pub struct Coprocessor {
+    modules: ModuleCache,
+    results: Mutex<ResultCache>,
+}
+
+impl Coprocessor {
+    /// Executes `task`, using the cache if the `version` of `snapshot` is known. Returns [`ReadReply::Query`],
+    /// [`ReadReply::ModuleMissing`], or [`ReadReply::TooLong`] if the result for the first row does not fit.
+    pub fn run(
+        &self,
+        snapshot: &dyn KvSnapshot,
+        version: Option<DataVersion>,
+        task: &QueryTask,
+        clock: &dyn Fn() -> Moment,
+    ) -> Result<ReadReply, StorageError> {
+        let plan = codec::decode::<Plan>(&task.plan).map_err(|_| QueryError::malformed("the plan"));
+        let is_cacheable = task.keys.is_none() && plan.as_ref().is_ok_and(|it| !it.skips_cache);
+        let version = version.filter(|_| is_cacheable);
+        if let Some(page) = version.and_then(|it| self.results.lock().get(it, task)) {
+            return Ok(ReadReply::Query(Box::new(page)));
+        }
+        // A scan would evict the blocks that other requests need.
+        let uncached = snapshot.uncached().filter(|_| task.keys.is_none());
+        let mut runner = TaskRunner::new(task, clock);
+        match plan.and_then(|plan| self.compile(&plan, task)) {
+            Ok(Some(program)) => runner.run(uncached.as_deref().unwrap_or(snapshot), &program)?,
+            Ok(None) => return Ok(ReadReply::ModuleMissing),
+            Err(error) => runner.output.failure = Some(error),
+        }
+        if let Some(bytes) =
+            runner.rejected_bytes.filter(|_| runner.rest.as_ref() == Some(&task.range))
+        {
+            return Ok(ReadReply::TooLong(bytes));
+        }
+        let (page, until) = (runner.page(), runner.same_until);
+        let is_small = page.output.len() as u64 * CACHE_RATIO <= page.scanned_bytes;
+        if let Some(version) =
+            version.filter(|_| until > task.view.ts && is_small && !page.has_failed)
+        {
+            let cached = runner.into_cached_page();
+            self.results.lock().insert(version, task, cached, until);
+        }
+        Ok(ReadReply::Query(Box::new(page)))
     }
-    Ok(runner.into_reply())
+
+    /// Returns `None` if a module is neither in the task nor in the cache.
+    fn compile(&self, plan: &Plan, task: &QueryTask) -> Result<Option<Program>, QueryError> {
+        let sent = task.code.iter().map(|code| self.modules.compile(code));
+        let sent: Vec<_> = sent.collect::<Result<_, _>>()?;
+        let modules = plan.modules.iter().map(|(name, digest)| {
+            let module = sent.iter().find(|it| it.digest() == *digest).cloned();
+            Some((name.clone(), module.or_else(|| self.modules.get(digest))?))
+        });
+        modules.collect::<Option<ModulesByName>>().map(|it| Program::compile(plan, it)).transpose()
+    }
 }
 
 struct TaskRunner<'a> {
@@ -48,17 +95,13 @@ struct TaskRunner<'a> {
     rest: Option<KeyRange>,
     lock: Option<Box<LockInfo>>,
     scanned_bytes: u64,
+    skipped_rows: u64,
+    /// See [`Batch::same_until`].
+    same_until: Timestamp,
     /// The size of the result that did not fit.
     rejected_bytes: Option<u64>,
     /// Shrinks after a retry.
     batch_rows: usize,
-}
-
-/// The rows of one scan.
-struct Page {
-    rows: Vec<TxnRow>,
-    rest: Option<KeyRange>,
-    lock: Option<Box<LockInfo>>,
 }
 
 impl<'a> TaskRunner<'a> {
@@ -70,63 +113,49 @@ impl<'a> TaskRunner<'a> {
             rest: Some(task.range.clone()),
             lock: None,
             scanned_bytes: 0,
+            skipped_rows: 0,
+            same_until: Timestamp::ZERO,
             rejected_bytes: None,
-            batch_rows: BATCH_ROWS as usize,
+            batch_rows: BATCH_ROWS,
         }
     }
 
     fn run(&mut self, snapshot: &dyn KvSnapshot, program: &Program) -> Result<(), StorageError> {
         let until = (self.clock)().after(TIME_SLICE);
+        let mut batch = Batch::new(snapshot, &self.task.view, !program.needs_values());
         for _ in 0..MAX_SCANS {
             let Some(range) = self.rest.clone() else { break };
-            let page = self.scan(snapshot, &range, program)?;
-            let done = self.process(&page.rows, program, until);
-            if let Some(next) = page.rows.get(done) {
-                self.rest = Some(KeyRange::new(next.key.clone(), range.end));
+            self.fill(&mut batch, &range)?;
+            let rows = batch.rows();
+            if let Some(next) = rows.get(self.process(&rows, program, until)) {
+                self.rest = Some(KeyRange::new(next.key.to_vec(), range.end));
                 break;
             }
-            (self.rest, self.lock) = (page.rest, page.lock);
+            self.rest = batch.next.take().map(|next| KeyRange::new(next, range.end));
+            self.lock = batch.lock.take();
             if self.lock.is_some() || self.should_stop(program, until) {
                 break;
             }
         }
+        (self.skipped_rows, self.same_until) = (batch.skipped, batch.same_until);
         Ok(())
     }
 
-    fn scan(
-        &mut self,
-        snapshot: &dyn KvSnapshot,
-        range: &KeyRange,
-        program: &Program,
-    ) -> Result<Page, StorageError> {
-        let mut watch = Stopwatch::start(self.clock);
-        let (view, keys_only) = (&self.task.view, !program.needs_values());
-        let mut request = Scan {
-            range,
-            view,
-            limit: BATCH_ROWS,
-            max_bytes: BATCH_BYTES,
-            reverse: false,
-            keys_only,
-        };
-        loop {
-            match scan(snapshot, &request)? {
-                ReadReply::TooLong(bytes) => (request.limit, request.max_bytes) = (1, bytes),
-                ReadReply::TxnRows { rows, rest, lock } => {
-                    watch.lap(Executor::Scan, 0);
-                    self.output.profile.merge(watch.profile);
-                    return Ok(Page { rows, rest, lock });
-                }
-                _ => unreachable!("a scan returns rows or a length"),
-            }
+    fn fill(&mut self, batch: &mut Batch<'_>, range: &KeyRange) -> Result<(), StorageError> {
+        let began = (self.clock)();
+        match &self.task.keys {
+            Some(keys) => batch.look_up(keys.iter().filter(|key| range.contains(key)))?,
+            None => batch.scan(range)?,
         }
+        self.output.profile.add(Executor::Scan, 0, (self.clock)().since(began));
+        Ok(())
     }
 
     /// Adds a prefix of `rows` to the result, and returns its length.
     ///
     /// Retrying in ever smaller batches finds the exact row that fails or is too large. Whether a
     /// query fails thus depends on its rows alone, and not on how they are batched.
-    fn process(&mut self, rows: &[TxnRow], program: &Program, until: Moment) -> usize {
+    fn process(&mut self, rows: &[RowRef<'_>], program: &Program, until: Moment) -> usize {
         let mut done = 0;
         while let Some(batch) = rows[done..].chunks(self.batch_rows).next() {
             if done > 0 && self.should_stop(program, until) {
@@ -139,7 +168,7 @@ impl<'a> TaskRunner<'a> {
                     break;
                 }
                 Err(Rejected::Fault(fault)) if batch.len() == 1 => {
-                    self.output.failure = Some(fault.at(user_key(&batch[0])));
+                    self.output.failure = Some(fault.at(batch[0].user_key()));
                     break;
                 }
                 Err(_) => self.batch_rows = batch.len().div_ceil(RETRY_PARTS),
@@ -148,7 +177,7 @@ impl<'a> TaskRunner<'a> {
         done
     }
 
-    fn add_batch(&mut self, batch: &[TxnRow], program: &Program) -> Result<(), Rejected> {
+    fn add_batch(&mut self, batch: &[RowRef<'_>], program: &Program) -> Result<(), Rejected> {
         let mut watch = Stopwatch::start(self.clock);
         let partial = program.run(batch, &mut watch).map_err(Rejected::Fault)?;
         if self.output.partial.bytes() + self.output.partial.growth(&partial) > self.task.max_bytes
@@ -160,7 +189,7 @@ impl<'a> TaskRunner<'a> {
         self.output.profile.merge(watch.profile);
         self.output.profile.add(Executor::Scan, batch.len() as u64, Duration::ZERO);
         self.scanned_bytes +=
-            batch.iter().map(|row| (user_key(row).len() + row.value.len()) as u64).sum::<u64>();
+            batch.iter().map(|row| (row.user_key().len() + row.value.len()) as u64).sum::<u64>();
         Ok(())
     }
 
@@ -169,21 +198,24 @@ impl<'a> TaskRunner<'a> {
             || (self.clock)() >= until
     }
 
-    fn into_reply(self) -> ReadReply {
-        let Self { output, rest, lock, scanned_bytes, rejected_bytes, .. } = self;
-        if let Some(bytes) = rejected_bytes.filter(|_| rest.as_ref() == Some(&self.task.range)) {
-            return ReadReply::TooLong(bytes);
-        }
-        let encoded = codec::encode(&output);
-        ReadReply::Query(Box::new(QueryPage {
-            memory_bytes: output.partial.bytes().max(encoded.len() as u64),
+    fn page(&self) -> QueryPage {
+        let encoded = codec::encode(&self.output).into_boxed_slice();
+        QueryPage {
+            memory_bytes: self.output.partial.bytes().max(encoded.len() as u64),
             output: encoded.into(),
-            is_full: rejected_bytes.is_some(),
-            scanned_bytes,
-            has_failed: output.failure.is_some(),
-            rest,
-            lock,
-        }))
+            is_full: self.rejected_bytes.is_some(),
+            has_failed: self.output.failure.is_some(),
+            scanned_bytes: self.scanned_bytes,
+            skipped_rows: self.skipped_rows,
+            is_cached: false,
+            rest: self.rest.clone(),
+            lock: self.lock.clone(),
+        }
+    }
+
+    fn into_cached_page(mut self) -> QueryPage {
+        self.output.profile = Profile::default();
+        QueryPage { scanned_bytes: 0, skipped_rows: 0, is_cached: true, ..self.page() }
     }
 }
 

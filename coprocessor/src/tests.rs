@@ -1,8 +1,13 @@
 //! Runs plans against an in-memory engine. `tests/simulated/queries/` compares random plans with a model.
+mod cache;
+mod documents;
 mod expressions;
+mod indexes;
 mod tasks;
+mod user_code;
 
-use crate::{Aggregate, Function, Merger, Plan, QueryError, Row, Value, task};
+use crate::task::Coprocessor;
+use crate::{Aggregate, Function, Merger, ModulesByName, Plan, QueryError, Row, Value};
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::mvcc::WriteRecord;
@@ -10,32 +15,61 @@ use troupe_storage::mvcc::keys::versioned;
 use troupe_types::command::QueryTask;
 use troupe_types::key::txn_key;
 use troupe_types::txn::{ReadView, WriteKind};
-use troupe_types::{KeyRange, Moment, ReadReply, Timestamp, codec};
+use troupe_types::{Key, KeyRange, Moment, ReadReply, Timestamp, UnixMillis, codec};
 
-struct Table(MemoryEngine);
+#[derive(Default)]
+struct Table {
+    engine: MemoryEngine,
+    store: Coprocessor,
+    modules: ModulesByName,
+}
+
+fn key(number: usize) -> Key {
+    txn_key(0, format!("k{number:05}").as_bytes())
+}
+
+fn task(plan: &Plan) -> QueryTask {
+    QueryTask {
+        range: KeyRange::txn_space(),
+        keys: None,
+        view: ReadView::at(Timestamp(3)),
+        plan: codec::encode(plan).into(),
+        calls_modules: !plan.modules.is_empty(),
+        code: Vec::new(),
+        max_bytes: 1 << 20,
+    }
+}
 
 impl Table {
     /// Stores the documents under the keys `k00000`, `k00001` and so on.
     fn of(documents: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Self {
-        let (engine, mut batch) = (MemoryEngine::default(), WriteBatch::default());
+        let table = Self::default();
         for (i, document) in documents.into_iter().enumerate() {
-            let record = WriteRecord {
-                kind: WriteKind::Put,
-                start_ts: Timestamp(1),
-                short_value: Some(document.into().into()),
-                expires_at: None,
-                protects_rollback: false,
-                last_change: None,
-            };
-            let key = txn_key(0, format!("k{i:05}").as_bytes());
-            batch.changes.push(Modify::Put(
-                Cf::Write,
-                versioned(&key, Timestamp(2)),
-                record.encode(),
-            ));
+            table.put(i, document.into(), Timestamp(2), None);
         }
-        engine.write(batch, Durability::Buffered).unwrap();
-        Self(engine)
+        table
+    }
+
+    fn put(
+        &self,
+        number: usize,
+        document: Vec<u8>,
+        commit_ts: Timestamp,
+        expires_at: Option<UnixMillis>,
+    ) {
+        let record = WriteRecord {
+            kind: WriteKind::Put,
+            start_ts: Timestamp(1),
+            short_value: Some(document.into()),
+            expires_at,
+            protects_rollback: false,
+            last_change: None,
+        };
+        self.write(Modify::Put(Cf::Write, versioned(&key(number), commit_ts), record.encode()));
+    }
+
+    fn write(&self, change: Modify) {
+        self.engine.write(WriteBatch { changes: vec![change] }, Durability::Buffered).unwrap();
     }
 
     fn task(
@@ -45,18 +79,18 @@ impl Table {
         max_bytes: u64,
         clock: &dyn Fn() -> Moment,
     ) -> ReadReply {
-        let task = QueryTask {
-            range,
-            view: ReadView::at(Timestamp(3)),
-            plan: codec::encode(plan).into(),
-            max_bytes,
-        };
-        task::run(&*self.0.snapshot(), &task, clock).unwrap()
+        let code = self.modules.values().map(|module| module.code().clone()).collect();
+        let task = QueryTask { range, max_bytes, code, ..task(plan) };
+        self.store.run(&*self.engine.snapshot(), None, &task, clock).unwrap()
     }
 
     /// Runs a whole query, with tasks that return at most `max_bytes` unless one row needs more.
     fn query_within(&self, plan: &Plan, max_bytes: u64) -> Result<Vec<Row>, QueryError> {
-        let (mut merger, clock) = (Merger::new(plan, 32 << 20)?, || Moment(0));
+        let digests =
+            plan.module_names()?.into_iter().map(|it| (it.to_owned(), self.modules[it].digest()));
+        let plan = &Plan { modules: digests.collect(), ..plan.clone() };
+        let (mut merger, clock) =
+            (Merger::new(plan, self.modules.clone(), 32 << 20)?, || Moment(0));
         let (mut rest, mut allowance) = (Some(KeyRange::txn_space()), max_bytes);
         while let Some(range) = rest.clone().filter(|_| !merger.is_complete()) {
             match self.task(plan, range, allowance, &clock) {
@@ -68,7 +102,7 @@ impl Table {
                 other => panic!("unexpected reply: {other:?}"),
             }
         }
-        merger.finish(&clock);
+        merger.finish(&clock)?;
         Ok(merger.take(u64::MAX))
     }
 

@@ -328,13 +328,16 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::RegionNotFound
         | Code::StoreNotFound
         | Code::NotFound
+        | Code::IndexNotFound
         | Code::TxnNotFound
+        | Code::ModuleNotFound
         | Code::LeaseNotFound => StatusCode::NOT_FOUND,
         Code::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
         Code::SnapshotGone | Code::TxnExpired => StatusCode::GONE,
         Code::OperatorConflict
         | Code::OperatorRunning
         | Code::StoreNotEmpty
+        | Code::IndexExists
         | Code::WriteConflict
         | Code::Deadlock
         | Code::LockWaitTimeout
@@ -351,6 +354,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::IdempotencyMismatch
         | Code::PlanInvalid
         | Code::PlanTooCostly
+        | Code::ModuleInvalid
         | Code::QueryFailed => StatusCode::UNPROCESSABLE_ENTITY,
         Code::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
         Code::ServerBusy

@@ -270,7 +270,8 @@ const fn advice_on(code: Code) -> Advice {
         Code::PlanInvalid => advice(
             "An expression of the query cannot be parsed or uses an unknown name, or the parts of the query \
              do not fit together.",
-            "Correct the query. Expressions are CEL, not SQL: `json.day == 'mon' && json.total > 1`.",
+            "Correct the expression, index or module that the error names. \
+             Expressions are CEL, not SQL: `json.day == 'mon' && json.total > 1`.",
         ),
         Code::PlanTooCostly => advice(
             "The query scans more than `limits.query-rows` or `limits.query-bytes`, sorting or grouping needs more \
@@ -279,8 +280,25 @@ const fn advice_on(code: Code) -> Advice {
              `limit`. If the error names a key, simplify the expressions.",
         ),
         Code::QueryFailed => advice(
-            "An expression overflowed or divided by zero for the row that the error names.",
-            "Exclude such rows with `where`, or guard the operation, as in `json.n != 0 ? 1 / json.n : null`.",
+            "An expression overflowed or divided by zero for the row that the error names, or a module failed.",
+            "Exclude such rows with `where`, or guard the operation, as in `json.n != 0 ? 1 / json.n : null`. \
+             If a module failed, see the limits in docs/MODULES.md.",
+        ),
+        Code::IndexNotFound => advice(
+            "The index does not exist, has been dropped, or covers keys that the user may not read.",
+            "Check the name. `GET /v1/indexes` lists the indexes.",
+        ),
+        Code::IndexExists => advice(
+            "An index with this name has a different prefix or different fields. An index cannot be altered.",
+            "Choose another name, or drop the existing index first.",
+        ),
+        Code::ModuleInvalid => advice(
+            "The module is malformed, lacks a required export, exceeds a limit, or does not match `digest`.",
+            "Fix what the error names, and upload it again. docs/MODULES.md describes the interface and limits.",
+        ),
+        Code::ModuleNotFound => advice(
+            "The module was deleted or never uploaded.",
+            "List the modules with `GET /v1/modules`.",
         ),
         Code::DataNotReady => advice(
             "No replica within reach is known to be as recent as a stale read requires. Replicas are normally one \

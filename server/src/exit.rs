@@ -69,16 +69,20 @@ impl Exit {
             | Code::PlanInvalid
             | Code::PlanTooCostly
             | Code::QueryFailed
+            | Code::ModuleInvalid
             | Code::IdempotencyMismatch => Self::Usage,
             Code::KeyNotFound
             | Code::RegionNotFound
             | Code::StoreNotFound
             | Code::NotFound
+            | Code::IndexNotFound
             | Code::TxnNotFound
+            | Code::ModuleNotFound
             | Code::LeaseNotFound => Self::NotFound,
             Code::OperatorConflict
             | Code::OperatorRunning
             | Code::StoreNotEmpty
+            | Code::IndexExists
             | Code::CasMismatch
             | Code::SnapshotGone
             | Code::TxnExpired

@@ -32,9 +32,11 @@ pub mod demo;
 pub mod doctor;
 mod error;
 pub mod exit;
+pub mod index;
 pub mod kv;
 pub mod lease;
 pub mod logs;
+pub mod module;
 pub mod node;
 pub mod output;
 pub mod profile;
@@ -74,6 +76,8 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
             .map(|()| ExitCode::SUCCESS),
         Command::Kv(args) => in_runtime(kv::run(&cli.client, &args)),
         Command::Query(args) => in_runtime(query::run(&cli.client, &args)),
+        Command::Index(command) => in_runtime(index::run(&cli.client, &command)),
+        Command::Module(args) => in_runtime(module::run(&cli.client, &args)),
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),

@@ -21,7 +21,9 @@
 //! | [`view`] | how locks affect a read at a timestamp; point reads |
 //! | `walk` | the newest change to each key in a range |
 //! | [`scan`] | paginated scans |
+//! | [`batch`] | rows for queries |
 //! | [`locks`], [`history`], [`expired`] | queries for cleanup and debugging |
+pub mod batch;
 pub mod expired;
 pub mod history;
 pub mod keys;

@@ -7,6 +7,7 @@ mod transactions;
 
 mod consistency;
 mod containment;
+mod indexes;
 mod joining;
 mod known_bugs;
 mod leases;

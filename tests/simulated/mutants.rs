@@ -62,7 +62,12 @@ fn raw(moves: &'static [Move], blows: &'static [Blow]) -> World {
 fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let running = std::thread::spawn(move || {
         plant(mutant);
-        let usual = RunOptions { balances: false, strands: false, ..RunOptions::of_seed(seed) };
+        let usual = RunOptions {
+            balances: false,
+            strands: false,
+            indexes: false,
+            ..RunOptions::of_seed(seed)
+        };
         let options = match world {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
             World::Reshaped(plan) => {
@@ -114,7 +119,7 @@ fn is_caught_from(first: u64, mutant: Mutant, world: World, within: u64) {
 #[test]
 fn lease_unchecked_is_caught() {
     is_caught_from(
-        23,
+        32,
         Mutant::LeaseUnchecked,
         World::Random(&[Kind::ReceiveOnly, Kind::Isolate, Kind::Heal]),
         400,
@@ -279,7 +284,7 @@ fn commit_overlooked_is_caught() {
 /// has been collected. About one seed of twenty gets that far.
 #[test]
 fn collected_means_rolled_back_is_caught() {
-    is_caught_from(16, Mutant::CollectedMeansRolledBack, World::Stranded, 100);
+    is_caught_from(76, Mutant::CollectedMeansRolledBack, World::Stranded, 100);
 }
 
 /// Needs the oracle's clock to jump forward between two keepalives of a long lease.

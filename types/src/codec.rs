@@ -3,7 +3,7 @@
 //! For compatibility, enum variants may only be appended and struct fields must never change. Any
 //! other change needs a new variant, or a new format byte that [`decode`] recognises.
 use postcard::ser_flavors::Flavor;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Format 1 predates splits and merges. It was never released, and cannot be read.
 const FORMAT: u8 = 2;
@@ -64,7 +64,7 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 }
 
 /// Decodes the output of [`encode`]. Never panics, whatever the input.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),
         Some((&FORMAT, body)) => postcard::from_bytes(body).map_err(malformed::<T>),

@@ -364,8 +364,14 @@ pub enum ReadCommand {
 pub struct QueryTask {
     /// Must lie inside the Region.
     pub range: KeyRange,
+    /// If set, the task reads only those of these keys that are in `range`. They must be sorted.
+    pub keys: Option<Vec<Key>>,
     pub view: ReadView,
     pub plan: Bytes,
+    /// Whether the plan calls WASM modules.
+    pub calls_modules: bool,
+    /// The code of those modules. Sent only after [`ReadReply::ModuleMissing`].
+    pub code: Vec<Bytes>,
     /// Maximum size of the result once it is decoded.
     pub max_bytes: u64,
 }
@@ -382,6 +388,10 @@ pub struct QueryPage {
     pub has_failed: bool,
     /// Total size of the user keys and values that it read.
     pub scanned_bytes: u64,
+    /// The number of other versions, deleted rows and expired rows that it stepped over.
+    pub skipped_rows: u64,
+    /// The result came from the Store's cache, so nothing was read.
+    pub is_cached: bool,
     /// The range still to scan, if any.
     pub rest: Option<KeyRange>,
     /// The lock that must be resolved before reading `rest`.
@@ -541,6 +551,8 @@ pub enum ReadReply {
     /// The first value or row does not fit in `max_bytes`. Holds the number of bytes required.
     TooLong(u64),
     Query(Box<QueryPage>),
+    /// The task must be sent again, with the code of its modules.
+    ModuleMissing,
 }
 
 #[cfg(test)]

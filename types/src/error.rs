@@ -103,6 +103,10 @@ codes! {
     PlanInvalid = "PLAN_INVALID",
     PlanTooCostly = "PLAN_TOO_COSTLY",
     QueryFailed = "QUERY_FAILED",
+    IndexNotFound = "INDEX_NOT_FOUND",
+    IndexExists = "INDEX_EXISTS",
+    ModuleInvalid = "MODULE_INVALID",
+    ModuleNotFound = "MODULE_NOT_FOUND",
 }
 
 impl Code {
@@ -175,6 +179,10 @@ impl Code {
             Self::PlanInvalid => "The query is not valid",
             Self::PlanTooCostly => "The query needs too much work or memory",
             Self::QueryFailed => "An expression failed for one of the rows",
+            Self::IndexNotFound => "There is no index with this name",
+            Self::IndexExists => "A different index already has this name",
+            Self::ModuleInvalid => "The WebAssembly module is not valid",
+            Self::ModuleNotFound => "There is no module with this name",
             Self::DataNotReady => "No replica is as fresh as requested",
             Self::TxnOutcomeUnknown => "The transaction may or may not have committed",
             Self::TxnCommitted => "The transaction has already committed",
@@ -207,11 +215,14 @@ impl Code {
             | Self::NotUtf8
             | Self::NotSupported
             | Self::TxnNotFound
+            | Self::IndexNotFound
             | Self::LeaseNotFound
             | Self::IdempotencyMismatch
             | Self::PlanInvalid
             | Self::PlanTooCostly
             | Self::QueryFailed
+            | Self::ModuleInvalid
+            | Self::ModuleNotFound
             | Self::NotAnInteger => Class::BadInput,
             Self::OperatorConflict
             | Self::OperatorRunning
@@ -223,6 +234,7 @@ impl Code {
             | Self::Deadlock
             | Self::LockWaitTimeout
             | Self::AlreadyExists
+            | Self::IndexExists
             | Self::AssertionFailed
             | Self::CommitTsExpired
             | Self::TxnRolledBack

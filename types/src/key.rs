@@ -213,15 +213,19 @@ pub const fn ordered_len(len: usize) -> usize {
 #[must_use]
 pub fn decode_ordered(bytes: &[u8]) -> Option<(Key, usize)> {
     let mut key = Vec::with_capacity(bytes.len());
+    decode_ordered_to(bytes, &mut key).map(|consumed| (key.into(), consumed))
+}
+
+/// Like [`decode_ordered`], but appends to `key`.
+pub fn decode_ordered_to(bytes: &[u8], key: &mut Vec<u8>) -> Option<usize> {
     for (i, group) in bytes.chunks_exact(GROUP + 1).enumerate() {
+        // Copying a constant length is much faster.
+        key.extend_from_slice(&group[..GROUP]);
         let zeros = usize::from(u8::MAX - group[GROUP]);
-        let kept = GROUP.checked_sub(zeros)?;
-        if group[kept..GROUP].iter().any(|byte| *byte != 0) {
-            return None;
-        }
-        key.extend_from_slice(&group[..kept]);
         if zeros > 0 {
-            return Some((key.into(), (i + 1) * (GROUP + 1)));
+            let padding = &group[GROUP.checked_sub(zeros)?..GROUP];
+            key.truncate(key.len() - zeros);
+            return padding.iter().all(|byte| *byte == 0).then_some((i + 1) * (GROUP + 1));
         }
     }
     None

@@ -11,6 +11,7 @@ use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
 pub mod access;
+pub mod indexes;
 mod ranges;
 pub mod rules;
 pub mod schedule;
@@ -391,6 +392,10 @@ pub enum PdRequest {
     CopyRoutes { regions: Vec<Region> },
     /// Returns [`PdReply::Access`].
     Access(Box<access::AccessRequest>),
+    /// Returns [`PdReply::Catalog`].
+    Catalog,
+    /// Returns [`PdReply::Catalog`], as it is after the change.
+    ChangeCatalog(Box<indexes::CatalogChange>),
 }
 
 impl PdRequest {
@@ -408,6 +413,7 @@ impl PdRequest {
             | Self::SetGcBarrier(_)
             | Self::RemoveGcBarrier { .. }
             | Self::Unpin { .. }
+            | Self::ChangeCatalog(_)
             | Self::SetKeepTogether(_)
             | Self::RemoveKeepTogether { .. } => true,
             Self::Join { .. }
@@ -430,6 +436,7 @@ impl PdRequest {
             | Self::ReportGcRound(_)
             | Self::RangeHistory { .. }
             | Self::Pins { .. }
+            | Self::Catalog
             | Self::KeepTogetherRules => false,
         }
     }
@@ -515,6 +522,7 @@ pub enum PdReply {
     KeepTogether(Vec<KeepTogether>),
     Schedule(schedule::ScheduleReply),
     Access(access::AccessReply),
+    Catalog(indexes::Catalog),
 }
 
 /// An error from PD.

@@ -1,13 +1,15 @@
-//! Cluster-wide background work. These actors run on every node. Garbage collection and lease expiry act
-//! only on the PD leader.
+//! Cluster-wide background work. These actors run on every node. Garbage collection, lease expiry and
+//! index builds act only on the PD leader.
 //!
 //! | module | subject |
 //! |---|---|
 //! | [`gc`] | advances the safe points and resolves old locks |
+//! | [`indexer`] | builds and drops secondary indexes |
 //! | [`lease_expirer`] | deletes the keys of expired leases |
 //! | [`resolved`] | advances the resolved timestamps of its node's Stores |
 //! | [`settings`] | fetches the cluster's settings for its node |
 pub mod gc;
+pub mod indexer;
 pub mod lease_expirer;
 pub mod resolved;
 pub mod settings;

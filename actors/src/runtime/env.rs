@@ -70,13 +70,23 @@ pub fn spread(key: u64, places: usize) -> usize {
 /// Creates a future on the thread that will run it.
 pub type Task = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
+/// How much CPU time a thread gets when there is not enough.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    Normal,
+    /// About a tenth as much.
+    Low,
+    /// Almost none, and any other thread interrupts it at once. For untrusted code.
+    Idle,
+}
+
 /// Creates worker threads, tasks and timers.
 pub trait Spawner: Send + Sync + 'static {
     /// Creates a worker with `threads` threads.
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker>;
 
-    /// Like [`Spawner::worker`], but its threads get less CPU time than others when there is not enough.
-    fn background_worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
+    /// Like [`Spawner::worker`], with a priority for its threads.
+    fn worker_at(&self, _priority: Priority, name: &str, threads: usize) -> Arc<dyn Worker> {
         self.worker(name, threads)
     }
 

@@ -1,7 +1,7 @@
 //! The production environment: system clocks, seeded generators and OS threads.
 use crate::runtime::env::{
-    CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Rng, Rngs, Spawner, Task, Worker,
-    spread,
+    CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Priority, Rng, Rngs, Spawner, Task,
+    Worker, spread,
 };
 use crate::runtime::registry::Registry;
 use crate::runtime::trace::TraceRing;
@@ -107,22 +107,31 @@ impl Drop for ThreadSpawner {
     }
 }
 
-/// Gives a background thread about a tenth of the CPU time of a normal one.
-const BACKGROUND_NICENESS: i32 = 10;
+/// On Linux, these calls affect only the calling thread. If they fail, it keeps its priority.
+#[allow(unsafe_code, reason = "rustix has no wrapper for sched_setscheduler")]
+fn set_priority(priority: Priority) {
+    match priority {
+        Priority::Normal => {}
+        Priority::Low => drop(rustix::process::nice(10)),
+        // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
+        Priority::Idle => unsafe {
+            libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed());
+        },
+    }
+}
 
 struct Threads {
     jobs: Sender<Job>,
 }
 
 impl Threads {
-    fn start(name: &str, threads: usize, niceness: i32) -> Arc<Self> {
+    fn start(name: &str, threads: usize, priority: Priority) -> Arc<Self> {
         let (jobs, queue) = channel::<Job>();
         let queue = Arc::new(std::sync::Mutex::new(queue));
         for i in 0..threads.max(1) {
             let queue = queue.clone();
             let built = std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || {
-                // On Linux, this affects only the calling thread.
-                let _ = rustix::process::nice(niceness);
+                set_priority(priority);
                 work(&queue);
             });
             built.expect("invariant: the OS can spawn a thread");
@@ -140,11 +149,11 @@ impl Worker for Threads {
 
 impl Spawner for ThreadSpawner {
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
-        Threads::start(name, threads, 0)
+        Threads::start(name, threads, Priority::Normal)
     }
 
-    fn background_worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
-        Threads::start(name, threads, BACKGROUND_NICENESS)
+    fn worker_at(&self, priority: Priority, name: &str, threads: usize) -> Arc<dyn Worker> {
+        Threads::start(name, threads, priority)
     }
 
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {

@@ -33,9 +33,9 @@ impl MemoryStore {
         }
         let snapshot = &*self.engine.snapshot();
         match command {
-            ReadCommand::Query(task) => {
-                troupe_coprocessor::task::run(snapshot, task, &|| Moment(0)).unwrap()
-            }
+            ReadCommand::Query(task) => troupe_coprocessor::task::Coprocessor::default()
+                .run(snapshot, None, task, &|| Moment(0))
+                .unwrap(),
             _ => read::read(snapshot, command, now).unwrap(),
         }
     }

@@ -6,10 +6,13 @@ use super::{Expr, Patterns};
 use crate::aggregate::Function;
 use crate::error::{QueryError, shortened};
 use crate::number::Number;
+use crate::user_code::{ModulesByName, UserAggregate, UserFunction};
 use crate::value::Value;
+use crate::wasm::Module;
 use cel::common::ast::{
     CallExpr, ComprehensionExpr, Expr as Syntax, IdedExpr, LiteralValue, SelectExpr, operators,
 };
+use std::sync::Arc;
 
 /// Maximum number of columns that a plan decodes. They cost memory before any fuel is burnt.
 const MAX_INPUTS: usize = 256;
@@ -19,6 +22,7 @@ const MAX_INPUTS: usize = 256;
 pub(crate) struct Compiler {
     pub(crate) inputs: Inputs,
     pub(crate) patterns: Patterns,
+    pub(crate) modules: ModulesByName,
     /// The variables of the enclosing quantifiers, outermost first.
     variables: Vec<String>,
     depth: u16,
@@ -30,7 +34,33 @@ type Compiled<T = Expr> = Result<T, String>;
 impl Compiler {
     pub(crate) fn compile(&mut self, text: &str) -> Result<Expr, QueryError> {
         let compiled = parse(text).and_then(|tree| self.translate(&tree));
-        compiled.map_err(|why| QueryError::invalid(format!("in `{}`: {why}", shortened(text))))
+        compiled.map_err(|why| invalid(text, &why))
+    }
+
+    /// Compiles `wasm.MODULE.NAME(argument)` as an aggregate.
+    pub(crate) fn user_aggregate(
+        &mut self,
+        text: &str,
+    ) -> Result<(UserAggregate, Expr), QueryError> {
+        let compiled = parse(text).and_then(|tree| {
+            if let Syntax::Call(call) = &tree.expr
+                && let (Some(module), [argument]) = (self.module_of(call), &call.args[..])
+            {
+                return Ok((
+                    UserAggregate::new(module, &call.func_name)?,
+                    self.translate(argument)?,
+                ));
+            }
+            Err("a module's aggregate takes one argument, as in {\"wasm.MODULE.NAME\":EXPRESSION}"
+                .to_owned())
+        });
+        compiled.map_err(|why| invalid(text, &why))
+    }
+
+    fn module_of(&self, call: &CallExpr) -> Option<&Arc<Module>> {
+        let Syntax::Select(select) = &call.target.as_ref()?.expr else { return None };
+        let is_wasm = matches!(&select.operand.expr, Syntax::Ident(root) if root == "wasm");
+        self.modules.get(&select.field).filter(|_| is_wasm)
     }
 
     fn translate(&mut self, tree: &IdedExpr) -> Compiled {
@@ -61,6 +91,7 @@ impl Compiler {
             "key" => self.input(Input::Key),
             "value" => self.input(Input::Value),
             "json" => self.input(Input::Document),
+            "wasm" => Err("call a module as `wasm.MODULE.FUNCTION(…)`".to_owned()),
             "NULL" | "TRUE" | "FALSE" => Err(format!("write `{}`", name.to_lowercase())),
             _ => Err(format!(
                 "unknown name `{0}`; write `json.{0}` for a field, or `'{0}'` for a string",
@@ -101,6 +132,11 @@ impl Compiler {
     }
 
     fn call(&mut self, call: &CallExpr) -> Compiled {
+        if let Some(module) = self.module_of(call) {
+            let function = UserFunction::new(module, call.func_name.clone())?;
+            let arguments = call.args.iter().map(|argument| self.translate(argument));
+            return Ok(Expr::Wasm(function, arguments.collect::<Compiled<_>>()?));
+        }
         let operands: Vec<&IdedExpr> =
             call.target.as_deref().into_iter().chain(&call.args).collect();
         match (call.func_name.as_str(), operands.as_slice()) {
@@ -191,7 +227,11 @@ impl Compiler {
     }
 }
 
-fn constant(literal: &LiteralValue) -> Value {
+fn invalid(text: &str, why: &str) -> QueryError {
+    QueryError::invalid(format!("in `{}`: {why}", shortened(text)))
+}
+
+pub(crate) fn constant(literal: &LiteralValue) -> Value {
     let number = |number: Option<Number>| number.map_or(Value::Null, Value::Number);
     match literal {
         LiteralValue::Null => Value::Null,
@@ -204,7 +244,7 @@ fn constant(literal: &LiteralValue) -> Value {
     }
 }
 
-fn string(tree: &IdedExpr) -> Option<&str> {
+pub(crate) fn string(tree: &IdedExpr) -> Option<&str> {
     if let Syntax::Literal(LiteralValue::String(text)) = &tree.expr {
         Some(text.inner())
     } else {

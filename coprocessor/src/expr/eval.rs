@@ -4,24 +4,39 @@ use super::{Expr, functions};
 use crate::document;
 use crate::error::Fault;
 use crate::value::Value;
-use std::cell::Cell;
+use crate::wasm::Sandbox;
+use std::cell::{Cell, RefCell};
 use troupe_types::Footprint;
 
 /// The fuel for a single row. Each value costs its size, so this bounds both time and memory.
 const ROW_FUEL_BYTES: u64 = 64 << 20;
 /// A batch of several rows gets less, because its work is wasted if it has to be retried in parts.
 const BATCH_FUEL_BYTES: u64 = 16 << 20;
+/// The instructions that modules may execute for a batch, and for one pass over all groups.
+const BATCH_INSTRUCTIONS: u64 = 30_000_000;
+const GROUPS_INSTRUCTIONS: u64 = 300_000_000;
 
 /// The work that a batch may still do.
-pub(crate) struct Fuel(Cell<u64>);
+pub(crate) struct Fuel {
+    bytes: Cell<u64>,
+    pub(crate) sandbox: RefCell<Sandbox>,
+}
 
 impl Fuel {
-    pub(crate) fn for_rows(rows: usize) -> Self {
-        Self(Cell::new(if rows == 1 { ROW_FUEL_BYTES } else { BATCH_FUEL_BYTES }))
+    fn new(bytes: u64, instructions: u64) -> Self {
+        Self { bytes: Cell::new(bytes), sandbox: RefCell::new(Sandbox::new(instructions)) }
     }
 
-    pub(super) fn burn(&self, bytes: u64) -> Result<(), Fault> {
-        self.0.get().checked_sub(bytes).map(|left| self.0.set(left)).ok_or(Fault::OutOfFuel)
+    pub(crate) fn for_rows(rows: usize) -> Self {
+        Self::new(if rows == 1 { ROW_FUEL_BYTES } else { BATCH_FUEL_BYTES }, BATCH_INSTRUCTIONS)
+    }
+
+    pub(crate) fn for_groups() -> Self {
+        Self::new(ROW_FUEL_BYTES, GROUPS_INSTRUCTIONS)
+    }
+
+    pub(crate) fn burn(&self, bytes: u64) -> Result<(), Fault> {
+        self.bytes.get().checked_sub(bytes).map(|left| self.bytes.set(left)).ok_or(Fault::OutOfFuel)
     }
 }
 
@@ -99,6 +114,13 @@ impl Expr {
         Ok(column)
     }
 
+    pub(crate) fn eval_all<'a>(
+        all: &'a [Self],
+        scope: &'a Scope<'a>,
+    ) -> Result<Vec<Column<'a>>, Fault> {
+        all.iter().map(|expression| expression.eval(scope)).collect()
+    }
+
     fn eval_unmetered<'a>(&'a self, scope: &'a Scope<'a>) -> Result<Column<'a>, Fault> {
         let computed = match self {
             Self::Constant(value) => return Ok(Column::Constant(value)),
@@ -113,6 +135,10 @@ impl Expr {
             Self::Binary(function, operands) => {
                 let (left, right) = (operands[0].eval(scope)?, operands[1].eval(scope)?);
                 scope.map(|row| function(left.get(row), right.get(row)))
+            }
+            Self::Wasm(function, arguments) => {
+                let arguments = Self::eval_all(arguments, scope)?;
+                scope.map(|row| function.call(arguments.iter().map(|it| it.get(row)), scope.fuel))
             }
             Self::Matches(pattern, operand) => {
                 let operand = operand.eval(scope)?;

@@ -2,9 +2,9 @@
 use crate::document;
 use crate::value::Value;
 use indexmap::IndexSet;
-use std::collections::BTreeMap;
-use troupe_types::key::PREFIX_LEN;
-use troupe_types::txn::TxnRow;
+use troupe_storage::mvcc::batch::RowRef;
+
+const BUCKETS: usize = 256;
 
 /// Where the values of a column come from.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,16 +20,17 @@ pub(super) enum Input {
 #[derive(Default)]
 pub(crate) struct Inputs {
     all: IndexSet<Input>,
-    /// The index in `all` of each field.
-    fields: BTreeMap<String, usize>,
+    /// The name of each field and its index in `all`, in buckets. Empty if there are no fields.
+    fields: Vec<Vec<(String, usize)>>,
 }
 
 impl Inputs {
     /// Returns the index of the column for `input`, and adds that column if it is new.
     pub(super) fn index_of(&mut self, input: Input) -> usize {
-        let (index, _) = self.all.insert_full(input);
-        if let Input::Field(name) = &self.all[index] {
-            self.fields.insert(name.clone(), index);
+        let (index, is_new) = self.all.insert_full(input);
+        if is_new && let Input::Field(name) = &self.all[index] {
+            self.fields.resize(BUCKETS, Vec::new());
+            self.fields[bucket(name.as_bytes())].push((name.clone(), index));
         }
         index
     }
@@ -38,33 +39,52 @@ impl Inputs {
         self.all.iter().any(|input| *input != Input::Key)
     }
 
-    pub(crate) fn decode(&self, rows: &[&TxnRow]) -> Vec<Vec<Value>> {
+    pub(crate) fn decode(&self, rows: &[RowRef<'_>]) -> Vec<Vec<Value>> {
         let mut columns: Vec<_> = self.all.iter().map(|_| Vec::with_capacity(rows.len())).collect();
         let mut found = vec![None; self.all.len()];
         for row in rows {
-            let is_object = !self.fields.is_empty()
-                && std::str::from_utf8(&row.value).is_ok_and(|json| {
-                    document::visit_members(json, |name, value| {
-                        if let Some(index) = self.fields.get(name) {
-                            found[*index] = Some(value);
-                        }
-                    })
-                });
+            if !self.fields.is_empty()
+                && let Ok(json) = str::from_utf8(row.value)
+            {
+                self.find_fields(json, &mut found);
+            }
             for ((input, column), field) in self.all.iter().zip(&mut columns).zip(&mut found) {
                 column.push(match input {
-                    Input::Key => Value::Text(user_key(row).to_vec()),
+                    Input::Key => Value::Text(row.user_key().to_vec()),
                     Input::Value => Value::Text(row.value.to_vec()),
-                    Input::Document => document::parse(&row.value),
-                    Input::Field(_) => {
-                        field.take().filter(|_| is_object).map_or(Value::Null, document::value_of)
-                    }
+                    Input::Document => document::parse(row.value),
+                    Input::Field(_) => field.take().map_or(Value::Null, document::value_of_text),
                 });
             }
         }
         columns
     }
+
+    /// Puts the text of each field into `found`, if `json` is a valid object.
+    fn find_fields<'a>(&self, json: &'a str, found: &mut [Option<&'a str>]) {
+        let is_plain = document::visit_plain_members(json, |name, value| {
+            if let Some(index) = self.field(name) {
+                found[index] = json.get(value);
+            }
+        });
+        let is_object = is_plain
+            || document::visit_members(json, |name, value| {
+                if let Some(index) = self.field(name.as_bytes()) {
+                    found[index] = Some(value.get());
+                }
+            });
+        if !is_object {
+            found.fill(None);
+        }
+    }
+
+    #[inline]
+    fn field(&self, name: &[u8]) -> Option<usize> {
+        self.fields[bucket(name)].iter().find(|it| it.0.as_bytes() == name).map(|it| it.1)
+    }
 }
 
-pub(crate) fn user_key(row: &TxnRow) -> &[u8] {
-    row.key.get(PREFIX_LEN..).unwrap_or_default()
+/// A hash that is cheap enough to compute for every member of every document.
+fn bucket(name: &[u8]) -> usize {
+    name.last().map_or(0, |last| name.len().wrapping_mul(31) ^ usize::from(*last)) % BUCKETS
 }

@@ -13,11 +13,13 @@ mod inputs;
 mod parse;
 mod pattern;
 
-pub(crate) use compile::Compiler;
+pub(crate) use compile::{Compiler, constant, string};
 pub(crate) use eval::{Column, Fuel, Scope};
-pub(crate) use inputs::{Inputs, user_key};
+pub(crate) use inputs::Inputs;
+pub(crate) use parse::{module_names, parse};
 pub(crate) use pattern::Patterns;
 
+use crate::user_code::UserFunction;
 use crate::value::Value;
 use functions::{Binary, Unary};
 use pattern::Pattern;
@@ -33,6 +35,7 @@ pub(crate) enum Expr {
     },
     Unary(Unary, Box<Expr>),
     Binary(Binary, Box<[Expr; 2]>),
+    Wasm(UserFunction, Vec<Expr>),
     Matches(Rc<Pattern>, Box<Expr>),
     /// `in` with a list of constants.
     InList(BTreeSet<Value>, Box<Expr>),

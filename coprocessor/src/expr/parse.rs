@@ -25,10 +25,27 @@ const SQL_HINTS: [(&str, &str); 10] = [
     ("desc", "`{\"desc\":COLUMN}`"),
 ];
 
-pub(super) fn parse(text: &str) -> Result<IdedExpr, String> {
+pub(crate) fn parse(text: &str) -> Result<IdedExpr, String> {
     check_tokens(text)?;
     let parser = PrattParser::new().max_recursion_depth(MAX_DEPTH).error_recovery_limit(1);
     parser.parse(text).map_err(|failure| explain(text, &failure))
+}
+
+/// Returns each `NAME` in `wasm.NAME`.
+pub(crate) fn module_names(text: &str) -> Vec<&str> {
+    if !text.contains("wasm") {
+        return Vec::new();
+    }
+    let mut lexer = Lexer::new(text);
+    let tokens = std::iter::repeat_with(|| lexer.lex()).take(text.len());
+    let words = tokens.filter_map(|token| text.get(token.start..token.end));
+    let words: Vec<_> =
+        std::iter::once("").chain(words.filter(|it| !it.trim().is_empty())).collect();
+    words
+        .windows(4)
+        .filter(|it| it[0] != "." && it[1..3] == ["wasm", "."])
+        .map(|it| it[3])
+        .collect()
 }
 
 fn explain(text: &str, failure: &ParseErrors) -> String {

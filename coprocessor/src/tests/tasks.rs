@@ -3,7 +3,7 @@ use super::{Table, aggregate, select};
 use crate::{Function, Merger, Order, Plan};
 use std::cell::Cell;
 use std::time::Duration;
-use troupe_types::{Code, KeyRange, Moment, ReadReply};
+use troupe_types::{Code, KeyRange, Moment, ReadReply, Timestamp, UnixMillis};
 
 fn numbers(count: u32) -> Table {
     Table::of((0..count).map(|n| n.to_string()))
@@ -103,8 +103,20 @@ fn the_merger_limits_its_memory() {
         panic!("the result should fit")
     };
     let merge = |max_bytes| {
-        Merger::new(&plan, max_bytes).unwrap().add(&page.output, &clock).map_err(|it| it.code)
+        Merger::new(&plan, [].into(), max_bytes)
+            .unwrap()
+            .add(&page.output, &clock)
+            .map_err(|it| it.code)
     };
     assert_eq!(merge(1 << 20), Ok(()));
     assert_eq!(merge(10_000), Err(Code::PlanTooCostly));
+}
+
+#[test]
+fn old_versions_and_expired_rows_count_as_skipped() {
+    let table = numbers(2000);
+    table.put(0, "1".into(), Timestamp(3), None);
+    table.put(1, "1".into(), Timestamp(3), Some(UnixMillis(0)));
+    let reply = table.task(&select("key"), KeyRange::txn_space(), 1 << 20, &|| Moment(0));
+    assert!(matches!(reply, ReadReply::Query(page) if page.skipped_rows == 3));
 }

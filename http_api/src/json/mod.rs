@@ -11,6 +11,8 @@
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
 //! | [`query`] | queries and their results |
+//! | [`indexes`] | secondary indexes |
+//! | [`modules`] | WebAssembly modules |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
@@ -24,9 +26,11 @@ pub mod cluster;
 mod decode_error;
 pub mod formats;
 pub mod heat;
+pub mod indexes;
 pub mod joining;
 pub mod lines;
 pub mod live;
+pub mod modules;
 pub mod node;
 mod objects;
 pub mod operators;

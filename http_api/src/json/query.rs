@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::QueryStats;
-use troupe_coprocessor::{Aggregate, Executor, Function, Number, Order, Plan, Row, Value};
+use troupe_coprocessor::{
+    Aggregate, Executor, Function, IndexChoice, Number, Order, Plan, Row, Value,
+};
 use troupe_types::Code;
 use utoipa::ToSchema;
 
@@ -31,7 +33,8 @@ pub struct QueryBody {
     /// Return one row for each combination of these values.
     pub group_by: Option<Expressions>,
     /// Aggregates, such as `{"count":{}}` or `{"sum":"json.total"}`: `count`, `distinct`, `sum`, `avg`,
-    /// `var_pop`, `var_samp`, `min`, `max`, `first`, `bit_and`, `bit_or`, `bit_xor` or `checksum`.
+    /// `var_pop`, `var_samp`, `min`, `max`, `first`, `bit_and`, `bit_or`, `bit_xor`, `checksum`, or a
+    /// module's `wasm.MODULE.NAME`.
     #[serde(default)]
     pub agg: Vec<BTreeMap<String, Argument>>,
     /// How to sort. Default: by key, or by group.
@@ -42,9 +45,21 @@ pub struct QueryBody {
     /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
     #[schema(value_type = Option<Time>)]
     pub at: Option<String>,
+    /// The name of the secondary index to use, or `false` for none. Default: the node decides.
+    pub index: Option<IndexHint>,
+    /// Whether Stores may reuse results for data that has not changed. Default: true.
+    pub cache: Option<bool>,
     /// Also report what the query cost.
     #[serde(default)]
     pub explain: bool,
+}
+
+/// The name of an index, or whether any may be used.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(untagged, expecting = "must be the name of an index, or false")]
+pub enum IndexHint {
+    Name(String),
+    Allowed(bool),
 }
 
 /// The keys that a query reads.
@@ -121,6 +136,13 @@ impl QueryBody {
                 None => Vec::new(),
             },
             limit: self.limit,
+            index: match self.index.take() {
+                Some(IndexHint::Name(name)) => IndexChoice::Named(name),
+                Some(IndexHint::Allowed(false)) => IndexChoice::None,
+                Some(IndexHint::Allowed(true)) | None => IndexChoice::Automatic,
+            },
+            skips_cache: self.cache == Some(false),
+            modules: BTreeMap::new(),
         })
     }
 }
@@ -130,13 +152,18 @@ fn aggregate(mut call: BTreeMap<String, Argument>) -> Result<Aggregate, Problem>
         let detail = "each entry of `agg` must have one field, as in {\"sum\":\"json.total\"}";
         return Err(Problem::new(Code::PlanInvalid, detail));
     };
+    let argument = match argument {
+        Argument::Expression(text) => Some(text),
+        Argument::None {} => None,
+    };
+    if name.starts_with("wasm.") {
+        let call = format!("{name}({})", argument.unwrap_or_default());
+        return Ok(Aggregate { function: Function::Wasm, argument: Some(call) });
+    }
     let function = Function::ALL.into_iter().find(|function| function.name() == name);
     let function =
         function.ok_or_else(|| unknown("function", &name, &Function::ALL.map(Function::name)))?;
-    Ok(match argument {
-        Argument::Expression(text) => Aggregate { function, argument: Some(text) },
-        Argument::None {} => Aggregate { function, argument: None },
-    })
+    Ok(Aggregate { function, argument })
 }
 
 /// The result of a query.
@@ -212,8 +239,14 @@ impl Serialize for ResultValue<'_> {
 /// What a query cost.
 #[derive(Serialize, ToSchema)]
 pub struct Explanation {
+    /// The secondary index that was used.
+    pub index: Option<String>,
+    /// The digest of each module that was called.
+    pub modules: BTreeMap<String, String>,
     /// Number of requests that Regions executed. A large Region takes several.
     pub tasks: u64,
+    /// Number of those that were answered from a cache, and scanned nothing.
+    pub cached_tasks: u64,
     pub regions: u64,
     pub rows_scanned: u64,
     /// Total size of the keys and values that the Stores read.
@@ -227,7 +260,8 @@ pub struct Explanation {
 /// The work of one executor, summed over all tasks.
 #[derive(Serialize, ToSchema)]
 pub struct ExecutorCost {
-    /// `scan`, `sample`, `decode`, `filter`, `project`, `aggregate`, `top_n` or `merge`.
+    /// `index_scan`, `scan`, `sample`, `decode`, `filter`, `project`, `aggregate`, `top_n`, `merge` or
+    /// `stream_aggregate`.
     #[schema(value_type = String)]
     pub name: Executor,
     /// Number of rows or groups that it passed on.
@@ -243,7 +277,14 @@ impl From<QueryStats> for Explanation {
             time_us: work.time.as_micros().try_into().unwrap_or(u64::MAX),
         });
         Self {
+            index: stats.index,
+            modules: stats
+                .modules
+                .into_iter()
+                .map(|(name, digest)| (name, digest.to_string()))
+                .collect(),
             tasks: stats.tasks,
+            cached_tasks: stats.cached_tasks,
             regions: stats.regions.len() as u64,
             rows_scanned: stats.profile.scanned_rows(),
             bytes_scanned: stats.scanned_bytes,

@@ -12,10 +12,12 @@
 //! | [`batch`] | `/v1/{kv,raw}/{get,put,delete,touch}` |
 //! | [`scan`] | `/v1/{kv,raw}/scan`, also as a stream (export) |
 //! | [`query`] | `/v1/query` |
+//! | [`indexes`] | `/v1/indexes` |
 //! | [`import`] | `/v1/{kv,raw}/import` |
 //! | [`range`] | `/v1/{kv,raw}/delete-range`, `/v1/raw/checksum` |
 //! | [`cas`], [`history`] | `/v1/raw/cas`, `/v1/kv/history/{key}` |
 //! | [`txn`], [`txns`] | `/v1/txn`, `/v1/txns` |
+//! | [`modules`] | `/v1/modules` |
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
 //! | [`cluster`], [`settings`] | `/v1/cluster`, `/v1/stores`, `/v1/ts`, `/v1/config` |
@@ -41,11 +43,13 @@ pub mod docs;
 pub mod gc;
 pub mod history;
 pub mod import;
+pub mod indexes;
 pub(crate) mod joining;
 pub mod key;
 pub mod leases;
 pub mod live;
 pub mod locks;
+pub mod modules;
 pub mod node;
 pub mod operation;
 pub mod operators;
@@ -99,6 +103,8 @@ pub fn all() -> Vec<&'static Operation> {
         batch::OPERATIONS,
         scan::OPERATIONS,
         query::OPERATIONS,
+        indexes::OPERATIONS,
+        modules::OPERATIONS,
         import::OPERATIONS,
         range::OPERATIONS,
         cas::OPERATIONS,

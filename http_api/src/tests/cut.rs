@@ -23,6 +23,7 @@ const RAW_ROWS: Request =
 const TWO_ROWS: &str = r#"{"items":[{"key":"a","value":"2"},{"key":"z","value":"2"}]}"#;
 const TWO_LINES: &str = "{\"key\":\"a\",\"value\":\"2\"}\n{\"key\":\"z\",\"value\":\"2\"}\n";
 const TOUCH: &str = r#"{"keys":["a","z"],"ttl":"2h"}"#;
+const MODULE: Request = ("PUT", "/v1/modules/m", super::modules::ANSWER);
 const LEASE: Request = ("POST", "/v1/leases", r#"{"ttl":"5h"}"#);
 const LEASED: Request = ("PUT", "/v1/kv/keys/a?lease=TXN", "1");
 const TWO_KEYS: &str = r#"{"keys":["a","z"]}"#;
@@ -41,6 +42,7 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
     let placement = ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#);
     let rule = ("PUT", "/v1/keep-together", r#"{"prefix":"user/","delimiter":"/"}"#);
+    let index = ("PUT", "/v1/indexes/a", r#"{"prefix":"user/","fields":["json.age"]}"#);
     let (role, user) = (("PUT", "/v1/auth/roles/app", "{}"), ("PUT", "/v1/auth/users/ann", "{}"));
     let token = ("POST", "/v1/auth/tokens", r#"{"user":"admin"}"#);
     match operation {
@@ -64,9 +66,13 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "kv_touch" => (vec![ROWS], ("POST", "/v1/kv/touch", TOUCH)),
         "raw_key_touch" => (vec![RAW_ROWS], ("PATCH", "/v1/raw/keys/a?ttl=2h", "")),
         "raw_touch" => (vec![RAW_ROWS], ("POST", "/v1/raw/touch", TOUCH)),
+        "indexes_create" => (vec![], index),
+        "indexes_drop" => (vec![index], ("DELETE", "/v1/indexes/a", "")),
         "leases_grant" => (vec![], LEASE),
         "leases_keepalive" => (vec![LEASE], ("POST", "/v1/leases/TXN/keepalive", "")),
         "leases_revoke" => (vec![LEASE, LEASED], ("DELETE", "/v1/leases/TXN", "")),
+        "modules_put" => (vec![], MODULE),
+        "modules_delete" => (vec![MODULE], ("DELETE", "/v1/modules/m", "")),
         "txns_begin" => (vec![], BEGIN),
         "txns_ops" => (vec![ROWS, BEGIN], OPS),
         "txns_keepalive" => (vec![ROWS, BEGIN, OPS], ("POST", "/v1/txns/TXN/keepalive", "")),
@@ -161,6 +167,7 @@ macro_rules! state_of {
             items.iter().map(|row| json!([row["key"], row["value"], row["ttl_ms"].is_u64()])).collect()
         };
         let leases = send!($app, request("GET", "/v1/leases")).json();
+        let modules = send!($app, request("GET", "/v1/modules")).json();
         let rules = send!($app, request("GET", "/v1/keep-together")).json();
         let operators = $fake.operators.lock().unwrap();
         let gc = $fake.gc.lock().unwrap();
@@ -175,7 +182,9 @@ macro_rules! state_of {
             "barriers": barriers,
             "pins": $fake.pins.lock().unwrap().len(),
             "scheduled": $fake.scheduled.lock().unwrap().len(),
+            "modules": modules["items"],
             "rules": rules["items"],
+            "indexes": format!("{:?}", $fake.catalog.lock().unwrap().indexes),
             "access": $fake.access.lock().unwrap().version,
         })
     }};

@@ -19,6 +19,7 @@ use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
 use troupe_types::key::{raw_key, txn_key};
+use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::{
     ClusterView, KeepTogether, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest,
     PdResult, RangeEvent, RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
@@ -74,6 +75,7 @@ pub struct Fake {
     pub operators: Mutex<Vec<OperatorView>>,
     pub events: Mutex<Vec<RangeEvent>>,
     pub middle_key: Mutex<Option<Key>>,
+    pub catalog: Mutex<Catalog>,
     pub pins: Mutex<Vec<Key>>,
     rules: Mutex<Vec<KeepTogether>>,
     pub scheduled: Mutex<Vec<troupe_types::pd::schedule::ScheduleRequest>>,

@@ -19,7 +19,7 @@ const LEVELS: &[&str] = &["read", "write", "admin"];
 /// Fields that differ between any two clusters, by the ends of their names.
 const VOLATILE: &[&str] =
     &["request_id", "version", "_ts", "_at", "_ms", "txn", "lease", "cursor", "detail", "type"];
-/// Operations whose requests name no keys. `access.rs` checks those that return keys.
+/// Operations whose requests name no keys. `access.rs` and `indexes.rs` check those that return keys.
 const WITHOUT_KEYS: &[&str] = &[
     "auth_whoami",
     "timestamps",
@@ -36,7 +36,11 @@ const WITHOUT_KEYS: &[&str] = &[
     "leases_revoke",
     "leases_keys",
     "leases_keepalive",
+    "modules_list",
+    "modules_get",
     "keep_together",
+    "indexes_list",
+    "indexes_get",
 ];
 
 /// Space, prefix and level.

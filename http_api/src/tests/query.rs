@@ -103,7 +103,7 @@ async fn a_stream_reports_progress_while_it_finds_nothing() {
     let app = app!(state);
     // A task ends after 64 batches, and each of these rows is one.
     let row =
-        |i| format!("{}\n", json!({ "key": format!("a{i:03}"), "value": "x".repeat(140_000) }));
+        |i| format!("{}\n", json!({ "key": format!("a{i:03}"), "value": "x".repeat(256 << 10) }));
     send!(app, request("POST", "/v1/kv/import").set_payload((0..130).map(row).collect::<String>()));
     fake.takes.store(1000, std::sync::atomic::Ordering::Relaxed);
     let count = json!({ "from": { "prefix": "a" }, "agg": [{ "count": "value" }] });

@@ -47,7 +47,9 @@ function Plot({ columns, rows, exact }) {
 
 const Cost = ({ explain }) => html`<${Card} title="Cost" footer="Times are summed over all tasks.">
   <div class="body"><${Facts} facts=${[
+    ["Index", explain.index ?? "none"],
     ["Tasks", `${count(explain.tasks)} in ${plural(explain.regions, "Region")}`],
+    ["From the cache", plural(explain.cached_tasks, "task")],
     ["Read by the Stores", size(explain.bytes_scanned)],
     ["Sent to this node", size(explain.bytes_received)],
   ]} /></div>

@@ -36,6 +36,7 @@
 pub mod access;
 pub mod bootstrap;
 pub mod boundaries;
+mod catalog;
 pub mod gc;
 pub mod heartbeats;
 pub mod heat;

@@ -22,6 +22,7 @@
 //! s/operator/<id>     OperatorRecord
 //! s/settings          Settings
 //! s/change/<number>   SettingChange
+//! s/catalog           Catalog: the secondary indexes
 //! s/access            Access: users, roles, tokens and revoked keys
 //! s/authority         Authority, with its private key
 //! s/join-tokens       every JoinToken, by the hash of its secret
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use troupe_types::access::{Access, Digest};
 use troupe_types::codec::{self, CodecError};
 use troupe_types::pd::access::Authority;
+use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::rules::{PlacementRule, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
 use troupe_types::pd::settings::{SettingChange, Settings};
@@ -58,6 +60,8 @@ pub const LEASED_TSO: &[u8] = b"s/leased-tso";
 pub const GC: &[u8] = b"s/gc";
 /// Key of the cluster's settings.
 pub const SETTINGS: &[u8] = b"s/settings";
+/// Key of the secondary indexes.
+pub const CATALOG: &[u8] = b"s/catalog";
 /// Key of the users, roles and tokens.
 pub const ACCESS: &[u8] = b"s/access";
 /// Key of the certificate authority.
@@ -263,6 +267,7 @@ pub struct State {
     pub settings: Settings,
     /// By number.
     pub setting_changes: BTreeMap<u64, SettingChange>,
+    pub catalog: Catalog,
     pub access: Arc<Access>,
     pub authority: Option<Authority>,
     pub join_tokens: BTreeMap<Digest, JoinToken>,
@@ -292,6 +297,8 @@ impl State {
             self.leased_tso_ms = codec::decode(value)?;
         } else if key == GC {
             self.gc = codec::decode(value)?;
+        } else if key == CATALOG {
+            self.catalog = codec::decode(value)?;
         } else if key.starts_with(NODE) {
             let node: NodeInfo = codec::decode(value)?;
             self.nodes.insert(node.id, node);

@@ -234,6 +234,8 @@ impl Serving {
             PdRequest::Access(request) => {
                 self.on_access_request(*request, turn).map(PdReply::Access)
             }
+            PdRequest::Catalog => Ok(PdReply::Catalog(self.state.catalog.clone())),
+            PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change),
             PdRequest::DrainStore { store } => self.on_drain_store(store),
             PdRequest::UndrainStore { store } => self.on_undrain_store(store),
             PdRequest::RemoveStore { store } => self.on_remove_store(store, turn.now),

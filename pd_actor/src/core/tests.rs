@@ -3,6 +3,7 @@ mod access;
 mod auto_merge;
 mod bootstrap;
 mod boundaries;
+mod catalog;
 mod disks;
 mod gc;
 mod leadership;

@@ -4,8 +4,10 @@ mod auth;
 mod client;
 mod ctl;
 mod debug;
+mod index;
 mod kv;
 mod lease;
+mod module;
 mod node;
 mod placement;
 mod query;
@@ -23,11 +25,13 @@ pub use ctl::{
     RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
 pub use debug::DebugCommand;
+pub use index::IndexCommand;
 pub use kv::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, KvArgs, KvCommand,
     PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
 };
 pub use lease::{LeaseArgs, LeaseCommand};
+pub use module::{ModuleArgs, ModuleCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use query::QueryArgs;
@@ -91,6 +95,11 @@ pub enum Command {
     Kv(KvArgs),
     /// Filter, sort and aggregate JSON documents on the nodes that hold them
     Query(Box<QueryArgs>),
+    /// Manage secondary indexes, which speed up queries
+    #[command(subcommand)]
+    Index(IndexCommand),
+    /// Manage the WebAssembly modules that queries can call
+    Module(ModuleArgs),
     /// Run transactions over any number of keys
     Txn(TxnArgs),
     /// Manage leases, which expire groups of keys together

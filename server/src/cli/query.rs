@@ -28,7 +28,7 @@ pub struct QueryArgs {
     #[arg(long, value_name = "EXPR")]
     pub group_by: Vec<String>,
     /// Compute count, checksum or FUNCTION(EXPR); repeatable. Functions: count, distinct, sum, avg,
-    /// var_pop, var_samp, min, max, first, bit_and, bit_or, bit_xor
+    /// var_pop, var_samp, min, max, first, bit_and, bit_or, bit_xor, wasm.MODULE.NAME
     #[arg(long, value_name = "CALL")]
     pub agg: Vec<String>,
     /// Sort by a column or expression, optionally followed by ` desc`; repeatable
@@ -40,6 +40,15 @@ pub struct QueryArgs {
     /// Look only at this fraction of the rows, e.g. 0.01
     #[arg(long, value_name = "FRACTION")]
     pub sample: Option<f64>,
+    /// Use this index [default: chosen automatically]
+    #[arg(long, value_name = "NAME")]
+    pub index: Option<String>,
+    /// Scan the range even if an index would help
+    #[arg(long, conflicts_with = "index")]
+    pub no_index: bool,
+    /// Do not use cached results
+    #[arg(long)]
+    pub no_cache: bool,
     /// Also print what the query cost
     #[arg(long)]
     pub explain: bool,

@@ -2,7 +2,7 @@
 //! so the simulator tests the wiring that ships.
 //!
 //! ```text
-//! Stores ─► PD ─► registration ─► KvService ─► sessions ─► GC ─► lease expiry
+//! Stores ─► PD ─► registration ─► KvService ─► sessions ─► GC ─► indexer ─► lease expiry
 //! ```
 //! The caller supplies the environment, the disks and the outgoing transport, then routes incoming
 //! traffic to the started node: other nodes to `stores` and `pd`, clients to `service`.
@@ -21,6 +21,7 @@ use troupe_actors::client::kv_service::{KvService, ServiceParts};
 use troupe_actors::client::pd_client::{PdClient, PdClientParts};
 use troupe_actors::client::txn_session::{self, SessionsParts};
 use troupe_actors::jobs::gc::{self, GcHandle, GcParts};
+use troupe_actors::jobs::indexer;
 use troupe_actors::jobs::lease_expirer::{self, ExpirerParts};
 use troupe_actors::jobs::resolved::{self, ResolvedParts};
 use troupe_actors::node::{PdCaller, SessionService};
@@ -57,6 +58,7 @@ pub struct Node {
     snapshots: Vec<ChildHandle>,
     /// The Stores hold only a weak reference.
     _sessions: Arc<dyn SessionService>,
+    indexer: ChildHandle,
     leases: ChildHandle,
     resolved: Option<ChildHandle>,
 }
@@ -102,6 +104,7 @@ impl Node {
             options: options.gc,
         };
         let gc = gc::start(gc, ROOT);
+        let indexer = indexer::start(service.clone(), local_pd.clone(), ROOT);
         let leases = ExpirerParts { env: env.clone(), pd: local_pd, service: service.clone() };
         let leases = lease_expirer::start(leases, ROOT);
         let resolved = options.resolve_interval.map(|interval| {
@@ -120,6 +123,7 @@ impl Node {
             pd,
             snapshots,
             _sessions: sessions,
+            indexer,
             leases,
             resolved,
         })
@@ -149,6 +153,7 @@ impl Node {
             }
         }
         self.gc.stop();
+        self.indexer.stop();
         self.leases.stop();
         self.resolved.iter().for_each(ChildHandle::stop);
         self.pd.stop();

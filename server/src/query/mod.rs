@@ -48,6 +48,8 @@ fn request(args: &QueryArgs) -> ApiRequest {
         ("order_by", args.order_by.iter().map(|column| order(column, &args.agg)).collect()),
         ("limit", json!(args.limit)),
         ("at", json!(args.at)),
+        ("index", if args.no_index { json!(false) } else { json!(args.index) }),
+        ("cache", json!(args.no_cache.then_some(false))),
         ("explain", json!(args.explain.then_some(true))),
     ]);
     ApiRequest::post("/v1/query", body)

@@ -6,7 +6,7 @@ use clap::Parser;
 
 #[test]
 fn flags_become_the_body() {
-    let line = "troupe|query|--prefix|o/|--group-by|json.day|--agg|COUNT(*)|--agg|sum(int(json.n))|--order-by|COUNT(*) DESC";
+    let line = "troupe|query|--prefix|o/|--group-by|json.day|--agg|COUNT(*)|--agg|sum(int(json.n))|--order-by|COUNT(*) DESC|--index|by-day|--no-cache";
     let Command::Query(args) = Cli::parse_from(line.split('|')).command else {
         panic!("not a query")
     };
@@ -18,6 +18,8 @@ fn flags_become_the_body() {
         "group_by": ["json.day"],
         "agg": [{ "count": {} }, { "sum": "int(json.n)" }],
         "order_by": [{ "desc": "count" }],
+        "index": "by-day",
+        "cache": false,
     });
     assert_eq!(body, expected);
 }

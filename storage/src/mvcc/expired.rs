@@ -34,7 +34,11 @@ struct Expired<'a> {
 }
 
 impl Sink for Expired<'_> {
-    fn take(&mut self, key: &[u8], newest: Version) -> Result<ControlFlow<()>, StorageError> {
+    fn take(
+        &mut self,
+        key: &[u8],
+        newest: Version<&[u8]>,
+    ) -> Result<ControlFlow<()>, StorageError> {
         if self.keys.len() >= self.limit {
             return Ok(ControlFlow::Break(()));
         }

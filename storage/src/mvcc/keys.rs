@@ -1,7 +1,7 @@
 //! Engine keys for transactional rows: `ordered(key)` followed by an inverted timestamp.
 use crate::error::StorageError;
 use bytes::Bytes;
-use troupe_types::key::{decode_ordered, encode_ordered, encode_ordered_to, ordered_len};
+use troupe_types::key::{decode_ordered_to, encode_ordered, encode_ordered_to, ordered_len};
 use troupe_types::{Key, KeyRange, Timestamp};
 
 /// Length of the timestamp suffix.
@@ -92,10 +92,14 @@ pub fn split(row: &[u8]) -> Result<(&[u8], Timestamp), StorageError> {
 /// # Errors
 /// Fails unless `ordered` is exactly one valid encoded key.
 pub fn stored_key(ordered: &[u8]) -> Result<Key, StorageError> {
-    match decode_ordered(ordered) {
-        Some((key, len)) if len == ordered.len() => Ok(key),
-        Some(_) | None => Err(not_a_row(ordered)),
-    }
+    let mut key = Vec::with_capacity(ordered.len());
+    append_stored_key(ordered, &mut key).map(|()| key.into())
+}
+
+/// Like [`stored_key`], but appends to `key`.
+pub(crate) fn append_stored_key(ordered: &[u8], key: &mut Vec<u8>) -> Result<(), StorageError> {
+    let is_whole = decode_ordered_to(ordered, key) == Some(ordered.len());
+    if is_whole { Ok(()) } else { Err(not_a_row(ordered)) }
 }
 
 /// Converts a range of stored keys into a range of engine keys.

@@ -18,13 +18,13 @@ pub(crate) const MAX_STEPS_BEFORE_SEEK: u64 = 16;
 
 /// A commit record and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Version {
+pub struct Version<V = Bytes> {
     /// For a rollback, this is the start timestamp.
     pub commit_ts: Timestamp,
-    pub record: WriteRecord,
+    pub record: WriteRecord<V>,
 }
 
-impl Version {
+impl<V> Version<V> {
     /// Returns whether this is a put that has not expired by `clock`.
     #[must_use]
     pub fn is_live(&self, clock: UnixMillis) -> bool {
@@ -32,7 +32,7 @@ impl Version {
     }
 }
 
-impl WriteRecord {
+impl<V> WriteRecord<V> {
     /// Returns whether the record changes the key's value.
     #[must_use]
     pub const fn is_change(&self) -> bool {
@@ -128,9 +128,7 @@ impl<'a> Reader<'a> {
     pub fn value(&self, key: &Ordered, record: &WriteRecord) -> Result<Bytes, StorageError> {
         match &record.short_value {
             Some(value) => Ok(value.clone()),
-            None => {
-                self.long_value(key, record.start_ts)?.ok_or_else(|| missing(key, record.start_ts))
-            }
+            None => self.existing_value(key, record.start_ts),
         }
     }
 
@@ -138,8 +136,17 @@ impl<'a> Reader<'a> {
     pub fn locked_value(&self, key: &Ordered, lock: &Lock) -> Result<Bytes, StorageError> {
         match &lock.short_value {
             Some(value) => Ok(value.clone()),
-            None => self.long_value(key, lock.start_ts)?.ok_or_else(|| missing(key, lock.start_ts)),
+            None => self.existing_value(key, lock.start_ts),
         }
+    }
+
+    /// Returns a long value that a record or lock refers to.
+    pub(crate) fn existing_value(
+        &self,
+        key: &Ordered,
+        start_ts: Timestamp,
+    ) -> Result<Bytes, StorageError> {
+        self.long_value(key, start_ts)?.ok_or_else(|| missing(key, start_ts))
     }
 
     /// Returns the long value written by the transaction, if it still exists.
@@ -171,17 +178,17 @@ impl<'a> Reader<'a> {
 }
 
 /// The state of a search for a key's newest change after visiting a record.
-pub(crate) enum Walk {
+pub(crate) enum Walk<V> {
     /// Nothing found yet; continue with the next record.
     Nothing,
-    Found(Version),
+    Found(Version<V>),
     Absent,
     /// The change is many records away; seek to this timestamp.
     Jump(Timestamp),
 }
 
-impl Walk {
-    pub(crate) fn after(commit_ts: Timestamp, record: WriteRecord) -> Self {
+impl<V> Walk<V> {
+    pub(crate) fn after(commit_ts: Timestamp, record: WriteRecord<V>) -> Self {
         if record.is_change() {
             return Self::Found(Version { commit_ts, record });
         }

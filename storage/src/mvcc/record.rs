@@ -72,13 +72,13 @@ impl Lock {
     }
 }
 
-/// The record of a commit or rollback on one key.
+/// The record of a commit or rollback on one key. `V` is `&[u8]` if it borrows its value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WriteRecord {
+pub struct WriteRecord<V = Bytes> {
     pub kind: WriteKind,
     pub start_ts: Timestamp,
     /// The value of a put, if it is short enough to inline.
-    pub short_value: Option<Bytes>,
+    pub short_value: Option<V>,
     /// When the value expires.
     pub expires_at: Option<UnixMillis>,
     /// On a rollback, prevents the record from being collapsed. On a commit, also records the
@@ -107,9 +107,23 @@ impl WriteRecord {
 
     /// Decodes the output of [`WriteRecord::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StorageError> {
-        codec::decode(bytes)
-            .map_err(|source| StorageError::Corrupt { what: "commit record", source })
+        codec::decode(bytes).map_err(corrupt_record)
     }
+
+    /// Like [`WriteRecord::decode`], without copying the value.
+    pub(crate) fn decode_borrowed(bytes: &[u8]) -> Result<WriteRecord<&[u8]>, StorageError> {
+        codec::decode(bytes).map_err(corrupt_record)
+    }
+
+    pub(crate) fn borrowed(&self) -> WriteRecord<&[u8]> {
+        let Self { kind, start_ts, expires_at, protects_rollback, last_change, .. } = *self;
+        let short_value = self.short_value.as_deref();
+        WriteRecord { kind, start_ts, short_value, expires_at, protects_rollback, last_change }
+    }
+}
+
+fn corrupt_record(source: codec::CodecError) -> StorageError {
+    StorageError::Corrupt { what: "commit record", source }
 }
 
 #[cfg(test)]

@@ -93,7 +93,11 @@ struct PageBuilder<'a> {
 }
 
 impl Sink for PageBuilder<'_> {
-    fn take(&mut self, key: &[u8], newest: Version) -> Result<ControlFlow<()>, StorageError> {
+    fn take(
+        &mut self,
+        key: &[u8],
+        newest: Version<&[u8]>,
+    ) -> Result<ControlFlow<()>, StorageError> {
         if self.rows.len() >= self.max_rows || self.skipped >= MAX_SKIPPED {
             return Ok(ControlFlow::Break(()));
         }
@@ -104,8 +108,8 @@ impl Sink for PageBuilder<'_> {
         }
         let value = match record.short_value {
             _ if self.scan.keys_only => Bytes::new(),
-            Some(value) => value,
-            None => self.reader.value(&Ordered::from_encoded(key), &record)?,
+            Some(value) => Bytes::copy_from_slice(value),
+            None => self.reader.existing_value(&Ordered::from_encoded(key), record.start_ts)?,
         };
         let stored = stored_key(key)?;
         let bytes = self.bytes + (stored.len() + value.len()) as u64;

@@ -14,7 +14,11 @@ use troupe_types::{Key, KeyRange, Timestamp};
 pub(crate) trait Sink {
     /// Accepts an encoded key and its newest change. Returns [`ControlFlow::Break`] if the sink is
     /// full, in which case the walk stops before this key.
-    fn take(&mut self, key: &[u8], newest: Version) -> Result<ControlFlow<()>, StorageError>;
+    fn take(&mut self, key: &[u8], newest: Version<&[u8]>)
+    -> Result<ControlFlow<()>, StorageError>;
+
+    /// Sees each record that the walk visits. In a forward walk, that includes each key's newest.
+    fn visit(&mut self, _commit_ts: Timestamp) {}
 }
 
 /// The parameters of a walk.
@@ -104,6 +108,7 @@ struct Walker<'a, 'b> {
 impl Walker<'_, '_> {
     fn step(&mut self, row: &[u8], stored: &[u8]) -> Result<Option<Stop>, StorageError> {
         let (key, commit_ts) = split(row)?;
+        self.sink.visit(commit_ts);
         self.rows += 1;
         if key != self.key.as_slice() {
             if let Some(full) = self.finish()? {
@@ -133,7 +138,7 @@ impl Walker<'_, '_> {
         if ts > self.route.newest {
             return Ok(far.then(|| Stop::Jump(self.ordered().at(self.route.newest))));
         }
-        match Walk::after(ts, WriteRecord::decode(stored)?) {
+        match Walk::after(ts, WriteRecord::decode_borrowed(stored)?) {
             Walk::Nothing => {}
             Walk::Absent => self.at = At::Done,
             Walk::Jump(to) => return Ok(Some(Stop::Jump(self.ordered().at(to)))),
@@ -164,12 +169,14 @@ impl Walker<'_, '_> {
     /// Passes the current candidate, if any, to the sink. Returns its stored key if it did not fit.
     fn finish(&mut self) -> Result<Option<Key>, StorageError> {
         match std::mem::replace(&mut self.at, At::Done) {
-            At::Candidate(version) => self.emit(version),
+            At::Candidate(Version { commit_ts, record }) => {
+                self.emit(Version { commit_ts, record: record.borrowed() })
+            }
             At::Searching | At::Done => Ok(None),
         }
     }
 
-    fn emit(&mut self, version: Version) -> Result<Option<Key>, StorageError> {
+    fn emit(&mut self, version: Version<&[u8]>) -> Result<Option<Key>, StorageError> {
         self.at = At::Done;
         match self.sink.take(&self.key, version)? {
             ControlFlow::Continue(()) => Ok(None),

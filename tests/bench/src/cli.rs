@@ -25,6 +25,8 @@ pub enum Command {
     Split(SplitArgs),
     /// Measure what idle Regions cost, and how fast they wake, fail over and restart
     Idle(IdleArgs),
+    /// Measure an aggregate over JSON documents against scans, SQLite and DuckDB
+    Query(QueryArgs),
     /// Measure what tracing and a dashboard cost
     Trace(TraceArgs),
     /// Compare two results, and fail if a metric has regressed beyond noise
@@ -169,6 +171,29 @@ pub struct IdleArgs {
     /// How long to measure the idle cluster
     #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
     pub duration: Duration,
+    /// Set a configuration key on every node; may be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub set: Vec<String>,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// Measure an aggregate over JSON documents against scans, SQLite and DuckDB.
+#[derive(Clone, Debug, Args)]
+pub struct QueryArgs {
+    /// Number of documents
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1000..=100_000_000))]
+    pub documents: u32,
+    /// Number of Regions that hold the documents
+    #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=500))]
+    pub regions: u32,
+    /// Number of measurements of each contender, after one warm-up
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Python interpreter; DuckDB is measured if it can import `duckdb`
+    #[arg(long, value_name = "PROGRAM", default_value = "python3")]
+    pub python: PathBuf,
     /// Set a configuration key on every node; may be repeated
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub set: Vec<String>,

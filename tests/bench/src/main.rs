@@ -16,6 +16,7 @@
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
 //! | `idle.rs` | the cost of many idle Regions, and how fast they wake |
+//! | `query.rs` | an aggregate over JSON documents, against scans, SQLite and DuckDB |
 //! | `trace.rs` | the cost of tracing and of a dashboard |
 //! | `table.rs`, `progress.rs` | terminal output |
 //! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
@@ -43,6 +44,7 @@ mod measure;
 mod options;
 mod process;
 mod progress;
+mod query;
 mod recorder;
 mod report;
 mod result;
@@ -83,6 +85,9 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         }
         Command::Idle(args) => {
             in_runtime(until_stopped(idle::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Query(args) => {
+            in_runtime(until_stopped(query::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
         }
         Command::Trace(args) => {
             in_runtime(until_stopped(trace::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)

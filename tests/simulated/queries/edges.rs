@@ -175,7 +175,7 @@ fn a_request_that_holds_rows_does_not_wait_for_memory() {
         let began = service.env().now();
         let outcome =
             execute(&service, &(key(0)..key(9)), &select(&["key"], None), None, &options).await;
-        assert_eq!(outcome.unwrap_err().code, Code::ServerBusy);
+        assert_eq!(outcome.err().unwrap().code, Code::ServerBusy);
         assert!(service.env().now().since(began) < SECOND);
     });
 }

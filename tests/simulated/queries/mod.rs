@@ -5,15 +5,16 @@ mod model;
 mod random;
 
 use crate::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
+use futures::future::join_all;
 use model::{Document, Failed};
 use random::Random;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use troupe_actors::client::kv_service::{
-    CallOptions, KvService, ScanCost, ServiceError, Staleness,
+    CallOptions, KvService, Query, ScanCost, ServiceError, Staleness,
 };
-use troupe_coprocessor::{Plan, Row, Value};
+use troupe_coprocessor::{IndexChoice, Plan, Row, Value};
 use troupe_tests::sim::node::Plan as ClusterPlan;
 use troupe_types::key::{txn_key, txn_range};
 use troupe_types::request::Consistency;
@@ -22,13 +23,15 @@ use troupe_types::{Code, NodeId, Timestamp};
 
 const UNLIMITED: ScanCost = ScanCost { rows: u64::MAX, bytes: u64::MAX };
 const KEYS: usize = 48;
+/// Each letter is a field.
+const INDEXES: [&str; 3] = ["n", "sn", "bs"];
 const PLANS_PER_SEED: u64 = 500;
 
 /// Every version of every key. `None` is a deletion.
 type History = BTreeMap<String, BTreeMap<Timestamp, Option<Document>>>;
 
-/// The result of a query and its timestamp.
-type Outcome = (Result<Vec<Row>, Failed>, Timestamp);
+/// The result of a query, and the finished query.
+type Outcome = (Result<Vec<Row>, Failed>, Query);
 
 fn key(number: usize) -> String {
     format!("q{number:02}")
@@ -116,7 +119,7 @@ impl Run<'_> {
     ) -> Outcome {
         let node = NodeId(1 + random.below(3) as u64);
         let service = self.cluster.service(node);
-        if random.one_in(8) {
+        if random.one_in(8) && plan.index == IndexChoice::Automatic {
             let read = async |at, options| execute(&service, keys, plan, Some(at), &options).await;
             let options = self.cluster.options(node, millis(200));
             match service.read_stale(Staleness::AtMost(5 * SECOND), &options, read).await {
@@ -136,9 +139,24 @@ impl Run<'_> {
 
     async fn check_query(&self, random: &mut Random) {
         let query = random.query();
-        let (plan, keys) =
-            (query.plan(), key(random.below(KEYS / 2))..key(KEYS / 2 + random.below(KEYS)));
-        let (actual, ts) = self.execute_anywhere(&keys, &plan, random).await;
+        let (mut plan, mut keys) = (query.plan(), "q".to_owned().."r".to_owned());
+        match random.below(4) {
+            // Without key order, an index would evaluate rows beyond the limit.
+            0 if plan.limit.is_none() || !plan.order_by.is_empty() => {
+                plan.index = IndexChoice::Named(random.pick(&INDEXES).to_owned())
+            }
+            0 | 1 => {}
+            _ => keys = key(random.below(KEYS / 2))..key(KEYS / 2 + random.below(KEYS)),
+        }
+        // The second run may find the first in a cache.
+        for _ in 0..=u8::from(random.one_in(4)) {
+            let outcome = self.execute_anywhere(&keys, &plan, random).await;
+            self.compare(&query, &keys, outcome).await;
+        }
+    }
+
+    async fn compare(&self, query: &model::Query, keys: &Range<String>, (actual, run): Outcome) {
+        let (ts, stats) = (run.read_ts(), run.stats());
         // The query may have seen a transaction whose client has no reply yet.
         let begun = self.writes.borrow().0;
         self.cluster
@@ -149,7 +167,13 @@ impl Run<'_> {
             Some((key, versions.range(..=ts).next_back()?.1.as_ref()?))
         });
         let expected = query.run(snapshot).map(|rows| lines(&rows, ToString::to_string));
+        // An index may skip the row that fails.
+        if expected.is_err() && actual.is_ok() && stats.index.is_some() {
+            return self.count("failures that an index avoided");
+        }
         self.count(match &expected {
+            Ok(_) if stats.index.is_some() => "results from an index",
+            Ok(_) if stats.cached_tasks > 0 => "results from a cache",
             Ok(rows) if rows.len() > 1 => "results with several rows",
             Ok(_) => "other results",
             Err(Failed) => "failures",
@@ -157,12 +181,13 @@ impl Run<'_> {
         assert_eq!(
             actual.map(|rows| lines(&rows, json)),
             expected,
-            "{plan:#?} over {keys:?} at {ts}"
+            "{:#?} over {keys:?} at {ts}: {stats:?}",
+            query.plan()
         );
     }
 }
 
-async fn execute(
+pub async fn execute(
     service: &KvService,
     keys: &Range<String>,
     plan: &Plan,
@@ -175,19 +200,19 @@ async fn execute(
     while !query.is_done() {
         match service.query_rows(&mut query, options).await {
             Err(error) if error.code == Code::QueryFailed => {
-                return Ok((Err(Failed), query.read_ts()));
+                return Ok((Err(Failed), query));
             }
             more => rows.extend(more?),
         }
     }
-    Ok((Ok(rows), query.read_ts()))
+    Ok((Ok(rows), query))
 }
 
-fn lines<T>(rows: &[Vec<T>], show: impl Fn(&T) -> String) -> Vec<String> {
+pub fn lines<T>(rows: &[Vec<T>], show: impl Fn(&T) -> String) -> Vec<String> {
     rows.iter().map(|row| row.iter().map(&show).collect::<Vec<_>>().join(" ")).collect()
 }
 
-fn json(value: &Value) -> String {
+pub fn json(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Bool(truth) => truth.to_string(),
@@ -214,6 +239,7 @@ fn random_queries_match_the_model() {
             let mut random = run.random("queries");
             run.write(0..KEYS, &mut random).await;
             let check_all = async {
+                join_all(INDEXES.map(|name| cluster.build_index(name))).await;
                 for _ in 0..PLANS_PER_SEED {
                     run.check_query(&mut random).await;
                 }
@@ -227,5 +253,6 @@ fn random_queries_match_the_model() {
         });
     }
     println!("{:?}", seen.borrow());
-    assert_eq!(seen.borrow().len(), 8, "something never happened");
+    seen.borrow_mut().remove("failures that an index avoided");
+    assert_eq!(seen.borrow().len(), 10, "something never happened");
 }

@@ -206,6 +206,7 @@ fn aggregate(function: Function, argument: &Expr, rows: &[Row<'_>]) -> Result<Da
         Function::Avg => divide(&sum, &n).map(Datum::Number),
         Function::VarPop => divide(&spread(), &n.square()).map(Datum::Number),
         Function::VarSamp => divide(&spread(), &(n.square() - n)).map(Datum::Number),
+        Function::Wasm => unreachable!("the model has no modules"),
         Function::Min => values.iter().min().cloned(),
         Function::Max => values.iter().max().cloned(),
         Function::First => values.first().cloned(),

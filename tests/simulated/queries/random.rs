@@ -156,6 +156,21 @@ impl Random {
         }
     }
 
+    /// Often compares a field with a constant, which an index can look up.
+    fn filter(&mut self) -> Expr {
+        let of = self.pick(&[Type::Number, Type::Text, Type::Bool]);
+        match self.below(6) {
+            0 => Expr::Call("$ && $", vec![self.filter(), self.filter()]),
+            1 | 2 => {
+                let mut operands =
+                    vec![Expr::Field(FIELDS[of as usize]), Expr::Constant(self.value(of).0)];
+                operands.rotate_left(self.below(2));
+                Expr::Call(self.pick(&["$ == $", "$ < $", "$ >= $"]), operands)
+            }
+            _ => self.expr(Type::Bool, 3),
+        }
+    }
+
     pub fn query(&mut self) -> Query {
         let is_grouped = self.one_in(2);
         let columns = self.list(usize::from(!is_grouped), 2, Self::any_expr);
@@ -163,7 +178,7 @@ impl Random {
             is_grouped.then(|| self.list(usize::from(columns.is_empty()), 3, Self::aggregate));
         let width = columns.len() + aggregates.as_ref().map_or(0, Vec::len);
         Query {
-            filter: (!self.one_in(3)).then(|| self.expr(Type::Bool, 3)),
+            filter: (!self.one_in(3)).then(|| self.filter()),
             order: self.list(0, 2, |random| (random.below(width), random.one_in(2))),
             limit: self.one_in(2).then(|| 1 + self.below(20)),
             columns,

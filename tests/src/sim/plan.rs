@@ -141,6 +141,8 @@ pub struct Plan {
     pub balances: bool,
     /// Whether one coordinator is cut off for a long time, in the middle of a commit.
     pub strands: bool,
+    /// Whether clients build, query and drop secondary indexes.
+    pub indexes: bool,
     /// Whether replicas write tapes, which takes time and changes no event.
     pub records: bool,
 }
@@ -188,6 +190,7 @@ impl Plan {
             outdated: Vec::new(),
             balances: false,
             strands: false,
+            indexes: false,
             records: true,
         }
     }

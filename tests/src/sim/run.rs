@@ -48,6 +48,8 @@ pub struct RunOptions {
     pub balances: bool,
     /// See [`Plan::strands`].
     pub strands: bool,
+    /// See [`Plan::indexes`].
+    pub indexes: bool,
     /// Whether to replay every replica's tape once a second.
     pub checks_replays: bool,
     /// Whether another run checks this seed. A repeat skips the periodic checks.
@@ -70,6 +72,7 @@ impl RunOptions {
             // Such a seed takes more than twice as long.
             balances: seed.is_multiple_of(4),
             strands: seed % 4 == 2,
+            indexes: seed % 4 == 1,
             checks_replays: false,
             is_repeat: false,
             is_printing: false,
@@ -212,6 +215,7 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     RECORDING.set(None);
     let mut plan = Plan::wild(options.seed);
     (plan.balances, plan.strands) = (options.balances, options.strands);
+    plan.indexes = options.indexes;
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };

@@ -68,6 +68,10 @@ pub const fn provoked(code: Code) -> Provoked {
         | Code::PlanInvalid
         | Code::PlanTooCostly
         | Code::QueryFailed
+        | Code::ModuleInvalid
+        | Code::ModuleNotFound
+        | Code::IndexNotFound
+        | Code::IndexExists
         | Code::Unauthenticated
         | Code::Forbidden
         | Code::PrefixForbidden

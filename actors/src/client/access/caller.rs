@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
 use troupe_types::access::{ClusterLevel, Level, Need, Role, User};
 use troupe_types::key::txn_key;
-use troupe_types::{Code, Key};
+use troupe_types::{Code, Key, Moment};
 
 /// A user with its roles and limits.
 #[derive(Debug)]
@@ -85,6 +85,13 @@ impl Caller {
         keys: impl IntoIterator<Item = &'a Key>,
     ) -> Result<(), ServiceError> {
         keys.into_iter().try_for_each(|key| self.check(Need::Key(level, key)))
+    }
+
+    /// Counts bytes that the cluster has read for the caller without sending them.
+    pub(crate) fn charge_bytes(&self, bytes: u64, now: Moment) {
+        if let Self::User(account) = self {
+            account.charge_bytes(bytes, now);
+        }
     }
 
     /// Returns whether the caller may do everything.

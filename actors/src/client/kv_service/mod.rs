@@ -7,8 +7,11 @@
 //! | [`KvService`] | `commands` | the commands that gateways call |
 //! | `SessionGateway` | `session_gateway` | forwards to the owner of an interactive transaction |
 //! | `Leases` | `leases` | keys that expire together |
-//! | `Coordinator` | `coordinator` | runs a transaction's steps and commits it |
 //! | `Queries` | `query` | sends the tasks of a query to Regions and merges their results |
+//! | `Modules` | `modules` | stores and compiles WASM modules |
+//! | `IndexBuilder` | `indexes` | builds and drops secondary indexes |
+//! | `Coordinator` | `coordinator` | runs a transaction's steps and commits it |
+//! | `CatalogCache` | `indexes` | this node's copy of the list of indexes |
 //! | `SnapshotReader` | `reader` | reads at a timestamp |
 //! | `LockResolver` | `resolver` | resolves the locks of other transactions |
 //! | `Oracle` | `oracle` | timestamps and the cluster's time |
@@ -16,7 +19,10 @@
 mod commands;
 pub(crate) mod coordinator;
 mod error;
+mod indexes;
 mod leases;
+mod modules;
+mod offload;
 mod oracle;
 mod query;
 mod reader;
@@ -29,7 +35,9 @@ mod types;
 pub(crate) use commands::ROWS_PER_SCAN;
 pub use commands::{KvService, Staleness};
 pub use error::ServiceError;
+pub(crate) use indexes::IndexBuilder;
 pub use leases::{Lease, LeaseList, LeaseRounds, Revoked};
+pub use modules::ModuleInfo;
 pub use query::{Query, QueryStats, ScanCost};
 pub use types::{
     CallOptions, ResolvedLocks, ScanOptions, ScanPage, ServedBy, ServiceParts, StoppedBy, Swapped,

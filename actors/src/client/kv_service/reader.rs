@@ -214,6 +214,9 @@ impl SnapshotReader {
     ) -> Result<ScanPart<TxnRow>, ServiceError> {
         let ScanOptions { limit, max_bytes, reverse, keys_only } = scan;
         let (quota, unread) = (Quota::of(max_bytes), ScanPart::unread(range));
+        if range.is_empty() {
+            return Ok(ScanPart { rest: None, ..unread });
+        }
         loop {
             let route = self.client.first_route(range, reverse, options, causes).await?;
             let Some(part) = range.intersect(&route.region.range) else {

@@ -80,8 +80,13 @@ impl Fake {
         if is_down {
             return Err(TransportError::Unreachable { why: "down".to_owned() });
         }
-        if matches!(request, PdRequest::AuditReplicas { .. }) {
-            return Err(TransportError::Refused { why: "an older build".to_owned() });
+        if matches!(request, PdRequest::AuditReplicas { .. } | PdRequest::Catalog) {
+            // An older build does not know the variant.
+            let why =
+                troupe_types::codec::decode::<PdRequest>(&troupe_types::codec::encode(&u32::MAX))
+                    .unwrap_err()
+                    .to_string();
+            return Err(TransportError::Refused { why });
         }
         let answer = self.answer(&address, &request);
         if breaks {
@@ -141,6 +146,15 @@ async fn an_audit_that_an_older_build_rejects_starts_no_search() {
     assert!(ask(&client, audit, 200).await.is_err());
     assert!(ask(&client, PdRequest::Operators, 2000).await.is_ok());
     assert_eq!(world.0.lock().unwrap().log, [HERE, FAR, FAR]);
+}
+
+#[actix::test]
+async fn an_older_leader_has_no_indexes() {
+    let client = Fake::led_by(FAR).client();
+    assert!(ask(&client, PdRequest::Catalog, 100).await.is_err(), "it is not known to lead");
+    ask(&client, PdRequest::Operators, 2000).await.unwrap();
+    let answer = ask(&client, PdRequest::Catalog, 2000).await;
+    assert_eq!(answer, Ok(PdReply::Catalog(Default::default())));
 }
 
 #[actix::test]

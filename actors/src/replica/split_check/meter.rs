@@ -84,6 +84,7 @@ impl Meter {
             | ReadReply::Locks { .. }
             | ReadReply::Mvcc(_)
             | ReadReply::Expired { .. }
+            | ReadReply::ModuleMissing
             | ReadReply::TooLong(_) => return,
         };
         self.read_bytes.fetch_add(bytes as u64, Relaxed);

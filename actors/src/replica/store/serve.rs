@@ -39,6 +39,8 @@ mod query;
 mod stale;
 mod txn;
 
+pub(super) use query::QueryPools;
+
 #[cfg(test)]
 mod tests;
 

@@ -4,6 +4,7 @@ use super::core::ChoreTimes;
 use super::inbox::WeakStores;
 use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
+use super::serve::QueryPools;
 use super::slow_disk::SlowDisk;
 use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
@@ -48,8 +49,6 @@ use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, 
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
 const MAX_CHECKSUMS: usize = 4;
-/// Maximum tasks of queries queued or running on a Store. Each holds a snapshot.
-const MAX_QUERY_TASKS: usize = 64;
 /// Maximum total bytes that the reads in one queue may return. Further reads are rejected as busy.
 const QUEUED_READ_BYTES: usize = 1 << 30;
 
@@ -185,9 +184,7 @@ pub struct StoreHandle {
     /// One permit for each checksum that may be queued or run at the same time.
     pub checksums: Arc<Semaphore>,
     /// Runs the tasks of queries.
-    pub query_pool: Arc<dyn Worker>,
-    /// One permit for each task that may be queued or run at the same time.
-    pub query_turns: Arc<Semaphore>,
+    pub(crate) queries: Arc<QueryPools>,
     /// Runs point reads that may wait for the disk.
     pub point_reads: Arc<dyn Worker>,
     /// Budget for the total bytes that the reads queued for `read_pool` may return.
@@ -437,10 +434,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log: disks.log.clone(),
         read_pool: thread("read", options.read_threads),
         checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
-        query_pool: env
-            .spawner
-            .background_worker(&format!("s{}-query", ident.store), options.read_threads),
-        query_turns: Arc::new(Semaphore::new(MAX_QUERY_TASKS)),
+        queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
         point_reads: thread("get", options.read_threads),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),

@@ -326,7 +326,10 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
             | ReadCommand::MvccByStart { range, .. }
             | ReadCommand::ScanExpired { range, .. } => range_bytes(range),
             ReadCommand::MvccByKey { key, .. } | ReadCommand::History { key, .. } => key.len(),
-            ReadCommand::Query(task) => range_bytes(&task.range) + task.plan.len(),
+            ReadCommand::Query(task) => {
+                let parts = task.keys.iter().flatten().chain(&task.code).chain([&task.plan]);
+                range_bytes(&task.range) + parts.map(|part| part.len() + 4).sum::<usize>()
+            }
         },
         RegionBody::Txn(command) => command.approximate_bytes(),
         RegionBody::Session(request) => session_bytes(request),

@@ -1,6 +1,7 @@
 //! The in-memory cluster's Placement Driver.
 use super::*;
 use troupe_types::pd::access::{AccessReply, AccessRequest};
+use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
 use troupe_types::pd::schedule::{
     OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
     SchedulerTotals, SchedulerView, Switch,
@@ -104,6 +105,8 @@ impl Fake {
                 self.rules.lock().unwrap().retain(|rule| rule.prefix != prefix);
                 self.ask_pd(PdRequest::KeepTogetherRules)
             }
+            PdRequest::Catalog => Ok(PdReply::Catalog(self.catalog.lock().unwrap().clone())),
+            PdRequest::ChangeCatalog(change) => self.change_catalog(*change),
             PdRequest::GcRound => Ok(PdReply::GcRound(self.gc_round.lock().unwrap().clone())),
             PdRequest::GcState => Ok(PdReply::Gc(self.gc.lock().unwrap().clone())),
             PdRequest::AdvanceTxnSafePoint { target } => {
@@ -126,6 +129,23 @@ impl Fake {
                 Ok(PdReply::Gc(gc.clone()))
             }
         }
+    }
+
+    fn change_catalog(&self, change: CatalogChange) -> PdResult {
+        let mut catalog = self.catalog.lock().unwrap();
+        match change {
+            CatalogChange::Create(definition) => match catalog.named(&definition.name) {
+                Some(index) if index.definition == definition => {}
+                Some(_) => return Err(refused(Code::IndexExists)),
+                None => {
+                    let id = catalog.indexes.len() as u64;
+                    catalog.indexes.push(Index { id, definition, state: IndexState::DeleteOnly });
+                }
+            },
+            CatalogChange::Drop { id } => catalog.indexes[id as usize].state = IndexState::Retiring,
+            CatalogChange::Advance { .. } => panic!("a gateway never builds an index"),
+        }
+        Ok(PdReply::Catalog(catalog.clone()))
     }
 
     /// Only records most changes. The scenario `placement` sends them to a real PD.

@@ -53,6 +53,9 @@ impl TxnClients {
             self.serve_everything(node).await;
         }
         self.until_leases_expire().await;
+        if self.world.plan.indexes {
+            self.until_an_index_matches().await;
+        }
         self.until_no_lock_is_left().await;
         let verdict = self.verdict();
         assert_eq!(verdict.wrong, Vec::<String>::new(), "transaction guarantees hold");

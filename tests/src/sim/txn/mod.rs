@@ -6,6 +6,7 @@
 //! | `draw` | a client's random choices |
 //! | `reads` | snapshot reads: current or historical, leader or follower, by key or by scan |
 //! | `leased` | keys that live as long as their lease is kept alive |
+//! | `indexed` | documents with secondary indexes |
 //! | `once` | retries with an idempotency key; contended inserts and deletes |
 //! | `lists` | list appends in one-shot transactions |
 //! | `session` | list appends in interactive transactions |
@@ -21,6 +22,7 @@ mod bank;
 mod draw;
 mod end;
 mod fork;
+mod indexed;
 mod leased;
 mod lists;
 mod once;
@@ -182,6 +184,7 @@ impl TxnClients {
         start(mix.slow_clients, Kind::Slow);
         start(SEAT_CLIENTS, Kind::Seats);
         start(1, Kind::Leases);
+        start(if world.plan.indexes { 2 } else { 0 }, Kind::Indexes);
         clients
     }
 
@@ -202,6 +205,7 @@ impl TxnClients {
                 Kind::Fork => self.fork_step(number, &mut draw).await,
                 Kind::Slow => self.slow_step(&mut draw, &mut values).await,
                 Kind::Seats => self.seat_step(number, &mut draw).await,
+                Kind::Indexes => self.index_step(&mut draw).await,
                 Kind::Leases => self.lease_step(&mut draw).await,
             }
         }
@@ -293,6 +297,7 @@ enum Kind {
     Slow,
     Seats,
     Leases,
+    Indexes,
 }
 
 /// Generates values unique to one client.

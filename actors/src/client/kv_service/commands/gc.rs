@@ -1,9 +1,11 @@
 //! The steps of garbage collection: resolving locks below a safe point and removing expired values.
 use super::KvService;
+use crate::client::kv_service::coordinator::settings_for_entries;
 use crate::client::kv_service::region_client::remaining_range;
 use crate::client::kv_service::{CallOptions, ServiceError, Walked};
-use troupe_types::txn::session::{Condition, OneShot, TxnCompare, TxnOp};
-use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
+use troupe_types::pd::indexes::is_entry;
+use troupe_types::txn::session::{Condition, OneShot, TxnCompare, TxnOp, TxnSettings};
+use troupe_types::{Code, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 /// Maximum number of values removed per step.
 const VALUES_PER_BATCH: u32 = 128;
@@ -69,11 +71,18 @@ impl KvService {
         }
         let absent =
             |key: &Key| TxnCompare { key: key.clone(), condition: Condition::Exists(false) };
+        let has_entries = keys.iter().any(|key| is_entry(key));
         let request = OneShot {
             conditions: keys.iter().map(absent).collect(),
             then: keys.iter().map(|key| TxnOp::Delete { key: key.clone() }).collect(),
+            settings: if has_entries { settings_for_entries() } else { TxnSettings::default() },
             ..OneShot::default()
         };
-        Ok(self.coordinator.run_one_shot(request, options).await?.succeeded)
+        match self.coordinator.run_one_shot(request, options).await {
+            Ok(outcome) => Ok(outcome.succeeded),
+            // A writer is replacing one of them.
+            Err(error) if has_entries && error.code == Code::LockWaitTimeout => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }

@@ -11,6 +11,7 @@
 //! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
+//! | `indexes`, `modules` | secondary indexes and WASM modules, for queries |
 //! | `locks` | locks, versions and lock waits, for operators |
 //! | `gc` | the steps of garbage collection |
 //! | `admin` | replica status and requests to PD |
@@ -19,8 +20,10 @@
 mod admin;
 mod check;
 mod gc;
+mod indexes;
 mod leases;
 mod locks;
+mod modules;
 mod permissions;
 mod raw_cas;
 mod raw_get;
@@ -35,7 +38,9 @@ pub use stale::Staleness;
 
 use super::ServiceParts;
 use super::coordinator::Coordinator;
+use super::indexes::CatalogCache;
 use super::leases::Leases;
+use super::modules::Modules;
 use super::oracle::Oracle;
 use super::query::Queries;
 use super::reader::SnapshotReader;
@@ -57,6 +62,8 @@ pub struct KvService {
     oracle: Arc<Oracle>,
     resolver: Arc<LockResolver>,
     reader: Arc<SnapshotReader>,
+    catalog: Arc<CatalogCache>,
+    modules: Arc<Modules>,
     queries: Arc<Queries>,
     pub(crate) coordinator: Arc<Coordinator>,
     leases: Arc<Leases>,
@@ -73,8 +80,10 @@ impl KvService {
         let oracle = Oracle::new(&client);
         let resolver = LockResolver::new(&client, &oracle);
         let reader = SnapshotReader::new(&client, &oracle, &resolver);
-        let queries = Queries::new(&client, &resolver);
-        let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader);
+        let catalog = CatalogCache::new(&client);
+        let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader, &catalog);
+        let modules = Modules::new(&client, &reader, &coordinator);
+        let queries = Queries::new(&client, &resolver, &reader, &catalog, &modules);
         let leases = Leases::new(&client, &oracle, &resolver, &reader, &coordinator);
         let gateway = SessionGateway::new(&client, &coordinator);
         let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
@@ -83,6 +92,8 @@ impl KvService {
             oracle,
             resolver,
             reader,
+            catalog,
+            modules,
             queries,
             coordinator,
             leases,

@@ -98,7 +98,10 @@ impl KvService {
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("query", options);
         let ts = self.oracle.read_ts(at, options).await?;
-        self.queries.prepare(range, plan, max_cost, self.reader.context(ts), options).await
+        self.queries
+            .prepare(range, plan, max_cost, ts, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
     }
 
     /// Runs at most one round of `query`, and returns its next rows. There may be none even if it is not done.
@@ -187,19 +190,22 @@ impl KvService {
         range: KeyRange,
         options: &CallOptions,
     ) -> Result<(u64, Option<KeyRange>), ServiceError> {
+        // The commit reads indexed documents, so their values count towards the size of a page.
+        let is_indexed = self.coordinator.is_indexed(&range);
         let scan = ScanOptions {
             limit: DELETE_ROWS,
             max_bytes: DELETE_BYTES,
             reverse: false,
-            keys_only: true,
+            keys_only: !is_indexed,
         };
         let page = self.reader.scan(range, scan, None, options).await?;
         let deleted = page.rows.len() as u64;
         if deleted > 0 {
             let then = page.rows.into_iter().map(|row| TxnOp::Delete { key: row.key }).collect();
-            // Bypass the request's memory limit: a page is small, and deletion should not stop halfway.
-            let options =
-                &CallOptions { memory: self.client.memory.own_share(), ..options.clone() };
+            // Keys alone bypass the request's memory limit: they are small, and deletion should not stop halfway.
+            let memory =
+                if is_indexed { options.memory.sibling() } else { self.client.memory.own_share() };
+            let options = &CallOptions { memory, ..options.clone() };
             self.coordinator.run_one_shot(OneShot { then, ..OneShot::default() }, options).await?;
         }
         Ok((deleted, page.rest))

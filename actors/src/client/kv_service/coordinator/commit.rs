@@ -26,7 +26,7 @@ use super::cleanup::Cleanup;
 use super::core::plan::{Plan, Protocol};
 use super::heartbeat::HeartbeatTarget;
 use super::pessimistic::reserve_for_locks;
-use super::prewrite::Prewritten;
+use super::prewrite::{CommitContext, Prewritten};
 use super::transaction::Transaction;
 use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
@@ -67,29 +67,33 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Finished {
         let options = &options.at_leaders();
+        let without_prewrite = |outcome| Finished { outcome, cleanup: Cleanup::all_locks(txn) };
+        if !txn.buffer.has_writes() {
+            return without_prewrite(self.commit_reads(txn, options).await);
+        }
         let is_locked = |key: &Key| txn.locked.contains_key(key);
         let mut mutations = txn.buffer.mutations(&is_locked, txn.locks_early());
-        let has_writes = txn.buffer.has_writes();
-        let locks_reads = has_writes && self.should_lock_reads(txn, options).await;
+        let locks_reads = self.should_lock_reads(txn, options).await;
         if locks_reads {
             let mut guarded = txn.clone();
             let unguarded: Vec<Key> = txn.reads.points().map(|(key, _)| key.clone()).collect();
             unguarded.into_iter().for_each(|key| guarded.buffer.guard(key));
             mutations = guarded.buffer.mutations(&is_locked, txn.locks_early());
         }
-        let plan = has_writes.then(|| Plan::new(mutations, txn.primary.clone())).flatten();
-        let Some(plan) = plan else {
-            return Finished {
-                outcome: self.commit_reads(txn, options).await,
-                cleanup: Cleanup::all_locks(txn),
-            };
+        let now = min_commit_ts.max(txn.start_ts).max(txn.for_update_ts);
+        let indexes = match self.add_entries(txn, &mut mutations, now, options).await {
+            Ok(indexes) => indexes,
+            Err(error) => return without_prewrite(Err(error)),
         };
+        let plan = Plan::new(mutations, txn.primary.clone()).expect("invariant: there are writes");
         if let Err(error) = reserve_for_locks(&plan.primary, plan.mutations.len(), options) {
-            return Finished { outcome: Err(error), cleanup: Cleanup::all_locks(txn) };
+            return without_prewrite(Err(error));
         }
+        let min_commit_ts = now.max(indexes.catalog.floor).next();
+        let context = CommitContext { txn, plan: &plan, indexes: &indexes, min_commit_ts };
         let heartbeat = HeartbeatTarget::new(txn, plan.primary.clone(), plan.ttl_ms());
         let must_validate = txn.needs_validation() && !locks_reads;
-        let commit = self.commit_plan(txn, &plan, min_commit_ts, must_validate, options);
+        let commit = self.commit_plan(context, must_validate, options);
         self.with_heartbeats(heartbeat, commit).await
     }
 
@@ -128,12 +132,11 @@ impl Coordinator {
 
     async fn commit_plan(
         &self,
-        txn: &Transaction,
-        plan: &Plan,
-        min_commit_ts: Timestamp,
+        context: CommitContext<'_>,
         must_validate: bool,
         options: &CallOptions,
     ) -> Finished {
+        let CommitContext { txn, plan, .. } = context;
         // A value whose TTL is being updated must not have expired. Committing before its expiry
         // guarantees that without validation.
         let only_touches =
@@ -144,8 +147,7 @@ impl Coordinator {
             // The real number of batches is not known until the prewrite splits the mutations.
             plan.protocol(txn.settings.commit, 1)
         };
-        let min_commit_ts = min_commit_ts.max(txn.start_ts).max(txn.for_update_ts).next();
-        let prewritten = self.prewrite(txn, plan, protocol, min_commit_ts, options).await;
+        let prewritten = self.prewrite(context, protocol, options).await;
         let start_ts = txn.start_ts;
         let keys = plan.locked_keys();
         match prewritten {
@@ -159,7 +161,7 @@ impl Coordinator {
                 let cleanup = Cleanup::Commit { keys, start_ts, commit_ts };
                 Finished { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), cleanup }
             }
-            Prewritten::Locked => self.commit_primary(txn, plan, must_validate, options).await,
+            Prewritten::Locked => self.commit_primary(context, must_validate, options).await,
             Prewritten::Failed { error, is_certain, may_be_locked } => {
                 let commits_alone = protocol != Protocol::TWO_PHASE;
                 if commits_alone && !is_certain {
@@ -221,8 +223,7 @@ impl Coordinator {
     /// Runs phase two: fetches a commit timestamp and commits the primary.
     async fn commit_primary(
         &self,
-        txn: &Transaction,
-        plan: &Plan,
+        CommitContext { txn, plan, indexes, .. }: CommitContext<'_>,
         must_validate: bool,
         options: &CallOptions,
     ) -> Finished {
@@ -234,7 +235,7 @@ impl Coordinator {
         };
         let mut last = None;
         for attempt in 0..COMMIT_TRIES {
-            let commit_ts = match self.oracle.timestamp(options).await {
+            let commit_ts = match self.commit_timestamp(txn, indexes, options).await {
                 Ok(commit_ts) => commit_ts,
                 Err(error) => return failed(error),
             };

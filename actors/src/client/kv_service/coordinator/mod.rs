@@ -13,6 +13,7 @@
 //! | `pessimistic`, `heartbeat` | acquires locks before the prewrite, and keeps them alive |
 //! | `take`, `reclaim` | takes the first unlocked rows of a range; frees the rows of dead workers |
 //! | `bindings` | binds written keys to leases |
+//! | `indexing` | adds the entries of secondary indexes |
 //! | `commit`, `prewrite` | the commit protocols |
 //! | `serializable` | read validation |
 //! | `cleanup` | commits or rolls back the remaining locks after the response |
@@ -25,6 +26,7 @@ mod commit;
 pub(super) mod core;
 mod heartbeat;
 mod idempotency;
+mod indexing;
 mod one_shot;
 mod pessimistic;
 mod prewrite;
@@ -43,16 +45,20 @@ pub(crate) use bindings::{
 pub(crate) use cleanup::Cleanup;
 pub(crate) use commit::{Committed, Finished, outcome_unknown};
 pub(crate) use heartbeat::HEARTBEAT_INTERVAL;
+pub(crate) use indexing::settings_for_entries;
 pub(crate) use session_record::{already_committed, session_key};
 pub(crate) use transaction::Transaction;
 
 use self::cleanup::CleanupLimits;
 use self::reclaim::Reclaimer;
 use self::retry_queue::RetryQueues;
+use super::indexes::CatalogCache;
+use super::offload::Offload;
 use super::oracle::Oracle;
 use super::reader::SnapshotReader;
 use super::region_client::RegionClient;
 use super::resolver::LockResolver;
+use crate::runtime::env::Priority;
 use std::sync::Arc;
 
 /// Runs a [`Transaction`]'s steps and commits it. Holds no state that must survive a crash.
@@ -61,6 +67,9 @@ pub(crate) struct Coordinator {
     oracle: Arc<Oracle>,
     resolver: Arc<LockResolver>,
     reader: Arc<SnapshotReader>,
+    catalog: Arc<CatalogCache>,
+    /// Finds the indexed fields of large documents.
+    pub(super) parser: Offload,
     reclaimer: Arc<Reclaimer>,
     cleanup_limits: CleanupLimits,
     pub(super) retry_queues: Arc<RetryQueues>,
@@ -72,12 +81,15 @@ impl Coordinator {
         oracle: &Arc<Oracle>,
         resolver: &Arc<LockResolver>,
         reader: &Arc<SnapshotReader>,
+        catalog: &Arc<CatalogCache>,
     ) -> Arc<Self> {
         Arc::new(Self {
             client: client.clone(),
             oracle: oracle.clone(),
             resolver: resolver.clone(),
             reader: reader.clone(),
+            catalog: catalog.clone(),
+            parser: Offload::new(Priority::Normal, "index", 2),
             reclaimer: Reclaimer::new(client, resolver),
             cleanup_limits: CleanupLimits::default(),
             retry_queues: Arc::default(),

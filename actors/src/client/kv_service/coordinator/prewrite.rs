@@ -4,6 +4,7 @@ use super::core::plan;
 use super::core::plan::{Plan, Protocol};
 use super::session_record::is_session_key;
 use super::transaction::Transaction;
+use crate::client::kv_service::indexes::CatalogCopy;
 use crate::client::kv_service::region_client::{Causes, CommandOutcome, MAX_CONCURRENT_COMMANDS};
 use crate::client::kv_service::resolver::{lock_backoff, or_locked};
 use crate::client::kv_service::{CallOptions, ServiceError};
@@ -11,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::VecDeque;
 use std::time::Duration;
+use troupe_types::pd::indexes::is_entry;
 use troupe_types::txn::{
     CheckTxnStatus, LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply, TxnStatus,
 };
@@ -48,6 +50,27 @@ struct Batch {
     mutations: Vec<Mutation>,
     /// An earlier attempt may still arrive.
     may_be_in_flight: bool,
+    stage: Stage,
+}
+
+/// A batch waits for those of earlier stages. Otherwise a transaction could lock an index entry while it
+/// waits for the document, and block the transaction that has locked the document.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    First,
+    /// Entries, and the last documents.
+    Mixed,
+    Entries,
+}
+
+impl Stage {
+    fn of(mutations: &[Mutation]) -> Self {
+        match mutations.iter().position(|mutation| is_entry(&mutation.key)) {
+            None => Self::First,
+            Some(0) => Self::Entries,
+            Some(_) => Self::Mixed,
+        }
+    }
 }
 
 enum BatchOutcome {
@@ -61,26 +84,40 @@ enum BatchOutcome {
     Failed(ServiceError),
 }
 
-/// State shared by all batches.
-struct PrewriteContext<'a> {
-    txn: &'a Transaction,
-    plan: &'a Plan,
-    min_commit_ts: Timestamp,
+/// What all steps of a commit share.
+#[derive(Clone, Copy)]
+pub(super) struct CommitContext<'a> {
+    pub(super) txn: &'a Transaction,
+    pub(super) plan: &'a Plan,
+    /// The catalog that the plan's index entries follow.
+    pub(super) indexes: &'a CatalogCopy,
+    pub(super) min_commit_ts: Timestamp,
+}
+
+impl CommitContext<'_> {
+    /// Returns the latest commit timestamp that a Region may choose. A later one needs checks.
+    fn max_commit_ts(&self) -> Timestamp {
+        match self.txn.reads.last_ts_before_expiry() {
+            Timestamp::ZERO => self.indexes.valid_until,
+            before_expiry => before_expiry.min(self.indexes.valid_until),
+        }
+    }
 }
 
 impl Coordinator {
     /// Prewrites all mutations of `plan`, falling back to a slower protocol if a Region requires it.
     pub(super) async fn prewrite(
         &self,
-        txn: &Transaction,
-        plan: &Plan,
+        shared: CommitContext<'_>,
         mut protocol: Protocol,
-        min_commit_ts: Timestamp,
         options: &CallOptions,
     ) -> Prewritten {
         let options = &options.at_leaders();
-        let shared = PrewriteContext { txn, plan, min_commit_ts };
-        let mut batches = match self.batches(plan, plan.mutations.clone(), false, options).await {
+        let CommitContext { txn, plan, .. } = shared;
+        // A pessimistic transaction has locked its documents already.
+        let stage = if txn.is_pessimistic() { Stage::First } else { Stage::Entries };
+        let all = Batch { mutations: plan.mutations.clone(), may_be_in_flight: false, stage };
+        let mut batches = match self.batches(plan, all, options).await {
             Ok(batches) => batches,
             Err(error) => {
                 return Prewritten::Failed { error, is_certain: true, may_be_locked: Vec::new() };
@@ -94,10 +131,14 @@ impl Coordinator {
             batches.swap(0, batches.iter().position(has_primary).unwrap_or(0));
         }
         let (mut latest, mut may_have_committed) = (Timestamp::ZERO, false);
-        let mut running = FuturesUnordered::new();
+        let (mut running, mut stage) = (FuturesUnordered::new(), Stage::First);
         loop {
+            if running.is_empty() {
+                stage = batches.iter().map(|batch| batch.stage).min().unwrap_or(stage);
+            }
             while running.len() < MAX_CONCURRENT_COMMANDS
-                && let Some(batch) = batches.pop_front()
+                && let Some(next) = batches.iter().position(|batch| batch.stage <= stage)
+                && let Some(batch) = batches.remove(next)
             {
                 running.push(self.prewrite_batch(&shared, batch, protocol, is_alone, options));
             }
@@ -120,7 +161,7 @@ impl Coordinator {
                 BatchOutcome::Moved => {
                     let may_be_in_flight = batch.may_be_in_flight;
                     may_have_committed |= may_be_in_flight && protocol.one_phase;
-                    match self.batches(plan, batch.mutations, may_be_in_flight, options).await {
+                    match self.batches(plan, batch, options).await {
                         Ok(parts) => {
                             protocol.one_phase &= parts.len() == 1;
                             is_alone &= parts.len() == 1;
@@ -174,12 +215,11 @@ impl Coordinator {
         })
     }
 
-    /// Splits `mutations` into per-Region batches of bounded size.
+    /// Splits a batch into per-Region batches of bounded size.
     async fn batches(
         &self,
         plan: &Plan,
-        mutations: Vec<Mutation>,
-        may_be_in_flight: bool,
+        Batch { mutations, may_be_in_flight, stage }: Batch,
         options: &CallOptions,
     ) -> Result<VecDeque<Batch>, ServiceError> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
@@ -189,12 +229,23 @@ impl Coordinator {
             let group = group.into_iter().map(|i| mutations[i].clone()).collect();
             plan::split_batches(group, &plan.primary)
         });
-        Ok(parts.map(|mutations| Batch { mutations, may_be_in_flight }).collect())
+        let mut parts = parts.collect();
+        if stage > Stage::First {
+            plan::separate_primary(&mut parts, &plan.primary);
+        }
+        Ok(parts
+            .into_iter()
+            .map(|mutations| Batch {
+                stage: if stage == Stage::First { stage } else { Stage::of(&mutations) },
+                mutations,
+                may_be_in_flight,
+            })
+            .collect())
     }
 
     async fn prewrite_batch(
         &self,
-        shared: &PrewriteContext<'_>,
+        shared: &CommitContext<'_>,
         mut batch: Batch,
         protocol: Protocol,
         is_alone: bool,
@@ -259,7 +310,7 @@ impl Coordinator {
     /// Resolves `locks`, and backs off if any belong to live transactions.
     async fn wait_for_locks(
         &self,
-        shared: &PrewriteContext<'_>,
+        shared: &CommitContext<'_>,
         locks: &[LockInfo],
         began: Moment,
         waits: u32,
@@ -273,9 +324,10 @@ impl Coordinator {
             None => error,
         });
         let Some(alive) = cleared? else { return Ok(()) };
-        let holds_locks = !is_alone || !txn.may_be_locked.is_empty();
+        // Entries are locked last, so the holder of one is not waiting for this transaction.
+        let may_deadlock = (!is_alone || !txn.may_be_locked.is_empty()) && !is_entry(&alive.key);
         let wait_limit_ms =
-            plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), holds_locks);
+            plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), may_deadlock);
         let now = self.client.now();
         let is_late =
             now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= options.deadline;
@@ -290,11 +342,11 @@ impl Coordinator {
 
     fn prewrite_command(
         &self,
-        shared: &PrewriteContext<'_>,
+        shared: &CommitContext<'_>,
         mutations: &[Mutation],
         protocol: Protocol,
     ) -> TxnCommand {
-        let PrewriteContext { txn, plan, min_commit_ts, .. } = shared;
+        let CommitContext { txn, plan, min_commit_ts, .. } = shared;
         let has_primary = mutations.iter().any(|mutation| mutation.key == plan.primary);
         let secondaries = || if has_primary { plan.secondaries() } else { Vec::new() };
         // Skip a session's record: its lock may have been reacquired, and it has no other writers.
@@ -309,7 +361,7 @@ impl Coordinator {
             for_update_ts: if txn.locks_early() { txn.for_update_ts } else { Timestamp::ZERO },
             for_update_ts_checks: checks.collect(),
             min_commit_ts: *min_commit_ts,
-            max_commit_ts: txn.reads.last_ts_before_expiry(),
+            max_commit_ts: shared.max_commit_ts(),
             async_commit: protocol.asynchronous.then(secondaries),
             try_one_pc: protocol.one_phase,
         })

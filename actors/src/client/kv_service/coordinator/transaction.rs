@@ -65,6 +65,8 @@ pub(crate) struct Transaction {
     pub(crate) last_heartbeat: Moment,
     /// The key that decides the outcome, once chosen.
     pub(crate) primary: Option<Key>,
+    /// The id of the index that this transaction helps to build.
+    pub(crate) fills: Option<u64>,
 }
 
 impl Transaction {
@@ -92,6 +94,7 @@ impl Transaction {
             newly_locked: Vec::new(),
             last_heartbeat: began,
             primary: None,
+            fills: None,
         }
     }
 

@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use troupe_types::key::successor;
 use troupe_types::txn::session::{
     Comparison, Condition, OneShot, TxnCompare, TxnMode, TxnOp, TxnSettings,
 };
@@ -22,6 +23,10 @@ use troupe_types::{Code, Key, KeyRange, Moment, RegionId, Timestamp};
 const REGION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent transactions per lease and Region.
 const MAX_CONCURRENT_PARTS: usize = 16;
+/// A transaction must read the indexed documents that it deletes within [`REGION_TIMEOUT`]. If they
+/// exceed this size, it deletes at most [`INDEXED_PART_KEYS`].
+const INDEXED_PART_BYTES: u64 = 2 << 20;
+const INDEXED_PART_KEYS: usize = 8;
 /// How long a deletion waits for a key's lock, at the front of the queue.
 const LOCK_WAIT_MS: u64 = 2_000;
 /// Timeout for the lock wait and the deletion together.
@@ -163,9 +168,14 @@ impl Leases {
         done: &mut Revoked,
         options: &CallOptions,
     ) -> Result<bool, ServiceError> {
-        let (mut parts, mut locked) = (VecDeque::from([bindings]), Vec::new());
+        let (part_keys, concurrency) = if self.has_large_documents(bindings, options).await? {
+            (INDEXED_PART_KEYS, 1)
+        } else {
+            (bindings.len(), MAX_CONCURRENT_PARTS)
+        };
+        let (mut parts, mut locked) = (VecDeque::from_iter(bindings.chunks(part_keys)), Vec::new());
         while !parts.is_empty() && self.client.now() < until {
-            let chunk = parts.split_off(parts.len().saturating_sub(MAX_CONCURRENT_PARTS));
+            let chunk = parts.split_off(parts.len().saturating_sub(concurrency));
             let short = &self.client.with_timeout(REGION_TIMEOUT, options);
             let tries = chunk.iter().map(|part| self.delete_if_bound(id, part, short));
             let mut refused = None;
@@ -193,6 +203,30 @@ impl Leases {
             }
         }
         Ok(is_done && locked.is_empty())
+    }
+
+    async fn has_large_documents(
+        &self,
+        bindings: &[Binding],
+        options: &CallOptions,
+    ) -> Result<bool, ServiceError> {
+        let is_indexed =
+            |key: &Key| self.coordinator.is_indexed(&KeyRange::new(key.clone(), successor(key)));
+        let keys: Vec<Key> =
+            bindings.iter().map(|(key, _)| key.clone()).filter(is_indexed).collect();
+        if keys.len() <= INDEXED_PART_KEYS {
+            return Ok(false);
+        }
+        let mut context = self.reader.context(Timestamp::MAX).read_committed();
+        context.max_bytes = INDEXED_PART_BYTES;
+        match self
+            .reader
+            .read_rows(&keys, &context, &self.client.with_timeout(REGION_TIMEOUT, options))
+            .await
+        {
+            Err(error) if error.code == Code::TooLarge => Ok(true),
+            read => read.map(|_| false),
+        }
     }
 
     /// Registers a wait for a key's lock. Returns `false` if this node is already waiting for that

@@ -5,9 +5,11 @@
 use super::super::resolver::ReadContext;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use troupe_types::command::{QueryPage, SMALL_READ};
+use troupe_types::key::successor;
 use troupe_types::txn::LockInfo;
-use troupe_types::{Key, KeyRange};
+use troupe_types::{Footprint, Key, KeyRange};
 
 /// Maximum number of concurrent tasks of one query.
 const MAX_CONCURRENCY: usize = 16;
@@ -17,10 +19,14 @@ const STREAM_BYTES: u64 = 4 << 20;
 const MERGE_BYTES: u64 = 16 << 20;
 /// A part's allowance grows by this factor when a task fills it, up to a quarter of the memory limit.
 const GROWTH: u64 = 4;
+/// The total size of the keys that one task looks up.
+const LOOKUP_BYTES: usize = 64 << 10;
 
 /// A key range that runs one task at a time.
 pub(super) struct Part {
     pub(super) rest: Option<KeyRange>,
+    /// If set, only these keys matter. They are sorted, and `rest` starts with one of them.
+    keys: Option<Arc<[Key]>>,
     /// The lock at the start of `rest`.
     pub(super) lock: Option<Box<LockInfo>>,
     pub(super) context: ReadContext,
@@ -35,9 +41,10 @@ pub(super) struct Part {
 }
 
 impl Part {
-    fn new(range: KeyRange, context: ReadContext) -> Self {
+    fn new(range: KeyRange, keys: Option<Arc<[Key]>>, context: ReadContext) -> Self {
         Self {
-            rest: Some(range),
+            rest: skip_to_key(range, keys.as_deref()),
+            keys,
             lock: None,
             context,
             allowance_bytes: SMALL_READ,
@@ -48,29 +55,75 @@ impl Part {
         }
     }
 
+    /// Returns the keys for a task to look up in `range`, and shortens the range if there are too many.
+    pub(super) fn keys_for(&self, range: &mut KeyRange) -> Option<Vec<Key>> {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for key in keys_in(self.keys.as_ref()?, range) {
+            if bytes >= LOOKUP_BYTES {
+                range.end = key.clone();
+                break;
+            }
+            bytes += key.len();
+            keys.push(key.clone());
+        }
+        Some(keys)
+    }
+
     /// Records the result of a task, after which `rest` remains of this part.
     pub(super) fn record(&mut self, page: QueryPage, rest: Option<KeyRange>) {
         let growth = if page.is_full { GROWTH } else { 1 };
         self.allowance_bytes = (self.allowance_bytes * growth).min(self.max_allowance_bytes);
-        (self.rest, self.lock) = (rest.filter(|_| !page.has_failed), page.lock);
+        self.rest =
+            rest.filter(|_| !page.has_failed).and_then(|it| skip_to_key(it, self.keys.as_deref()));
+        self.lock =
+            page.lock.filter(|lock| self.rest.as_ref().is_some_and(|it| it.start == lock.key));
         self.output_bytes += page.memory_bytes;
         self.outputs.push(page.output);
     }
 }
 
+fn keys_in<'a>(keys: &'a [Key], range: &KeyRange) -> &'a [Key] {
+    let from_start = &keys[keys.partition_point(|key| *key < range.start)..];
+    &from_start[..from_start.partition_point(|key| range.contains(key))]
+}
+
+/// Starts `range` at the first of `keys`, so that Regions without any get no task.
+fn skip_to_key(range: KeyRange, keys: Option<&[Key]>) -> Option<KeyRange> {
+    let Some(keys) = keys else { return Some(range) };
+    Some(KeyRange::new(keys_in(keys, &range).first()?.clone(), range.end))
+}
+
 /// The unfinished parts of a query.
 pub(super) struct Parts {
     all: VecDeque<Part>,
-    /// Only this many parts at the front run. It starts at one, so a small `limit` costs a single task.
+    /// Only this many parts at the front run. It starts at one if streaming, so a small `limit` costs a single task.
     concurrency: usize,
     /// Outputs are merged in key order, so all parts but the first only read ahead.
     pub(super) is_streaming: bool,
+    key_bytes: u64,
 }
 
 impl Parts {
-    pub(super) fn new(range: Option<KeyRange>, context: ReadContext, is_streaming: bool) -> Self {
-        let all = range.map(|range| Part::new(range, context)).into_iter().collect();
-        Self { all, concurrency: 1, is_streaming }
+    pub(super) fn new(is_streaming: bool) -> Self {
+        let concurrency = if is_streaming { 1 } else { MAX_CONCURRENCY / 4 };
+        Self { all: VecDeque::new(), concurrency, is_streaming, key_bytes: 0 }
+    }
+
+    /// Starts scanning `range`. No parts may remain.
+    pub(super) fn scan(&mut self, range: &KeyRange, context: ReadContext) {
+        let range = range.intersect(&KeyRange::txn_space());
+        self.all.extend(range.map(|range| Part::new(range, None, context)));
+    }
+
+    /// Starts looking up `keys`. No parts may remain.
+    pub(super) fn look_up(&mut self, mut keys: Vec<Key>, context: ReadContext) {
+        keys.sort_unstable();
+        keys.dedup();
+        self.key_bytes = keys.footprint();
+        if let (Some(first), Some(last)) = (keys.first(), keys.last()) {
+            let range = KeyRange::new(first.clone(), successor(last));
+            self.all.push_back(Part::new(range, Some(keys.into()), context));
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -92,7 +145,7 @@ impl Parts {
         };
         let after =
             KeyRange::new(boundary.clone(), std::mem::replace(&mut rest.end, boundary.clone()));
-        let next = Part::new(after, part.context.clone());
+        let next = Part::new(after, part.keys.clone(), part.context.clone());
         self.all.insert(position + 1, next);
     }
 
@@ -115,8 +168,12 @@ impl Parts {
         Some((first, others.collect()))
     }
 
-    /// Returns the memory for the outputs that are waiting.
-    pub(super) fn output_bytes(&self) -> u64 {
+    /// Returns the memory for the keys, and for the outputs that are waiting.
+    pub(super) fn bytes(&self) -> u64 {
+        self.key_bytes + self.output_bytes()
+    }
+
+    fn output_bytes(&self) -> u64 {
         self.all.iter().map(|part| part.output_bytes).sum()
     }
 

@@ -3,6 +3,9 @@ use crate::client::kv_service::ServiceError;
 use troupe_types::pd::RegionRoute;
 use troupe_types::{Code, KeyRange};
 
+/// What an old version or a deleted row counts towards a user's limit on bytes.
+pub(super) const SKIPPED_ROW_BYTES: u64 = 64;
+
 /// An amount of data to scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScanCost {

@@ -6,6 +6,7 @@ mod crashes;
 mod gateway;
 mod gc;
 mod idempotency;
+mod indexes;
 mod isolation;
 mod large;
 mod lease_lists;

@@ -2,12 +2,43 @@
 use super::{Outcome, busy, finish};
 use crate::replica::store::StoreHandle;
 use crate::runtime::cell::ReplyTo;
+use crate::runtime::env::{Env, Priority, Worker};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
+use troupe_coprocessor::task::Coprocessor;
 use troupe_storage::engine::KvSnapshot;
+use troupe_storage::region_state::apply_state_in;
 use troupe_types::command::QueryTask;
 use troupe_types::error::BusyReason;
 use troupe_types::request::RegionResult;
-use troupe_types::{Moment, RegionId};
+use troupe_types::{Moment, RegionId, StoreId};
+
+/// Maximum number of tasks that are queued or running in a pool. Each holds a snapshot.
+const MAX_TASKS: usize = 64;
+
+/// A Store's threads and caches for queries.
+pub(crate) struct QueryPools {
+    plain: Pool,
+    /// Separate, so that slow modules delay only each other.
+    with_modules: Pool,
+}
+
+struct Pool {
+    coprocessor: Arc<Coprocessor>,
+    worker: Arc<dyn Worker>,
+    turns: Arc<Semaphore>,
+}
+
+impl QueryPools {
+    pub(crate) fn new(env: &Env, store: StoreId, threads: usize) -> Self {
+        let pool = |priority, name| Pool {
+            coprocessor: Arc::default(),
+            worker: env.spawner.worker_at(priority, &format!("s{store}-{name}"), threads),
+            turns: Arc::new(Semaphore::new(MAX_TASKS)),
+        };
+        Self { plain: pool(Priority::Low, "query"), with_modules: pool(Priority::Idle, "wasm") }
+    }
+}
 
 impl StoreHandle {
     pub(super) async fn run_query(
@@ -17,16 +48,20 @@ impl StoreHandle {
         snapshot: Arc<dyn KvSnapshot>,
         deadline: Moment,
     ) -> RegionResult {
+        let pool =
+            if task.calls_modules { &self.queries.with_modules } else { &self.queries.plain };
         let turn =
-            self.query_turns.clone().try_acquire_owned().map_err(|_| busy(BusyReason::ReadPool))?;
+            pool.turns.clone().try_acquire_owned().map_err(|_| busy(BusyReason::ReadPool))?;
         let (reply, answer) = ReplyTo::channel();
-        let clock = self.env.clock.clone();
-        self.query_pool.run(Box::new(move || {
+        let (coprocessor, clock) = (pool.coprocessor.clone(), self.env.clock.clone());
+        let run = move || {
+            let version = apply_state_in(&*snapshot, region)?.map(|state| (region, state.applied));
+            coprocessor.run(&*snapshot, version, &task, &|| clock.now())
+        };
+        pool.worker.run(Box::new(move || {
             let _turn = turn;
             if !reply.is_abandoned() {
-                reply.send(finish(troupe_coprocessor::task::run(&*snapshot, &task, &|| {
-                    clock.now()
-                })));
+                reply.send(finish(run()));
             }
         }));
         self.await_reply(answer, deadline, Outcome::NoEffect, region).await

@@ -80,6 +80,11 @@ impl WriteBuffer {
         self.slots.get(key).is_some_and(Slot::is_written)
     }
 
+    /// Returns the keys in `range`, which must not be empty, that the transaction has put or deleted.
+    pub fn written_in(&self, range: KeyRange) -> impl Iterator<Item = &Key> {
+        self.slots.range(bounds(&range)).filter(|(_, slot)| slot.is_written()).map(|(key, _)| key)
+    }
+
     /// Returns whether the last write to `key` was a put.
     #[must_use]
     pub fn has_value(&self, key: &Key) -> bool {

@@ -9,6 +9,7 @@
 //! | [`lock_wait`] | how long a transaction waits for locks |
 //! | [`plan`] | a commit's mutations, primary and protocol |
 pub mod buffer;
+pub mod entries;
 pub mod eval;
 pub mod key_set;
 pub mod lock_wait;

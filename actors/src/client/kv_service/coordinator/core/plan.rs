@@ -1,4 +1,5 @@
 //! Plans a commit: its mutations, primary and protocol.
+use troupe_types::pd::indexes::is_entry;
 use troupe_types::txn::session::CommitProtocol;
 use troupe_types::txn::{Mutation, MutationOp};
 use troupe_types::{Key, Timestamp};
@@ -49,7 +50,10 @@ impl Plan {
             MutationOp::Put { .. } | MutationOp::Insert { .. } | MutationOp::Delete => true,
             MutationOp::Lock | MutationOp::CheckNotExists => false,
         };
-        let cheapest = mutations.iter().filter(changes).min_by_key(|m| primary_cost(&m.key));
+        let cheapest = mutations
+            .iter()
+            .filter(changes)
+            .min_by_key(|m| (is_entry(&m.key), primary_cost(&m.key)));
         let chosen = cheapest.or(mutations.first())?;
         let primary = primary.unwrap_or_else(|| chosen.key.clone());
         assert!(
@@ -129,6 +133,18 @@ pub fn split_batches(mutations: Vec<Mutation>, primary: &Key) -> Vec<Vec<Mutatio
         }
     }
     batches
+}
+
+/// If there are several batches, moves the primary out of any batch with index entries. Entries are
+/// locked last, but until the primary is locked, heartbeats have no effect and readers must wait.
+pub fn separate_primary(batches: &mut Vec<Vec<Mutation>>, primary: &Key) {
+    if batches.len() == 1 || is_entry(primary) {
+        return;
+    }
+    let mut with_entries =
+        batches.iter_mut().filter(|batch| batch.iter().any(|it| is_entry(&it.key)));
+    let found = with_entries.find_map(|batch| batch.extract_if(.., |it| it.key == *primary).next());
+    batches.extend(found.map(|primary| vec![primary]));
 }
 
 /// Returns how many milliseconds the transaction that started at `start_ts` waits for the locks of the

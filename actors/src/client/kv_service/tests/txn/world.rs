@@ -5,6 +5,7 @@ use super::*;
 use crate::client::kv_service::ServiceError;
 use crate::testing::{FakeTransport, MemoryStore, route};
 use troupe_types::key::successor;
+use troupe_types::pd::indexes::{Catalog, CatalogChange};
 use troupe_types::pd::{ClusterView, StoreInfo, StoreState, StoreStats, StoreView};
 use troupe_types::txn::session::{
     CommitProtocol, Idempotency, OneShot, OneShotOutcome, TxnIsolation, TxnMode, TxnSettings,
@@ -49,6 +50,7 @@ pub(super) struct Engine {
     clock: u64,
     regions: Layout,
     pub(super) churn: Churn,
+    pub(super) catalog: Catalog,
     /// Stores that PD knows.
     pub(super) members: Vec<StoreId>,
     /// Commands with these names take effect, but their replies are lost.
@@ -191,6 +193,7 @@ impl World {
             clock: 1 << 30,
             regions: regions(),
             churn: Churn::default(),
+            catalog: Catalog::default(),
             members: Vec::new(),
             lose: Vec::new(),
             log: Vec::new(),
@@ -468,6 +471,15 @@ impl World {
             PdRequest::Timestamps { count } => {
                 world.clock += 1;
                 PdReply::Timestamps { last: Timestamp(world.clock << 4), count }
+            }
+            PdRequest::Catalog => PdReply::Catalog(world.catalog.clone()),
+            PdRequest::ChangeCatalog(change) => {
+                let CatalogChange::Advance { to, .. } = *change else { panic!("{change:?}") };
+                match to {
+                    Some(state) => world.catalog.indexes[0].state = state,
+                    None => world.catalog.indexes.clear(),
+                }
+                PdReply::Catalog(world.catalog.clone())
             }
             PdRequest::Cluster => PdReply::Cluster(Box::new(cluster(&world.members))),
             _ => {

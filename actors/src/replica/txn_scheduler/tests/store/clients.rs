@@ -53,6 +53,8 @@ impl RoutingPd {
         self.inner.clock.fetch_max(Timestamp::compose(now_ms, 0).get(), Ordering::SeqCst);
         if matches!(request, PdRequest::Timestamps { .. }) {
             return self.inner.call(request, deadline);
+        } else if request == PdRequest::Catalog {
+            return std::future::ready(Ok(PdReply::Catalog(Default::default()))).boxed();
         }
         let region = shape(REGION, KeyRange::txn_space());
         let leader = region.peers.first().copied();

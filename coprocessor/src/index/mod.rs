@@ -1,0 +1,15 @@
+//! Secondary indexes. An index only narrows down which documents a query reads, and in which order.
+//! The plan still runs on the documents themselves, so an entry need not hold a whole value.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `entry` | the key of a document's entry |
+//! | `conditions` | field paths, and what a filter demands of each |
+//! | `scan` | chooses an index, and tracks the entries that remain to be read |
+mod conditions;
+mod entry;
+mod scan;
+
+pub use conditions::{field_name, parse_field};
+pub use entry::{entry_key, entry_keys};
+pub use scan::{IndexScan, Position, Use};

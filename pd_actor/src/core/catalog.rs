@@ -1,0 +1,61 @@
+//! Stores the catalog of secondary indexes. The index builder decides when they change state.
+use super::rows::{CATALOG, put};
+use super::serving::{Serving, refuse};
+use troupe_types::Code;
+use troupe_types::pd::indexes::{CatalogChange, Index, IndexDefinition, IndexState, MAX_INDEXES};
+use troupe_types::pd::{PdError, PdReply, PdResult};
+
+impl Serving {
+    pub(super) fn on_change_catalog(&mut self, change: CatalogChange) -> PdResult {
+        self.cluster()?;
+        let catalog = &mut self.state.catalog;
+        match change {
+            CatalogChange::Create(definition) => self.create_index(definition)?,
+            CatalogChange::Drop { id } => {
+                let index = catalog.indexes.iter_mut().find(|it| it.id == id);
+                if let Some(index) = index.filter(|it| !it.state.is_dropped()) {
+                    index.state = IndexState::Retiring;
+                }
+            }
+            CatalogChange::Advance { id, from, to, at } => {
+                let position =
+                    catalog.indexes.iter().position(|it| it.id == id && it.state == from);
+                let Some(position) = position else {
+                    return refuse(Code::WriteConflict, "the state of the index has changed");
+                };
+                match to {
+                    Some(state) => catalog.indexes[position].state = state,
+                    None => drop(catalog.indexes.remove(position)),
+                }
+                catalog.floor = catalog.floor.max(at);
+            }
+        }
+        self.writer.stage(put(CATALOG, &self.state.catalog));
+        Ok(PdReply::Catalog(self.state.catalog.clone()))
+    }
+
+    fn create_index(&mut self, definition: IndexDefinition) -> Result<(), PdError> {
+        match self.state.catalog.named(&definition.name) {
+            Some(index) if index.definition == definition => Ok(()),
+            Some(_) => refuse(
+                Code::IndexExists,
+                format!(
+                    "index {} exists with a different prefix or fields; drop it first",
+                    definition.name
+                ),
+            ),
+            None if self.state.catalog.indexes.len() >= MAX_INDEXES => refuse(
+                Code::TooLarge,
+                format!(
+                    "a cluster may have at most {MAX_INDEXES} indexes, including those being dropped"
+                ),
+            ),
+            None => {
+                let index =
+                    Index { id: self.take_ids(1), definition, state: IndexState::DeleteOnly };
+                self.state.catalog.indexes.push(index);
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! `troupe index`: creates, lists and drops secondary indexes.
+use crate::api::{ApiRequest, Body, Client, curl_line, path_segment};
+use crate::cli::{ClientArgs, IndexCommand};
+use crate::error::CliError;
+use crate::output::{Cell, Column, column, print_list, print_object, write_line};
+use reqwest::Method;
+use serde_json::json;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const COLUMNS: &[Column] = &[
+    column("NAME", "/name", Cell::Plain),
+    column("PREFIX", "/prefix", Cell::Plain),
+    column("FIELDS", "/fields", Cell::Plain),
+    column("STATE", "/state", Cell::Plain),
+    column("ROWS SO FAR", "/rows", Cell::Plain),
+];
+
+/// Runs a `troupe index` command.
+pub async fn run(client: &ClientArgs, command: &IndexCommand) -> Result<(), CliError> {
+    let request = request(command).with_timeout(client.timeout);
+    if client.show_curl {
+        return write_line(&curl_line(client, &request));
+    }
+    let connection = Client::new(client)?;
+    let mut answer = connection.send(&request).await?.json()?;
+    if let IndexCommand::Create { name, wait: true, .. } = command {
+        let poll = named(Method::GET, name).with_timeout(client.timeout);
+        while answer["state"] == "building" {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            answer = connection.send(&poll).await?.json()?;
+        }
+    }
+    match command {
+        IndexCommand::List => print_list(client.output, &answer, COLUMNS),
+        _ => print_object(client.output, &answer),
+    }
+}
+
+fn request(command: &IndexCommand) -> ApiRequest {
+    match command {
+        IndexCommand::List => ApiRequest::get("/v1/indexes"),
+        IndexCommand::Get { name } => named(Method::GET, name),
+        IndexCommand::Create { name, prefix, fields, .. } => named(Method::PUT, name)
+            .with_body(Body::Json(json!({ "prefix": prefix, "fields": fields }))),
+        IndexCommand::Drop { name } => named(Method::DELETE, name),
+    }
+}
+
+fn named(method: Method, name: &str) -> ApiRequest {
+    ApiRequest::new(method, format!("/v1/indexes/{}", path_segment(name)))
+}

@@ -1,0 +1,126 @@
+//! The catalog of secondary indexes. ADR 21 explains the states.
+use crate::ids::Timestamp;
+use crate::key::{COORDINATOR_KEYSPACE, Key, KeyRange, PREFIX_LEN, txn_key};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of indexes, including those that are being dropped. Every node polls the whole list.
+pub const MAX_INDEXES: usize = 64;
+/// Maximum size of an index's name, prefix and fields together.
+pub const MAX_DEFINITION_BYTES: usize = 1 << 10;
+
+/// Returns whether the stored `key` is that of an index entry.
+#[must_use]
+pub fn is_entry(key: &[u8]) -> bool {
+    key.get(PREFIX_LEN..).is_some_and(|name| name.starts_with(b"index/"))
+        && key.starts_with(&txn_key(COORDINATOR_KEYSPACE, b""))
+}
+
+/// The member names that lead to a field: `json.user.age` is `["user", "age"]`.
+pub type FieldPath = Vec<String>;
+
+/// What an administrator declares.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexDefinition {
+    pub name: String,
+    /// The prefix of the documents' stored keys.
+    pub prefix: Key,
+    pub fields: Vec<FieldPath>,
+}
+
+/// The stages in the life of an index, in order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexState {
+    /// Commits delete outdated entries, but add none.
+    DeleteOnly,
+    /// Commits keep entries up to date, from here until `Abandoned`.
+    WriteOnly,
+    /// All documents before `next` have an entry. `rows` counts them.
+    Filling { next: Key, rows: u64 },
+    /// Queries at `since` or later may use the index.
+    Ready { since: Timestamp },
+    /// Dropped, but some nodes may still read it.
+    Retiring,
+    /// Some nodes may still write it.
+    Abandoned,
+    /// All entries before `next` have been deleted.
+    Clearing { next: Key },
+}
+
+/// What a commit does to the entries of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Upkeep {
+    None,
+    Delete,
+    DeleteAndPut,
+}
+
+impl IndexState {
+    /// Returns what commits must do in this state.
+    #[must_use]
+    pub fn upkeep(&self) -> Upkeep {
+        match self {
+            Self::DeleteOnly => Upkeep::Delete,
+            Self::WriteOnly | Self::Filling { .. } | Self::Ready { .. } | Self::Retiring => {
+                Upkeep::DeleteAndPut
+            }
+            Self::Abandoned | Self::Clearing { .. } => Upkeep::None,
+        }
+    }
+
+    /// Returns whether the index has been dropped, which frees its name.
+    #[must_use]
+    pub fn is_dropped(&self) -> bool {
+        matches!(self, Self::Retiring | Self::Abandoned | Self::Clearing { .. })
+    }
+}
+
+/// An index as PD records it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// Never reused.
+    pub id: u64,
+    pub definition: IndexDefinition,
+    pub state: IndexState,
+}
+
+impl Index {
+    /// Returns the range of the indexed documents.
+    #[must_use]
+    pub fn documents(&self) -> KeyRange {
+        KeyRange::prefix(&self.definition.prefix)
+    }
+
+    /// Returns the range of the entries. Its start is a prefix of them all.
+    #[must_use]
+    pub fn entries(&self) -> KeyRange {
+        KeyRange::prefix(&txn_key(COORDINATOR_KEYSPACE, format!("index/{}/", self.id).as_bytes()))
+    }
+}
+
+/// All indexes of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// In the order of their creation.
+    pub indexes: Vec<Index>,
+    /// A transaction that follows this catalog must commit after this timestamp.
+    pub floor: Timestamp,
+}
+
+impl Catalog {
+    /// Returns the index called `name`, unless it has been dropped.
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&Index> {
+        self.indexes.iter().find(|it| it.definition.name == name && !it.state.is_dropped())
+    }
+}
+
+/// A change to the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CatalogChange {
+    /// Does nothing if an index with the same definition exists.
+    Create(IndexDefinition),
+    /// Does nothing if the index has already been dropped.
+    Drop { id: u64 },
+    /// Moves an index on, or removes it, provided that it is still in the state `from`. Raises the floor to `at`.
+    Advance { id: u64, from: IndexState, to: Option<IndexState>, at: Timestamp },
+}
