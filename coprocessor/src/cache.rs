@@ -1,16 +1,16 @@
-//! The results of recent tasks on one Store.
+//! What one Store has recently computed from its Regions: the results of tasks, or decoded columns.
 //!
-//! A Region's applied index identifies its data, so a write makes its results unreachable and nothing
-//! has to be invalidated. The cache replaces only the scan: a task still needs a lease, records its
+//! A Region's applied index identifies its data, so a write makes its entries unreachable and nothing
+//! has to be invalidated. A cache replaces only the scan: a task still needs a lease, records its
 //! timestamp, and is checked against commits in flight and the safe point.
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::Mutex;
 use std::ops::Range;
-use troupe_types::command::{QueryPage, QueryTask};
+use std::sync::Arc;
 use troupe_types::{KeyRange, LogIndex, RegionId, Timestamp};
 
-pub(crate) const MAX_BYTES: usize = 16 << 20;
-/// Keeps one large result from evicting many small ones.
+/// Keeps one large entry from evicting many small ones.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
@@ -18,63 +18,55 @@ const ENTRY_OVERHEAD_BYTES: usize = 512;
 pub type DataVersion = (RegionId, LogIndex);
 
 #[derive(PartialEq, Eq, Hash)]
-struct Question {
-    version: DataVersion,
-    range: KeyRange,
-    plan: Bytes,
+pub(crate) struct CacheKey {
+    pub(crate) version: DataVersion,
+    pub(crate) range: KeyRange,
+    /// Empty for columns, which all plans share.
+    pub(crate) plan: Bytes,
 }
 
-impl Question {
-    fn new(version: DataVersion, task: &QueryTask) -> Self {
-        Self { version, range: task.range.clone(), plan: task.plan.clone() }
-    }
+pub(crate) struct Entry<T> {
+    pub(crate) value: T,
+    /// The timestamps at which a scan would give this value.
+    pub(crate) valid: Range<Timestamp>,
+    pub(crate) bytes: usize,
 }
 
-struct Answer {
-    page: QueryPage,
-    valid: Range<Timestamp>,
+pub(crate) struct Cache<T> {
+    max_bytes: usize,
+    contents: Mutex<Contents<T>>,
+}
+
+struct Contents<T> {
+    entries: LruCache<CacheKey, Arc<Entry<T>>>,
     bytes: usize,
 }
 
-pub(crate) struct ResultCache {
-    answers: LruCache<Question, Answer>,
-    bytes: usize,
-}
-
-impl Default for ResultCache {
-    fn default() -> Self {
-        Self { answers: LruCache::unbounded(), bytes: 0 }
-    }
-}
-
-impl ResultCache {
-    pub(crate) fn get(&mut self, version: DataVersion, task: &QueryTask) -> Option<QueryPage> {
-        let Answer { page, valid, .. } = self.answers.get(&Question::new(version, task))?;
-        (valid.contains(&task.view.ts) && page.memory_bytes <= task.max_bytes).then(|| page.clone())
+impl<T> Cache<T> {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self {
+            max_bytes,
+            contents: Mutex::new(Contents { entries: LruCache::unbounded(), bytes: 0 }),
+        }
     }
 
-    /// Keeps `page` for the timestamps from that of `task` up to, but excluding, `until`.
-    pub(crate) fn insert(
-        &mut self,
-        version: DataVersion,
-        task: &QueryTask,
-        page: QueryPage,
-        until: Timestamp,
-    ) {
-        let ranges = page.rest.iter().chain([&task.range]);
-        let key_bytes: usize = ranges.map(|it| it.start.len() + it.end.len()).sum();
-        let bytes = ENTRY_OVERHEAD_BYTES + key_bytes + task.plan.len() + page.output.len();
-        if bytes > MAX_ENTRY_BYTES {
+    pub(crate) fn get(&self, key: &CacheKey, ts: Timestamp) -> Option<Arc<Entry<T>>> {
+        self.contents.lock().entries.get(key).filter(|it| it.valid.contains(&ts)).cloned()
+    }
+
+    pub(crate) fn insert(&self, key: CacheKey, mut entry: Entry<T>) {
+        entry.bytes +=
+            ENTRY_OVERHEAD_BYTES + key.range.start.len() + key.range.end.len() + key.plan.len();
+        if entry.bytes > MAX_ENTRY_BYTES || entry.valid.is_empty() {
             return;
         }
-        let answer = Answer { page, valid: task.view.ts..until, bytes };
-        self.bytes += bytes;
-        self.bytes -=
-            self.answers.put(Question::new(version, task), answer).map_or(0, |it| it.bytes);
-        while self.bytes > MAX_BYTES
-            && let Some((_, oldest)) = self.answers.pop_lru()
+        let Contents { entries, bytes } = &mut *self.contents.lock();
+        *bytes += entry.bytes;
+        *bytes -= entries.put(key, Arc::new(entry)).map_or(0, |it| it.bytes);
+        while *bytes > self.max_bytes
+            && let Some((_, oldest)) = entries.pop_lru()
         {
-            self.bytes -= oldest.bytes;
+            *bytes -= oldest.bytes;
         }
     }
 }

@@ -19,10 +19,11 @@
 //! | `value`, `number`, `document` | values, exact arithmetic, and reading JSON |
 //! | [`index`] | the entries of secondary indexes, and which of them a plan needs |
 //! | [`wasm`], `user_code` | the sandbox for modules, and calls into it |
-//! | `cache` | the results of recent tasks |
+//! | `cache`, `columns` | the results and the decoded fields of recent tasks |
 //! | `profile` | rows and time for each executor |
 mod aggregate;
 mod cache;
+mod columns;
 mod document;
 mod error;
 mod expr;

@@ -1,7 +1,7 @@
 //! A compiled plan, which turns a batch of rows into a partial result.
 use crate::aggregate::Function;
 use crate::error::{Fault, QueryError, shortened};
-use crate::expr::{Column, Compiler, Expr, Fuel, Inputs, Patterns, Scope};
+use crate::expr::{Column, Compiler, Expr, Fuel, Input, Inputs, Patterns, Scope};
 use crate::partial::{Groups, Partial, new_states};
 use crate::plan::{Layout, Plan};
 use crate::profile::{Executor, Stopwatch};
@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) struct Program {
     pub(crate) layout: Layout,
-    inputs: Inputs,
+    pub(crate) inputs: Inputs,
     patterns: Patterns,
     /// A row is in the sample if the hash of its key is at most this value.
     max_hash: Option<u64>,
@@ -22,6 +22,15 @@ pub(crate) struct Program {
     columns: Vec<Expr>,
     /// The argument of each aggregate function.
     arguments: Vec<Expr>,
+}
+
+/// A batch that is ready for evaluation.
+pub(crate) struct Decoded<'a> {
+    /// The number of rows before sampling.
+    pub(crate) scanned_rows: usize,
+    pub(crate) rows: Vec<RowRef<'a>>,
+    /// One column for each of [`Program::inputs`].
+    pub(crate) inputs: Vec<Vec<Value>>,
 }
 
 impl Program {
@@ -61,27 +70,47 @@ impl Program {
     }
 
     pub(crate) fn needs_values(&self) -> bool {
-        self.inputs.needs_values()
-            || self.layout.functions.iter().flatten().any(|it| *it == Function::Checksum)
+        self.inputs.iter().any(|input| *input != Input::Key) || self.has_checksum()
     }
 
-    pub(crate) fn run(
+    /// Returns whether the program reads fields of every row, and no whole values.
+    pub(crate) fn reads_only_fields(&self) -> bool {
+        self.inputs.iter().all(|input| matches!(input, Input::Key | Input::Field(_)))
+            && self.needs_values()
+            && !self.has_checksum()
+            && self.max_hash.is_none()
+    }
+
+    fn has_checksum(&self) -> bool {
+        self.layout.functions.iter().flatten().any(|it| *it == Function::Checksum)
+    }
+
+    pub(crate) fn decode<'a>(
         &self,
-        batch: &[RowRef<'_>],
+        batch: &[RowRef<'a>],
         watch: &mut Stopwatch<'_>,
-    ) -> Result<Partial, Fault> {
-        // Only a single row can fail for lack of fuel, and that must not depend on earlier rows.
-        if batch.len() == 1 {
-            self.patterns.reset();
-        }
+    ) -> Decoded<'a> {
         let mut rows = batch.to_vec();
         if let Some(max_hash) = self.max_hash {
             rows.retain(|row| xxh3_64(row.user_key()) <= max_hash);
             watch.lap(Executor::Sample, rows.len());
         }
-        let (inputs, fuel) = (self.inputs.decode(&rows), Fuel::for_rows(batch.len()));
+        let inputs = self.inputs.decode(&rows);
         watch.lap(Executor::Decode, rows.len());
-        let mut scope = Scope::new(&inputs, rows.len(), &fuel);
+        Decoded { scanned_rows: batch.len(), rows, inputs }
+    }
+
+    pub(crate) fn run(
+        &self,
+        batch: &Decoded<'_>,
+        watch: &mut Stopwatch<'_>,
+    ) -> Result<Partial, Fault> {
+        // Only a single row can fail for lack of fuel, and that must not depend on earlier rows.
+        if batch.scanned_rows == 1 {
+            self.patterns.reset();
+        }
+        let (mut rows, fuel) = (batch.rows.clone(), Fuel::for_rows(batch.scanned_rows));
+        let mut scope = Scope::new(&batch.inputs, rows.len(), &fuel);
         if let Some(filter) = &self.filter {
             let matching = filter.filter(&scope)?;
             scope = scope.select(&matching);

@@ -2,22 +2,24 @@
 //! another task for the rest, so a long query holds no thread or snapshot for long.
 pub use crate::cache::DataVersion;
 
-use crate::cache::ResultCache;
+use crate::cache::{Cache, CacheKey, Entry};
+use crate::columns::PackedBatch;
 use crate::error::{Fault, QueryError};
 use crate::partial::TaskOutput;
 use crate::plan::Plan;
 use crate::profile::{Clock, Executor, Profile, Stopwatch};
-use crate::program::Program;
+use crate::program::{Decoded, Program};
 use crate::user_code::ModulesByName;
+use crate::value::Value;
 use crate::wasm::ModuleCache;
-use parking_lot::Mutex;
+use bytes::Bytes;
 use std::time::Duration;
 use troupe_storage::StorageError;
 use troupe_storage::engine::KvSnapshot;
 use troupe_storage::mvcc::batch::{BATCH_ROWS, Batch, RowRef};
 use troupe_types::command::{QueryPage, QueryTask};
 use troupe_types::txn::LockInfo;
-use troupe_types::{KeyRange, Moment, ReadReply, Timestamp, codec};
+use troupe_types::{Key, KeyRange, Moment, ReadReply, Timestamp, codec};
 
 /// A batch that fails or returns too much is retried in this many parts.
 const RETRY_PARTS: usize = 8;
@@ -27,16 +29,28 @@ const TIME_SLICE: Duration = Duration::from_millis(50);
 const MAX_SCANS: usize = 64;
 /// A result is cached only if it is this many times smaller than the rows that were read for it.
 const CACHE_RATIO: u64 = 2;
+pub(crate) const RESULT_CACHE_BYTES: usize = 16 << 20;
+const COLUMN_CACHE_BYTES: usize = 64 << 20;
 
 /// Executes the tasks of one Store.
-#[derive(Default)]
 pub struct Coprocessor {
     modules: ModuleCache,
-    results: Mutex<ResultCache>,
+    results: Cache<QueryPage>,
+    columns: Cache<PackedBatch>,
+}
+
+impl Default for Coprocessor {
+    fn default() -> Self {
+        Self {
+            modules: ModuleCache::default(),
+            results: Cache::new(RESULT_CACHE_BYTES),
+            columns: Cache::new(COLUMN_CACHE_BYTES),
+        }
+    }
 }
 
 impl Coprocessor {
-    /// Executes `task`, using the cache if the `version` of `snapshot` is known. Returns [`ReadReply::Query`],
+    /// Executes `task`, using the caches if the `version` of `snapshot` is known. Returns [`ReadReply::Query`],
     /// [`ReadReply::ModuleMissing`], or [`ReadReply::TooLong`] if the result for the first row does not fit.
     pub fn run(
         &self,
@@ -48,14 +62,25 @@ impl Coprocessor {
         let plan = codec::decode::<Plan>(&task.plan).map_err(|_| QueryError::malformed("the plan"));
         let is_cacheable = task.keys.is_none() && plan.as_ref().is_ok_and(|it| !it.skips_cache);
         let version = version.filter(|_| is_cacheable);
-        if let Some(page) = version.and_then(|it| self.results.lock().get(it, task)) {
-            return Ok(ReadReply::Query(Box::new(page)));
+        let key = version.map(|version| CacheKey {
+            version,
+            range: task.range.clone(),
+            plan: task.plan.clone(),
+        });
+        if let Some(cached) = key.as_ref().and_then(|key| self.results.get(key, task.view.ts))
+            && cached.value.memory_bytes <= task.max_bytes
+        {
+            return Ok(ReadReply::Query(Box::new(cached.value.clone())));
         }
         // A scan would evict the blocks that other requests need.
         let uncached = snapshot.uncached().filter(|_| task.keys.is_none());
         let mut runner = TaskRunner::new(task, clock);
         match plan.and_then(|plan| self.compile(&plan, task)) {
-            Ok(Some(program)) => runner.run(uncached.as_deref().unwrap_or(snapshot), &program)?,
+            Ok(Some(program)) => {
+                let uses_columns = program.reads_only_fields() && !task.calls_modules;
+                runner.columns = version.filter(|_| uses_columns).map(|it| (&self.columns, it));
+                runner.run(uncached.as_deref().unwrap_or(snapshot), &program)?;
+            }
             Ok(None) => return Ok(ReadReply::ModuleMissing),
             Err(error) => runner.output.failure = Some(error),
         }
@@ -64,15 +89,19 @@ impl Coprocessor {
         {
             return Ok(ReadReply::TooLong(bytes));
         }
-        let (page, until) = (runner.page(), runner.same_until);
+        let page = runner.page();
         let is_small = page.output.len() as u64 * CACHE_RATIO <= page.scanned_bytes;
-        if let Some(version) =
-            version.filter(|_| until > task.view.ts && is_small && !page.has_failed)
-        {
-            let cached = runner.into_cached_page();
-            self.results.lock().insert(version, task, cached, until);
+        if let Some(key) = key.filter(|_| is_small && !page.has_failed) {
+            self.results.insert(key, runner.into_cache_entry());
         }
         Ok(ReadReply::Query(Box::new(page)))
+    }
+
+    /// Applies [`crate::wasm::Module::serve_penalty`] to the modules of `task`.
+    pub fn serve_penalty(&self, task: &QueryTask) -> bool {
+        codec::decode::<Plan>(&task.plan).is_ok_and(|plan| {
+            plan.modules.values().filter_map(|it| self.modules.get(it)).any(|it| it.serve_penalty())
+        })
     }
 
     /// Returns `None` if a module is neither in the task nor in the cache.
@@ -90,6 +119,8 @@ impl Coprocessor {
 struct TaskRunner<'a> {
     task: &'a QueryTask,
     clock: Clock<'a>,
+    /// The column cache and the version of the snapshot, if this task can use them.
+    columns: Option<(&'a Cache<PackedBatch>, DataVersion)>,
     output: TaskOutput,
     /// The range after the rows that `output` covers.
     rest: Option<KeyRange>,
@@ -109,12 +140,13 @@ impl<'a> TaskRunner<'a> {
         Self {
             task,
             clock,
+            columns: None,
             output: TaskOutput::default(),
             rest: Some(task.range.clone()),
             lock: None,
             scanned_bytes: 0,
             skipped_rows: 0,
-            same_until: Timestamp::ZERO,
+            same_until: Timestamp::MAX,
             rejected_bytes: None,
             batch_rows: BATCH_ROWS,
         }
@@ -125,20 +157,72 @@ impl<'a> TaskRunner<'a> {
         let mut batch = Batch::new(snapshot, &self.task.view, !program.needs_values());
         for _ in 0..MAX_SCANS {
             let Some(range) = self.rest.clone() else { break };
-            self.fill(&mut batch, &range)?;
-            let rows = batch.rows();
-            if let Some(next) = rows.get(self.process(&rows, program, until)) {
-                self.rest = Some(KeyRange::new(next.key.to_vec(), range.end));
-                break;
+            let cache = self.columns.map(|(cache, version)| {
+                (cache, CacheKey { version, range: range.clone(), plan: Bytes::new() })
+            });
+            let cached = cache.as_ref().and_then(|(cache, key)| cache.get(key, self.task.view.ts));
+            if cached.as_ref().is_none_or(|it| !self.add_cached(it, program)) {
+                self.fill(&mut batch, &range)?;
+                let (rows, mut inputs) = (batch.rows(), Vec::new());
+                if let Some(next) = rows.get(self.process(&rows, program, until, &mut inputs)) {
+                    self.advance(Some(next.key.to_vec().into()));
+                    break;
+                }
+                if let Some((cache, key)) = cache {
+                    cache.insert(key, self.pack(&batch, program, &inputs, cached.as_deref()));
+                }
+                self.advance(batch.next.take());
+                self.lock = batch.lock.take();
             }
-            self.rest = batch.next.take().map(|next| KeyRange::new(next, range.end));
-            self.lock = batch.lock.take();
             if self.lock.is_some() || self.should_stop(program, until) {
                 break;
             }
         }
-        (self.skipped_rows, self.same_until) = (batch.skipped, batch.same_until);
         Ok(())
+    }
+
+    fn advance(&mut self, next: Option<Key>) {
+        self.rest = next.map(|next| KeyRange::new(next, self.task.range.end.clone()));
+    }
+
+    /// Adds a whole batch from the cache. Returns false if it lacks a field or has to be retried in parts.
+    fn add_cached(&mut self, cached: &Entry<PackedBatch>, program: &Program) -> bool {
+        let mut watch = Stopwatch::start(self.clock);
+        let (batch, rows) = (&cached.value, cached.value.rows());
+        if !rows.is_empty() {
+            let Some(inputs) = program.inputs.iter().map(|it| batch.column(it)).collect() else {
+                return false;
+            };
+            watch.lap(Executor::Decode, 0);
+            if self
+                .add_batch(&Decoded { scanned_rows: rows.len(), rows, inputs }, program, watch)
+                .is_err()
+            {
+                return false;
+            }
+        }
+        self.scanned_bytes += batch.scanned_bytes;
+        self.skipped_rows += batch.skipped_rows;
+        self.same_until = self.same_until.min(cached.valid.end);
+        self.advance(batch.next.clone());
+        true
+    }
+
+    fn pack(
+        &self,
+        batch: &Batch<'_>,
+        program: &Program,
+        inputs: &[Vec<Value>],
+        earlier: Option<&Entry<PackedBatch>>,
+    ) -> Entry<PackedBatch> {
+        let mut value = PackedBatch::new(&batch.rows(), batch.next.clone(), batch.skipped);
+        for (input, column) in program.inputs.iter().zip(inputs) {
+            value.add(input, column);
+        }
+        if let Some(earlier) = earlier {
+            value.inherit(&earlier.value);
+        }
+        Entry { bytes: value.bytes(), value, valid: self.task.view.ts..batch.same_until }
     }
 
     fn fill(&mut self, batch: &mut Batch<'_>, range: &KeyRange) -> Result<(), StorageError> {
@@ -148,21 +232,37 @@ impl<'a> TaskRunner<'a> {
             None => batch.scan(range)?,
         }
         self.output.profile.add(Executor::Scan, 0, (self.clock)().since(began));
+        self.skipped_rows += batch.skipped;
+        self.same_until = self.same_until.min(batch.same_until);
         Ok(())
     }
 
-    /// Adds a prefix of `rows` to the result, and returns its length.
+    /// Adds a prefix of `rows` to the result, and returns its length. Sets `inputs` if it decodes all rows at once.
     ///
     /// Retrying in ever smaller batches finds the exact row that fails or is too large. Whether a
     /// query fails thus depends on its rows alone, and not on how they are batched.
-    fn process(&mut self, rows: &[RowRef<'_>], program: &Program, until: Moment) -> usize {
+    fn process(
+        &mut self,
+        rows: &[RowRef<'_>],
+        program: &Program,
+        until: Moment,
+        inputs: &mut Vec<Vec<Value>>,
+    ) -> usize {
         let mut done = 0;
         while let Some(batch) = rows[done..].chunks(self.batch_rows).next() {
             if done > 0 && self.should_stop(program, until) {
                 break;
             }
-            match self.add_batch(batch, program) {
-                Ok(()) => done += batch.len(),
+            let mut watch = Stopwatch::start(self.clock);
+            let decoded = program.decode(batch, &mut watch);
+            match self.add_batch(&decoded, program, watch) {
+                Ok(()) => {
+                    done += batch.len();
+                    self.scanned_bytes += batch.iter().map(RowRef::bytes).sum::<u64>();
+                    if batch.len() == rows.len() {
+                        *inputs = decoded.inputs;
+                    }
+                }
                 Err(Rejected::Full(bytes)) if batch.len() == 1 || self.output.partial.len() > 0 => {
                     self.rejected_bytes = Some(bytes);
                     break;
@@ -177,8 +277,12 @@ impl<'a> TaskRunner<'a> {
         done
     }
 
-    fn add_batch(&mut self, batch: &[RowRef<'_>], program: &Program) -> Result<(), Rejected> {
-        let mut watch = Stopwatch::start(self.clock);
+    fn add_batch(
+        &mut self,
+        batch: &Decoded<'_>,
+        program: &Program,
+        mut watch: Stopwatch<'_>,
+    ) -> Result<(), Rejected> {
         let partial = program.run(batch, &mut watch).map_err(Rejected::Fault)?;
         if self.output.partial.bytes() + self.output.partial.growth(&partial) > self.task.max_bytes
         {
@@ -187,9 +291,7 @@ impl<'a> TaskRunner<'a> {
         let merged = self.output.partial.merge(partial, &program.layout);
         merged.expect("invariant: both results are from one program");
         self.output.profile.merge(watch.profile);
-        self.output.profile.add(Executor::Scan, batch.len() as u64, Duration::ZERO);
-        self.scanned_bytes +=
-            batch.iter().map(|row| (row.user_key().len() + row.value.len()) as u64).sum::<u64>();
+        self.output.profile.add(Executor::Scan, batch.scanned_rows as u64, Duration::ZERO);
         Ok(())
     }
 
@@ -213,9 +315,15 @@ impl<'a> TaskRunner<'a> {
         }
     }
 
-    fn into_cached_page(mut self) -> QueryPage {
+    fn into_cache_entry(mut self) -> Entry<QueryPage> {
         self.output.profile = Profile::default();
-        QueryPage { scanned_bytes: 0, skipped_rows: 0, is_cached: true, ..self.page() }
+        let value = QueryPage { scanned_bytes: 0, skipped_rows: 0, is_cached: true, ..self.page() };
+        let rest_bytes = value.rest.as_ref().map_or(0, |it| it.start.len() + it.end.len());
+        Entry {
+            bytes: value.output.len() + rest_bytes,
+            value,
+            valid: self.task.view.ts..self.same_until,
+        }
     }
 }
 

@@ -45,6 +45,7 @@ impl UserFunction {
         let mut sandbox = fuel.sandbox.borrow_mut();
         let output = sandbox
             .call(&self.module, &self.name, &input)
+            .inspect_err(|_| self.module.penalise())
             .map_err(|trap| Fault::Trap(trap, self.name.clone()))?;
         fuel.burn(output.len() as u64)?;
         serde_json::from_slice(output)

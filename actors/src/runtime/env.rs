@@ -76,7 +76,7 @@ pub enum Priority {
     Normal,
     /// About a tenth as much.
     Low,
-    /// Almost none, and any other thread interrupts it at once. For untrusted code.
+    /// Almost none, and any other thread interrupts it at once. For code that has misbehaved.
     Idle,
 }
 

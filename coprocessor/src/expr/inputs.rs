@@ -8,7 +8,7 @@ const BUCKETS: usize = 256;
 
 /// Where the values of a column come from.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Input {
+pub(crate) enum Input {
     Key,
     Value,
     Document,
@@ -35,8 +35,8 @@ impl Inputs {
         index
     }
 
-    pub(crate) fn needs_values(&self) -> bool {
-        self.all.iter().any(|input| *input != Input::Key)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Input> {
+        self.all.iter()
     }
 
     pub(crate) fn decode(&self, rows: &[RowRef<'_>]) -> Vec<Vec<Value>> {

@@ -15,7 +15,7 @@ mod pattern;
 
 pub(crate) use compile::{Compiler, constant, string};
 pub(crate) use eval::{Column, Fuel, Scope};
-pub(crate) use inputs::Inputs;
+pub(crate) use inputs::{Input, Inputs};
 pub(crate) use parse::{module_names, parse};
 pub(crate) use pattern::Patterns;
 

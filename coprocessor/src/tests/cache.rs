@@ -1,6 +1,8 @@
 //! A cached result must be the one that a scan would give.
 use super::*;
-use crate::cache::MAX_BYTES;
+use crate::Executor;
+use crate::partial::TaskOutput;
+use crate::task::RESULT_CACHE_BYTES;
 use troupe_storage::mvcc::Lock;
 use troupe_types::key::encode_ordered;
 use troupe_types::txn::LockKind;
@@ -79,12 +81,67 @@ fn a_result_is_not_kept_if_the_scan_passed_a_lock() {
     };
     table.write(Modify::Put(Cf::Lock, encode_ordered(&key(90)), lock.encode()));
     assert_eq!([5, 9, 9].map(|ms| hits(&table, 1, &sum_at(ms))), [false; 3]);
+    assert_eq!([5, 9].map(|ms| parsed_rows(&table, 1, ms, &select("json.a"))), [100, 90]);
 }
 
 #[test]
 fn the_least_recently_used_results_make_room() {
-    let range = KeyRange::new(key(0), txn_key(0, &vec![b'z'; MAX_BYTES / 20]));
+    let range = KeyRange::new(key(0), txn_key(0, &vec![b'z'; RESULT_CACHE_BYTES / 20]));
     let (table, large) = (table(), QueryTask { range, ..sum_at(5) });
     assert!((1..=20).all(|applied| !hits(&table, applied, &large)));
     assert_eq!([2, 1].map(|applied| hits(&table, applied, &large)), [true, false]);
+}
+
+/// Returns how many documents a task parses, and checks that it would return the same without caches.
+fn parsed_rows(table: &Table, applied: u64, ms: u64, plan: &Plan) -> u64 {
+    let task = QueryTask { view: sum_at(ms).view, ..task(plan) };
+    let [(actual, parsed), (expected, _)] =
+        [Some((RegionId(2), LogIndex(applied))), None].map(|version| {
+            let reply = table.store.run(&*table.engine.snapshot(), version, &task, &|| Moment(0));
+            let Ok(ReadReply::Query(mut page)) = reply else {
+                panic!("unexpected reply: {reply:?}")
+            };
+            let mut output: TaskOutput = codec::decode(&page.output).unwrap();
+            let parsed = output.profile.0.remove(&Executor::Decode).unwrap_or_default().rows;
+            page.output = codec::encode(&output).into();
+            (page, parsed)
+        });
+    assert_eq!(actual, expected);
+    parsed
+}
+
+fn documents() -> Table {
+    Table::of((0..1500).map(|n| format!(r#"{{"a":{n},"b":"x{n}"}}"#)))
+}
+
+#[test]
+fn other_plans_reuse_decoded_fields() {
+    let table = documents();
+    let filter = Some("json.a > 7".to_owned());
+    let checksum = vec![Aggregate { function: Function::Checksum, argument: None }];
+    for (plan, parsed) in [
+        (aggregate(Function::Sum, "json.a"), 1500),
+        (aggregate(Function::First, "json.a"), 0),
+        (aggregate(Function::Max, "json.b"), 1500),
+        (Plan { filter: filter.clone(), ..select("key + json.b") }, 0),
+        (Plan { filter: filter.clone(), ..select("value") }, 1500),
+        (Plan { filter, aggregates: checksum, ..Plan::default() }, 1500),
+        (Plan { skips_cache: true, ..select("json.a") }, 1500),
+        (Plan { sample: Some(1.0), ..select("json.a") }, 1500),
+        // The second batch is read again to find the row that overflows.
+        (select(&format!("json.a + {}", i64::MAX - 1033)), 10),
+    ] {
+        assert_eq!(parsed_rows(&table, 1, 5, &plan), parsed, "{plan:?}");
+    }
+    assert_eq!(parsed_rows(&table, 2, 5, &select("json.a")), 1500);
+}
+
+#[test]
+fn an_expiry_ends_its_batch_and_the_results_computed_from_it() {
+    let table = documents();
+    table.put(2000, r#"{"a":1}"#.into(), Timestamp(2), Some(UnixMillis(7)));
+    let runs = [(5, Function::Max), (6, Function::Sum), (7, Function::Sum), (4, Function::Avg)];
+    let parsed =
+        runs.map(|(ms, function)| parsed_rows(&table, 1, ms, &aggregate(function, "json.a")));
+    assert_eq!(parsed, [1501, 0, 476, 1501]);
 }

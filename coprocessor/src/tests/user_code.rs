@@ -69,3 +69,17 @@ fn a_store_asks_for_the_code_once() {
     table.query(&plan);
     assert!(matches!(without_code(), ReadReply::Query(page) if !page.has_failed));
 }
+
+#[test]
+fn a_module_that_traps_or_exhausts_a_batch_serves_a_penalty() {
+    let table = table(&["1"; 5]);
+    let task = task(&Plan {
+        modules: [("m".to_owned(), table.modules["m"].digest())].into(),
+        ..Plan::default()
+    });
+    let penalties = ["same", "bad_finish", "same", "slow"].map(|function| {
+        table.query(&select(&format!("wasm.m.{function}(json)")));
+        (0..200).filter(|_| table.store.serve_penalty(&task)).count()
+    });
+    assert_eq!(penalties, [0, 100, 0, 100]);
+}

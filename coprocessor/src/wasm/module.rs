@@ -5,6 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use troupe_types::Code;
 use wasmtime::ValType::{I32, I64};
 use wasmtime::{Config, Engine, ExternType, FuncType, Strategy, WasmFeatures, ensure};
@@ -17,6 +19,8 @@ const MAX_STACK_BYTES: usize = 256 << 10;
 const MAX_NAME_BYTES: usize = 64;
 /// The compiler's errors may quote the module.
 const MAX_ERROR_CHARS: usize = 300;
+/// The number of jobs that a module runs at the lowest priority after a trap.
+const PENALTY_JOBS: u32 = 100;
 
 /// Created on first use, so that a node without modules installs no signal handlers.
 static ENGINE: LazyLock<wasmtime::Result<Engine>> = LazyLock::new(|| {
@@ -64,6 +68,7 @@ pub struct Module {
     digest: Digest,
     code: Bytes,
     functions: Vec<String>,
+    penalty_jobs: AtomicU32,
     pub(super) compiled: wasmtime::Module,
 }
 
@@ -94,7 +99,13 @@ impl Module {
         let functions = functions_of(&compiled)?;
         // Copied, so that the cache does not keep a larger network buffer alive.
         let code = Bytes::copy_from_slice(code);
-        Ok(Self { digest: Digest::of(&code), code, functions, compiled })
+        Ok(Self {
+            digest: Digest::of(&code),
+            code,
+            functions,
+            penalty_jobs: AtomicU32::new(0),
+            compiled,
+        })
     }
 
     /// Returns the digest of [`Module::code`].
@@ -113,6 +124,15 @@ impl Module {
     #[must_use]
     pub fn functions(&self) -> &[String] {
         &self.functions
+    }
+
+    /// Returns whether the module has recently trapped or run out of fuel, and counts one job towards that penalty.
+    pub fn serve_penalty(&self) -> bool {
+        self.penalty_jobs.fetch_update(Relaxed, Relaxed, |jobs| jobs.checked_sub(1)).is_ok()
+    }
+
+    pub(crate) fn penalise(&self) {
+        self.penalty_jobs.store(PENALTY_JOBS, Relaxed);
     }
 
     pub(crate) fn has_function(&self, name: &str) -> bool {

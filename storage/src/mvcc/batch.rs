@@ -31,6 +31,12 @@ impl<'a> RowRef<'a> {
     pub fn user_key(&self) -> &'a [u8] {
         self.key.get(PREFIX_LEN..).unwrap_or_default()
     }
+
+    /// Returns the size of the user key and the value.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        (self.user_key().len() + self.value.len()) as u64
+    }
 }
 
 /// The first rows of a range at one timestamp. It can be filled repeatedly.
@@ -45,9 +51,9 @@ pub struct Batch<'a> {
     pub next: Option<Key>,
     /// The lock on `next` that ended the batch.
     pub lock: Option<Box<LockInfo>>,
-    /// The number of records so far that were not rows.
+    /// The number of records that were not rows.
     pub skipped: u64,
-    /// All batches so far would be the same for any view from this one's timestamp up to, but
+    /// The batch would be the same for any view from this one's timestamp up to, but
     /// excluding, this timestamp.
     pub same_until: Timestamp,
 }
@@ -119,6 +125,7 @@ impl<'a> Batch<'a> {
         self.data.clear();
         self.ends.clear();
         (self.next, self.lock) = (None, None);
+        (self.skipped, self.same_until) = (0, Timestamp::MAX);
     }
 
     fn is_full(&self) -> bool {

@@ -41,6 +41,7 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(180);
 #[serde(rename_all = "snake_case")]
 enum Contender {
     Query,
+    WarmQuery,
     CachedQuery,
     RustScan,
     PythonScan,
@@ -51,8 +52,9 @@ enum Contender {
 impl Contender {
     fn title(self) -> &'static str {
         match self {
-            Self::Query => "`/v1/query`",
-            Self::CachedQuery => "`/v1/query`, cached",
+            Self::Query => "`/v1/query`, no caches",
+            Self::WarmQuery => "`/v1/query`, new plan over cached columns",
+            Self::CachedQuery => "`/v1/query`, cached result",
             Self::RustScan => "`scan` in Rust",
             Self::PythonScan => "`scan` in Python",
             Self::Sqlite => "SQLite",
@@ -77,6 +79,8 @@ struct Run<'a> {
     api: Api,
     python: Python,
     expected: Totals,
+    /// The limit of the latest new plan.
+    limit: u32,
 }
 
 /// Runs the measurements on a fresh cluster and prints them.
@@ -105,10 +109,12 @@ async fn measure_all(args: &QueryArgs, servers: &Servers) -> Result<Results, Cli
     wait_until_quiet(servers).await?;
     steps.done("loading");
 
-    let mut contenders = vec![Contender::Query, Contender::CachedQuery, Contender::RustScan];
+    let mut contenders =
+        vec![Contender::Query, Contender::WarmQuery, Contender::CachedQuery, Contender::RustScan];
     contenders.extend(versions.keys());
     let mut results = Results { documents: args.documents, versions, ..Results::default() };
-    let mut run = Run { servers, api, python, expected: orders::expected(args.documents) };
+    let mut run =
+        Run { servers, api, python, expected: orders::expected(args.documents), limit: 100 };
     steps.say("warm-up");
     for &contender in &contenders {
         run.measure(contender).await?;
@@ -179,8 +185,15 @@ impl Run<'_> {
     /// Computes the aggregate once, and checks it.
     async fn ask(&mut self, contender: Contender) -> Result<Answer, CliError> {
         let answer = match contender {
-            Contender::Query => self.api.query(false).await,
-            Contender::CachedQuery => self.api.query(true).await,
+            Contender::Query => self.api.query(orders::plan(false)).await,
+            Contender::WarmQuery => {
+                // A different limit defeats the result cache, and does not change the answer.
+                self.limit += 1;
+                let mut plan = orders::plan(true);
+                plan["limit"] = self.limit.into();
+                self.api.query(plan).await
+            }
+            Contender::CachedQuery => self.api.query(orders::plan(true)).await,
             Contender::RustScan => self.api.scan().await,
             Contender::PythonScan | Contender::Sqlite | Contender::Duckdb => {
                 self.python.ask(contender).await

@@ -3,11 +3,15 @@ mod protocol;
 
 use crate::cluster::{Cluster, SECOND, in_cluster, plan};
 use crate::queries::{execute, json, lines};
+use std::sync::Arc;
+use troupe_actors::client::access::{Account, Caller, Credential, SharedAccess};
+use troupe_actors::client::kv_service::CallOptions;
 use troupe_coprocessor::{Aggregate, Executor, Function, IndexChoice, Order, Plan};
+use troupe_types::access::{Access, ClusterLevel, Digest, Limits, Role, Token, User};
 use troupe_types::key::txn_key;
 use troupe_types::pd::indexes::IndexState;
-use troupe_types::txn::session::{OneShot, TxnOp};
-use troupe_types::{Code, NodeId};
+use troupe_types::txn::session::{OneShot, SessionReply, SessionRequest, TxnOp};
+use troupe_types::{Code, NodeId, UnixMillis};
 
 impl Cluster {
     /// Builds an index on the keys that start with `q`, with one field for each letter of `name`.
@@ -126,4 +130,66 @@ fn a_query_gives_up_an_index_that_is_full_of_deleted_entries() {
                 .unwrap();
         assert_eq!((rows.unwrap().len(), query.stats().index), (1, None));
     });
+}
+
+#[test]
+fn an_interactive_commit_charges_the_user_who_began_it() {
+    in_cluster(plan(1), |cluster| async move {
+        cluster.build_index("n").await;
+        let put = |bytes| {
+            vec![TxnOp::Put {
+                key: txn_key(0, b"q"),
+                value: vec![b'1'; bytes].into(),
+                ttl_ms: None,
+            }]
+        };
+        cluster
+            .once(NodeId(1), OneShot { then: put(1 << 20), ..OneShot::default() }, 5 * SECOND)
+            .await
+            .unwrap();
+        let (account, service) = (slow_admin(), cluster.service(NodeId(1)));
+        let options = |node| CallOptions {
+            caller: Caller::User(account.clone()),
+            ..cluster.options(NodeId(node), 5 * SECOND)
+        };
+        let send = async |node, request| {
+            cluster.service(NodeId(node)).session(request, &options(node)).await
+        };
+        let overwrite = async || {
+            let begin = SessionRequest::Begin { settings: Default::default(), idle_ms: 30_000 };
+            let Ok(SessionReply::State(state)) = send(1, begin).await else {
+                panic!("the transaction did not begin")
+            };
+            send(1, SessionRequest::Ops { id: state.id, ops: put(1) }).await.unwrap();
+            send(2, SessionRequest::Commit { id: state.id, idempotency: None }).await
+        };
+
+        let others = service.memory().share();
+        others.hold(1 << 40);
+        assert!(overwrite().await.is_err(), "the previous document does not fit in memory");
+        drop(others);
+        assert!(account.pause(service.env().now()).is_zero());
+        overwrite().await.unwrap();
+        assert!(account.pause(service.env().now()) > SECOND);
+    });
+}
+
+/// Returns an administrator who may use 10,000 bytes per second.
+fn slow_admin() -> Arc<Account> {
+    let (mut access, shared, digest) =
+        (Access::default(), SharedAccess::default(), Digest(String::new()));
+    let limits = Limits { bytes_per_second: Some(10_000), ..Limits::default() };
+    access
+        .roles
+        .insert("admin".into(), Role { cluster: ClusterLevel::Admin, ..Role::default() }.into());
+    access.users.insert("ann".into(), User { id: 1, roles: ["admin".into()].into(), limits });
+    access.tokens.insert(
+        digest.clone(),
+        Token { user: "ann".into(), created_at: UnixMillis(0), expires_at: None },
+    );
+    shared.advance(access.into());
+    match shared.caller(&Credential::Token(digest), || UnixMillis(0)) {
+        Ok(Caller::User(account)) => account,
+        other => panic!("{other:?}"),
+    }
 }

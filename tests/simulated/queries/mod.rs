@@ -14,7 +14,7 @@ use std::ops::Range;
 use troupe_actors::client::kv_service::{
     CallOptions, KvService, Query, ScanCost, ServiceError, Staleness,
 };
-use troupe_coprocessor::{IndexChoice, Plan, Row, Value};
+use troupe_coprocessor::{Executor, IndexChoice, Plan, Profile, Row, Value};
 use troupe_tests::sim::node::Plan as ClusterPlan;
 use troupe_types::key::{txn_key, txn_range};
 use troupe_types::request::Consistency;
@@ -148,10 +148,13 @@ impl Run<'_> {
             0 | 1 => {}
             _ => keys = key(random.below(KEYS / 2))..key(KEYS / 2 + random.below(KEYS)),
         }
-        // The second run may find the first in a cache.
-        for _ in 0..=u8::from(random.one_in(4)) {
+        // The second run may find the result of the first in a cache, or with another plan, its columns.
+        for _ in 0..=u8::from(random.one_in(3)) {
             let outcome = self.execute_anywhere(&keys, &plan, random).await;
             self.compare(&query, &keys, outcome).await;
+            if random.one_in(2) {
+                plan.filter = Some(format!("{} ", plan.filter.as_deref().unwrap_or("true")));
+            }
         }
     }
 
@@ -174,6 +177,7 @@ impl Run<'_> {
         self.count(match &expected {
             Ok(_) if stats.index.is_some() => "results from an index",
             Ok(_) if stats.cached_tasks > 0 => "results from a cache",
+            Ok(_) if plan_skipped_parsing(&stats.profile) => "results from cached columns",
             Ok(rows) if rows.len() > 1 => "results with several rows",
             Ok(_) => "other results",
             Err(Failed) => "failures",
@@ -185,6 +189,12 @@ impl Run<'_> {
             query.plan()
         );
     }
+}
+
+fn plan_skipped_parsing(profile: &Profile) -> bool {
+    let parsed =
+        profile.0.get(&Executor::Decode).filter(|_| !profile.0.contains_key(&Executor::Sample));
+    parsed.is_some_and(|it| it.rows < profile.scanned_rows())
 }
 
 pub async fn execute(
@@ -254,5 +264,5 @@ fn random_queries_match_the_model() {
     }
     println!("{:?}", seen.borrow());
     seen.borrow_mut().remove("failures that an index avoided");
-    assert_eq!(seen.borrow().len(), 10, "something never happened");
+    assert_eq!(seen.borrow().len(), 11, "something never happened");
 }

@@ -1,5 +1,6 @@
 //! The actor that runs one interactive transaction.
 use super::core::{CommitEnd, Input, Output, SessionCore, SessionStats, Ticket};
+use super::payers::Payer;
 use super::{SessionCall, SessionsMessage, TxnMessage};
 use crate::client::kv_service::coordinator::{Cleanup, Committed, Finished, Transaction};
 use crate::client::kv_service::{CallOptions, KvService, ServiceError};
@@ -43,6 +44,7 @@ struct Pending {
 pub struct TxnActor {
     core: SessionCore,
     id: TxnId,
+    payer: Payer,
     service: KvService,
     sessions: Port<SessionsMessage>,
     /// `None` while a running task owns the transaction.
@@ -157,6 +159,7 @@ impl TxnActor {
         };
         let (service, id) = (self.service.clone(), self.id);
         let o = service.client.internal_options(pending.deadline, trace::current().tags);
+        let o = self.payer.charge(o);
         let idempotency = pending.idempotency.take();
         let (first, at_first) = oneshot::channel();
         let (last, at_last) = oneshot::channel();
@@ -310,6 +313,7 @@ impl ChildSpec for Spec {
         Ok(TxnActor {
             core,
             id: self.id,
+            payer: self.service.payers.register(self.id),
             service: self.service.clone(),
             sessions: self.sessions.clone(),
             txn: Some(txn),

@@ -16,16 +16,19 @@
 //! | [`core`] | pure: one transaction's queue, phases, idle timeout and heartbeats |
 //! | [`ended`] | pure: replies about finished transactions |
 //! | `messages.rs` | the messages of both actors |
+//! | `payers.rs` | whose limits each commit counts towards |
 //! | [`actor`] | the actor for one transaction |
 //! | [`sessions`] | all transactions of a node |
 pub mod actor;
 pub mod core;
 pub mod ended;
 mod messages;
+mod payers;
 pub mod sessions;
 
 pub use actor::TxnActor;
 pub use messages::{SessionCall, SessionsMessage, TxnMessage};
+pub(crate) use payers::Payers;
 pub use sessions::{SessionOptions, Sessions, SessionsParts, TxnSessions, start};
 
 #[cfg(test)]

@@ -72,8 +72,8 @@ impl Api {
     }
 
     /// Computes the aggregate in the cluster.
-    pub async fn query(&self, cache: bool) -> Result<Answer, CliError> {
-        let body = self.post("/v1/query", &orders::plan(cache)).await?;
+    pub async fn query(&self, plan: serde_json::Value) -> Result<Answer, CliError> {
+        let body = self.post("/v1/query", &plan).await?;
         let rows = parse::<Groups>(&body)?.rows.into_iter();
         let totals = rows.map(|(country, count, sum)| (country, (count, orders::cents(sum))));
         Ok(Answer { totals: totals.collect(), bytes: body.len() })

@@ -4,7 +4,7 @@ use crate::groups::{Spread, number};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The factors by which an uncached query should beat a scan.
+/// The factors by which a query should beat a scan.
 const TIME_GOAL: f64 = 20.0;
 const BYTES_GOAL: f64 = 100.0;
 
@@ -58,7 +58,7 @@ impl Results {
     fn summary(&self) -> String {
         let median = |of: fn(&Explanation) -> f64| spread(&self.explanations, of).median;
         format!(
-            "{} documents; medians and ranges of {} rounds. Without the cache, {} tasks in {} \
+            "{} documents; medians and ranges of {} rounds. Without caches, {} tasks in {} \
              Regions scanned {} bytes and sent {} to the query's node.",
             number(self.documents.into()),
             self.explanations.len(),
@@ -95,19 +95,23 @@ impl Results {
             let outcome = if ratio >= goal { "met" } else { "missed" };
             format!("{}× (goal of {goal}× {outcome})", number(ratio))
         };
-        let rows = [Contender::RustScan, Contender::PythonScan].map(|scan| {
+        let pairs = [Contender::Query, Contender::WarmQuery]
+            .into_iter()
+            .flat_map(|query| [(query, Contender::RustScan), (query, Contender::PythonScan)]);
+        let rows = pairs.map(|(query, scan)| {
             let ratio = |of: fn(&Cost) -> f64| {
                 let median = |contender| spread(&self.costs[&contender], of).median;
-                median(scan) / median(Contender::Query)
+                median(scan) / median(query)
             };
             [
+                query.title().to_owned(),
                 scan.title().to_owned(),
                 verdict(ratio(|it| it.seconds), TIME_GOAL),
                 format!("{}×", number(ratio(Cost::cpu_seconds))),
                 verdict(ratio(|it| it.bytes), BYTES_GOAL),
             ]
         });
-        table(["relative to the uncached query", "time", "CPU time", "bytes"], rows)
+        table(["query", "compared with", "time", "CPU time", "bytes"], rows)
     }
 
     fn executors(&self) -> String {

@@ -17,12 +17,13 @@ async fn sqlite_computes_the_expected_totals() {
 }
 
 #[test]
-fn the_goals_are_judged_by_the_uncached_query() {
+fn the_goals_are_judged_without_the_result_cache() {
     let round = |seconds, bytes| {
         vec![Cost { seconds, server_cpu_seconds: seconds, client_cpu_seconds: 1.0, bytes }]
     };
     let costs = [
         (Contender::Query, round(1.0, 10.0)),
+        (Contender::WarmQuery, round(0.1, 10.0)),
         (Contender::CachedQuery, round(0.001, 10.0)),
         (Contender::RustScan, round(5.0, 2000.0)),
         (Contender::PythonScan, round(25.0, 2000.0)),
@@ -31,6 +32,6 @@ fn the_goals_are_judged_by_the_uncached_query() {
         r#"[{"tasks":1,"regions":1,"bytes_scanned":1,"bytes_received":1,"executors":[]}]"#;
     let explanations = serde_json::from_str(explain).unwrap();
     let text = Results { costs: costs.into(), explanations, ..Results::default() }.markdown();
-    let row = "| `scan` in Rust | 5.00× (goal of 20× missed) | 3.00× | 200× (goal of 100× met) |";
+    let row = "no caches | `scan` in Rust | 5.00× (goal of 20× missed) | 3.00× | 200× (goal of 100× met) |";
     assert!(text.contains(row), "{text}");
 }

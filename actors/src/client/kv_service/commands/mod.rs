@@ -48,6 +48,7 @@ use super::region_client::RegionClient;
 use super::resolver::LockResolver;
 use super::session_gateway::SessionGateway;
 use crate::client::memory::MemoryLimit;
+use crate::client::txn_session::Payers;
 use crate::runtime::env::Env;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -68,6 +69,7 @@ pub struct KvService {
     pub(crate) coordinator: Arc<Coordinator>,
     leases: Arc<Leases>,
     gateway: Arc<SessionGateway>,
+    pub(crate) payers: Payers,
     /// Limits concurrent trace fetches.
     pub(super) trace_permits: Arc<Semaphore>,
 }
@@ -98,6 +100,7 @@ impl KvService {
             coordinator,
             leases,
             gateway,
+            payers: Payers::default(),
             trace_permits,
         }
     }

@@ -151,11 +151,15 @@ impl KvService {
     ) -> Result<SessionReply, ServiceError> {
         let options = &self.traced("session", options);
         self.authorize_session(&mut request, options).await?;
+        let is_begin = matches!(request, SessionRequest::Begin { .. });
         let reply = self
             .gateway
             .forward(request, options)
             .await
             .map_err(|error| options.caller.censor(error))?;
+        if is_begin && let SessionReply::State(state) = &reply {
+            self.payers.set(state.id, options);
+        }
         Ok(with_callers_ids(reply, &options.caller))
     }
 

@@ -136,6 +136,8 @@ pub(crate) struct Queries {
     merge_threads: Offload,
     /// The same for queries that call modules, which thus delay only each other.
     module_threads: Offload,
+    /// The same for modules that have recently trapped.
+    penalty_threads: Offload,
     /// Counts the queries in progress; each holds a clone.
     active: Arc<()>,
 }
@@ -155,7 +157,8 @@ impl Queries {
             catalog: catalog.clone(),
             modules: modules.clone(),
             merge_threads: Offload::new(Priority::Low, "merge", MERGE_THREADS),
-            module_threads: Offload::new(Priority::Idle, "merge-wasm", MERGE_THREADS),
+            module_threads: Offload::new(Priority::Low, "merge-wasm", MERGE_THREADS),
+            penalty_threads: Offload::new(Priority::Idle, "merge-penalty", MERGE_THREADS),
             active: Arc::default(),
         })
     }
@@ -299,7 +302,13 @@ impl Queries {
         options: &CallOptions,
         work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let threads = if modules.is_empty() { &self.merge_threads } else { &self.module_threads };
+        let threads = if modules.is_empty() {
+            &self.merge_threads
+        } else if modules.values().any(|it| it.serve_penalty()) {
+            &self.penalty_threads
+        } else {
+            &self.module_threads
+        };
         Ok(threads.run(&self.client.env, options.deadline, work).await??)
     }
 }

@@ -21,22 +21,47 @@ pub(crate) struct QueryPools {
     plain: Pool,
     /// Separate, so that slow modules delay only each other.
     with_modules: Pool,
+    /// For modules that have recently trapped. These threads starve on a busy node.
+    penalised: Pool,
 }
 
+#[derive(Clone)]
 struct Pool {
     coprocessor: Arc<Coprocessor>,
     worker: Arc<dyn Worker>,
     turns: Arc<Semaphore>,
 }
 
+impl Pool {
+    /// Runs `job` unless its caller has gone, or replies that the pool is full.
+    fn run(
+        &self,
+        reply: ReplyTo<RegionResult>,
+        job: impl FnOnce(&Coprocessor, ReplyTo<RegionResult>) + Send + 'static,
+    ) {
+        let Ok(turn) = self.turns.clone().try_acquire_owned() else {
+            return reply.send(Err(busy(BusyReason::ReadPool)));
+        };
+        let coprocessor = self.coprocessor.clone();
+        self.worker.run(Box::new(move || {
+            let _turn = turn;
+            if !reply.is_abandoned() {
+                job(&coprocessor, reply);
+            }
+        }));
+    }
+}
+
 impl QueryPools {
     pub(crate) fn new(env: &Env, store: StoreId, threads: usize) -> Self {
-        let pool = |priority, name| Pool {
-            coprocessor: Arc::default(),
+        let pool = |priority, name, coprocessor: &Arc<Coprocessor>| Pool {
+            coprocessor: coprocessor.clone(),
             worker: env.spawner.worker_at(priority, &format!("s{store}-{name}"), threads),
             turns: Arc::new(Semaphore::new(MAX_TASKS)),
         };
-        Self { plain: pool(Priority::Low, "query"), with_modules: pool(Priority::Idle, "wasm") }
+        let with_modules = pool(Priority::Low, "wasm", &Arc::default());
+        let penalised = pool(Priority::Idle, "penalty", &with_modules.coprocessor);
+        Self { plain: pool(Priority::Low, "query", &Arc::default()), with_modules, penalised }
     }
 }
 
@@ -50,20 +75,21 @@ impl StoreHandle {
     ) -> RegionResult {
         let pool =
             if task.calls_modules { &self.queries.with_modules } else { &self.queries.plain };
-        let turn =
-            pool.turns.clone().try_acquire_owned().map_err(|_| busy(BusyReason::ReadPool))?;
         let (reply, answer) = ReplyTo::channel();
-        let (coprocessor, clock) = (pool.coprocessor.clone(), self.env.clock.clone());
-        let run = move || {
+        let (penalised, clock) = (self.queries.penalised.clone(), self.env.clock.clone());
+        let run = move |coprocessor: &Coprocessor, task: &QueryTask| {
             let version = apply_state_in(&*snapshot, region)?.map(|state| (region, state.applied));
-            coprocessor.run(&*snapshot, version, &task, &|| clock.now())
+            coprocessor.run(&*snapshot, version, task, &|| clock.now())
         };
-        pool.worker.run(Box::new(move || {
-            let _turn = turn;
-            if !reply.is_abandoned() {
-                reply.send(finish(run()));
+        pool.run(reply, move |coprocessor, reply| {
+            if task.calls_modules && coprocessor.serve_penalty(&task) {
+                penalised.run(reply, move |coprocessor, reply| {
+                    reply.send(finish(run(coprocessor, &task)))
+                });
+            } else {
+                reply.send(finish(run(coprocessor, &task)));
             }
-        }));
+        });
         self.await_reply(answer, deadline, Outcome::NoEffect, region).await
     }
 }
