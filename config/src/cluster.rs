@@ -28,6 +28,7 @@ impl Scope {
             | ("pd", "operator-timeout" | "certificate-lifetime")
             | ("log", "level") => Self::Online,
             ("regions", name) if name != "check-interval" => Self::Online,
+            ("cluster", "tikv-api") => Self::Restart,
             // Leases are safe only if all nodes agree on these, which a rolling restart would break.
             ("raft", "tick" | "heartbeat-ticks" | "election-ticks" | "lease" | "support")
             | ("gc", "safe-point-trust")

@@ -40,6 +40,7 @@ pub use layers::{Explained, Layers, Loaded, Origin};
 pub use sections::{
     ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
     NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
+    TikvApi,
 };
 pub use table::{KeyInfo, Kind, SectionInfo};
 pub use units::ByteSize;

@@ -1,5 +1,5 @@
 //! The macro that declares a section, and the metadata it records for each key.
-use crate::sections::LogFormat;
+use crate::sections::{LogFormat, TikvApi};
 use crate::units::ByteSize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -73,6 +73,7 @@ kinds! {
     String => Text,
     Option<String> => Text,
     LogFormat => Text,
+    TikvApi => Text,
     u32 => Integer,
     u64 => Integer,
     usize => Integer,

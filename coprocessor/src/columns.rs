@@ -44,8 +44,16 @@ impl PackedBatch {
     /// Adds the other fields of `earlier`, which starts at the same key in the same data.
     pub(crate) fn inherit(&mut self, earlier: &Self) {
         // A batch ends after a number of versions, which garbage collection may have changed.
-        if earlier.next == self.next && self.bytes() + earlier.bytes() <= MAX_INHERITED_BYTES {
-            self.fields.extend(earlier.fields.clone());
+        if earlier.next != self.next {
+            return;
+        }
+        let mut bytes = self.bytes();
+        for (name, column) in &earlier.fields {
+            let grown = bytes + field_bytes(name, column);
+            if grown <= MAX_INHERITED_BYTES && !self.fields.contains_key(name) {
+                self.fields.insert(name.clone(), column.clone());
+                bytes = grown;
+            }
         }
     }
 
@@ -70,9 +78,12 @@ impl PackedBatch {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let fields =
-            self.fields.iter().map(|(name, it)| FIELD_OVERHEAD_BYTES + name.len() + it.len());
+        let fields = self.fields.iter().map(|(name, it)| field_bytes(name, it));
         let next = self.next.as_ref().map_or(0, Key::len);
         self.keys.len() + size_of_val(&*self.key_lengths) + next + fields.sum::<usize>()
     }
+}
+
+fn field_bytes(name: &str, column: &[u8]) -> usize {
+    FIELD_OVERHEAD_BYTES + name.len() + column.len()
 }

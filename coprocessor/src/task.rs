@@ -97,8 +97,10 @@ impl Coprocessor {
         Ok(ReadReply::Query(Box::new(page)))
     }
 
-    /// Applies [`crate::wasm::Module::serve_penalty`] to the modules of `task`.
+    /// Returns whether a module of `task` [serves a penalty](crate::wasm::Module::serve_penalty).
     pub fn serve_penalty(&self, task: &QueryTask) -> bool {
+        // A thread with the lowest priority must not hold the compiler's lock. `run` reports any error.
+        task.code.iter().for_each(|code| drop(self.modules.compile(code)));
         codec::decode::<Plan>(&task.plan).is_ok_and(|plan| {
             plan.modules.values().filter_map(|it| self.modules.get(it)).any(|it| it.serve_penalty())
         })
@@ -157,18 +159,22 @@ impl<'a> TaskRunner<'a> {
         let mut batch = Batch::new(snapshot, &self.task.view, !program.needs_values());
         for _ in 0..MAX_SCANS {
             let Some(range) = self.rest.clone() else { break };
-            let cache = self.columns.map(|(cache, version)| {
-                (cache, CacheKey { version, range: range.clone(), plan: Bytes::new() })
-            });
+            let cache =
+                self.columns.filter(|_| self.batch_rows == BATCH_ROWS).map(|(cache, version)| {
+                    (cache, CacheKey { version, range: range.clone(), plan: Bytes::new() })
+                });
             let cached = cache.as_ref().and_then(|(cache, key)| cache.get(key, self.task.view.ts));
-            if cached.as_ref().is_none_or(|it| !self.add_cached(it, program)) {
+            let is_added = cached.as_ref().is_some_and(|it| self.add_cached(it, program));
+            if !is_added {
                 self.fill(&mut batch, &range)?;
                 let (rows, mut inputs) = (batch.rows(), Vec::new());
                 if let Some(next) = rows.get(self.process(&rows, program, until, &mut inputs)) {
                     self.advance(Some(next.key.to_vec().into()));
                     break;
                 }
-                if let Some((cache, key)) = cache {
+                let is_reusable =
+                    self.batch_rows == BATCH_ROWS && batch.same_until > self.task.view.ts;
+                if let Some((cache, key)) = cache.filter(|_| is_reusable) {
                     cache.insert(key, self.pack(&batch, program, &inputs, cached.as_deref()));
                 }
                 self.advance(batch.next.take());
@@ -193,6 +199,7 @@ impl<'a> TaskRunner<'a> {
             let Some(inputs) = program.inputs.iter().map(|it| batch.column(it)).collect() else {
                 return false;
             };
+            // `explain` counts only the documents that were parsed.
             watch.lap(Executor::Decode, 0);
             if self
                 .add_batch(&Decoded { scanned_rows: rows.len(), rows, inputs }, program, watch)

@@ -14,7 +14,7 @@ use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::runtime::supervision::{
     ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
 };
-use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};
+use troupe_types::pd::{MAX_TIMESTAMP_BATCH, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::{Generation, Moment, SYSTEM_REGION, Timestamp};
 
 struct Shared {
@@ -122,7 +122,7 @@ impl PdHandle {
     /// Takes `count` timestamps without messaging the actor and returns the last. Returns `None` if
     /// this node has no lease or the window is exhausted.
     fn take_timestamps(&self, count: u32) -> Option<Timestamp> {
-        if !(1..=MAX_TIMESTAMPS).contains(&count) {
+        if !(1..=MAX_TIMESTAMP_BATCH).contains(&count) {
             return None;
         }
         let Shared { env, regions, oracle, .. } = &*self.shared;

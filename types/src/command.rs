@@ -1,6 +1,6 @@
 //! Raft entry payloads, read commands and their replies.
 //!
-//! Commands are protocol-independent: the JSON gateway and, later, TiKV's protocol build the same
+//! Commands are protocol-independent: the JSON gateway and TiKV's protocol build the same
 //! ones. Keys are stored keys (see [`crate::key`]). Applying a command is total and deterministic:
 //! every replica must compute the same reply, so the wall-clock time is part of the command.
 use crate::ids::{Timestamp, UnixMillis};

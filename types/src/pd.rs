@@ -267,9 +267,11 @@ pub enum RegionInstruction {
 /// A Store's id, identity and labels, as registered with PD.
 pub type StoreRegistration = (StoreId, u64, Vec<(String, String)>);
 
-/// Maximum number of timestamps per request. This is 1/256 of a millisecond's worth, so that a
+/// Maximum number of timestamps that a client gets without a delay. This is 1/256 of a millisecond's worth, so that a
 /// client cannot push the oracle ahead of the clock.
 pub const MAX_TIMESTAMPS: u32 = 1024;
+/// Maximum number of timestamps per request. TiKV's clients need a whole batch of consecutive ones.
+pub const MAX_TIMESTAMP_BATCH: u32 = 32 * MAX_TIMESTAMPS;
 /// Maximum number of Stores on one node.
 pub const MAX_STORES_PER_NODE: usize = 64;
 
@@ -324,7 +326,7 @@ pub enum PdRequest {
     Cluster,
     /// Returns [`PdReply::Timestamps`].
     Timestamps {
-        /// From 1 to [`MAX_TIMESTAMPS`].
+        /// From 1 to [`MAX_TIMESTAMP_BATCH`].
         count: u32,
     },
     /// Returns [`PdReply::Operator`].

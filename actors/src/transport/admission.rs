@@ -3,12 +3,14 @@
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
 //! send only small messages. Connections that have never carried a member's request are limited in
 //! number, and the oldest are closed first. With TLS, the headers must also fit the certificate.
+use super::clients::{Remote, StrangerLimits};
 use super::sender::Sender;
 use super::server::ServerParts;
 use super::service::NodeService;
-use super::tls::{Certificate, Stream};
+use super::tls::Stream;
 use super::wire::proto::node_server::NodeServer;
 use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
+use futures::FutureExt;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -21,7 +23,6 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::metadata::MetadataMap;
-use tonic::server::NamedService;
 use tonic::transport::server::Connected;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{StoreId, codec};
@@ -31,21 +32,20 @@ const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that have not yet carried a member's request.
 const MAX_UNVERIFIED: usize = 64;
 
+const NODE_PATHS: &str = "/troupe.node.v1.Node/";
 const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
 const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
 
-/// What is known about the other end of a connection.
-#[derive(Clone)]
-pub struct Remote {
-    address: Option<SocketAddr>,
-    certificate: Option<Arc<Certificate>>,
-}
-
 impl Connected for Stream {
-    type ConnectInfo = Remote;
+    type ConnectInfo = Arc<Remote>;
 
-    fn connect_info(&self) -> Remote {
-        Remote { address: self.socket().peer_addr().ok(), certificate: self.certificate().cloned() }
+    fn connect_info(&self) -> Arc<Remote> {
+        Arc::new(Remote {
+            address: self.socket().peer_addr().ok(),
+            certificate: self.certificate().cloned(),
+            is_admitted: self.is_admitted.clone(),
+            ..Remote::default()
+        })
     }
 }
 
@@ -72,8 +72,11 @@ impl UnverifiedConnections {
         Ok(())
     }
 
-    pub(super) fn remove(&self, address: SocketAddr) {
-        self.0.lock().retain(|(other, _)| *other != address);
+    pub(super) fn remove(&self, address: SocketAddr) -> Option<std::net::TcpStream> {
+        let mut list = self.0.lock();
+        // An older entry may be that of a closed connection from the same port.
+        let position = list.iter().rposition(|(other, _)| *other == address)?;
+        list.remove(position).map(|(_, socket)| socket)
     }
 }
 
@@ -81,19 +84,19 @@ impl UnverifiedConnections {
 #[derive(Clone)]
 pub(super) struct Admission {
     parts: Arc<ServerParts>,
-    unverified: Arc<UnverifiedConnections>,
+    limits: StrangerLimits,
     members: NodeServer<NodeService>,
     non_members: NodeServer<NodeService>,
 }
 
 impl Admission {
-    pub(super) fn new(service: NodeService, unverified: Arc<UnverifiedConnections>) -> Self {
+    pub(super) fn new(service: NodeService, limits: StrangerLimits) -> Self {
         let parts = service.parts.clone();
         let members = NodeServer::new(service.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
-        Self { parts, unverified, members, non_members }
+        Self { parts, limits, members, non_members }
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
@@ -130,10 +133,6 @@ fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> 
     codec::decode(&metadata.get_bin(SENDER_HEADER)?.to_bytes().ok()?).ok()
 }
 
-impl NamedService for Admission {
-    const NAME: &'static str = <NodeServer<NodeService> as NamedService>::NAME;
-}
-
 impl Service<http::Request<Body>> for Admission {
     type Response = http::Response<Body>;
     type Error = Infallible;
@@ -144,8 +143,18 @@ impl Service<http::Request<Body>> for Admission {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let remote = request.extensions_mut().remove::<Remote>();
+        let remote = request.extensions_mut().remove::<Arc<Remote>>();
         let remote = remote.expect("invariant: tonic adds it to every request");
+        // A web page can send HTTP/1 to a local port, so that must never reach the node service.
+        if request.version() != http::Version::HTTP_2
+            || !request.uri().path().starts_with(NODE_PATHS)
+        {
+            remote.limits.get_or_init(|| self.limits.clone());
+            return match &self.parts.clients {
+                Some(clients) => Box::pin(clients.call(request, remote).map(Ok)),
+                None => Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http()))),
+            };
+        }
         let sender = match self.authenticate(&request, &remote) {
             Ok(sender) => sender,
             Err(why) => {
@@ -163,7 +172,7 @@ impl Service<http::Request<Body>> for Admission {
             return self.non_members.call(request);
         }
         if let Some(address) = remote.address {
-            self.unverified.remove(address);
+            self.limits.1.remove(address);
         }
         if request.uri().path() == RAFT_PATH
             && let Some((node, stores)) = sender_of(&request)

@@ -14,6 +14,7 @@
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
 //! | [`server`], `admission`, `service`, `receive_snapshot` | the server side |
+//! | [`clients`] | hands other requests to the gateway for TiKV's clients |
 //! | [`tls`], `sender` | certificates, and whom a connection may speak for |
 //! | [`runtime`] | network threads, node identity |
 //! | [`wire`] | frames of `proto/node.proto` |
@@ -23,6 +24,7 @@
 //! Mismatches are dropped or rejected, and counted.
 mod admission;
 mod channels;
+pub mod clients;
 pub mod counters;
 pub mod grpc;
 pub mod link;

@@ -1,5 +1,6 @@
 //! The gRPC server of a node.
 use super::admission::{Admission, UnverifiedConnections};
+use super::clients::{ClientApi, StrangerLimits};
 use super::counters::NetCounters;
 use super::options::ServerOptions;
 use super::receive_snapshot::{MAX_WAITING, Slots};
@@ -9,17 +10,22 @@ use super::tls::{Port, Stream, Tls};
 use crate::client::access::{SharedAccess, Strangers};
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
 use crate::runtime::env::Env;
+use futures::StreamExt;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// The pause after a failure to accept, usually because the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
 /// How many handshakes per second one address may fail or leave unfinished.
 const STRANGERS_PER_SECOND: u64 = 20;
+
+/// How much a client may send on one TLS connection before the gateway has read it.
+const CLIENT_WINDOW_BYTES: u32 = 256 << 10;
 
 /// The server's request handlers and settings.
 pub struct ServerParts {
@@ -38,6 +44,7 @@ pub struct ServerParts {
     pub regions: Arc<dyn RegionService>,
     /// Serves PD requests while this node leads PD.
     pub pd: Arc<dyn LocalPd>,
+    pub clients: Option<Arc<dyn ClientApi>>,
     /// May be shared with the client side.
     pub counters: Arc<NetCounters>,
     pub options: ServerOptions,
@@ -66,6 +73,7 @@ pub struct ServerHandle {
     pub address: SocketAddr,
     phase: watch::Sender<Phase>,
     task: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
+    _client_runtime: Option<NetRuntime>,
 }
 
 impl ServerHandle {
@@ -121,25 +129,51 @@ pub fn serve(
     let service = NodeService { parts: Arc::new(parts), slots, phases };
     let transport = options.transport;
     let server = tonic::transport::Server::builder()
+        .accept_http1(true)
         .tcp_nodelay(true)
         .max_concurrent_streams(options.concurrent_streams)
         .http2_max_header_list_size(options.header_list_bytes)
         .initial_stream_window_size(transport.window_bytes)
         .initial_connection_window_size(connection_window(&options))
         .http2_keepalive_interval(Some(transport.keepalive))
-        .http2_keepalive_timeout(Some(transport.keepalive))
-        .add_service(Admission::new(service, unverified.clone()));
-    let incoming = incoming(listener, tls, (strangers, unverified));
-    let task = handle.spawn(server.serve_with_incoming_shutdown(incoming, draining));
-    Ok(ServerHandle { address, phase, task })
+        .http2_keepalive_timeout(Some(transport.keepalive));
+    let admission = Admission::new(service, (strangers.clone(), unverified.clone()));
+    // With TLS, clients are not trusted. They get small windows and a thread of their own, so that they cannot hold up Raft.
+    let client_runtime = tls.as_ref().map(|_| NetRuntime::start(1)).transpose()?;
+    let clients = client_runtime.as_ref().map(|runtime| {
+        let (sender, streams) = mpsc::unbounded_channel::<Stream>();
+        let streams = UnboundedReceiverStream::new(streams).map(std::io::Result::Ok).boxed();
+        let server = server
+            .clone()
+            .initial_stream_window_size(CLIENT_WINDOW_BYTES / 2)
+            .initial_connection_window_size(CLIENT_WINDOW_BYTES);
+        runtime.handle().spawn(server.serve_with_incoming_shutdown(
+            admission.clone(),
+            streams,
+            reached(phase.subscribe(), Phase::Draining),
+        ));
+        sender
+    });
+    let incoming = incoming(listener, tls, (strangers, unverified)).filter_map(move |stream| {
+        std::future::ready(match &clients {
+            Some(clients) if !stream.is_from_node() => {
+                let _ = clients.send(stream);
+                None
+            }
+            Some(_) | None => Some(std::io::Result::Ok(stream)),
+        })
+    });
+    let task =
+        handle.spawn(server.serve_with_incoming_shutdown(admission, incoming.boxed(), draining));
+    Ok(ServerHandle { address, phase, task, _client_runtime: client_runtime })
 }
 
 /// Yields connections as their handshakes complete. `unverified` limits the handshakes in progress.
 fn incoming(
     listener: tokio::net::TcpListener,
     tls: Option<Tls>,
-    (strangers, unverified): (Arc<Strangers>, Arc<UnverifiedConnections>),
-) -> impl futures::Stream<Item = std::io::Result<Stream>> {
+    (strangers, unverified): StrangerLimits,
+) -> impl futures::Stream<Item = Stream> {
     let open = move |socket: tokio::net::TcpStream, from: SocketAddr| {
         let is_added = (tls.is_none() || strangers.admit(from.ip()))
             && socket.set_nodelay(true).and_then(|()| unverified.add(&socket)).is_ok();
@@ -150,7 +184,7 @@ fn incoming(
             let stream = tls
                 .accept(socket, Port::Nodes)
                 .await
-                .inspect_err(|_| unverified.remove(from))
+                .inspect_err(|_| drop(unverified.remove(from)))
                 .ok()?;
             if stream.is_from_node() {
                 strangers.forgive(from.ip());
@@ -172,6 +206,6 @@ fn incoming(
                 },
             }
         };
-        Some((Ok(stream), state))
+        Some((stream, state))
     })
 }

@@ -215,6 +215,7 @@ impl Net {
             inbox: there.clone(),
             regions: there.clone(),
             pd: there.clone(),
+            clients: None,
             counters: counters_there.clone(),
             options,
         };

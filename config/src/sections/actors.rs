@@ -13,8 +13,8 @@ section! {
         /// Number of threads that run the actors of Regions. Each Store also gets this many apply
         /// threads and snapshot threads. 0 to 64; 0 means half the cores, and at least 1.
         threads: usize = 0,
-        /// Number of threads for traffic between nodes. 0 shares the main actor thread, which is
-        /// faster on one or two cores.
+        /// Number of threads for traffic between nodes, and as many again for TiKV's clients. 0 shares the
+        /// main actor thread, which is faster on one or two cores.
         network_threads: usize = 1,
         /// Number of recent inputs to keep per actor for crash reports. 0 keeps none.
         recorder_inputs: usize = 64,

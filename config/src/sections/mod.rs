@@ -13,7 +13,7 @@ mod storage;
 pub use actors::ActorsConfig;
 pub use gc::GcConfig;
 pub use limits::{HttpConfig, LimitsConfig};
-pub use node::{ClusterConfig, LogConfig, LogFormat, NodeConfig};
+pub use node::{ClusterConfig, LogConfig, LogFormat, NodeConfig, TikvApi};
 pub use pd::PdConfig;
 pub use raft::RaftConfig;
 pub use regions::RegionsConfig;

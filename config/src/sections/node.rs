@@ -71,6 +71,9 @@ section! {
         replicas: u32 = 3,
         /// Number of replicas of the Placement Driver's state. Otherwise like `replicas`.
         pd_replicas: u32 = 3,
+        /// The API version for TiKV's clients: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
+        /// only the raw or only the transactional keys. All nodes must agree.
+        tikv_api: TikvApi = TikvApi::V2,
     }
 }
 
@@ -84,6 +87,15 @@ section! {
         /// a terminal, `json` otherwise).
         format: LogFormat = LogFormat::Auto,
     }
+}
+
+/// How TiKV's clients see keys and Regions. It does not affect how they are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TikvApi {
+    V2,
+    V1Raw,
+    V1Txn,
 }
 
 /// The format of log lines.

@@ -146,7 +146,7 @@ fn event(
         at_ms: state.parts.env.clock.unix(),
         kind,
         user,
-        credential: describe(credential),
+        credential: credential.describe(),
         from: request.conn_data::<Arc<Connection>>().and_then(|connection| connection.client()),
         request: matched(request).map(pattern).unwrap_or_default(),
         detail: String::new(),
@@ -159,16 +159,4 @@ fn event(
 /// Hides what cannot be a name, such as a token that was pasted in its place.
 pub(crate) fn shown(name: &str) -> &str {
     if name.len() <= 64 { name } else { "…" }
-}
-
-/// Names a credential without revealing it.
-pub(crate) fn describe(credential: &Credential) -> String {
-    match credential {
-        Credential::NotRequired | Credential::Missing => "none".to_owned(),
-        Credential::Token(digest) => format!("token {}", digest.id()),
-        Credential::Certificate(it) if it.is_of_node => {
-            format!("node certificate {}", it.key.digest.id())
-        }
-        Credential::Certificate(it) => format!("certificate {}", it.key.digest.id()),
-    }
 }

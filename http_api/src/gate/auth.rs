@@ -9,39 +9,17 @@ use actix_web::http::header;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use troupe_actors::client::access::{Account, Caller, Credential, Exceeded};
-use troupe_actors::transport::tls::{Certificate, secrets};
 use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, to_millis};
 
-/// The start of every client's token. It lets scanners for secrets recognise one.
-pub(crate) const TOKEN_PREFIX: &str = "troupe_";
 /// A client over its limit waits this long for the refusal, so that retrying at once costs the node little.
 const HOLD: Duration = Duration::from_millis(250);
 /// Up to this much is added, so that requests that were refused together are not all retried together.
 const HOLD_JITTER_MS: u64 = 250;
 
-/// Returns what the client has presented. A token takes precedence over a certificate. Without TLS,
-/// a token is optional, and one that is not ours was meant for a proxy.
 pub(super) fn credential(request: &HttpRequest, state: &HttpState) -> Credential {
-    let has_tls = state.parts.tls.is_some();
-    let value = request
-        .headers()
-        .get(header::AUTHORIZATION)
-        .map(|it| String::from_utf8_lossy(it.as_bytes()));
-    let token = value.as_deref().and_then(|value| value.split_once(' '));
-    let token = token
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-        .map(|(_, token)| token.trim());
-    match token {
-        Some(token) if has_tls || token.starts_with(TOKEN_PREFIX) => {
-            Credential::Token(secrets::digest(token.as_bytes()))
-        }
-        _ if !has_tls => Credential::NotRequired,
-        _ => request
-            .conn_data::<Arc<Certificate>>()
-            .cloned()
-            .map_or(Credential::Missing, Credential::Certificate),
-    }
+    let authorization = request.headers().get(header::AUTHORIZATION).map(|it| it.as_bytes());
+    Credential::new(authorization, request.conn_data(), state.parts.tls.is_some())
 }
 
 pub(crate) fn caller(state: &HttpState, credential: &Credential) -> Result<Caller, Problem> {

@@ -5,7 +5,6 @@ use super::operation::{
 use super::{HandlerResult, json_offloaded, json_with, ok};
 use crate::error::Problem;
 use crate::gate::audit;
-use crate::gate::auth::TOKEN_PREFIX;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, read_duration};
 use crate::json::auth::{
@@ -19,6 +18,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::client::access::Caller;
+use troupe_actors::client::access::TOKEN_PREFIX;
 use troupe_actors::transport::tls::secrets;
 use troupe_types::access::{Access, AccessChange, Token, User};
 use troupe_types::pd::access::{AccessReply, AccessRequest};
@@ -219,7 +219,7 @@ async fn delete(
 }
 
 async fn whoami(call: Call) -> HandlerResult {
-    let credential = audit::describe(&call.context.credential);
+    let credential = call.context.credential.describe();
     let Caller::User(account) = call.caller() else {
         return ok(&WhoamiOut {
             user: None,

@@ -25,7 +25,7 @@ use crate::oracle::{TakeError, TsoOracle};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply};
+use troupe_types::pd::{MAX_TIMESTAMP_BATCH, PdError, PdReply};
 use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
 
 /// Maximum number of requests waiting for a window.
@@ -111,8 +111,8 @@ impl Tso {
 
     /// Queues a request for `count` timestamps that arrived through the mailbox.
     pub fn request(&mut self, id: RequestId, count: u32, turn: &mut Turn<'_>) {
-        if !(1..=MAX_TIMESTAMPS).contains(&count) {
-            let detail = format!("count must be between 1 and {MAX_TIMESTAMPS}");
+        if !(1..=MAX_TIMESTAMP_BATCH).contains(&count) {
+            let detail = format!("count must be between 1 and {MAX_TIMESTAMP_BATCH}");
             turn.reply(id, Err(PdError::Refused { code: Code::BadParameter, detail }));
         } else if self.waiters.len() >= MAX_WAITERS {
             let why = "too many requests are waiting for timestamps".to_owned();

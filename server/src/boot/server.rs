@@ -18,6 +18,7 @@ use troupe_actors::transport::{
     serve,
 };
 use troupe_config::Config;
+use troupe_grpc_api::{Gateway, GatewayParts};
 use troupe_http_api::{HttpParts, HttpServer};
 
 /// How long calls from other nodes may take to finish during shutdown.
@@ -27,7 +28,7 @@ const GRPC_GRACE: Duration = Duration::from_millis(100);
 pub struct Listeners {
     /// Serves the JSON API.
     pub http: TcpListener,
-    /// Serves other nodes.
+    /// Serves other nodes and TiKV's clients.
     pub grpc: TcpListener,
 }
 
@@ -37,6 +38,7 @@ pub struct Server {
     progress: Arc<health::Progress>,
     http: HttpServer,
     grpc: ServerHandle,
+    gateway: Arc<Gateway>,
     settings: ChildHandle,
 }
 
@@ -71,7 +73,8 @@ impl Server {
         }
         let node = Node::start(&parts)?;
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
-        let grpc = network.serve(&node, &config, listeners.grpc)?;
+        let gateway = network.start_gateway(&node, &config);
+        let grpc = network.serve(&node, &config, gateway.clone(), listeners.grpc)?;
         let tasks = AccessTasks {
             env: env.clone(),
             pd,
@@ -102,7 +105,7 @@ impl Server {
             profiler: crate::profile::take,
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
-        Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc })
+        Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc, gateway })
     }
 
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.
@@ -110,7 +113,12 @@ impl Server {
         self.progress.stopping.store(true, Ordering::Relaxed);
         self.settings.stop();
         let env = self.node.env.clone();
-        self.node.stop(timeout, self.http.stop(true), self.grpc.stop(&env, GRPC_GRACE)).await;
+        // Until its leaders have moved, TiKV's clients still need this node.
+        let grpc = async {
+            self.grpc.stop(&env, GRPC_GRACE).await;
+            self.gateway.stop().await;
+        };
+        self.node.stop(timeout, self.http.stop(true), grpc).await;
     }
 }
 
@@ -192,11 +200,25 @@ impl Network {
         })
     }
 
+    fn start_gateway(&self, node: &Node, config: &Arc<Config>) -> Arc<Gateway> {
+        let parts = GatewayParts {
+            service: node.service.clone(),
+            config: config.clone(),
+            access: self.access.clone(),
+            cluster: self.identity.cluster(),
+            node: self.identity.node(),
+            has_tls: self.tls.is_some(),
+        };
+        // With TLS, clients are not trusted with the actors' thread.
+        Gateway::start(parts, config.actors.network_threads.max(self.tls.is_some().into()))
+    }
+
     /// Routes traffic from other nodes to `node`.
     fn serve(
         self,
         node: &Node,
         config: &Config,
+        gateway: Arc<Gateway>,
         listener: TcpListener,
     ) -> Result<ServerHandle, BootError> {
         self.stores.fill(node.stores.clone());
@@ -209,6 +231,7 @@ impl Network {
             inbox: Arc::new(node.stores.clone()),
             regions: Arc::new(node.stores.clone()),
             pd: Arc::new(node.pd.clone()),
+            clients: Some(gateway),
             counters: self.counters,
             options: options::server(config),
         };

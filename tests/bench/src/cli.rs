@@ -116,13 +116,13 @@ pub struct RunArgs {
     /// Number of keys to read back after each repetition, to check that no acknowledged write was lost
     #[arg(long, default_value_t = 2000)]
     pub verify: u32,
-    /// Which server a client sends requests to
+    /// Which server a client sends requests to; troupe-grpc and troupe-batch always use the leader
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
     /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub threads: u32,
-    /// Maximum number of gRPC connections shared by the etcd clients
+    /// Maximum number of gRPC connections shared by the clients of etcd or troupe-grpc
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..))]
     pub grpc_connections: u32,
     /// Do not measure the load generator itself

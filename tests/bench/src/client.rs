@@ -6,11 +6,14 @@ use super::etcd::{self, KvClient, PutRequest, RangeRequest, TxnRequest};
 use super::http::HttpConnection;
 use super::options::Space;
 use super::routes::Routes;
+use super::tikv::Router;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use tonic::transport::Channel;
 use troupe_actors::transport::tls::ClientConfig;
@@ -19,12 +22,16 @@ const RAW: &[u8] = b"?raw";
 
 /// The protocol that a server speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum Protocol {
     /// Troupe's JSON API.
     Http,
     /// etcd's key-value service over gRPC.
     Grpc,
+    /// TiKV's raw API, with one gRPC call per request.
+    TikvUnary,
+    /// TiKV's raw API over `BatchCommands` streams.
+    TikvBatch,
 }
 
 /// Why an operation failed.
@@ -39,6 +46,8 @@ pub enum ClientError {
     Status { status: u16, body: String },
     #[error("gRPC: {0}")]
     Grpc(#[from] Box<tonic::Status>),
+    #[error("{0}")]
+    Tikv(String),
 }
 
 impl From<tonic::Status> for ClientError {
@@ -57,6 +66,8 @@ pub enum Client {
     },
     /// HTTP/2, on a connection shared with other clients.
     Grpc(KvClient<Channel>),
+    /// TiKV's protocol, on shared connections. Supports only the raw space.
+    Tikv { router: Rc<Router>, number: usize },
 }
 
 /// A server and its connection, which is reopened after a failure.
@@ -84,8 +95,11 @@ const fn base(space: Space) -> &'static [u8] {
 }
 
 /// Connections that several clients may share.
-#[derive(Debug, Default)]
-pub struct Channels(Vec<KvClient<Channel>>);
+#[derive(Default)]
+pub struct Channels {
+    etcd: Vec<KvClient<Channel>>,
+    tikv: Option<Rc<Router>>,
+}
 
 impl Channels {
     /// Opens `count` gRPC connections, spread over `addresses`; none for HTTP.
@@ -97,13 +111,20 @@ impl Channels {
         addresses: &[String],
         count: usize,
     ) -> Result<Self, ClientError> {
-        let mut channels = Vec::new();
-        if protocol == Protocol::Grpc {
-            for address in addresses.iter().cycle().take(count) {
-                channels.push(etcd::connect(address).await?);
+        let mut channels = Self::default();
+        match protocol {
+            Protocol::Http => {}
+            Protocol::Grpc => {
+                for address in addresses.iter().cycle().take(count) {
+                    channels.etcd.push(KvClient::new(etcd::channel(address).await?));
+                }
+            }
+            Protocol::TikvUnary | Protocol::TikvBatch => {
+                let router = Router::connect(protocol, &addresses[0], count).await?;
+                channels.tikv = Some(Rc::new(router));
             }
         }
-        Ok(Self(channels))
+        Ok(channels)
     }
 
     /// Creates client `number`. It is pinned to one server, or connected to all of them if there
@@ -117,7 +138,10 @@ impl Channels {
         (addresses, routes): (&[String], &Option<Arc<Routes>>),
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Client, ClientError> {
-        if let Some(channel) = self.0.get(number % self.0.len().max(1)) {
+        if let Some(router) = &self.tikv {
+            return Ok(Client::Tikv { router: Rc::clone(router), number });
+        }
+        if let Some(channel) = self.etcd.get(number % self.etcd.len().max(1)) {
             return Ok(Client::Grpc(channel.clone()));
         }
         let own = number % addresses.len();
@@ -146,6 +170,11 @@ impl Client {
                 client.put(request).await?;
                 Ok(())
             }
+            Self::Tikv { router, number } => {
+                let mut value = Vec::with_capacity(values.length());
+                values.append(write, random, &mut value);
+                router.put(*number, key.bytes, value.into()).await
+            }
             Self::Http { servers, routes } => {
                 let server = chosen(servers, routes, key);
                 let path: &[&[u8]] = &[base(key.space), b"keys/", key.bytes];
@@ -163,6 +192,7 @@ impl Client {
                 let answer = client.range(RangeRequest { key: key.bytes.clone() }).await?;
                 Ok(answer.into_inner().kvs.into_iter().next().map(|pair| pair.value))
             }
+            Self::Tikv { router, number } => router.get(*number, key.bytes).await,
             Self::Http { servers, routes } => {
                 let server = chosen(servers, routes, key);
                 let mut open = server.take().await?;
@@ -179,7 +209,7 @@ impl Client {
         }
     }
 
-    /// Writes several pairs to `space` in one request.
+    /// Writes several pairs to `space` in one request, or concurrently over TiKV's protocol.
     ///
     /// # Errors
     /// Fails unless the server acknowledges every pair.
@@ -194,6 +224,11 @@ impl Client {
                 let success = pairs.iter().map(put).collect();
                 client.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
                 Ok(())
+            }
+            Self::Tikv { router, number } => {
+                let puts =
+                    pairs.iter().map(|(key, value)| router.put(*number, key, value.clone().into()));
+                join_all(puts).await.into_iter().collect()
             }
             Self::Http { servers, .. } => {
                 let body = items(pairs);

@@ -24,13 +24,13 @@ const MOD: i32 = 2;
 /// HTTP/2 flow-control window in bytes; far more than a benchmark needs.
 const WINDOW: u32 = 4 << 20;
 
-/// Connects to `address`, such as `127.0.0.1:2379`.
-pub async fn connect(address: &str) -> Result<KvClient<Channel>, tonic::transport::Error> {
+/// Connects to `address`, such as `127.0.0.1:2379`. The TiKV client uses the same settings.
+pub async fn channel(address: &str) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW);
-    Ok(KvClient::new(endpoint.connect().await?))
+    endpoint.connect().await
 }
 
 /// Returns a transaction step that stores `value`.

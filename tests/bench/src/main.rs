@@ -4,7 +4,7 @@
 //! matrix ── targets/ ─ starts servers in a fresh directory and stops them
 //!    │ ──── fill ───── preloads all keys, verifies a sample afterwards
 //!    └ ──── measure ── warm-up, window, the servers' resource usage (process)
-//!              └ load/ ── threads, clients (client: http | etcd), open loop (schedule)
+//!              └ load/ ── threads, clients (client: http | etcd | tikv), open loop (schedule)
 //!                            └ recorder, books: latencies; possible final values of each key
 //! ```
 //!
@@ -53,6 +53,7 @@ mod schedule;
 mod split;
 mod table;
 mod targets;
+mod tikv;
 mod trace;
 
 use clap::Parser;
@@ -137,6 +138,16 @@ fn check(args: &RunArgs) -> Result<(), CliError> {
                       out with --targets troupe";
         return Err(CliError::NotFound(format!("`etcd` is not on the PATH: {advice}")));
     }
+    for &target in &args.targets {
+        let supported = args.workloads.iter().any(|workload| workload.is_for(target));
+        if !supported
+            && !args.workloads.is_empty()
+            && matches!(target, TargetName::TroupeGrpc | TargetName::TroupeBatch)
+        {
+            let name = target.as_str();
+            return Err(CliError::Usage(format!("{name} supports only --workloads put,get,mixed")));
+        }
+    }
     if args.clients.contains(&0) {
         return Err(CliError::Usage("--clients must be at least 1".to_owned()));
     }
@@ -162,7 +173,10 @@ fn warn(args: &RunArgs) {
 fn print(result: &RunResult, format: OutputFormat) -> Result<(), CliError> {
     let json = || serde_json::to_value(result).expect("invariant: a result serialises to JSON");
     match format {
-        OutputFormat::Table => write_stdout(table::table(result).as_bytes()),
+        OutputFormat::Table => {
+            write_stdout(table::table(result).as_bytes())?;
+            write_stdout(report::tikv_goals(&groups::groups(result)).as_bytes())
+        }
         OutputFormat::Json => write_line(&format!("{:#}", json())),
         OutputFormat::Ndjson => write_line(&json().to_string()),
     }

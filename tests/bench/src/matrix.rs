@@ -189,6 +189,8 @@ impl Run<'_> {
             }
             TargetName::Troupe
             | TargetName::TroupeTls
+            | TargetName::TroupeGrpc
+            | TargetName::TroupeBatch
             | TargetName::Running
             | TargetName::Etcd
             | TargetName::EchoHttp
@@ -203,6 +205,9 @@ impl Run<'_> {
     ) -> Result<LoadSetup, CliError> {
         let (mut addresses, mut routes) = (servers.addresses.clone(), None);
         match (self.args.route, servers.name) {
+            (_, TargetName::TroupeGrpc | TargetName::TroupeBatch) => {
+                addresses = routes::grpc_addresses(servers).await?;
+            }
             (Route::Any, _) | (_, TargetName::EchoHttp | TargetName::EchoGrpc) => {}
             (Route::Leader, TargetName::Etcd) => addresses = vec![routes::of_etcd(servers).await?],
             (Route::Leader, TargetName::Troupe | TargetName::TroupeTls | TargetName::Running) => {

@@ -13,6 +13,10 @@ pub enum TargetName {
     Troupe,
     /// The same with TLS on every connection, and a client certificate
     TroupeTls,
+    /// A fresh Troupe cluster, through TiKV's unary gRPC calls (put, get and mixed only)
+    TroupeGrpc,
+    /// The same through TiKV's BatchCommands streams
+    TroupeBatch,
     /// A fresh three-process etcd cluster
     Etcd,
     /// The existing cluster at --url
@@ -32,6 +36,8 @@ impl TargetName {
         match self {
             Self::Troupe => "troupe",
             Self::TroupeTls => "troupe-tls",
+            Self::TroupeGrpc => "troupe-grpc",
+            Self::TroupeBatch => "troupe-batch",
             Self::Etcd => "etcd",
             Self::Running => "running",
             Self::EchoHttp => "echo-http",
@@ -155,6 +161,7 @@ impl Workload {
     pub fn is_for(self, target: TargetName) -> bool {
         match target {
             TargetName::Troupe | TargetName::TroupeTls | TargetName::Running => true,
+            TargetName::TroupeGrpc | TargetName::TroupeBatch => self.space() == Space::Raw,
             TargetName::Etcd | TargetName::EchoHttp | TargetName::EchoGrpc => {
                 let whole = self.transfers().is_some_and(|kind| kind.pairing == Pairing::Any);
                 whole || self.space() == Space::Raw

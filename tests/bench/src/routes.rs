@@ -134,6 +134,7 @@ struct Cluster {
 struct Node {
     id: u64,
     http: String,
+    grpc: String,
 }
 
 /// Fetches the Regions of a Troupe cluster.
@@ -149,6 +150,13 @@ pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
         tokio::time::sleep(PAUSE).await;
     }
     Err(CliError::TimedOut("at least one Region still has no leader".to_owned()))
+}
+
+/// Waits until every Region has a leader, then returns the gRPC address of each node.
+pub async fn grpc_addresses(servers: &Servers) -> Result<Vec<String>, CliError> {
+    of_troupe(servers).await?;
+    let cluster: Cluster = get(servers, "/v1/cluster").await?;
+    Ok(cluster.nodes.into_iter().map(|node| node.grpc).collect())
 }
 
 async fn servers_by_store(servers: &Servers) -> Result<BTreeMap<u64, u16>, CliError> {

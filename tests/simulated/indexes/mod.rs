@@ -166,7 +166,8 @@ fn an_interactive_commit_charges_the_user_who_began_it() {
 
         let others = service.memory().share();
         others.hold(1 << 40);
-        assert!(overwrite().await.is_err(), "the previous document does not fit in memory");
+        let error = overwrite().await.unwrap_err();
+        assert!(matches!(error.code, Code::TxnRolledBack | Code::TxnOutcomeUnknown), "{error}");
         drop(others);
         assert!(account.pause(service.env().now()).is_zero());
         overwrite().await.unwrap();

@@ -87,8 +87,8 @@ impl Caller {
         keys.into_iter().try_for_each(|key| self.check(Need::Key(level, key)))
     }
 
-    /// Counts bytes that the cluster has read for the caller without sending them.
-    pub(crate) fn charge_bytes(&self, bytes: u64, now: Moment) {
+    /// Counts `bytes` towards the caller's limit.
+    pub fn charge_bytes(&self, bytes: u64, now: Moment) {
         if let Self::User(account) = self {
             account.charge_bytes(bytes, now);
         }

@@ -18,7 +18,7 @@ pub use strangers::Strangers;
 
 use super::kv_service::ServiceError;
 use crate::transport::REVOKED;
-use crate::transport::tls::Certificate;
+use crate::transport::tls::{Certificate, secrets};
 use arc_swap::ArcSwapOption;
 use quota::{MAX_PAUSES, Quota};
 use std::collections::BTreeMap;
@@ -26,6 +26,9 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use troupe_types::access::{Access, Author, Digest, Limits, User};
 use troupe_types::{Code, UnixMillis};
+
+/// The start of every client's token. It lets scanners for secrets recognise one.
+pub const TOKEN_PREFIX: &str = "troupe_";
 
 /// What a client has presented to prove who it is.
 #[derive(Clone, Debug)]
@@ -38,6 +41,41 @@ pub enum Credential {
 }
 
 impl Credential {
+    /// A token in the `authorization` header takes precedence over a certificate. Without TLS, a token
+    /// is optional, and one that is not ours was meant for a proxy.
+    #[must_use]
+    pub fn new(
+        authorization: Option<&[u8]>,
+        certificate: Option<&Arc<Certificate>>,
+        has_tls: bool,
+    ) -> Self {
+        let value = authorization.map(String::from_utf8_lossy);
+        let token = value.as_deref().and_then(|value| value.split_once(' '));
+        let token = token
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| token.trim());
+        match token {
+            Some(token) if has_tls || token.starts_with(TOKEN_PREFIX) => {
+                Self::Token(secrets::digest(token.as_bytes()))
+            }
+            _ if !has_tls => Self::NotRequired,
+            _ => certificate.cloned().map_or(Self::Missing, Self::Certificate),
+        }
+    }
+
+    /// Names the credential without revealing it.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::NotRequired | Self::Missing => "none".to_owned(),
+            Self::Token(digest) => format!("token {}", digest.id()),
+            Self::Certificate(it) if it.is_of_node => {
+                format!("node certificate {}", it.key.digest.id())
+            }
+            Self::Certificate(it) => format!("certificate {}", it.key.digest.id()),
+        }
+    }
+
     /// Returns what PD needs to check this client's permissions itself.
     #[must_use]
     pub fn author(&self) -> Author {

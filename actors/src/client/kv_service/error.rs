@@ -2,8 +2,8 @@
 use super::region_client::Causes;
 use troupe_coprocessor::QueryError;
 use troupe_storage::failure::redact;
-use troupe_types::txn::TxnError;
 use troupe_types::txn::session::SessionError;
+use troupe_types::txn::{LockInfo, TxnError};
 use troupe_types::{Class, Code, RegionId, Timestamp};
 
 /// The error of a failed request. If the class of `code` is [`Class::Unknown`], a write may have
@@ -40,7 +40,7 @@ impl From<QueryError> for ServiceError {
 
 impl ServiceError {
     /// Creates an error that originates on this node.
-    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
+    pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         Self {
             code,
@@ -51,6 +51,12 @@ impl ServiceError {
             txn: None,
             resolved: None,
         }
+    }
+
+    /// Returns the lock that blocked the request, if that is why it failed.
+    #[must_use]
+    pub fn lock(&self) -> Option<&LockInfo> {
+        if let TxnError::Locked(lock) = self.txn.as_deref()? { Some(lock) } else { None }
     }
 
     /// Creates an error that carries the history in `causes`.
@@ -95,7 +101,7 @@ impl ServiceError {
     }
 
     /// Creates the error for a reply that does not match its request.
-    pub(super) fn unexpected(what: &impl std::fmt::Debug) -> Self {
+    pub fn unexpected(what: &impl std::fmt::Debug) -> Self {
         let reply: String = redact(&format!("{what:?}")).chars().take(80).collect();
         Self::new(Code::Internal, format!("unexpected reply: {reply}"))
     }

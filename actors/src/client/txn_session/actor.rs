@@ -159,7 +159,7 @@ impl TxnActor {
         };
         let (service, id) = (self.service.clone(), self.id);
         let o = service.client.internal_options(pending.deadline, trace::current().tags);
-        let o = self.payer.charge(o);
+        let o = self.payer.with_limits(o);
         let idempotency = pending.idempotency.take();
         let (first, at_first) = oneshot::channel();
         let (last, at_last) = oneshot::channel();

@@ -32,7 +32,7 @@ pub(super) struct Payer {
 
 impl Payer {
     /// Returns `options` with the payer's limits.
-    pub(super) fn charge(&self, options: CallOptions) -> CallOptions {
+    pub(super) fn with_limits(&self, options: CallOptions) -> CallOptions {
         match self.all.0.lock().get(&self.id) {
             Some(Some(payer)) => CallOptions {
                 caller: payer.caller.clone(),

@@ -144,9 +144,12 @@ impl Files {
             );
             return Err(self.chain.error(problem));
         }
+        let mut from_nodes = incoming(&[&rustls::version::TLS13], required, key.clone());
+        // gRPC libraries insist on this.
+        from_nodes.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(NodeCredentials {
-            from_nodes: incoming(&[&rustls::version::TLS13], required, key.clone()),
-            from_clients: incoming(rustls::ALL_VERSIONS, optional, key.clone()),
+            from_nodes: from_nodes.into(),
+            from_clients: incoming(rustls::ALL_VERSIONS, optional, key.clone()).into(),
             outgoing: Arc::new(outgoing(roots.clone(), Some(key))),
             files: self,
             certificate,
@@ -196,7 +199,7 @@ fn incoming(
     versions: &[&'static SupportedProtocolVersion],
     verifier: Arc<dyn ClientCertVerifier>,
     key: Arc<CertifiedKey>,
-) -> Arc<ServerConfig> {
+) -> ServerConfig {
     let mut config = ServerConfig::builder_with_provider(CRYPTO.clone())
         .with_protocol_versions(versions)
         .expect("invariant: ring supports every version")
@@ -205,7 +208,7 @@ fn incoming(
     // A resumed session would skip the check for expiry.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Arc::new(config)
+    config
 }
 
 fn outgoing(roots: Arc<RootCertStore>, key: Option<Arc<CertifiedKey>>) -> ClientConfig {

@@ -46,7 +46,7 @@ use troupe_types::access::Digest;
 use troupe_types::pd::access::Authority;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How much the node port reads from a client or a removed node: enough to tell it why it is refused.
+/// How much the node port reads from an unknown client or a removed node: enough to tell it why it is refused.
 const MAX_INTRUDER_BYTES: usize = 16 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets requests go first, and still leaves handshakes a quarter of a busy core.
@@ -158,7 +158,8 @@ impl Tls {
         self.0.accepted.lock().retain(|(certificate, port)| {
             let Some(certificate) = certificate.upgrade() else { return false };
             // A node renews its certificate with the same key, so reconnecting would only lose requests.
-            let has_expired = matches!(port, Port::Clients) && certificate.valid_until < now;
+            let has_expired = (matches!(port, Port::Clients) || !certificate.is_of_node)
+                && certificate.valid_until < now;
             if has_expired || revoked.contains(&certificate.key.digest) {
                 certificate.withdraw();
             }

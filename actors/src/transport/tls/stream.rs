@@ -4,10 +4,16 @@ use rustls::ClientConfig;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep};
 use tokio_rustls::{TlsConnector, TlsStream};
+
+/// A client's first request may exceed the allowance. The gateway has this long to admit the client.
+const ADMISSION_GRACE: Duration = Duration::from_millis(250);
 
 /// A TCP connection, which may be encrypted.
 pub struct Stream {
@@ -15,6 +21,9 @@ pub struct Stream {
     certificate: Option<Arc<Certificate>>,
     /// Reads fail once this many more bytes have arrived.
     allowance: Option<usize>,
+    /// Lifts the allowance.
+    pub(crate) is_admitted: Arc<AtomicBool>,
+    grace: Option<Pin<Box<Sleep>>>,
 }
 
 enum Io {
@@ -27,7 +36,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 impl From<TcpStream> for Stream {
     fn from(socket: TcpStream) -> Self {
-        Self { io: Io::Plain(socket), certificate: None, allowance: None }
+        Self {
+            io: Io::Plain(socket),
+            certificate: None,
+            allowance: None,
+            is_admitted: Arc::default(),
+            grace: None,
+        }
     }
 }
 
@@ -36,7 +51,13 @@ impl Stream {
         stream: TlsStream<TcpStream>,
         certificate: Option<Arc<Certificate>>,
     ) -> Self {
-        Self { io: Io::Encrypted(Box::new(stream)), certificate, allowance: None }
+        Self {
+            io: Io::Encrypted(Box::new(stream)),
+            certificate,
+            allowance: None,
+            is_admitted: Arc::default(),
+            grace: None,
+        }
     }
 
     /// Ends the connection after about `bytes` of input.
@@ -91,6 +112,16 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let is_withdrawn = self.certificate.as_ref().is_some_and(|it| it.is_withdrawn());
+        if self.is_admitted.load(Ordering::Relaxed) {
+            self.allowance = None;
+        } else if self.allowance == Some(0) {
+            ready!(
+                self.grace
+                    .get_or_insert_with(|| Box::pin(sleep(ADMISSION_GRACE)))
+                    .as_mut()
+                    .poll(cx)
+            );
+        }
         if is_withdrawn || self.allowance == Some(0) {
             return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
         }

@@ -26,7 +26,10 @@ fn batches_do_not_overlap_and_share_a_millisecond() {
         before = last;
     }
     assert_eq!(pd.code(PdRequest::Timestamps { count: 0 }), "BAD_PARAMETER");
-    assert_eq!(pd.code(PdRequest::Timestamps { count: MAX_TIMESTAMPS + 1 }), "BAD_PARAMETER");
+    assert_eq!(
+        pd.code(PdRequest::Timestamps { count: troupe_types::pd::MAX_TIMESTAMP_BATCH + 1 }),
+        "BAD_PARAMETER"
+    );
 }
 
 /// Regression: one request could use up a millisecond, so 1,000 per second outran the clock.

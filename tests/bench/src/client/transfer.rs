@@ -1,4 +1,4 @@
-//! Transfers and balance reads over either protocol.
+//! Transfers and balance reads over Troupe's JSON API or etcd's protocol.
 //!
 //! Troupe runs a transfer in one request. etcd has no add operation, so it needs two: read both
 //! balances, then write both if neither has changed. On a conflict, the second request returns the
@@ -13,6 +13,7 @@ use std::fmt::Write;
 use tonic::transport::Channel;
 
 const PATH: &[u8] = b"/v1/txn";
+const RAW_ONLY: &str = "the TiKV client supports only raw workloads";
 
 #[derive(Deserialize)]
 struct Outcome {
@@ -43,6 +44,7 @@ impl Client {
         let keys = [accounts.keys().get(from), accounts.keys().get(to)];
         match self {
             Self::Grpc(client) => compare_and_put(client, keys, (amount, kind.conditional)).await,
+            Self::Tikv { .. } => Err(ClientError::Tikv(RAW_ONLY.to_owned())),
             Self::Http { servers, routes } => {
                 let key = Key { space: Space::Accounts, number: from, bytes: keys[0] };
                 let server = chosen(servers, routes, key);
@@ -66,6 +68,7 @@ impl Client {
                 let pairs = pairs(client.txn(request).await?.into_inner());
                 pairs.iter().map(|pair| pair.as_ref().map(balance).transpose()).collect()
             }
+            Self::Tikv { .. } => Err(ClientError::Tikv(RAW_ONLY.to_owned())),
             Self::Http { servers, .. } => {
                 let keys: Vec<_> = keys.iter().map(|key| String::from_utf8_lossy(key)).collect();
                 let body = serde_json::json!({ "keys": keys }).to_string();

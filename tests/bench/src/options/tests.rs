@@ -49,4 +49,7 @@ fn troupe_only_workloads_are_skipped_for_other_targets() {
     assert_eq!(all.map(|workload| is_for(TargetName::Troupe, workload)), [true; 4]);
     let etcd = all.map(|workload| is_for(TargetName::Etcd, workload));
     assert_eq!(etcd, [true, false, true, false]);
+    for target in [TargetName::TroupeGrpc, TargetName::TroupeBatch] {
+        assert_eq!(all.map(|workload| is_for(target, workload)), [true, false, false, false]);
+    }
 }

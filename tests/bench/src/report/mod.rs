@@ -9,6 +9,8 @@ mod bars;
 mod page;
 mod svg;
 
+pub use bars::tikv_goals;
+
 use super::groups::{Groups, Metric, Spread, groups};
 use super::result::RunResult;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
 //! Renders a result as a Markdown page.
-use super::bars::GOALS;
+use super::bars::{GOALS, TIKV_GOALS};
 use crate::groups::{Groups, Metric, Spread, number};
 use crate::options::{Route, TargetName};
 use crate::result::{Cell, RunResult};
@@ -80,12 +80,14 @@ pub(super) fn day(seconds: u64) -> String {
 }
 
 fn bars(page: &mut String, groups: &Groups<'_>) {
-    if !GOALS.iter().any(|goal| goal.concerns(groups)) {
+    let goals: Vec<_> =
+        GOALS.iter().chain(&TIKV_GOALS).filter(|goal| goal.concerns(groups)).collect();
+    if goals.is_empty() {
         return;
     }
     page.push_str("## Goals\n\n256 B values, closed loop, relative to etcd in the same run.\n\n");
     page.push_str("| metric | goal | Troupe | etcd | ratio | |\n|---|---|---|---|---|---|\n");
-    for goal in GOALS.iter().filter(|goal| goal.concerns(groups)) {
+    for goal in goals {
         let (what, wanted) = (goal.title(), goal.wanted());
         let _ = match goal.reached(groups) {
             None => writeln!(page, "| {what} | {wanted} | | | | not measured |"),
@@ -152,7 +154,7 @@ fn ceilings(page: &mut String, result: &RunResult) {
     );
     for repetition in &result.ceilings {
         let protocol = match repetition.target {
-            TargetName::EchoGrpc => "gRPC",
+            TargetName::EchoGrpc | TargetName::TroupeGrpc | TargetName::TroupeBatch => "gRPC",
             TargetName::EchoHttp
             | TargetName::Troupe
             | TargetName::TroupeTls

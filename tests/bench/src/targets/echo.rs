@@ -22,6 +22,9 @@ pub(super) async fn start(
     let spoken = match protocol {
         Protocol::Http => "http",
         Protocol::Grpc => "grpc",
+        Protocol::TikvUnary | Protocol::TikvBatch => {
+            return Err(CliError::Failed("no echo server speaks TiKV's protocol".to_owned()));
+        }
     };
     let mut child = Command::new(program)
         .args(["echo", "--protocol", spoken, "--value-bytes", &value_bytes.to_string()])

@@ -29,7 +29,7 @@ use troupe_server::api::http_client;
 pub struct Servers {
     pub name: TargetName,
     pub protocol: Protocol,
-    /// `host:port` of each server.
+    /// `host:port` of each server. For Troupe, this is always the HTTP port.
     pub addresses: Vec<String>,
     /// Empty if the process ids are unknown.
     pub pids: Vec<u32>,
@@ -73,8 +73,9 @@ impl Servers {
     /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let servers = match name {
-            TargetName::Troupe => {
-                Self::troupe((3, start.args.regions), &start.args.set, start.folder).await
+            TargetName::Troupe | TargetName::TroupeGrpc | TargetName::TroupeBatch => {
+                troupe::start(name, None, (3, start.args.regions), &start.args.set, start.folder)
+                    .await
             }
             TargetName::TroupeTls => {
                 // Recording stays on as without TLS, so that only the cost of TLS is compared.

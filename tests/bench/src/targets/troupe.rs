@@ -22,9 +22,14 @@ pub(super) async fn start(
         Cluster::start(binary.map_or_else(program, Ok)?, (nodes, regions), &options, folder)?;
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
+    let protocol = match name {
+        TargetName::TroupeGrpc => Protocol::TikvUnary,
+        TargetName::TroupeBatch => Protocol::TikvBatch,
+        _ => Protocol::Http,
+    };
     Ok(Servers {
         name,
-        protocol: Protocol::Http,
+        protocol,
         addresses,
         pids: cluster.pids(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
 //! | `txn` | timestamps, snapshot reads, queries, transactions |
+//! | `external` | for clients that route requests and coordinate transactions themselves |
 //! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
@@ -19,6 +20,7 @@
 //! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
 mod check;
+mod external;
 mod gc;
 mod indexes;
 mod leases;
@@ -33,6 +35,7 @@ mod stale;
 mod traces;
 mod txn;
 
+pub use external::{ExternalScan, Location};
 pub(crate) use gc::ROWS_PER_SCAN;
 pub use stale::Staleness;
 

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use troupe_types::key::key_just_below;
 use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
+use troupe_types::request::RegionTarget;
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId, StoreId};
 
 /// Number of routes fetched per request to PD: neighbouring Regions are likely to be needed next.
@@ -160,6 +161,24 @@ impl RegionClient {
         let routes =
             self.fetch_routes(PdRequest::RegionById { region: id }, deadline, causes).await?;
         Ok(routes.into_iter().find(|route| route.region.id == id).map(|route| route.region))
+    }
+
+    /// Returns the route of the Region that `target` names, and asks PD if the cached one is older.
+    pub(crate) async fn route_for(
+        &self,
+        target: RegionTarget,
+        deadline: Moment,
+    ) -> Result<Option<Arc<Route>>, ServiceError> {
+        let cached = || self.cache.read().by_id(target.region);
+        if let Some(route) = cached().filter(|it| it.region.epoch.version >= target.epoch.version) {
+            return Ok(Some(route));
+        }
+        let (request, mut causes) =
+            (PdRequest::RegionById { region: target.region }, Causes::default());
+        match self.fetch_routes(request, deadline, &mut causes).await {
+            Ok(_) => Ok(cached()),
+            Err(NoRoute) => Err(ServiceError::timed_out(&causes)),
+        }
     }
 
     async fn fetch_routes(

@@ -14,11 +14,20 @@ pub(crate) struct ReadContext {
     pub(super) waits: u32,
     /// The read has skipped a lock that may hide a commit.
     pub(crate) skipped_lock: bool,
+    /// After this many waits, the read fails with any lock that the client [can resolve](super::can_resolve).
+    pub(crate) max_waits: u32,
 }
 
 impl ReadContext {
     pub(crate) fn new(ts: Timestamp, max_bytes: u64) -> Self {
-        Self { view: ReadView::at(ts), keys_only: false, max_bytes, waits: 0, skipped_lock: false }
+        Self {
+            view: ReadView::at(ts),
+            keys_only: false,
+            max_bytes,
+            waits: 0,
+            skipped_lock: false,
+            max_waits: u32::MAX,
+        }
     }
 
     /// Returns the read timestamp.

@@ -2,11 +2,14 @@
 use super::LockResolver;
 use super::core::outcome::{ReaderAction, TxnOutcome, reader_action, resolve_command};
 use super::read_context::ReadContext;
+use crate::client::access::Caller;
 use crate::client::kv_service::region_client::{BACKGROUND_TIMEOUT, Causes, CommandOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::access::{Level, Need};
+use troupe_types::key::PREFIX_LEN;
 use troupe_types::txn::{LockInfo, LockKind, TxnCommand, TxnError, TxnReply, TxnResult};
 use troupe_types::{Code, Key, Timestamp, UnixMillis};
 
@@ -48,6 +51,9 @@ impl LockResolver {
             }
         }
         let Some(lock) = waits_for else { return Ok(()) };
+        if context.waits >= context.max_waits && can_resolve(&options.caller, lock) {
+            return Err(locked(lock));
+        }
         self.client.back_off(lock_backoff(context.waits), options.deadline).await;
         context.waits += 1;
         if self.client.now() >= options.deadline {
@@ -237,6 +243,15 @@ impl LockResolver {
             }
         });
     }
+}
+
+/// Returns whether a client may resolve `lock` itself. It can address only one keyspace, and
+/// transactions that a node coordinates also lock rows in another.
+pub(crate) fn can_resolve(caller: &Caller, lock: &LockInfo) -> bool {
+    [&lock.key, &lock.primary].into_iter().chain(&lock.secondaries).all(|key| {
+        key.get(..PREFIX_LEN) == lock.key.get(..PREFIX_LEN)
+            && caller.allows(Need::Key(Level::Write, key))
+    })
 }
 
 /// Returns an exponential backoff: 1, 2, 4 … 64 milliseconds.

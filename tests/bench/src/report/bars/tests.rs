@@ -35,6 +35,21 @@ fn each_goal_is_met_at_its_threshold() {
 }
 
 #[test]
+fn each_tikv_target_has_its_own_goal() {
+    let put = |target, ops| repetition(target, vec![cell(Workload::Put, 256, ops)]);
+    let run = result(vec![
+        put(TargetName::TroupeGrpc, 250.0),
+        put(TargetName::TroupeBatch, 400.0),
+        put(TargetName::Etcd, 100.0),
+    ]);
+    assert_eq!(
+        tikv_goals(&groups(&run)),
+        "troupe-grpc put, 256 clients, 256 B: 2.50 × etcd; goal at least 2.50 ×: met\n\
+         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 5.00 ×: not met\n"
+    );
+}
+
+#[test]
 fn unmeasured_goals_are_not_evaluated() {
     let only_troupe =
         result(vec![repetition(TargetName::Troupe, vec![cell(Workload::Put, 256, 9.0)])]);

@@ -1,0 +1,95 @@
+//! Commands for clients that route their own requests and coordinate their own transactions, as
+//! TiKV's do. ADR 23 explains the design.
+//!
+//! | file | subject |
+//! |---|---|
+//! | this one | checks a client's route |
+//! | `read` | reads that return a lock instead of waiting long for it |
+//! | `command` | the steps of a transaction |
+//! | `validate` | what a step must satisfy before a Store sees it |
+mod command;
+mod read;
+mod validate;
+
+pub use read::ExternalScan;
+
+use super::KvService;
+use crate::client::kv_service::region_client::{Causes, RequestOutcome};
+use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
+use troupe_types::request::{Consistency, RegionBody, RegionTarget};
+use troupe_types::{Code, Key, KeyRange, Peer, Region, SYSTEM_REGION};
+
+/// What has become of the route that a client has used.
+#[derive(Debug)]
+pub enum Location {
+    /// This node serves the Region, which has this range.
+    Here(KeyRange),
+    /// Another node leads it.
+    Elsewhere(Option<Peer>),
+    /// Its range has another version.
+    Changed(Box<Region>),
+    Unknown,
+}
+
+impl KvService {
+    /// Checks a client's route. The answer only guides the client: requests reach the current
+    /// leader even if this node's own route is out of date.
+    pub async fn locate(
+        &self,
+        target: RegionTarget,
+        options: &CallOptions,
+    ) -> Result<Location, ServiceError> {
+        let route = self.client.route_for(target, options.deadline).await?;
+        let Some(route) = route.filter(|it| it.region.id != SYSTEM_REGION) else {
+            return Ok(Location::Unknown);
+        };
+        let (region, local) = (&route.region, &self.client.local);
+        if region.epoch.version != target.epoch.version {
+            return Ok(Location::Changed(region.clone().into()));
+        }
+        if options.consistency == Consistency::Leader
+            && !route.leader.is_some_and(|it| local.has_store(it.store))
+        {
+            let leader = Box::pin(self.find_leader(&region.range.start, options)).await?;
+            if leader.region != region.id {
+                return Ok(Location::Unknown);
+            } else if !local.has_store(leader.store) {
+                return Ok(Location::Elsewhere(region.peer_on(leader.store)));
+            }
+        }
+        Ok(Location::Here(region.range.clone()))
+    }
+
+    /// Returns the leader for `key` once it has responded. This waits out an election, and starts
+    /// one in a sleeping Region whose leader has died.
+    pub async fn find_leader(
+        &self,
+        key: &Key,
+        options: &CallOptions,
+    ) -> Result<ServedBy, ServiceError> {
+        match self
+            .client
+            .send_to_leader(key, &RegionBody::ReadIndex, options, &mut Causes::default())
+            .await?
+        {
+            RequestOutcome::Reply(_, served_by) => Ok(served_by),
+            RequestOutcome::Moved => Err(moved()),
+        }
+    }
+
+    /// Counts `bytes` more towards a response that cannot be paged, of which `total` is the size so far.
+    pub fn grow_response(
+        &self,
+        total: &mut u64,
+        bytes: u64,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        *total += bytes;
+        self.client.check_read_limit(*total)?;
+        options.memory.grow(*total).map_err(|full| ServiceError::new(Code::ServerBusy, full))
+    }
+}
+
+fn moved() -> ServiceError {
+    ServiceError::new(Code::RegionNotFound, "the keys are not in a single Region")
+}

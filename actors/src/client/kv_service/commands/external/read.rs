@@ -1,0 +1,269 @@
+//! Reads at a client's timestamp. The node resolves or bypasses locks where it can, which saves the
+//! client's round trips. It returns a lock only if that still blocks the read after a short wait.
+use super::{KvService, moved};
+use crate::client::kv_service::region_client::{Causes, Read};
+use crate::client::kv_service::resolver::{LockFilter, ReadContext, can_resolve};
+use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
+use std::slice::from_ref;
+use troupe_types::access::{Level, Need};
+use troupe_types::command::SMALL_READ;
+use troupe_types::key::successor;
+use troupe_types::txn::{LockInfo, MvccHistory, ReadIsolation, ReadView, TxnValue};
+use troupe_types::{Code, Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp};
+
+/// Together about an eighth of a second.
+const MAX_WAITS: u32 = 7;
+const PAGE_ROWS: u32 = 1024;
+/// The number of values to fetch with a command that has no limit in bytes.
+pub(super) const FEW_VALUES: usize = 4;
+
+/// A scan that returns fewer than `limit` items only at the end of `range`.
+#[derive(Clone, Debug)]
+pub struct ExternalScan {
+    pub range: KeyRange,
+    pub limit: u32,
+    pub reverse: bool,
+    pub keys_only: bool,
+    /// Returns the first of every `step` rows; at least 1.
+    pub step: u32,
+}
+
+/// A part of a scan that is still to be done.
+enum Pending {
+    Range(KeyRange),
+    Lock(Box<LockInfo>),
+}
+
+/// Divides `range` at `lock`. The part that comes first in the scan is last.
+fn around(range: KeyRange, lock: LockInfo, reverse: bool) -> [Pending; 3] {
+    let below = Pending::Range(KeyRange::new(range.start, lock.key.clone()));
+    let above = Pending::Range(KeyRange::new(successor(&lock.key), range.end));
+    let lock = Pending::Lock(lock.into());
+    if reverse { [below, lock, above] } else { [above, lock, below] }
+}
+
+/// Returns the lock that caused `error`, if the client can deal with it.
+fn lock_for_client(error: ServiceError, options: &CallOptions) -> Result<LockInfo, ServiceError> {
+    match error.lock() {
+        Some(lock) if can_resolve(&options.caller, lock) => Ok(lock.clone()),
+        Some(_) => Err(ServiceError::new(error.code, error.detail)),
+        None => Err(options.caller.censor(error)),
+    }
+}
+
+fn value_bytes(value: &TxnValue) -> u64 {
+    match value {
+        TxnValue::Row(row) => row.footprint(),
+        TxnValue::Locked(lock) => lock.footprint(),
+    }
+}
+
+impl KvService {
+    fn external_context(&self, view: &ReadView, ts: Timestamp) -> ReadContext {
+        let mut context =
+            view.bypass.iter().copied().fold(self.reader.context(ts), ReadContext::bypassing);
+        context.max_waits = MAX_WAITS;
+        if view.isolation == ReadIsolation::ReadCommitted {
+            context.read_committed()
+        } else {
+            context
+        }
+    }
+
+    /// Returns one value for each of `keys`.
+    pub async fn external_get(
+        &self,
+        keys: &[Key],
+        view: &ReadView,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        options.caller.check_keys(Level::Read, keys)?;
+        let options = &self.traced("external_get", options);
+        let mut ts = view.ts;
+        loop {
+            let mut context = self.external_context(view, ts);
+            let values = match self.reader.read_rows(keys, &context, options).await {
+                Ok(rows) => rows.into_iter().map(TxnValue::Row).collect(),
+                Err(error) => {
+                    lock_for_client(error, options)?;
+                    context.max_waits = 0;
+                    Box::pin(self.get_each(keys, &context, options)).await?
+                }
+            };
+            let can_expire =
+                |it: &TxnValue| matches!(it, TxnValue::Row(Some(row)) if row.expires_at.is_some());
+            if ts != Timestamp::MAX || !values.iter().any(can_expire) {
+                return Ok(values);
+            }
+            // Only a real timestamp can tell whether a row has expired.
+            ts = self.timestamp(options).await?;
+        }
+    }
+
+    async fn get_each(
+        &self,
+        keys: &[Key],
+        context: &ReadContext,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        for key in keys {
+            let value = match self.reader.read_rows(from_ref(key), context, options).await {
+                Ok(mut rows) => TxnValue::Row(rows.pop().flatten()),
+                Err(error) => TxnValue::Locked(lock_for_client(error, options)?.into()),
+            };
+            self.grow_response(&mut bytes, value_bytes(&value), options)?;
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    /// Returns rows and locks in scan order.
+    ///
+    /// # Errors
+    /// `TOO_LARGE` instead of a short result, which clients would take for the end of the range.
+    pub async fn external_scan(
+        &self,
+        scan: ExternalScan,
+        view: &ReadView,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        let ExternalScan { range, limit, reverse, keys_only, step } = scan;
+        options.caller.check(Need::Range(Level::Read, &range))?;
+        let options = &self.traced("external_scan", options);
+        let (mut context, mut pending) =
+            (self.external_context(view, view.ts), vec![Pending::Range(range)]);
+        let (mut values, mut bytes, mut seen, mut max_bytes) = (Vec::new(), 0, 0_u64, SMALL_READ);
+        while values.len() < limit as usize {
+            let range = match pending.pop() {
+                None => break,
+                Some(Pending::Range(range)) => range,
+                Some(Pending::Lock(lock)) => {
+                    self.grow_response(&mut bytes, lock.footprint(), options)?;
+                    values.push(TxnValue::Locked(lock));
+                    continue;
+                }
+            };
+            let limit = (limit - values.len() as u32).saturating_mul(step).min(PAGE_ROWS);
+            let (page, causes) =
+                (ScanOptions { limit, max_bytes, reverse, keys_only }, &mut Causes::default());
+            let part =
+                match self.reader.scan_region(&range, page, &mut context, causes, options).await {
+                    Ok(part) => part,
+                    Err(error) => {
+                        pending.extend(around(range, lock_for_client(error, options)?, reverse));
+                        continue;
+                    }
+                };
+            if context.ts() == Timestamp::MAX
+                && part.rows.iter().any(|row| row.expires_at.is_some())
+            {
+                context = self.external_context(view, self.timestamp(options).await?);
+                pending.push(Pending::Range(range));
+                continue;
+            }
+            for row in part.rows {
+                if seen.is_multiple_of(step.into()) {
+                    self.grow_response(&mut bytes, row.footprint(), options)?;
+                    values.push(TxnValue::Row(Some(row)));
+                } else {
+                    options.caller.charge_bytes(row.footprint(), self.client.now());
+                }
+                seen += 1;
+            }
+            max_bytes = part.next_row_bytes.max(SMALL_READ);
+            if max_bytes > SMALL_READ {
+                self.client.reserve_memory(bytes, max_bytes, options).await?;
+            }
+            let Some(rest) = part.rest else { continue };
+            if let Some(lock) = part.lock
+                && let Err(error) =
+                    self.resolver.unblock_read(&[*lock], &mut context, options).await
+            {
+                pending.extend(around(rest, lock_for_client(error, options)?, reverse));
+            } else {
+                pending.push(Pending::Range(rest));
+            }
+        }
+        Ok(values)
+    }
+
+    /// Returns what a transaction has flushed, as [`ReadCommand::TxnBufferGet`] does.
+    pub async fn external_buffer_get(
+        &self,
+        keys: &[Key],
+        start_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        options.caller.check_keys(Level::Write, keys)?;
+        let (mut values, mut bytes, options) = (Vec::new(), 0, &options.at_leaders());
+        for keys in keys.chunks(FEW_VALUES) {
+            let command = ReadCommand::TxnBufferGet { keys: keys.to_vec(), start_ts };
+            let Read::Reply(ReadReply::TxnValues(more), _) =
+                self.client.read(&keys[0], &command, options, &mut Causes::default()).await?
+            else {
+                return Err(moved());
+            };
+            self.grow_response(&mut bytes, more.iter().map(value_bytes).sum(), options)?;
+            values.extend(more);
+        }
+        Ok(values)
+    }
+
+    /// Returns the first `limit` locks up to `max_ts` that the client can resolve. The garbage
+    /// collector resolves the others.
+    pub async fn external_locks(
+        &self,
+        range: KeyRange,
+        max_ts: Timestamp,
+        limit: usize,
+        options: &CallOptions,
+    ) -> Result<Vec<LockInfo>, ServiceError> {
+        options.caller.check(Need::Range(Level::Admin, &range))?;
+        let (mut locks, mut bytes, mut left) = (Vec::new(), 0, Some(range));
+        while let Some(range) = left.take().filter(|_| locks.len() < limit) {
+            let (more, rest) = self.resolvable_locks(range, max_ts, options).await?;
+            self.grow_response(&mut bytes, more.footprint(), options)?;
+            locks.extend(more);
+            left = rest;
+        }
+        locks.truncate(limit);
+        Ok(locks)
+    }
+
+    pub(super) async fn resolvable_locks(
+        &self,
+        range: KeyRange,
+        max_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
+        let filter = LockFilter { max_ts: Some(max_ts), except: None };
+        let (mut locks, rest) = self.resolver.list_locks(range, filter, PAGE_ROWS, options).await?;
+        locks.retain(|lock| can_resolve(&options.caller, lock));
+        Ok((locks, rest))
+    }
+
+    /// Returns the history of the first key that a transaction has touched. `range` must be within one Region.
+    pub async fn history_by_start(
+        &self,
+        range: KeyRange,
+        start_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Option<MvccHistory>, ServiceError> {
+        if !options.caller.is_admin() {
+            return Err(ServiceError::new(
+                Code::Forbidden,
+                "only an administrator may search a whole Region",
+            ));
+        }
+        let (start, command) = (range.start.clone(), ReadCommand::MvccByStart { range, start_ts });
+        match self
+            .client
+            .read(&start, &command, &options.at_leaders(), &mut Causes::default())
+            .await?
+        {
+            Read::Reply(ReadReply::Mvcc(history), _) => Ok(history.map(|it| *it)),
+            Read::Reply(..) | Read::Blocked(_) | Read::Moved => Err(moved()),
+        }
+    }
+}

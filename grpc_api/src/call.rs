@@ -1,0 +1,217 @@
+//! The sender of a gRPC request, and the calls that it makes. A stream carries many calls, and each
+//! is authenticated and counted on its own.
+use crate::connection::{Connection, rate_limited};
+use crate::gateway::Shared;
+use crate::view::View;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http;
+use troupe_actors::client::access::{Caller, Credential};
+use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
+use troupe_actors::client::memory::MemoryShare;
+use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind};
+use troupe_actors::transport::clients::Remote;
+use troupe_types::access::{ClusterLevel, Need};
+use troupe_types::request::Consistency;
+use troupe_types::{Code, TraceTags};
+
+pub(crate) struct Client {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) uri: http::Uri,
+    remote: Arc<Remote>,
+    credential: Credential,
+    timeout: Option<Duration>,
+}
+
+/// Parses a `grpc-timeout` header.
+fn parse_timeout(header: &http::HeaderValue) -> Option<Duration> {
+    let (count, unit) = header.to_str().ok()?.split_at_checked(header.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
+}
+
+impl Client {
+    pub(crate) fn admit(
+        shared: &Arc<Shared>,
+        request: &http::Request<Body>,
+        remote: Arc<Remote>,
+    ) -> Result<Rc<Self>, Status> {
+        let authorization =
+            request.headers().get(http::header::AUTHORIZATION).map(|it| it.as_bytes());
+        let client = Self {
+            shared: shared.clone(),
+            uri: request.uri().clone(),
+            credential: Credential::new(
+                authorization,
+                remote.certificate.as_ref(),
+                shared.parts.has_tls,
+            ),
+            timeout: request.headers().get("grpc-timeout").and_then(parse_timeout),
+            remote,
+        };
+        let admitted = client.caller().and_then(|caller| {
+            if client.remote.state.get().is_none() {
+                Connection::open(shared, &client.remote, &client.credential, &caller)?;
+                if !matches!(client.credential, Credential::NotRequired) {
+                    client.audit(AuditKind::SignIn, String::new());
+                }
+            }
+            Ok(())
+        });
+        admitted.inspect_err(|error| client.audit_refusal(error))?;
+        Ok(Rc::new(client))
+    }
+
+    fn caller(&self) -> Result<Caller, ServiceError> {
+        self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
+    }
+
+    pub(crate) fn check_admin(&self) -> Result<(), ServiceError> {
+        self.caller()?
+            .check(Need::Cluster(ClusterLevel::Admin))
+            .inspect_err(|error| self.audit_refusal(error))
+    }
+
+    /// Counts a message of `bytes` towards the user's rate, and returns an empty share for its memory.
+    pub(crate) fn charge(&self, bytes: usize) -> Arc<MemoryShare> {
+        let memory = self.shared.parts.service.memory().share();
+        if let Ok(Caller::User(account)) = self.caller() {
+            account.charge_bytes(bytes as u64, self.shared.env().now());
+            account.charge_memory(&memory);
+        }
+        memory
+    }
+
+    pub(crate) fn outgoing(&self, data: Vec<u8>) -> bytes::Bytes {
+        let (connection, memory) = (Connection::of(&self.remote), self.charge(data.len()));
+        connection.expect("invariant: the client has been admitted").track(data, memory)
+    }
+
+    /// Admits one call, which keeps the memory of the `message` that it has arrived in.
+    pub(crate) fn begin(
+        self: &Rc<Self>,
+        message: Option<Arc<MemoryShare>>,
+    ) -> Result<Call, ServiceError> {
+        let (parts, now) = (&self.shared.parts, self.shared.env().now());
+        let (caller, limits, memory) =
+            (self.caller()?, &parts.config.limits, parts.service.memory().request());
+        if let Caller::User(account) = &caller {
+            account
+                .admit(now)
+                .map_err(rate_limited)
+                .inspect_err(|error| self.audit_refusal(error))?;
+            account.charge_memory(&memory);
+        }
+        if parts.service.memory().requests() > limits.in_flight_requests as u64 {
+            return Err(ServiceError::new(
+                Code::ServerBusy,
+                "the node has too many requests in progress (limits.in-flight-requests)",
+            ));
+        }
+        // The reply should arrive before the client gives up.
+        let timeout = self
+            .timeout
+            .map_or(limits.deadline_default, |it| (it - it / 10).min(limits.deadline_max));
+        let options = CallOptions {
+            deadline: now.after(timeout),
+            consistency: Consistency::Leader,
+            tags: TraceTags::NONE,
+            memory,
+            caller,
+        };
+        Ok(Call { client: self.clone(), options, _message: message })
+    }
+
+    pub(crate) fn audit_refusal(&self, error: &ServiceError) {
+        if matches!(
+            error.code,
+            Code::Unauthenticated | Code::Forbidden | Code::PrefixForbidden | Code::RateLimited
+        ) {
+            self.audit(AuditKind::Refusal, error.to_string());
+        }
+    }
+
+    fn audit(&self, kind: AuditKind, detail: String) {
+        let env = self.shared.env();
+        let Some(log) = &env.observer.audit else { return };
+        log.record(AuditEvent {
+            at_ms: env.clock.unix(),
+            kind,
+            user: if let Ok(Caller::User(account)) = self.caller() {
+                Some(account.name.clone())
+            } else {
+                None
+            },
+            credential: self.credential.describe(),
+            from: self.remote.address.map(|it| it.ip()),
+            request: format!("gRPC {:.64}", self.uri.path()),
+            detail,
+            status: None,
+            request_id: String::new(),
+            skipped: 0,
+        });
+    }
+}
+
+pub(crate) struct Call {
+    pub(crate) client: Rc<Client>,
+    pub(crate) options: CallOptions,
+    _message: Option<Arc<MemoryShare>>,
+}
+
+impl Call {
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.client.shared
+    }
+
+    pub(crate) fn service(&self) -> &KvService {
+        &self.shared().parts.service
+    }
+
+    pub(crate) fn view(&self) -> View {
+        self.shared().view
+    }
+
+    pub(crate) fn time_left(&self) -> Duration {
+        self.options.deadline.since(self.shared().env().now())
+    }
+
+    /// Checks that the client may change the cluster, and records the attempt.
+    pub(crate) fn administer(&self) -> Result<(), ServiceError> {
+        self.client.check_admin().map(|()| self.client.audit(AuditKind::Admin, String::new()))
+    }
+
+    /// Clients that do not know the cluster's id send 0. They match the text of this error.
+    pub(crate) fn check_cluster(&self, id: u64) -> Result<(), String> {
+        let ours = self.shared().parts.cluster.get();
+        if id == 0 || id == ours {
+            Ok(())
+        } else {
+            Err(format!("mismatch cluster id, need {ours} but got {id}"))
+        }
+    }
+
+    /// Pauses before another attempt to wait for `what`, or fails if there is no time for one.
+    pub(crate) async fn pause(&self, what: &str) -> Result<(), ServiceError> {
+        const PAUSE: Duration = Duration::from_millis(20);
+        if self.time_left() <= PAUSE {
+            return Err(ServiceError::new(
+                Code::DeadlineExceeded,
+                format!("timed out waiting for {what}"),
+            ));
+        }
+        self.shared().env().spawner.sleep(PAUSE).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! The part of etcd's API that clients expect at PD's address. It is meant for a few megabytes of
+//! metadata, and is separate from all other keys.
+//!
+//! | file | subject |
+//! |---|---|
+//! | this one | the methods |
+//! | `state` | pure: keys, leases and the log of recent changes |
+//! | `draft`, `leases` | pure: what a request reads and would change |
+//! | `store` | keeps the state in transactional rows, and a copy on each node |
+//! | `watch` | streams of changes |
+mod draft;
+mod leases;
+mod state;
+mod store;
+mod watch;
+
+pub(crate) use draft::Draft;
+pub(crate) use store::{MetaStore, POLL_INTERVAL};
+pub(crate) use watch::Watcher;
+
+use crate::call::Call;
+use crate::exchange::Exchange;
+use crate::gateway::unimplemented;
+use crate::pd;
+use crate::proto::etcdserverpb::*;
+use tonic::Status;
+
+/// The release of etcd whose protocol this is.
+const VERSION: &str = "3.5.0";
+/// Every transactional Go client polls a key with this suffix.
+const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
+
+pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), Status> {
+    match method {
+        "Range" => exchange.unary(range).await,
+        "Put" => exchange.unary(as_admin(|draft, it| draft.put(it))).await,
+        "DeleteRange" => exchange.unary(as_admin(|draft, it| draft.delete(it))).await,
+        "Txn" => exchange.unary(as_admin(|draft, it| draft.txn(it))).await,
+        "Compact" => exchange.unary(as_admin(|draft, it| draft.compact(it))).await,
+        "LeaseGrant" => exchange.unary(as_admin(|draft, it| draft.grant(it))).await,
+        "LeaseRevoke" => exchange.unary(as_admin(|draft, it| draft.revoke(it))).await,
+        "LeaseKeepAlive" => exchange.each(as_admin(|draft, it| Ok(draft.renew(it)))).await,
+        "LeaseTimeToLive" => exchange.unary(as_admin(|draft, it| Ok(draft.time_to_live(it)))).await,
+        "LeaseLeases" => {
+            exchange.unary(as_admin(|draft, LeaseLeasesRequest {}| Ok(draft.leases()))).await
+        }
+        "Watch" => watch::serve(exchange).await,
+        "MemberList" => exchange.unary(members).await,
+        "Status" => exchange.unary(status).await,
+        _ => Err(unimplemented()),
+    }
+}
+
+fn as_admin<Q, R>(
+    work: fn(&mut Draft<'_>, &Q) -> Result<R, Status>,
+) -> impl AsyncFn(&Call, Q) -> Result<R, Status> {
+    async move |call, request| {
+        call.client.check_admin()?;
+        call.with_meta(|draft| work(draft, &request)).await
+    }
+}
+
+async fn range(call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
+    if !request.key.ends_with(SAFE_POINT_KEY) || !request.range_end.is_empty() {
+        call.client.check_admin()?;
+    }
+    call.with_meta(|draft| draft.range(&request)).await
+}
+
+async fn members(call: &Call, _: MemberListRequest) -> Result<MemberListResponse, Status> {
+    let members = pd::members(call).await?.into_iter().map(|it| Member {
+        id: it.member_id,
+        name: it.name,
+        peer_urls: it.peer_urls,
+        client_urls: it.client_urls,
+    });
+    Ok(MemberListResponse { header: Some(call.client.etcd_header(0)), members: members.collect() })
+}
+
+async fn status(call: &Call, _: StatusRequest) -> Result<StatusResponse, Status> {
+    let leader = pd::cluster(call).await?.pd_leader.get();
+    call.with_meta(|draft| {
+        Ok(StatusResponse {
+            header: draft.header(),
+            version: VERSION.to_owned(),
+            db_size: draft.state.key_bytes as i64,
+            leader,
+        })
+    })
+    .await
+}

@@ -1,0 +1,217 @@
+//! Moves each request to one of the gateway's threads, and passes it to its service.
+use crate::call::Client;
+use crate::etcd::MetaStore;
+use crate::exchange::{Exchange, Responder};
+use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
+use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
+use crate::view::View;
+use crate::{etcd, pd, proto, tikv};
+use actix_rt::Arbiter;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use troupe_actors::client::access::SharedAccess;
+use troupe_actors::client::kv_service::KvService;
+use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::clients::{ClientApi, Remote};
+use troupe_config::Config;
+use troupe_types::{ClusterId, NodeId};
+
+/// Maximum number of requests that wait for one thread.
+const QUEUE: usize = 4096;
+/// Maximum number of gRPC requests that are open, including streams.
+const MAX_EXCHANGES: usize = 16_384;
+/// A list of Regions can take megabytes, and shares its connection to PD with timestamps.
+const MAX_PD_LISTS: usize = 2;
+const MAX_REFLECTION_BYTES: usize = 4 << 10;
+
+/// What the gateway needs from its node.
+pub struct GatewayParts {
+    pub service: KvService,
+    pub config: Arc<Config>,
+    pub access: SharedAccess,
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub has_tls: bool,
+}
+
+/// What all requests share.
+pub(crate) struct Shared {
+    pub(crate) parts: GatewayParts,
+    pub(crate) view: View,
+    pub(crate) meta: MetaStore,
+    pub(crate) connections: Arc<Semaphore>,
+    pub(crate) pd_lists: Semaphore,
+    pub(crate) large_timestamp_batches: Mutex<()>,
+    exchanges: Semaphore,
+}
+
+impl Shared {
+    pub(crate) fn env(&self) -> &Env {
+        self.parts.service.env()
+    }
+}
+
+enum Job {
+    Serve(Box<http::Request<Body>>, Arc<Remote>, Responder),
+    Stop,
+}
+
+/// A running gateway.
+pub struct Gateway {
+    threads: Vec<mpsc::Sender<Job>>,
+    next: AtomicUsize,
+}
+
+impl Gateway {
+    /// Starts `threads` threads. With 0, the gateway runs on the caller's arbiter.
+    #[must_use]
+    pub fn start(parts: GatewayParts, threads: usize) -> Arc<Self> {
+        let shared = Arc::new(Shared {
+            view: View(parts.config.cluster.tikv_api),
+            meta: MetaStore::default(),
+            connections: Semaphore::new(parts.config.http.max_connections).into(),
+            pd_lists: Semaphore::new(MAX_PD_LISTS),
+            large_timestamp_batches: Mutex::default(),
+            exchanges: Semaphore::new(MAX_EXCHANGES),
+            parts,
+        });
+        let start = |_| {
+            let ((sender, jobs), shared) = (mpsc::channel(QUEUE), shared.clone());
+            if threads == 0 {
+                actix_rt::spawn(work(shared, jobs));
+            } else {
+                Arbiter::new().spawn(async {
+                    work(shared, jobs).await;
+                    Arbiter::current().stop();
+                });
+            }
+            sender
+        };
+        Arc::new(Self {
+            threads: (0..threads.max(1)).map(start).collect(),
+            next: AtomicUsize::new(0),
+        })
+    }
+
+    /// Ends all requests and streams. Their clients see a transport error.
+    pub async fn stop(&self) {
+        for thread in &self.threads {
+            let _ = thread.send(Job::Stop).await;
+            thread.closed().await;
+        }
+    }
+}
+
+impl ClientApi for Gateway {
+    fn call(
+        &self,
+        request: http::Request<Body>,
+        remote: Arc<Remote>,
+    ) -> BoxFuture<'static, http::Response<Body>> {
+        let (responder, response) = oneshot::channel();
+        let thread = self.next.fetch_add(1, Ordering::Relaxed) % self.threads.len();
+        let _ = self.threads[thread].try_send(Job::Serve(request.into(), remote, responder));
+        Box::pin(async { response.await.unwrap_or_else(|_| unavailable().into_http()) })
+    }
+}
+
+pub(crate) fn unavailable() -> Status {
+    Status::unavailable("the node is overloaded or stopping")
+}
+
+pub(crate) fn unimplemented() -> Status {
+    Status::unimplemented("Troupe does not serve this method; see docs/COMPATIBILITY.md")
+}
+
+async fn work(shared: Arc<Shared>, mut jobs: mpsc::Receiver<Job>) {
+    let mut running = JoinSet::new();
+    while let Some(Job::Serve(request, remote, responder)) = jobs.recv().await {
+        while running.try_join_next().is_some() {}
+        running.spawn_local(serve(shared.clone(), request, remote, responder));
+    }
+    running.shutdown().await;
+}
+
+async fn serve(
+    shared: Arc<Shared>,
+    request: Box<http::Request<Body>>,
+    remote: Arc<Remote>,
+    responder: Responder,
+) {
+    let Ok(_permit) = shared.exchanges.try_acquire() else { return };
+    let client = Client::admit(&shared, &request, remote);
+    let content_type = request.headers().get(http::header::CONTENT_TYPE);
+    let is_grpc = request.version() == http::Version::HTTP_2
+        && content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+    let response = match client {
+        _ if !is_grpc => Box::pin(pd::serve_http(client, *request)).await,
+        Err(status) => status.into_http(),
+        Ok(client) if client.uri.path().starts_with("/grpc.reflection.") => {
+            Box::pin(reflect(&client, *request)).await.unwrap_or_else(Status::into_http)
+        }
+        Ok(client) => {
+            let mut exchange = Exchange::new(client, request.into_body(), responder);
+            let result = route(&mut exchange).await;
+            return exchange.finish(result);
+        }
+    };
+    let _ = responder.send(response);
+}
+
+async fn route(exchange: &mut Exchange) -> Result<(), Status> {
+    let client = exchange.client.clone();
+    match client.uri.path().rsplit_once('/').unwrap_or_default() {
+        ("/tikvpb.Tikv", method) => tikv::serve(method, exchange).await,
+        ("/pdpb.PD" | "/keyspacepb.Keyspace", method) => pd::serve(method, exchange).await,
+        (service, method) if service.starts_with("/etcdserverpb.") => {
+            Box::pin(etcd::serve(method, exchange)).await
+        }
+        ("/grpc.health.v1.Health", "Check") => Box::pin(report_health(exchange, false)).await,
+        ("/grpc.health.v1.Health", "Watch") => Box::pin(report_health(exchange, true)).await,
+        _ => Err(unimplemented()),
+    }
+}
+
+/// No limit applies, because clients take a failed check for a dead node.
+async fn report_health(exchange: &mut Exchange, keeps_watching: bool) -> Result<(), Status> {
+    let HealthCheckRequest {} = exchange.request().await?.0;
+    exchange.send(&HealthCheckResponse { status: ServingStatus::Serving.into() }).await?;
+    if keeps_watching {
+        exchange.start_stream();
+        exchange.closed().await;
+    }
+    Ok(())
+}
+
+async fn reflect(
+    client: &Client,
+    request: http::Request<Body>,
+) -> Result<http::Response<Body>, Status> {
+    // These streams escape the memory limit.
+    client.check_admin()?;
+    let builder = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(proto::DESCRIPTORS);
+    let invalid = |error: tonic_reflection::server::Error| Status::internal(error.to_string());
+    let Ok(response) = if request.uri().path().contains(".v1alpha.") {
+        builder
+            .build_v1alpha()
+            .map_err(invalid)?
+            .max_decoding_message_size(MAX_REFLECTION_BYTES)
+            .call(request)
+            .await
+    } else {
+        builder
+            .build_v1()
+            .map_err(invalid)?
+            .max_decoding_message_size(MAX_REFLECTION_BYTES)
+            .call(request)
+            .await
+    };
+    Ok(response)
+}

@@ -1,0 +1,35 @@
+//! The gateway for TiKV's clients. Every node acts as a Store, as PD and as PD's etcd, all on its
+//! gRPC port. `docs/COMPATIBILITY.md` lists the calls.
+//!
+//! ```text
+//! gRPC port ─► gateway thread ─► exchange ─┬─► tikv ──┐
+//!                                          ├─► pd ────┼─► KvService
+//!                                          └─► etcd ──┘
+//! ```
+//! | module | subject |
+//! |---|---|
+//! | `gateway` | threads, and the choice of service |
+//! | `exchange`, `framing` | one gRPC request: its messages in both directions |
+//! | `connection`, `call` | who the client is, and its limits |
+//! | `view` | keys and Regions as clients see them |
+//! | `tikv`, `pd`, `etcd` | the services |
+mod call;
+mod connection;
+mod etcd;
+mod exchange;
+mod framing;
+mod gateway;
+mod pd;
+mod tikv;
+mod view;
+
+pub use gateway::{Gateway, GatewayParts};
+
+/// The messages of all services.
+#[allow(clippy::all, reason = "generated code")]
+pub mod proto {
+    include!(concat!(env!("OUT_DIR"), "/all.rs"));
+
+    /// An encoded `FileDescriptorSet`.
+    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+}

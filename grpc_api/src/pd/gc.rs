@@ -1,0 +1,266 @@
+//! Both generations of PD's calls for garbage collection.
+//!
+//! A client that drives collection is a barrier named `gc_worker`, which holds the cluster's own
+//! collector at the client's safe point. That collector still resolves all locks before it removes
+//! anything, because no client can see them all. The cluster has one safe point, so a call for a
+//! single keyspace can hold it back but never advances it.
+use super::refusal;
+use crate::call::Call;
+use crate::proto::pdpb::*;
+use bytes::Bytes;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::txn::gc::{self, GcBarrier};
+use troupe_types::{Code, Timestamp, UnixMillis};
+
+const DRIVER: &str = "gc_worker";
+/// The cluster's collector takes over again if a driver is silent for this long.
+const DRIVER_TTL_SECONDS: i64 = 24 * 3600;
+
+type Result<T> = std::result::Result<T, ServiceError>;
+
+/// A keyspace, or the whole cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Scope(u32);
+
+const CLUSTER: Scope = Scope(u32::MAX);
+
+impl From<Option<KeyspaceScope>> for Scope {
+    fn from(scope: Option<KeyspaceScope>) -> Self {
+        scope.map_or(CLUSTER, |it| Self(it.keyspace_id.unwrap_or_default()))
+    }
+}
+
+impl Scope {
+    fn service(self, name: &str) -> String {
+        if self == CLUSTER { name.to_owned() } else { format!("keyspace-{}/{name}", self.0) }
+    }
+
+    fn safe_point(self, state: &gc::GcState) -> u64 {
+        let service = self.service(DRIVER);
+        state
+            .barriers
+            .iter()
+            .find(|it| it.service == service)
+            .map_or(state.txn_safe_point, |it| it.ts)
+            .get()
+    }
+
+    /// Returns the barriers other than drivers, with the names that clients know.
+    fn barriers(self, call: &Call, state: &gc::GcState) -> Vec<GcBarrierInfo> {
+        let (prefix, now) = (self.service(""), call.service().cluster_time().get());
+        let info = |it: &GcBarrier| {
+            let name = it.service.strip_prefix(&prefix).filter(|name| *name != DRIVER)?;
+            let ttl_seconds = it
+                .expires_at
+                .map_or(i64::MAX, |end| end.get().saturating_sub(now).div_ceil(1000).cast_signed());
+            Some(GcBarrierInfo {
+                barrier_id: name.to_owned(),
+                barrier_ts: it.ts.get(),
+                ttl_seconds,
+            })
+        };
+        state.barriers.iter().filter_map(info).collect()
+    }
+}
+
+async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState> {
+    match call.pd(request).await? {
+        PdReply::Gc(state) => Ok(state),
+        other => Err(ServiceError::unexpected(&other)),
+    }
+}
+
+async fn put_barrier(
+    call: &Call,
+    service: String,
+    ts: u64,
+    ttl_seconds: i64,
+) -> Result<gc::GcState> {
+    let end = ttl_seconds
+        .max(0)
+        .checked_mul(1000)
+        .map(|ms| UnixMillis(call.service().cluster_time().get() + ms.cast_unsigned()));
+    ask(call, PdRequest::SetGcBarrier(GcBarrier { service, ts: Timestamp(ts), expires_at: end }))
+        .await
+}
+
+/// Moves the driver of `scope` towards `target`, but not past any barrier.
+async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse> {
+    call.administer()?;
+    let state = ask(call, PdRequest::GcState).await?;
+    let blocker = scope
+        .barriers(call, &state)
+        .into_iter()
+        .filter(|it| it.barrier_ts < target)
+        .min_by_key(|it| it.barrier_ts);
+    let old_safe_point = scope.safe_point(&state);
+    let new_safe_point = blocker.as_ref().map_or(target, |it| it.barrier_ts).max(old_safe_point);
+    put_barrier(call, scope.service(DRIVER), new_safe_point, DRIVER_TTL_SECONDS).await?;
+    if scope == CLUSTER {
+        ask(call, PdRequest::AdvanceTxnSafePoint { target: Timestamp(new_safe_point) }).await?;
+    }
+    Ok(AdvanceResponse {
+        header: None,
+        old_safe_point,
+        new_safe_point,
+        blocker_description: blocker.map(|it| it.barrier_id).unwrap_or_default(),
+    })
+}
+
+pub(super) async fn safe_point(
+    call: &Call,
+    request: SafePointRequest,
+) -> Result<SafePointResponse> {
+    let scope = request.keyspace_id.map_or(CLUSTER, Scope);
+    Ok(SafePointResponse {
+        header: None,
+        safe_point: scope.safe_point(&ask(call, PdRequest::GcState).await?),
+    })
+}
+
+pub(super) async fn update(
+    call: &Call,
+    request: UpdateGcSafePointRequest,
+) -> Result<SafePointResponse> {
+    Ok(SafePointResponse {
+        header: None,
+        safe_point: drive(call, CLUSTER, request.safe_point).await?.new_safe_point,
+    })
+}
+
+pub(super) async fn update_keyspace(
+    call: &Call,
+    request: UpdateGcSafePointV2Request,
+) -> Result<SafePointResponse> {
+    Ok(SafePointResponse {
+        header: None,
+        safe_point: drive(call, Scope(request.keyspace_id), request.safe_point)
+            .await?
+            .new_safe_point,
+    })
+}
+
+pub(super) async fn update_service(
+    call: &Call,
+    request: UpdateServiceGcSafePointRequest,
+) -> Result<UpdateServiceSafePointV2Response> {
+    let UpdateServiceGcSafePointRequest { header, service_id, ttl, safe_point } = request;
+    update_keyspace_service(
+        call,
+        UpdateServiceSafePointV2Request {
+            header,
+            keyspace_id: CLUSTER.0,
+            service_id,
+            safe_point,
+            ttl,
+        },
+    )
+    .await
+}
+
+/// Returns the lowest safe point of all services. A service that comes too late sees that it is above its own.
+pub(super) async fn update_keyspace_service(
+    call: &Call,
+    request: UpdateServiceSafePointV2Request,
+) -> Result<UpdateServiceSafePointV2Response> {
+    call.administer()?;
+    let (scope, name) = (Scope(request.keyspace_id), String::from_utf8_lossy(&request.service_id));
+    if request.ttl <= 0 {
+        ask(call, PdRequest::RemoveGcBarrier { service: scope.service(&name) }).await?;
+    } else if name == DRIVER {
+        drive(call, scope, request.safe_point).await?;
+    } else if let Err(error) =
+        put_barrier(call, scope.service(&name), request.safe_point, request.ttl).await
+        && error.code != Code::SnapshotGone
+    {
+        return Err(error);
+    }
+    let min_safe_point = scope.safe_point(&ask(call, PdRequest::GcState).await?);
+    Ok(UpdateServiceSafePointV2Response {
+        header: None,
+        service_id: Bytes::from(DRIVER),
+        ttl: i64::MAX,
+        min_safe_point,
+    })
+}
+
+pub(super) async fn advance_txn(call: &Call, request: AdvanceRequest) -> Result<AdvanceResponse> {
+    let mut response = drive(call, request.keyspace_scope.into(), request.target).await?;
+    if request.target < response.old_safe_point {
+        // Clients match the text in brackets.
+        response.header = refusal(
+            ErrorType::Unknown,
+            format!(
+                "[PD:gc:ErrDecreasingTxnSafePoint] the safe point is already {}",
+                response.old_safe_point
+            ),
+        );
+    }
+    Ok(response)
+}
+
+/// Only checks the target, because the cluster's collector follows the transaction safe point by itself.
+pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<AdvanceResponse> {
+    call.client.check_admin()?;
+    let state = ask(call, PdRequest::GcState).await?;
+    if request.target > Scope::from(request.keyspace_scope).safe_point(&state) {
+        return Err(ServiceError::new(
+            Code::BadParameter,
+            "the GC safe point cannot pass the transaction safe point",
+        ));
+    }
+    let old_safe_point = state.gc_safe_point.get();
+    Ok(AdvanceResponse {
+        old_safe_point,
+        new_safe_point: request.target.max(old_safe_point),
+        ..Default::default()
+    })
+}
+
+pub(super) async fn set_barrier(
+    call: &Call,
+    request: SetGcBarrierRequest,
+) -> Result<BarrierResponse> {
+    call.administer()?;
+    let SetGcBarrierRequest { keyspace_scope, barrier_id, barrier_ts, ttl_seconds, .. } = request;
+    put_barrier(call, Scope::from(keyspace_scope).service(&barrier_id), barrier_ts, ttl_seconds)
+        .await?;
+    Ok(BarrierResponse {
+        header: None,
+        barrier: Some(GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }),
+    })
+}
+
+pub(super) async fn delete_barrier(
+    call: &Call,
+    request: DeleteGcBarrierRequest,
+) -> Result<BarrierResponse> {
+    call.administer()?;
+    let (scope, before) =
+        (Scope::from(request.keyspace_scope), ask(call, PdRequest::GcState).await?);
+    ask(call, PdRequest::RemoveGcBarrier { service: scope.service(&request.barrier_id) }).await?;
+    Ok(BarrierResponse {
+        header: None,
+        barrier: scope
+            .barriers(call, &before)
+            .into_iter()
+            .find(|it| it.barrier_id == request.barrier_id),
+    })
+}
+
+pub(super) async fn state(call: &Call, request: GetGcStateRequest) -> Result<GetGcStateResponse> {
+    let (scope, state) =
+        (Scope::from(request.keyspace_scope), ask(call, PdRequest::GcState).await?);
+    let state = GcState {
+        keyspace_scope: Some(KeyspaceScope { keyspace_id: Some(scope.0) }),
+        txn_safe_point: scope.safe_point(&state),
+        gc_safe_point: state.gc_safe_point.get(),
+        gc_barriers: if call.options.caller.is_admin() {
+            scope.barriers(call, &state)
+        } else {
+            Vec::new()
+        },
+    };
+    Ok(GetGcStateResponse { header: None, gc_state: Some(state) })
+}

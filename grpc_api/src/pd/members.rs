@@ -1,0 +1,158 @@
+//! Nodes, Stores, ids and timestamps.
+use super::{VERSION, refusal};
+use crate::call::Call;
+use crate::proto::metapb;
+use crate::proto::pdpb::*;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::pd::{ClusterView, MAX_TIMESTAMPS, NodeInfo, PdReply, PdRequest, StoreState};
+
+/// A node takes one large batch of timestamps in this time, which cannot push the oracle ahead of its clock.
+const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// Clients connect to every member.
+const MAX_MEMBERS: usize = 9;
+
+pub(crate) async fn cluster(call: &Call) -> Result<ClusterView, ServiceError> {
+    match call.pd(PdRequest::Cluster).await? {
+        PdReply::Cluster(view) => Ok(*view),
+        other => Err(ServiceError::unexpected(&other)),
+    }
+}
+
+fn member(call: &Call, node: &NodeInfo) -> Member {
+    let urls = vec![format!(
+        "{}://{}",
+        if call.shared().parts.has_tls { "https" } else { "http" },
+        node.grpc_address
+    )];
+    Member {
+        name: format!("node-{}", node.id),
+        member_id: node.id.get(),
+        peer_urls: urls.clone(),
+        client_urls: urls,
+    }
+}
+
+/// Returns the nodes that clients should use as PD, starting with its leader.
+pub(crate) async fn members(call: &Call) -> Result<Vec<Member>, Status> {
+    let ClusterView { mut nodes, pd_leader, .. } = cluster(call).await?;
+    nodes.sort_by_key(|node| node.id != pd_leader);
+    Ok(nodes.iter().take(MAX_MEMBERS).map(|node| member(call, node)).collect())
+}
+
+pub(super) async fn list(call: &Call, _: PlainRequest) -> Result<GetMembersResponse, Status> {
+    let members = members(call).await?;
+    let leader = members.first().cloned();
+    Ok(GetMembersResponse { header: None, members, etcd_leader: leader.clone(), leader })
+}
+
+pub(super) async fn service_modes(
+    _: &Call,
+    _: PlainRequest,
+) -> Result<GetClusterInfoResponse, Status> {
+    Ok(GetClusterInfoResponse { header: None, service_modes: vec![ServiceMode::PdSvcMode.into()] })
+}
+
+pub(super) async fn is_bootstrapped(
+    call: &Call,
+    _: PlainRequest,
+) -> Result<IsBootstrappedResponse, Status> {
+    Ok(IsBootstrappedResponse { header: None, bootstrapped: cluster(call).await?.bootstrapped })
+}
+
+pub(super) async fn cluster_config(
+    call: &Call,
+    _: PlainRequest,
+) -> Result<GetClusterConfigResponse, Status> {
+    let view = cluster(call).await?;
+    Ok(GetClusterConfigResponse {
+        header: None,
+        cluster: Some(metapb::Cluster { id: view.cluster.get(), max_peer_count: view.replicas }),
+    })
+}
+
+pub(super) async fn stores(call: &Call) -> Result<Vec<metapb::Store>, Status> {
+    let view = cluster(call).await?;
+    let nodes = BTreeMap::from_iter(view.nodes.iter().map(|node| (node.id, node)));
+    let stores = view.stores.into_iter().filter_map(|store| {
+        let (state, node_state) = match store.info.state {
+            StoreState::Up => (metapb::StoreState::Up, metapb::NodeState::Serving),
+            StoreState::Leaving => (metapb::StoreState::Offline, metapb::NodeState::Removing),
+            StoreState::Removed => (metapb::StoreState::Tombstone, metapb::NodeState::Removed),
+        };
+        Some(metapb::Store {
+            id: store.info.id.get(),
+            address: nodes.get(&store.info.node)?.grpc_address.clone(),
+            state: state.into(),
+            node_state: node_state.into(),
+            labels: store
+                .info
+                .labels
+                .into_iter()
+                .map(|(key, value)| metapb::StoreLabel { key, value })
+                .collect(),
+            version: VERSION.to_owned(),
+        })
+    });
+    Ok(stores.collect())
+}
+
+pub(super) async fn all_stores(
+    call: &Call,
+    _: PlainRequest,
+) -> Result<GetAllStoresResponse, Status> {
+    Ok(GetAllStoresResponse { header: None, stores: stores(call).await? })
+}
+
+pub(super) async fn store(
+    call: &Call,
+    request: GetStoreRequest,
+) -> Result<GetStoreResponse, Status> {
+    let store = stores(call).await?.into_iter().find(|it| it.id == request.store_id);
+    // Clients match this text.
+    let missing =
+        refusal(ErrorType::Unknown, format!("invalid store ID {}, not found", request.store_id));
+    Ok(GetStoreResponse { header: missing.filter(|_| store.is_none()), store })
+}
+
+pub(super) async fn allocate_ids(
+    call: &Call,
+    request: AllocIdRequest,
+) -> Result<AllocIdResponse, Status> {
+    call.administer()?;
+    match call.pd(PdRequest::AllocateIds { count: request.count.max(1) }).await? {
+        PdReply::Ids { first, count } => {
+            Ok(AllocIdResponse { header: None, id: first + u64::from(count) - 1, count })
+        }
+        other => Err(ServiceError::unexpected(&other).into()),
+    }
+}
+
+pub(super) async fn timestamps(call: &Call, request: TsoRequest) -> Result<TsoResponse, Status> {
+    if request.count > MAX_TIMESTAMPS {
+        let _turn = call.shared().large_timestamp_batches.lock().await;
+        call.shared().env().spawner.sleep(LARGE_BATCH_INTERVAL).await;
+    }
+    match call.pd(PdRequest::Timestamps { count: request.count }).await? {
+        PdReply::Timestamps { last, count } => {
+            let last = Timestamp {
+                physical: last.physical_ms().cast_signed(),
+                logical: last.logical().cast_signed(),
+            };
+            Ok(TsoResponse { header: None, count, timestamp: Some(last) })
+        }
+        other => Err(ServiceError::unexpected(&other).into()),
+    }
+}
+
+pub(super) async fn min_timestamp(
+    call: &Call,
+    _: PlainRequest,
+) -> Result<GetMinTsResponse, Status> {
+    Ok(GetMinTsResponse {
+        header: None,
+        timestamp: timestamps(call, TsoRequest { header: None, count: 1 }).await?.timestamp,
+    })
+}

@@ -1,0 +1,111 @@
+//! The services `pdpb.PD` and `keyspacepb.Keyspace`. Any node serves them, and asks PD's leader.
+//!
+//! | file | subject |
+//! |---|---|
+//! | this one | the table of methods |
+//! | `members` | nodes, Stores, ids and timestamps |
+//! | `regions` | routes, splits and scattering |
+//! | `gc` | safe points and barriers |
+//! | `records` | keyspaces, the global configuration and the external timestamp |
+//! | `rest` | PD's HTTP paths |
+mod gc;
+mod members;
+mod records;
+mod regions;
+mod rest;
+
+pub(crate) use members::{cluster, members};
+pub(crate) use regions::{scan_regions, split};
+pub(crate) use rest::serve_http;
+
+use crate::call::Call;
+use crate::exchange::Exchange;
+use crate::gateway::unimplemented;
+use crate::proto::keyspacepb::*;
+use crate::proto::pdpb::*;
+use futures::future::LocalBoxFuture;
+use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::access::{Level, Need};
+use troupe_types::pd::{PdReply, PdRequest};
+
+/// The release of TiKV and PD whose protocol this is. Clients enable features by it.
+const VERSION: &str = "8.5.5";
+
+/// Serves a method whose request and response have headers.
+macro_rules! with_headers {
+    ($request:ty, $serve:path) => {
+        async |call: &Call, request: $request| {
+            call.check_header(request.header.as_ref())?;
+            let mut response = $serve(call, request).await?;
+            response.header.get_or_insert_default().cluster_id = call.shared().parts.cluster.get();
+            Ok(response)
+        }
+    };
+}
+
+macro_rules! methods {
+    ($($($name:literal)|+ ($request:ty) => $serve:path,)*) => {
+        pub(crate) fn serve<'a>(method: &str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
+            match method {
+                $($($name)|+ => Box::pin(exchange.unary(with_headers!($request, $serve))),)*
+                "Tso" => Box::pin(exchange.each(with_headers!(TsoRequest, members::timestamps))),
+                "LoadGlobalConfig" => Box::pin(exchange.unary(records::load_config)),
+                "StoreGlobalConfig" => Box::pin(exchange.unary(records::store_config)),
+                "WatchGlobalConfig" => Box::pin(records::watch_config(exchange)),
+                _ => Box::pin(std::future::ready(Err(unimplemented()))),
+            }
+        }
+    };
+}
+
+methods! {
+    "GetMembers" (PlainRequest) => members::list,
+    "GetClusterInfo" (PlainRequest) => members::service_modes,
+    "IsBootstrapped" (PlainRequest) => members::is_bootstrapped,
+    "GetClusterConfig" (PlainRequest) => members::cluster_config,
+    "GetAllStores" (PlainRequest) => members::all_stores,
+    "GetStore" (GetStoreRequest) => members::store,
+    "AllocID" (AllocIdRequest) => members::allocate_ids,
+    "GetMinTS" (PlainRequest) => members::min_timestamp,
+    "GetRegion" (GetRegionRequest) => regions::by_key,
+    "GetPrevRegion" (GetRegionRequest) => regions::before_key,
+    "GetRegionByID" (GetRegionByIdRequest) => regions::by_id,
+    "ScanRegions" (ScanRegionsRequest) => regions::scan,
+    "BatchScanRegions" (BatchScanRegionsRequest) => regions::batch_scan,
+    "SplitRegions" (SplitRegionsRequest) => regions::split_at,
+    "SplitAndScatterRegions" (SplitRegionsRequest) => regions::split_and_scatter,
+    "ScatterRegion" (ScatterRegionRequest) => regions::scatter,
+    "GetOperator" (GetOperatorRequest) => regions::operator,
+    "GetGCSafePoint" | "GetGCSafePointV2" (SafePointRequest) => gc::safe_point,
+    "UpdateGCSafePoint" (UpdateGcSafePointRequest) => gc::update,
+    "UpdateGCSafePointV2" (UpdateGcSafePointV2Request) => gc::update_keyspace,
+    "UpdateServiceGCSafePoint" (UpdateServiceGcSafePointRequest) => gc::update_service,
+    "UpdateServiceSafePointV2" (UpdateServiceSafePointV2Request) => gc::update_keyspace_service,
+    "AdvanceTxnSafePoint" (AdvanceRequest) => gc::advance_txn,
+    "AdvanceGCSafePoint" (AdvanceRequest) => gc::advance_gc,
+    "SetGCBarrier" (SetGcBarrierRequest) => gc::set_barrier,
+    "DeleteGCBarrier" (DeleteGcBarrierRequest) => gc::delete_barrier,
+    "GetGCState" (GetGcStateRequest) => gc::state,
+    "GetExternalTimestamp" (PlainRequest) => records::external_timestamp,
+    "SetExternalTimestamp" (SetExternalTimestampRequest) => records::set_external_timestamp,
+    "LoadKeyspace" (LoadKeyspaceRequest) => records::load_keyspace,
+    "GetAllKeyspaces" (GetAllKeyspacesRequest) => records::all_keyspaces,
+}
+
+impl Call {
+    fn check_header(&self, header: Option<&RequestHeader>) -> Result<(), Status> {
+        self.check_cluster(header.map_or(0, |it| it.cluster_id))
+            .map_err(Status::failed_precondition)?;
+        Ok(self.options.caller.check(Need::AnyKey(Level::Read))?)
+    }
+
+    async fn pd(&self, request: PdRequest) -> Result<PdReply, ServiceError> {
+        self.service().pd(request, self.options.deadline).await
+    }
+}
+
+/// Returns the header of a response that reports an error.
+fn refusal(kind: ErrorType, message: String) -> Option<ResponseHeader> {
+    Some(ResponseHeader { cluster_id: 0, error: Some(Error { r#type: kind.into(), message }) })
+}

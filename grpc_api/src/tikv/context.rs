@@ -1,0 +1,215 @@
+//! Checks the context of a request, and converts its keys.
+use super::Access;
+use super::failure::Failure;
+use crate::call::Call;
+use crate::proto::errorpb;
+use crate::proto::kvrpcpb::{ApiVersion, Context};
+use crate::view::{self, Space};
+use bytes::Bytes;
+use std::ops::Deref;
+use std::time::Duration;
+use troupe_actors::client::kv_service::{Location, ServiceError};
+use troupe_config::TikvApi;
+use troupe_types::access::{Level, Need};
+use troupe_types::key::PREFIX_LEN;
+use troupe_types::request::{Consistency, RegionTarget};
+use troupe_types::{Code, Key, KeyRange, RegionEpoch};
+
+/// Maximum number of items in a list. Clients choose their batches by size, so `limits.batch-keys` is too low.
+const MAX_ITEMS: usize = 16_384;
+
+/// A call whose client has the current route.
+pub(super) struct RegionCall {
+    call: Call,
+    pub(super) context: Context,
+    /// The keys that the method may use at all.
+    space: KeyRange,
+    pub(super) region: KeyRange,
+}
+
+impl Deref for RegionCall {
+    type Target = Call;
+
+    fn deref(&self) -> &Call {
+        &self.call
+    }
+}
+
+pub(super) fn invalid(detail: impl Into<String>) -> ServiceError {
+    ServiceError::new(Code::BadParameter, detail)
+}
+
+fn at_most(actual: usize, limit: usize, what: &str) -> Result<(), ServiceError> {
+    if actual <= limit {
+        Ok(())
+    } else {
+        Err(ServiceError::new(
+            Code::TooLarge,
+            format!("{what} is {actual}, and the limit is {limit}"),
+        ))
+    }
+}
+
+pub(super) fn check_count(items: usize) -> Result<(), ServiceError> {
+    at_most(items, MAX_ITEMS, "the number of items in the request")
+}
+
+/// Returns the keys of `space`, if the client uses the cluster's API version.
+pub(super) fn check_api(
+    call: &Call,
+    context: &Context,
+    space: Space,
+) -> Result<KeyRange, ServiceError> {
+    let (is_v2, needed) = match (ApiVersion::try_from(context.api_version), space) {
+        (Ok(ApiVersion::V2), _) => (true, "v2"),
+        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Raw) => (false, "v1-raw"),
+        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Txn) => (false, "v1-txn"),
+        (Ok(ApiVersion::V3) | Err(_), _) => {
+            return Err(invalid("ApiVersionNotMatched: use API V1 or V2"));
+        }
+    };
+    let keys = call.view().keys(space).filter(|_| is_v2 == (call.view().0 == TikvApi::V2));
+    keys.ok_or_else(|| invalid(format!("ApiVersionNotMatched: this request needs a cluster with cluster.tikv-api={needed}; see docs/COMPATIBILITY.md")))
+}
+
+/// Returns the part of a client's range that lies in `within`.
+pub(super) fn clamp(
+    call: &Call,
+    start: Bytes,
+    end: Bytes,
+    within: &KeyRange,
+) -> Result<Option<KeyRange>, ServiceError> {
+    // A bound may be the successor of the longest key.
+    let limit = PREFIX_LEN + call.shared().parts.config.limits.key.as_usize() + 1;
+    at_most(start.len().max(end.len()), limit, "the size of a range's bound")?;
+    let (start, end) =
+        (call.view().stored(start), if end.is_empty() { end } else { call.view().stored(end) });
+    // A missing end is that of the keyspace.
+    let keyspace =
+        KeyRange::prefix(start.get(..PREFIX_LEN).filter(|_| end.is_empty()).unwrap_or_default());
+    Ok(KeyRange::new(start, end).intersect(within).and_then(|range| range.intersect(&keyspace)))
+}
+
+impl RegionCall {
+    pub(super) async fn enter(
+        mut call: Call,
+        context: Context,
+        (space, access): (Space, Access),
+    ) -> Result<Self, Failure> {
+        call.options.caller.check(Need::AnyKey(Level::Read))?;
+        call.check_cluster(context.cluster_id).map_err(invalid)?;
+        check_count(context.resolved_locks.len())?;
+        if context.max_execution_duration_ms > 0 {
+            let end = call
+                .shared()
+                .env()
+                .now()
+                .after(Duration::from_millis(context.max_execution_duration_ms));
+            call.options.deadline = call.options.deadline.min(end);
+        }
+        if access == Access::Read && (context.replica_read || context.stale_read) {
+            call.options.consistency = Consistency::Follower;
+        }
+        let (region_id, epoch) = (context.region_id, context.region_epoch.unwrap_or_default());
+        let target = RegionTarget {
+            region: view::region_id(region_id),
+            epoch: RegionEpoch { conf_ver: epoch.conf_ver, version: epoch.version },
+        };
+        let error = match call.service().locate(target, &call.options).await? {
+            Location::Here(range) => {
+                // Checked last, because the Java client probes for leaders with requests that are not valid.
+                let space = check_api(&call, &context, space)?;
+                return Ok(Self {
+                    region: call.view().range_of(region_id, range),
+                    call,
+                    context,
+                    space,
+                });
+            }
+            Location::Elsewhere(leader) => errorpb::Error {
+                message: format!("this node does not lead Region {region_id}"),
+                not_leader: Some(errorpb::NotLeader { region_id, leader: leader.map(view::peer) }),
+                ..Default::default()
+            },
+            Location::Changed(region) => errorpb::Error {
+                message: format!(
+                    "Region {region_id} has version {}, not {}",
+                    region.epoch.version, epoch.version
+                ),
+                epoch_not_match: Some(errorpb::EpochNotMatch {
+                    current_regions: call.view().regions(&region),
+                }),
+                ..Default::default()
+            },
+            Location::Unknown => errorpb::Error {
+                message: format!("there is no Region {region_id}"),
+                region_not_found: Some(errorpb::RegionNotFound { region_id }),
+                ..Default::default()
+            },
+        };
+        Err(Failure::Region(error.into()))
+    }
+
+    /// Converts a key that may be in another Region.
+    pub(super) fn any_key(&self, key: Bytes) -> Result<Key, ServiceError> {
+        let key = self.view().stored(key);
+        if key.len() < PREFIX_LEN || !self.space.contains(&key) {
+            return Err(invalid(
+                "in API V2, a key must start with `r` (raw) or `x` (transactional) and the id of a keyspace",
+            ));
+        }
+        at_most(
+            key.len() - PREFIX_LEN,
+            self.shared().parts.config.limits.key.as_usize(),
+            "the size of a key (limits.key)",
+        )?;
+        Ok(key)
+    }
+
+    pub(super) fn key(&self, key: Bytes) -> Result<Key, ServiceError> {
+        let outside = || {
+            ServiceError::new(
+                Code::BadRange,
+                format!("a key lies outside Region {}", self.context.region_id),
+            )
+        };
+        Some(self.any_key(key)?).filter(|key| self.region.contains(key)).ok_or_else(outside)
+    }
+
+    pub(super) fn keys(&self, keys: Vec<Bytes>) -> Result<Vec<Key>, ServiceError> {
+        check_count(keys.len())?;
+        keys.into_iter().map(|key| self.key(key)).collect()
+    }
+
+    pub(super) fn distinct_keys(&self, keys: Vec<Bytes>) -> Result<Vec<Key>, ServiceError> {
+        let mut keys = self.keys(keys)?;
+        keys.sort();
+        keys.dedup();
+        Ok(keys)
+    }
+
+    pub(super) fn value(&self, value: Bytes) -> Result<Bytes, ServiceError> {
+        at_most(
+            value.len(),
+            self.shared().parts.config.limits.value.as_usize(),
+            "the size of a value (limits.value)",
+        )
+        .map(|()| value)
+    }
+
+    /// Returns the keys of the Region that clients may use.
+    pub(super) fn whole_region(&self) -> Option<KeyRange> {
+        self.region.intersect(&self.space)
+    }
+
+    /// Returns the Region's part of a range. A reverse scan starts at the upper bound.
+    pub(super) fn range(
+        &self,
+        start: Bytes,
+        end: Bytes,
+        reverse: bool,
+    ) -> Result<Option<KeyRange>, ServiceError> {
+        let (start, end) = if reverse { (end, start) } else { (start, end) };
+        self.whole_region().map_or(Ok(None), |region| clamp(self, start, end, &region))
+    }
+}

@@ -1,0 +1,150 @@
+//! The service `tikvpb.Tikv`.
+//!
+//! | file | subject |
+//! |---|---|
+//! | this one | the table of methods |
+//! | `batch` | `BatchCommands`, which carries most of them on one stream |
+//! | `context` | checks the Region and the keys of a request |
+//! | `failure` | errors in the form that clients expect |
+//! | `raw`, `read`, `write`, `locks`, `store` | the methods |
+mod batch;
+mod context;
+mod failure;
+mod locks;
+mod raw;
+mod read;
+mod store;
+mod write;
+
+use crate::call::Call;
+use crate::exchange::Exchange;
+use crate::proto::kvrpcpb::*;
+use crate::proto::tikvpb::batch_commands_request::request::Cmd as Request;
+use crate::proto::tikvpb::batch_commands_response::response::Cmd as Response;
+use crate::view::Space;
+use context::RegionCall;
+use failure::{Failure, Fallible};
+use futures::future::LocalBoxFuture;
+use prost::Message;
+use std::sync::atomic::Ordering;
+use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Class;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
+/// Each line has a method, its name in a batch if it has one, its request, and how it is served.
+macro_rules! methods {
+    ($($name:literal $($arm:ident)? ($request:ty) => $space:ident $access:ident $serve:path,)*) => {
+        $(impl Method for $request {
+            const KIND: (Space, Access) = (Space::$space, Access::$access);
+
+            fn take_context(&mut self) -> Context {
+                self.context.take().unwrap_or_default()
+            }
+        })*
+
+        pub(crate) fn serve<'a>(method: &'a str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
+            exchange.max_message_bytes = exchange.client.shared.parts.config.limits.body.as_usize();
+            match method {
+                $($name => Box::pin(unary(exchange, $serve)),)*
+                "BatchCommands" => Box::pin(batch::serve(exchange)),
+                _ => Box::pin(store::serve(method, exchange)),
+            }
+        }
+
+        /// Starts one request of a batch.
+        fn start(call: Result<Call, ServiceError>, request: Request) -> LocalBoxFuture<'static, Response> {
+            match request {
+                $($(Request::$arm(request) => Box::pin(async {
+                    Response::$arm(run(call, request, $serve).await.unwrap_or_else(Failure::into_response))
+                }),)?)*
+                other => Box::pin(std::future::ready(store::answer(other))),
+            }
+        }
+    };
+}
+
+methods! {
+    "RawGet" RawGet (RawGetRequest) => Raw Read raw::get,
+    "RawBatchGet" RawBatchGet (RawBatchGetRequest) => Raw Read raw::batch_get,
+    "RawGetKeyTTL" (RawGetKeyTtlRequest) => Raw Read raw::get_ttl,
+    "RawScan" RawScan (RawScanRequest) => Raw Read raw::scan,
+    "RawBatchScan" RawBatchScan (RawBatchScanRequest) => Raw Read raw::batch_scan,
+    "RawChecksum" (RawChecksumRequest) => Raw Read raw::checksum,
+    "RawPut" RawPut (RawPutRequest) => Raw Write raw::put,
+    "RawBatchPut" RawBatchPut (RawBatchPutRequest) => Raw Write raw::batch_put,
+    "RawDelete" RawDelete (RawDeleteRequest) => Raw Write raw::delete,
+    "RawBatchDelete" RawBatchDelete (RawBatchDeleteRequest) => Raw Write raw::batch_delete,
+    "RawDeleteRange" RawDeleteRange (RawDeleteRangeRequest) => Raw Write raw::delete_range,
+    "RawCompareAndSwap" (RawCasRequest) => Raw Write raw::compare_and_swap,
+    "KvGet" Get (GetRequest) => Txn Read read::get,
+    "KvBatchGet" BatchGet (BatchGetRequest) => Txn Read read::batch_get,
+    "KvScan" Scan (ScanRequest) => Txn Read read::scan,
+    "KvBufferBatchGet" BufferBatchGet (BufferBatchGetRequest) => Txn Read read::buffer_get,
+    "MvccGetByKey" (MvccGetByKeyRequest) => Txn Read read::history,
+    "MvccGetByStartTs" (MvccGetByStartTsRequest) => Txn Read read::history_by_start,
+    "KvPrewrite" Prewrite (PrewriteRequest) => Txn Write write::prewrite,
+    "KvFlush" Flush (FlushRequest) => Txn Write write::flush,
+    "KvCommit" Commit (CommitRequest) => Txn Write write::commit,
+    "KvBatchRollback" BatchRollback (BatchRollbackRequest) => Txn Write write::roll_back,
+    "KvDeleteRange" DeleteRange (DeleteRangeRequest) => Txn Write write::delete_range,
+    "KvPessimisticLock" PessimisticLock (PessimisticLockRequest) => Txn Write locks::acquire,
+    "KVPessimisticRollback" PessimisticRollback (PessimisticRollbackRequest) => Txn Write locks::release,
+    "KvTxnHeartBeat" TxnHeartBeat (TxnHeartBeatRequest) => Txn Write locks::keep_alive,
+    "KvCheckTxnStatus" CheckTxnStatus (CheckTxnStatusRequest) => Txn Write locks::check_status,
+    "KvCheckSecondaryLocks" CheckSecondaryLocks (CheckSecondaryLocksRequest) => Txn Write locks::check_secondaries,
+    "KvCleanup" Cleanup (CleanupRequest) => Txn Write locks::clean_up,
+    "KvResolveLock" ResolveLock (ResolveLockRequest) => Txn Write locks::resolve,
+    "KvScanLock" ScanLock (ScanLockRequest) => Txn Read locks::scan,
+}
+
+/// A request to one Region.
+trait Method: Message + Default {
+    const KIND: (Space, Access);
+
+    fn take_context(&mut self) -> Context;
+}
+
+async fn unary<Q: Method, R: Fallible + Message>(
+    exchange: &mut Exchange,
+    serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
+) -> Result<(), Status> {
+    let (request, memory) = exchange.request().await?;
+    let response = match run(exchange.client.begin(Some(memory)), request, serve).await {
+        // Older clients would take `undetermined_result` for an error without effect.
+        Err(Failure::Unknown(why)) => return Err(Status::unknown(why)),
+        result => result.unwrap_or_else(Failure::into_response),
+    };
+    exchange.send(&response).await
+}
+
+async fn run<Q: Method, R>(
+    call: Result<Call, ServiceError>,
+    mut request: Q,
+    serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
+) -> Result<R, Failure> {
+    let call = RegionCall::enter(call?, request.take_context(), Q::KIND).await?;
+    let began = call.shared().env().now();
+    let result = serve(&call, request).await;
+    let env = call.shared().env();
+    if Q::KIND.1 == Access::Write { &env.observer.writes } else { &env.observer.reads }
+        .record(env.now().since(began));
+    result.map_err(|error| fail(&call, error))
+}
+
+fn fail(call: &RegionCall, mut error: ServiceError) -> Failure {
+    call.client.audit_refusal(&error);
+    if !matches!(error.code.class(), Class::BadInput | Class::Conflict) {
+        call.shared().env().observer.failures.fetch_add(1, Ordering::Relaxed);
+    }
+    error.region = Some(troupe_types::RegionId(call.context.region_id));
+    match error.txn.take() {
+        Some(error) => Failure::Key(failure::key_error(*error, call.view()).into()),
+        None => error.into(),
+    }
+}

@@ -1,0 +1,114 @@
+//! The methods that are not about the data of one Region.
+use super::context::{RegionCall, check_api, clamp};
+use super::failure::{Failure, all_written, wait_entry};
+use super::{Access, Request, Response, fail};
+use crate::call::Call;
+use crate::exchange::Exchange;
+use crate::gateway::unimplemented;
+use crate::pd;
+use crate::proto::deadlock::WaitForEntry;
+use crate::proto::kvrpcpb::*;
+use crate::proto::tikvpb::{BatchCommandsEmptyResponse, UnsupportedCoprocessor};
+use crate::view::Space;
+use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Code;
+use troupe_types::key::RAW_PREFIX;
+
+pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), Status> {
+    match method {
+        "SplitRegion" => {
+            let (request, memory) = exchange.request().await?;
+            let response = split(exchange.client.begin(Some(memory))?, request).await;
+            exchange.send(&response.unwrap_or_else(Failure::into_response)).await
+        }
+        "UnsafeDestroyRange" => exchange.unary(destroy_range).await,
+        "GetLockWaitInfo" => exchange.unary(lock_waits).await,
+        // Clients poll these or send them as hints. An empty response says that nothing is known.
+        "GetStoreSafeTS" | "GetHealthFeedback" | "BroadcastTxnStatus" => {
+            exchange.unary(async |_, Ignored {}| Ok(Ignored {})).await
+        }
+        _ => Err(unimplemented()),
+    }
+}
+
+/// Answers the requests in a batch that need no work. A status would end the whole stream.
+pub(super) fn answer(request: Request) -> Response {
+    let error = ServiceError::new(Code::NotSupported, unimplemented().message());
+    let (other_error, failure) = (error.to_string(), Failure::from(error));
+    match request {
+        Request::Empty(it) => Response::Empty(BatchCommandsEmptyResponse { test_id: it.test_id }),
+        Request::GetHealthFeedback(it) => Response::GetHealthFeedback(it),
+        Request::BroadcastTxnStatus(it) => Response::BroadcastTxnStatus(it),
+        Request::Gc(_) => Response::Gc(failure.into_response()),
+        Request::Import(_) => Response::Import(failure.into_response()),
+        Request::RawCoprocessor(_) => Response::RawCoprocessor(failure.into_response()),
+        Request::FlashbackToVersion(_) => Response::FlashbackToVersion(failure.into_response()),
+        Request::PrepareFlashbackToVersion(_) => {
+            Response::PrepareFlashbackToVersion(failure.into_response())
+        }
+        _ => Response::Coprocessor(UnsupportedCoprocessor { other_error }),
+    }
+}
+
+async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionResponse, Failure> {
+    let SplitRegionRequest { context, split_key, mut split_keys } = request;
+    if !split_key.is_empty() {
+        split_keys = vec![split_key];
+    }
+    let is_raw = split_keys
+        .first()
+        .is_some_and(|key| call.view().stored(key.clone()).first() == Some(&RAW_PREFIX));
+    let call = RegionCall::enter(
+        call,
+        context.unwrap_or_default(),
+        (if is_raw { Space::Raw } else { Space::Txn }, Access::Write),
+    )
+    .await?;
+    let parts = async {
+        pd::split(&call, call.keys(split_keys)?).await?;
+        let [start, end] =
+            [&call.region.start, &call.region.end].map(|key| call.view().shown_bound(key.clone()));
+        pd::scan_regions(&call, start, &end, 0).await
+    };
+    let regions = parts
+        .await
+        .map_err(|error| fail(&call, error))?
+        .into_iter()
+        .filter_map(|it| it.region)
+        .collect();
+    Ok(SplitRegionResponse { regions, region_error: None })
+}
+
+/// Deletes in transactions, so that snapshots, indexes and replicas stay consistent. Garbage collection frees the space.
+async fn destroy_range(
+    call: &Call,
+    request: UnsafeDestroyRangeRequest,
+) -> Result<UnsafeDestroyRangeResponse, Status> {
+    call.administer()?;
+    let context = request.context.unwrap_or_default();
+    call.check_cluster(context.cluster_id).map_err(Status::failed_precondition)?;
+    if let Some(range) =
+        clamp(call, request.start_key, request.end_key, &check_api(call, &context, Space::Txn)?)?
+    {
+        all_written(call.service().txn_delete_range(range, &call.options).await)?;
+    }
+    Ok(Default::default())
+}
+
+/// Clients ask every Store, so each node reports only its own waits.
+async fn lock_waits(call: &Call, _: Ignored) -> Result<GetLockWaitInfoResponse, Status> {
+    let (mut waits, _) = call.service().lock_waits(&call.options).await?;
+    let (stores, keys) = (pd::cluster(call).await?.stores, call.view().keys(Space::Txn));
+    let own = Vec::from_iter(
+        stores.iter().filter(|it| it.info.node == call.shared().parts.node).map(|it| it.info.id),
+    );
+    waits.retain(|wait| {
+        own.contains(&wait.store) && keys.as_ref().is_some_and(|keys| keys.contains(&wait.edge.key))
+    });
+    let entries = waits.into_iter().map(|wait| WaitForEntry {
+        wait_time: wait.waited_ms,
+        ..wait_entry(wait.edge, call.view())
+    });
+    Ok(GetLockWaitInfoResponse { entries: entries.collect() })
+}

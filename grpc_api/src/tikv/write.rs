@@ -1,0 +1,160 @@
+//! The two phases of a commit, and other transactional writes.
+use super::context::{RegionCall, check_count, invalid};
+use super::failure::{all_written, locked};
+use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
+use crate::proto::kvrpcpb::*;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Timestamp;
+use troupe_types::txn::{self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnReply};
+
+type Result<T> = std::result::Result<T, ServiceError>;
+
+impl RegionCall {
+    pub(super) async fn command(&self, command: TxnCommand) -> Result<TxnReply> {
+        self.service().external_command(command, &self.options).await
+    }
+
+    fn mutation(
+        &self,
+        mutation: Mutation,
+        action: i32,
+        level: AssertionLevel,
+    ) -> Result<txn::Mutation> {
+        let pessimistic =
+            match Action::try_from(action).map_err(|_| invalid("unknown pessimistic action"))? {
+                Action::SkipPessimisticCheck => PessimisticAction::Skip,
+                Action::DoPessimisticCheck => PessimisticAction::Check,
+                Action::DoConstraintCheck => PessimisticAction::CheckConflict,
+            };
+        let assertion = match (mutation.assertion(), level) {
+            (Assertion::None, _) | (_, AssertionLevel::Off) => txn::Assertion::None,
+            // Nothing else makes a prewrite read a key that is already locked.
+            (_, AssertionLevel::Fast) if pessimistic == PessimisticAction::Check => {
+                txn::Assertion::None
+            }
+            (Assertion::Exist, _) => txn::Assertion::Exist,
+            (Assertion::NotExist, _) => txn::Assertion::NotExist,
+        };
+        let op = match Op::try_from(mutation.op) {
+            Ok(Op::Put) => MutationOp::Put { value: self.value(mutation.value)?, expires_at: None },
+            Ok(Op::Insert) => {
+                MutationOp::Insert { value: self.value(mutation.value)?, expires_at: None }
+            }
+            Ok(Op::Del) => MutationOp::Delete,
+            Ok(Op::Lock | Op::SharedLock) => MutationOp::Lock,
+            Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,
+            Ok(Op::Rollback | Op::PessimisticLock | Op::SharedPessimisticLock) | Err(_) => {
+                return Err(invalid(format!("operation {} cannot be prewritten", mutation.op)));
+            }
+        };
+        Ok(txn::Mutation { key: self.key(mutation.key)?, op, assertion, pessimistic })
+    }
+
+    fn mutations(
+        &self,
+        mutations: Vec<Mutation>,
+        actions: &[i32],
+        level: AssertionLevel,
+    ) -> Result<Vec<txn::Mutation>> {
+        check_count(mutations.len())?;
+        let actions =
+            actions.iter().copied().chain(std::iter::repeat(Action::SkipPessimisticCheck.into()));
+        mutations
+            .into_iter()
+            .zip(actions)
+            .map(|(mutation, action)| self.mutation(mutation, action, level))
+            .collect()
+    }
+
+    async fn lock_for_commit(&self, command: TxnCommand) -> Result<PrewriteResponse> {
+        match self.command(command).await? {
+            TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts } => Ok(PrewriteResponse {
+                min_commit_ts: min_commit_ts.get(),
+                one_pc_commit_ts: one_pc_commit_ts.get(),
+                ..Default::default()
+            }),
+            TxnReply::Blocked(locks) => Ok(PrewriteResponse {
+                errors: locks.into_iter().map(|lock| locked(lock, self.view())).collect(),
+                ..Default::default()
+            }),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+}
+
+pub(super) async fn prewrite(
+    call: &RegionCall,
+    request: PrewriteRequest,
+) -> Result<PrewriteResponse> {
+    // A missing action would skip the check for conflicts.
+    if request.for_update_ts > 0 && request.pessimistic_actions.len() < request.mutations.len() {
+        return Err(invalid("a pessimistic prewrite needs one action for each mutation"));
+    }
+    let level = request.assertion_level();
+    let secondaries = || request.secondaries.into_iter().map(|key| call.any_key(key)).collect();
+    let prewrite = Prewrite {
+        mutations: call.mutations(request.mutations, &request.pessimistic_actions, level)?,
+        primary: call.any_key(request.primary_lock)?,
+        start_ts: Timestamp(request.start_version),
+        lock_ttl_ms: request.lock_ttl,
+        txn_size: request.txn_size,
+        for_update_ts: Timestamp(request.for_update_ts),
+        for_update_ts_checks: request
+            .for_update_ts_constraints
+            .iter()
+            .map(|it| (it.index, Timestamp(it.expected_for_update_ts)))
+            .collect(),
+        min_commit_ts: Timestamp(request.min_commit_ts),
+        max_commit_ts: Timestamp(request.max_commit_ts),
+        async_commit: request.use_async_commit.then::<Result<_>, _>(secondaries).transpose()?,
+        try_one_pc: request.try_one_pc,
+    };
+    call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await
+}
+
+pub(super) async fn flush(call: &RegionCall, request: FlushRequest) -> Result<FlushResponse> {
+    let level = request.assertion_level();
+    let command = TxnCommand::Flush {
+        mutations: call.mutations(request.mutations, &[], level)?,
+        primary: call.any_key(request.primary_key)?,
+        start_ts: Timestamp(request.start_ts),
+        lock_ttl_ms: request.lock_ttl,
+        generation: request.generation,
+    };
+    Ok(FlushResponse { errors: call.lock_for_commit(command).await?.errors, region_error: None })
+}
+
+pub(super) async fn commit(call: &RegionCall, request: CommitRequest) -> Result<CommitResponse> {
+    let CommitRequest { keys, start_version, commit_version, .. } = request;
+    call.command(TxnCommand::Commit {
+        keys: call.distinct_keys(keys)?,
+        start_ts: Timestamp(start_version),
+        commit_ts: Timestamp(commit_version),
+    })
+    .await?;
+    Ok(CommitResponse { commit_version, ..Default::default() })
+}
+
+pub(super) async fn roll_back(
+    call: &RegionCall,
+    request: BatchRollbackRequest,
+) -> Result<BatchRollbackResponse> {
+    call.command(TxnCommand::Rollback {
+        keys: call.distinct_keys(request.keys)?,
+        start_ts: Timestamp(request.start_version),
+    })
+    .await?;
+    Ok(Default::default())
+}
+
+pub(super) async fn delete_range(
+    call: &RegionCall,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse> {
+    if let Some(range) =
+        call.range(request.start_key, request.end_key, false)?.filter(|_| !request.notify_only)
+    {
+        all_written(call.service().txn_delete_range(range, &call.options).await)?;
+    }
+    Ok(Default::default())
+}
