@@ -40,7 +40,7 @@ CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
 UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 # Tests spend little time in these crates, and optimising for size halves their build.
 SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
-# The clients of the real crashes and of the one short benchmark need no optimising, and neither does their gateway.
+# The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
 CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
@@ -52,7 +52,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -74,6 +74,7 @@ test: setup fmt-check ## check formatting, then run clippy, all tests and all sc
 # wait for the builds in the background.
 test-foreground:
 	"$(TROUPE)" scenario run all
+	TROUPE_BIN="$(TROUPE)" tests/clients/run rust
 	$(MAKE) test-unit
 	$(INTEGRATION) --doc
 	$(INTEGRATION) $(REAL_TIME_TESTS)
@@ -102,6 +103,10 @@ test-unit:
 # Together, because a few long tests at the end of `simulated` would leave a core idle.
 test-simulated:
 	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 chrt --idle 0 $(INTEGRATION)
+
+test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn): make test-clients [ARGS=go]
+	$(BUILD)
+	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
@@ -218,6 +223,7 @@ mutants: ## plant bugs one at a time and check that the simulator finds each
 
 fuzz: ## send damaged input to both listeners: make fuzz CASES=100000
 	PROPTEST_CASES="$(CASES)" $(UNIT) $(UNIT_TESTS) -- fuzz_the_
+	PROPTEST_CASES="$(CASES)" $(INTEGRATION) --test simulated -- fuzz_the_
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace

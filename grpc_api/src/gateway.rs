@@ -20,7 +20,7 @@ use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::Config;
-use troupe_types::{ClusterId, NodeId};
+use troupe_types::{ClusterId, Moment, NodeId};
 
 /// Maximum number of requests that wait for one thread.
 const QUEUE: usize = 4096;
@@ -48,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
+    pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
     exchanges: Semaphore,
 }
 
@@ -78,6 +79,7 @@ impl Gateway {
             connections: Semaphore::new(parts.config.http.max_connections).into(),
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),
+            recent_stores: Default::default(),
             exchanges: Semaphore::new(MAX_EXCHANGES),
             parts,
         });

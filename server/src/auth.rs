@@ -93,14 +93,22 @@ fn request(command: &AuthCommand) -> Result<ApiRequest, CliError> {
 }
 
 fn grant(level: &str, text: &str) -> Result<Value, CliError> {
-    match text.split_once(':') {
-        Some((space @ ("kv" | "raw"), prefix)) => {
+    let parts = text.split_once(':').and_then(|(space, prefix)| {
+        let (space, keyspace) = space.split_once('@').unwrap_or((space, "0"));
+        Some((space, keyspace.parse::<u32>().ok()?, prefix))
+    });
+    match parts {
+        Some((space @ ("kv" | "raw"), keyspace, prefix)) => {
             if prefix.ends_with('*') {
                 eprintln!(
                     "troupe: --{level} {text}: a prefix is not a pattern, so the `*` matches only itself"
                 );
             }
-            Ok(json!({ "space": space, "prefix": prefix, "allow": level }))
+            let mut grant = json!({ "space": space, "prefix": prefix, "allow": level });
+            if keyspace > 0 {
+                grant["keyspace"] = keyspace.into();
+            }
+            Ok(grant)
         }
         Some(_) | None => {
             Err(CliError::Usage(format!("--{level} {text}: expected kv:PREFIX or raw:PREFIX")))

@@ -20,4 +20,5 @@ mod queries;
 mod replay;
 mod sessions;
 mod short_of_room;
+mod tikv;
 mod traces;

@@ -26,6 +26,8 @@ pub const PREFIX_LEN: usize = 4;
 pub const COORDINATOR_KEYSPACE: u32 = 0x00FF_FFFE;
 /// Prefix of the small rows that store leases, within [`COORDINATOR_KEYSPACE`].
 pub const LEASE_ROWS: &[u8] = b"lease/";
+/// Prefix of the rows behind etcd's API, within [`COORDINATOR_KEYSPACE`]. Their total size is limited.
+pub const ETCD_ROWS: &[u8] = b"etcd/";
 /// Prefix of the rows that bind keys to leases, within [`COORDINATOR_KEYSPACE`].
 pub const LEASE_BINDINGS: &[u8] = b"leased/";
 
@@ -247,6 +249,12 @@ pub fn raw_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
     let stored_end =
         if end.is_empty() { prefix_end(&raw_key(keyspace, b"")) } else { raw_key(keyspace, end) };
     KeyRange::new(raw_key(keyspace, start), stored_end)
+}
+
+/// Returns the keyspace of a stored key, or `None` if the key is too short to have one.
+#[must_use]
+pub fn keyspace_of(key: &[u8]) -> Option<u32> {
+    key.first_chunk().map(|&[_, a, b, c]| u32::from_be_bytes([0, a, b, c]))
 }
 
 /// Strips the prefix from a stored key. Returns `None` if the key is too short to have one.

@@ -29,8 +29,6 @@ use troupe_types::{StoreId, codec};
 
 /// Maximum size of a message from a non-member.
 const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
-/// Maximum number of connections that have not yet carried a member's request.
-const MAX_UNVERIFIED: usize = 64;
 
 const NODE_PATHS: &str = "/troupe.node.v1.Node/";
 const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
@@ -59,11 +57,11 @@ impl UnverifiedConnections {
     ///
     /// # Errors
     /// Fails if the client has disconnected or the process is out of file descriptors.
-    pub(super) fn add(&self, socket: &TcpStream) -> std::io::Result<()> {
+    pub(super) fn add(&self, socket: &TcpStream, limit: usize) -> std::io::Result<()> {
         let handle = socket.as_fd().try_clone_to_owned()?.into();
         let mut list = self.0.lock();
         list.push_back((socket.peer_addr()?, handle));
-        if list.len() > MAX_UNVERIFIED
+        if list.len() > limit
             && let Some((_, oldest)) = list.pop_front()
         {
             // Fails only if the connection is already closed.

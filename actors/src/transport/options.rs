@@ -73,6 +73,9 @@ impl Default for TransportOptions {
 /// Server-side limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerOptions {
+    /// Maximum number of connections that have not yet carried a member's or a known client's request.
+    /// Some clients open a hundred before they use any.
+    pub unverified_connections: usize,
     /// Maximum number of open streams per connection.
     pub concurrent_streams: u32,
     /// Maximum size of a request's headers.
@@ -90,6 +93,7 @@ pub struct ServerOptions {
 impl Default for ServerOptions {
     fn default() -> Self {
         Self {
+            unverified_connections: 512,
             concurrent_streams: 256,
             header_list_bytes: 16 << 10,
             calls_in_flight: 4096,

@@ -154,15 +154,16 @@ pub fn serve(
         ));
         sender
     });
-    let incoming = incoming(listener, tls, (strangers, unverified)).filter_map(move |stream| {
-        std::future::ready(match &clients {
-            Some(clients) if !stream.is_from_node() => {
-                let _ = clients.send(stream);
-                None
-            }
-            Some(_) | None => Some(std::io::Result::Ok(stream)),
-        })
-    });
+    let incoming = incoming(listener, tls, (strangers, unverified), options.unverified_connections)
+        .filter_map(move |stream| {
+            std::future::ready(match &clients {
+                Some(clients) if !stream.is_from_node() => {
+                    let _ = clients.send(stream);
+                    None
+                }
+                Some(_) | None => Some(std::io::Result::Ok(stream)),
+            })
+        });
     let task =
         handle.spawn(server.serve_with_incoming_shutdown(admission, incoming.boxed(), draining));
     Ok(ServerHandle { address, phase, task, _client_runtime: client_runtime })
@@ -173,10 +174,14 @@ fn incoming(
     listener: tokio::net::TcpListener,
     tls: Option<Tls>,
     (strangers, unverified): StrangerLimits,
+    max_unverified: usize,
 ) -> impl futures::Stream<Item = Stream> {
     let open = move |socket: tokio::net::TcpStream, from: SocketAddr| {
         let is_added = (tls.is_none() || strangers.admit(from.ip()))
-            && socket.set_nodelay(true).and_then(|()| unverified.add(&socket)).is_ok();
+            && socket
+                .set_nodelay(true)
+                .and_then(|()| unverified.add(&socket, max_unverified))
+                .is_ok();
         let (tls, strangers, unverified) = (tls.clone(), strangers.clone(), unverified.clone());
         async move {
             let socket = is_added.then_some(socket)?;

@@ -203,6 +203,7 @@ impl Net {
         let there = Arc::new(Probe { folder: Some(folder.path().to_owned()), ..Probe::default() });
         let counters_there = Arc::new(NetCounters::default());
         let (mut client, mut options) = (TransportOptions::default(), ServerOptions::default());
+        options.unverified_connections = 64;
         edit(&mut client, &mut options);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let directory_there = SharedDirectory::default();

@@ -89,3 +89,6 @@ async fn status(call: &Call, _: StatusRequest) -> Result<StatusResponse, Status>
     })
     .await
 }
+
+#[cfg(test)]
+mod tests;

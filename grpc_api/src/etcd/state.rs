@@ -74,7 +74,16 @@ impl State {
                 break;
             }
             bytes -= change_bytes(old);
-            (change.first_kept, change.dropped_revision) = (old.number + 1, old.revision);
+            change.first_kept = old.number + 1;
+            if old.events.is_empty() {
+                continue;
+            }
+            if old.revision < change.revision {
+                change.dropped_revision = old.revision;
+            } else {
+                // Keepalives alone must not compact the current revision, at which idle watches resume.
+                change.events.extend(old.events.iter().cloned());
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tonic::Status;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{CallOptions, ScanOptions};
-use troupe_types::key::{COORDINATOR_KEYSPACE, prefix_end, txn_key};
+use troupe_types::key::{COORDINATOR_KEYSPACE, ETCD_ROWS, prefix_end, txn_key};
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Key, KeyRange, Moment, Timestamp};
 
@@ -30,12 +30,19 @@ const PAGE: ScanOptions =
 #[derive(Default)]
 pub(crate) struct MetaStore {
     pub(super) state: RwLock<State>,
-    /// Held by the one request that may update `state`. Holds the time of the last attempt to.
-    turn: Mutex<Moment>,
+    /// Held by the one request that may update `state`.
+    turn: Mutex<Update>,
+}
+
+/// The last attempt to update the copy.
+#[derive(Default)]
+struct Update {
+    began: Moment,
+    reached: Option<Timestamp>,
 }
 
 fn row(table: &str, name: &[u8]) -> Key {
-    txn_key(COORDINATOR_KEYSPACE, &[b"etcd/", table.as_bytes(), b"/", name].concat())
+    txn_key(COORDINATOR_KEYSPACE, &[ETCD_ROWS, table.as_bytes(), b"/", name].concat())
 }
 
 /// Returns the transaction that appends `change` to a log that starts at `first_kept`.
@@ -87,7 +94,7 @@ impl Client {
             .meta
             .turn
             .try_lock()
-            .is_ok_and(|last| self.shared.env().now().since(*last) >= POLL_INTERVAL);
+            .is_ok_and(|last| self.shared.env().now().since(last.began) >= POLL_INTERVAL);
         if is_due && let Ok(call) = self.begin(None) {
             let _ = call.with_meta(|_| Ok(())).await;
         }
@@ -111,13 +118,21 @@ impl Call {
         work: &mut dyn FnMut(&mut Draft<'_>) -> Result<(), Status>,
     ) -> Result<(), Status> {
         let (meta, env) = (&self.shared().meta, self.shared().env());
+        let arrived = env.now();
         let mut last = env
             .within(self.options.deadline, meta.turn.lock())
             .await
             .ok_or_else(|| Status::unavailable("etcdserver: request timed out"))?;
+        // Requests that have waited together share an update.
+        let mut shared = last.reached.filter(|_| last.began > arrived);
         loop {
-            *last = env.now();
-            let now = self.catch_up().await?;
+            let now = match shared.take() {
+                Some(now) => now,
+                None => {
+                    *last = Update { began: env.now(), reached: None };
+                    *last.reached.insert(self.catch_up().await?)
+                }
+            };
             let (request, is_expiry) = {
                 let state = meta.state.read();
                 let mut draft = Draft::new(&state, now, self.client.etcd_header(0));
@@ -128,6 +143,7 @@ impl Call {
                 let Some(change) = draft.finish()? else { return Ok(()) };
                 (transaction(&change, state.next_change().first_kept), is_expiry)
             };
+            last.reached = None;
             match self.service().txn_once(request, &self.internal()).await {
                 Ok(outcome) if outcome.succeeded && !is_expiry => return Ok(()),
                 Err(error) if error.code != troupe_types::Code::WriteConflict => {

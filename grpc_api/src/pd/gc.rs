@@ -14,8 +14,6 @@ use troupe_types::txn::gc::{self, GcBarrier};
 use troupe_types::{Code, Timestamp, UnixMillis};
 
 const DRIVER: &str = "gc_worker";
-/// The cluster's collector takes over again if a driver is silent for this long.
-const DRIVER_TTL_SECONDS: i64 = 24 * 3600;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -33,7 +31,7 @@ impl From<Option<KeyspaceScope>> for Scope {
 
 impl Scope {
     fn service(self, name: &str) -> String {
-        if self == CLUSTER { name.to_owned() } else { format!("keyspace-{}/{name}", self.0) }
+        if self == CLUSTER { name.to_owned() } else { format!("keyspace-{}.{name}", self.0) }
     }
 
     fn safe_point(self, state: &gc::GcState) -> u64 {
@@ -96,7 +94,7 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
         .min_by_key(|it| it.barrier_ts);
     let old_safe_point = scope.safe_point(&state);
     let new_safe_point = blocker.as_ref().map_or(target, |it| it.barrier_ts).max(old_safe_point);
-    put_barrier(call, scope.service(DRIVER), new_safe_point, DRIVER_TTL_SECONDS).await?;
+    put_barrier(call, scope.service(DRIVER), new_safe_point, i64::MAX).await?;
     if scope == CLUSTER {
         ask(call, PdRequest::AdvanceTxnSafePoint { target: Timestamp(new_safe_point) }).await?;
     }
@@ -108,11 +106,15 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
     })
 }
 
-pub(super) async fn safe_point(
+pub(super) async fn safe_point(call: &Call, _: PlainRequest) -> Result<SafePointResponse> {
+    keyspace_safe_point(call, SafePointRequest { header: None, keyspace_id: CLUSTER.0 }).await
+}
+
+pub(super) async fn keyspace_safe_point(
     call: &Call,
     request: SafePointRequest,
 ) -> Result<SafePointResponse> {
-    let scope = request.keyspace_id.map_or(CLUSTER, Scope);
+    let scope = Scope(request.keyspace_id);
     Ok(SafePointResponse {
         header: None,
         safe_point: scope.safe_point(&ask(call, PdRequest::GcState).await?),

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Moment;
 use troupe_types::pd::{ClusterView, MAX_TIMESTAMPS, NodeInfo, PdReply, PdRequest, StoreState};
 
 /// A node takes one large batch of timestamps in this time, which cannot push the oracle ahead of its clock.
 const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
+const STORES_MAX_AGE: Duration = Duration::from_secs(1);
 /// Clients connect to every member.
 const MAX_MEMBERS: usize = 9;
 
@@ -110,7 +112,17 @@ pub(super) async fn store(
     call: &Call,
     request: GetStoreRequest,
 ) -> Result<GetStoreResponse, Status> {
-    let store = stores(call).await?.into_iter().find(|it| it.id == request.store_id);
+    // A new client asks for each Store in turn, and PD can only list them all.
+    let (recent, now) = (&call.shared().recent_stores, call.shared().env().now());
+    let find = |(at, all): &(Moment, Vec<metapb::Store>)| {
+        all.iter().find(|it| it.id == request.store_id && now.since(*at) < STORES_MAX_AGE).cloned()
+    };
+    let mut store = find(&recent.lock());
+    if store.is_none() {
+        let fresh = (now, stores(call).await?);
+        store = find(&fresh);
+        *recent.lock() = fresh;
+    }
     // Clients match this text.
     let missing =
         refusal(ErrorType::Unknown, format!("invalid store ID {}, not found", request.store_id));

@@ -45,10 +45,10 @@ macro_rules! with_headers {
 }
 
 macro_rules! methods {
-    ($($($name:literal)|+ ($request:ty) => $serve:path,)*) => {
+    ($($name:literal ($request:ty) => $serve:path,)*) => {
         pub(crate) fn serve<'a>(method: &str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
             match method {
-                $($($name)|+ => Box::pin(exchange.unary(with_headers!($request, $serve))),)*
+                $($name => Box::pin(exchange.unary(with_headers!($request, $serve))),)*
                 "Tso" => Box::pin(exchange.each(with_headers!(TsoRequest, members::timestamps))),
                 "LoadGlobalConfig" => Box::pin(exchange.unary(records::load_config)),
                 "StoreGlobalConfig" => Box::pin(exchange.unary(records::store_config)),
@@ -77,7 +77,8 @@ methods! {
     "SplitAndScatterRegions" (SplitRegionsRequest) => regions::split_and_scatter,
     "ScatterRegion" (ScatterRegionRequest) => regions::scatter,
     "GetOperator" (GetOperatorRequest) => regions::operator,
-    "GetGCSafePoint" | "GetGCSafePointV2" (SafePointRequest) => gc::safe_point,
+    "GetGCSafePoint" (PlainRequest) => gc::safe_point,
+    "GetGCSafePointV2" (SafePointRequest) => gc::keyspace_safe_point,
     "UpdateGCSafePoint" (UpdateGcSafePointRequest) => gc::update,
     "UpdateGCSafePointV2" (UpdateGcSafePointV2Request) => gc::update_keyspace,
     "UpdateServiceGCSafePoint" (UpdateServiceGcSafePointRequest) => gc::update_service,

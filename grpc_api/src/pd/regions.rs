@@ -9,6 +9,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::footprint::ITEM_BYTES;
+use troupe_types::key::successor;
 use troupe_types::pd::schedule::{
     OperatorFilter, Origin, ScheduleReply, ScheduleRequest, Scheduler,
 };
@@ -32,7 +33,9 @@ async fn routes(call: &Call, request: PdRequest) -> Result<Vec<RegionRoute>> {
 /// PD may lack a route for a moment after a split.
 async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
     loop {
-        match routes(call, PdRequest::RegionByKey { key: key.clone() }).await?.pop() {
+        // Unlike `RegionByKey`, this works before a new leader of PD has heard from the Region.
+        let range = troupe_types::KeyRange::new(key.clone(), successor(key));
+        match routes(call, PdRequest::Regions { range, limit: 1 }).await?.pop() {
             Some(route) => return Ok(route),
             None => call.pause("a Region to report").await?,
         }
@@ -111,9 +114,19 @@ pub(super) async fn by_id(call: &Call, request: GetRegionByIdRequest) -> Result<
     Ok(with_live_leader(call, &route, region).await)
 }
 
-async fn page(call: &Call, start: &Bytes, limit: usize) -> Result<Vec<RegionRoute>> {
-    let _turn = call.shared().pd_lists.acquire().await;
-    let range = troupe_types::KeyRange::new(call.view().anchor(start, false), Key::new());
+async fn page(call: &Call, start: &Bytes, end: &Bytes, limit: usize) -> Result<Vec<RegionRoute>> {
+    let turn =
+        call.shared().env().within(call.options.deadline, call.shared().pd_lists.acquire()).await;
+    let _turn = turn.ok_or_else(|| {
+        ServiceError::new(Code::ServerBusy, "too many clients are listing Regions")
+    })?;
+    let start = call.view().anchor(start, false);
+    let end = if end.is_empty() {
+        Key::new()
+    } else {
+        call.view().stored_bound(end).max(successor(&start))
+    };
+    let range = troupe_types::KeyRange::new(start, end);
     routes(call, PdRequest::Regions { range, limit: limit.min(PAGE) as u32 }).await
 }
 
@@ -133,7 +146,7 @@ pub(crate) async fn scan_regions(
     loop {
         let before = found.len();
         // Two more, for the system Region and one that ends before `start`.
-        for route in page(call, &start, limit - before + 2).await? {
+        for route in page(call, &start, end, limit - before + 2).await? {
             for region in call.view().regions(&route.region) {
                 if region.start_key > start || !ends_after(&region, &start) {
                     continue;
@@ -195,14 +208,20 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
             "a split key does not belong to a keyspace",
         ));
     }
-    let (mut keys, mut ids) = (BTreeSet::from_iter(keys), Vec::new());
+    let (mut keys, mut ids, mut requested) =
+        (BTreeSet::from_iter(keys), Vec::new(), BTreeSet::new());
     while let Some(first) = keys.first() {
         let region = route_of(call, first).await?.region;
         if keys.remove(&region.range.start) {
+            // Clients split for a load that passes, and never remove a boundary.
+            if requested.contains(&region.range.start) {
+                call.pd(PdRequest::Unpin { key: region.range.start }).await?;
+            }
             ids.push(region.id.get());
             continue;
         }
         let inside = keys.iter().take(MAX_SPLIT_KEYS).filter(|key| region.range.contains(key));
+        requested.extend(inside.clone().cloned());
         let request = OperatorRequest::Split {
             keys: inside.cloned().collect(),
             cause: SplitCause::Requested,

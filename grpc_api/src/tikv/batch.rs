@@ -1,5 +1,5 @@
 //! Runs each request of a `BatchCommands` stream as a task of its own, and sends all responses that
-//! are ready in one message.
+//! are ready in one message. An unknown outcome ends the stream, which is the only way to report it to every client.
 use super::{Response, start};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
@@ -30,7 +30,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                 let mut bytes = 0;
                 for ended in [first].into_iter().chain(std::iter::from_fn(|| running.try_join_next())) {
                     let (id, response, _memory) = ended.map_err(|_| Status::unknown("a request crashed"))?;
-                    ready.add(id, response);
+                    ready.add(id, response?);
                     bytes += ready.responses.last().map_or(0, Message::encoded_len);
                     if bytes >= MESSAGE_BYTES {
                         break;
@@ -49,7 +49,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                     let response = start(call, request);
                     match memory {
                         Some(memory) => drop(running.spawn_local(async move { (id, response.await, memory) })),
-                        None => ready.add(id, response.await),
+                        None => ready.add(id, response.await?),
                     }
                 }
             }

@@ -4,7 +4,7 @@ use crate::proto::errorpb;
 use crate::proto::kvrpcpb::*;
 use crate::view::View;
 use troupe_actors::client::kv_service::{ServiceError, WriteOutcome};
-use troupe_types::key::PREFIX_LEN;
+use troupe_types::key::keyspace_of;
 use troupe_types::txn::deadlock::WaitEdge;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{self, LockKind, TxnError};
@@ -49,17 +49,12 @@ impl From<ServiceError> for Failure {
 }
 
 impl Failure {
-    pub(super) fn into_response<R: Fallible>(self) -> R {
+    /// An unknown outcome becomes a status, because most clients take `undetermined_result` for an error without effect.
+    pub(super) fn into_response<R: Fallible>(self) -> Result<R, tonic::Status> {
         match self {
-            Self::Region(error) => R::with_region_error(error),
-            Self::Key(error) => R::with_key_error(*error),
-            Self::Unknown(message) => {
-                let undetermined_result =
-                    Some(errorpb::UndeterminedResult { message: message.clone() });
-                R::with_region_error(
-                    errorpb::Error { message, undetermined_result, ..Default::default() }.into(),
-                )
-            }
+            Self::Region(error) => Ok(R::with_region_error(error)),
+            Self::Key(error) => Ok(R::with_key_error(*error)),
+            Self::Unknown(why) => Err(tonic::Status::unknown(why)),
         }
     }
 }
@@ -101,9 +96,11 @@ macro_rules! fallible {
     )*};
 }
 
-fallible!(error = Some; GetResponse, BatchGetResponse, ScanResponse, BufferBatchGetResponse, CommitResponse,
+fallible!(error = Some; GetResponse, BufferBatchGetResponse, CommitResponse,
     BatchRollbackResponse, TxnHeartBeatResponse, CheckTxnStatusResponse, CheckSecondaryLocksResponse,
     CleanupResponse, ResolveLockResponse, ScanLockResponse, GcResponse);
+// The Rust and Java clients would take the field `error` for an empty result.
+fallible!(pairs = |error| vec![KvPair { error: Some(Box::new(error)), ..Default::default() }]; BatchGetResponse, ScanResponse);
 fallible!(errors = |error| vec![error]; PrewriteResponse, FlushResponse, PessimisticLockResponse,
     PessimisticRollbackResponse);
 fallible!(error = text; RawGetResponse, RawGetKeyTtlResponse, RawChecksumResponse, RawPutResponse,
@@ -184,7 +181,8 @@ pub(super) fn key_error(cause: TxnError, view: View) -> KeyError {
             primary,
             reason,
         } => {
-            error.retryable = format!("write conflict: {text}");
+            error.retryable =
+                "write conflict: another transaction has locked or changed a key".to_owned();
             error.conflict = Some(WriteConflict {
                 start_ts: start_ts.get(),
                 conflict_ts: conflict_start_ts.get(),
@@ -207,7 +205,7 @@ pub(super) fn key_error(cause: TxnError, view: View) -> KeyError {
         }
         TxnError::Deadlock { lock_ts, key, mut cycle, .. } => {
             // A client fails on any key from another keyspace.
-            cycle.retain(|edge| edge.key.get(..PREFIX_LEN) == key.get(..PREFIX_LEN));
+            cycle.retain(|edge| keyspace_of(&edge.key) == keyspace_of(&key));
             let deadlock_key = view.shown(cycle.last().map_or(&key, |edge| &edge.key).clone());
             let wait_chain = cycle.into_iter().map(|edge| wait_entry(edge, view)).collect();
             error.deadlock = Some(Deadlock {

@@ -58,10 +58,10 @@ macro_rules! methods {
         }
 
         /// Starts one request of a batch.
-        fn start(call: Result<Call, ServiceError>, request: Request) -> LocalBoxFuture<'static, Response> {
+        fn start(call: Result<Call, ServiceError>, request: Request) -> LocalBoxFuture<'static, Result<Response, Status>> {
             match request {
                 $($(Request::$arm(request) => Box::pin(async {
-                    Response::$arm(run(call, request, $serve).await.unwrap_or_else(Failure::into_response))
+                    run(call, request, $serve).await.or_else(Failure::into_response).map(Response::$arm)
                 }),)?)*
                 other => Box::pin(std::future::ready(store::answer(other))),
             }
@@ -115,11 +115,9 @@ async fn unary<Q: Method, R: Fallible + Message>(
     serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
 ) -> Result<(), Status> {
     let (request, memory) = exchange.request().await?;
-    let response = match run(exchange.client.begin(Some(memory)), request, serve).await {
-        // Older clients would take `undetermined_result` for an error without effect.
-        Err(Failure::Unknown(why)) => return Err(Status::unknown(why)),
-        result => result.unwrap_or_else(Failure::into_response),
-    };
+    let response = run(exchange.client.begin(Some(memory)), request, serve)
+        .await
+        .or_else(Failure::into_response)?;
     exchange.send(&response).await
 }
 

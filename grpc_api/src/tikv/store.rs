@@ -20,7 +20,7 @@ pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
         "SplitRegion" => {
             let (request, memory) = exchange.request().await?;
             let response = split(exchange.client.begin(Some(memory))?, request).await;
-            exchange.send(&response.unwrap_or_else(Failure::into_response)).await
+            exchange.send(&response.or_else(Failure::into_response)?).await
         }
         "UnsafeDestroyRange" => exchange.unary(destroy_range).await,
         "GetLockWaitInfo" => exchange.unary(lock_waits).await,
@@ -33,22 +33,22 @@ pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
 }
 
 /// Answers the requests in a batch that need no work. A status would end the whole stream.
-pub(super) fn answer(request: Request) -> Response {
+pub(super) fn answer(request: Request) -> Result<Response, Status> {
     let error = ServiceError::new(Code::NotSupported, unimplemented().message());
     let (other_error, failure) = (error.to_string(), Failure::from(error));
-    match request {
+    Ok(match request {
         Request::Empty(it) => Response::Empty(BatchCommandsEmptyResponse { test_id: it.test_id }),
         Request::GetHealthFeedback(it) => Response::GetHealthFeedback(it),
         Request::BroadcastTxnStatus(it) => Response::BroadcastTxnStatus(it),
-        Request::Gc(_) => Response::Gc(failure.into_response()),
-        Request::Import(_) => Response::Import(failure.into_response()),
-        Request::RawCoprocessor(_) => Response::RawCoprocessor(failure.into_response()),
-        Request::FlashbackToVersion(_) => Response::FlashbackToVersion(failure.into_response()),
+        Request::Gc(_) => Response::Gc(failure.into_response()?),
+        Request::Import(_) => Response::Import(failure.into_response()?),
+        Request::RawCoprocessor(_) => Response::RawCoprocessor(failure.into_response()?),
+        Request::FlashbackToVersion(_) => Response::FlashbackToVersion(failure.into_response()?),
         Request::PrepareFlashbackToVersion(_) => {
-            Response::PrepareFlashbackToVersion(failure.into_response())
+            Response::PrepareFlashbackToVersion(failure.into_response()?)
         }
         _ => Response::Coprocessor(UnsupportedCoprocessor { other_error }),
-    }
+    })
 }
 
 async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionResponse, Failure> {

@@ -3,6 +3,7 @@ use super::context::{RegionCall, check_count, invalid};
 use super::failure::{all_written, locked};
 use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
 use crate::proto::kvrpcpb::*;
+use std::collections::BTreeSet;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Timestamp;
 use troupe_types::txn::{self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnReply};
@@ -91,8 +92,12 @@ pub(super) async fn prewrite(
         return Err(invalid("a pessimistic prewrite needs one action for each mutation"));
     }
     let level = request.assertion_level();
-    let secondaries = || request.secondaries.into_iter().map(|key| call.any_key(key)).collect();
-    let prewrite = Prewrite {
+    let secondaries = request
+        .secondaries
+        .into_iter()
+        .map(|key| call.any_key(key))
+        .collect::<Result<BTreeSet<_>>>()?;
+    let mut prewrite = Prewrite {
         mutations: call.mutations(request.mutations, &request.pessimistic_actions, level)?,
         primary: call.any_key(request.primary_lock)?,
         start_ts: Timestamp(request.start_version),
@@ -106,9 +111,15 @@ pub(super) async fn prewrite(
             .collect(),
         min_commit_ts: Timestamp(request.min_commit_ts),
         max_commit_ts: Timestamp(request.max_commit_ts),
-        async_commit: request.use_async_commit.then::<Result<_>, _>(secondaries).transpose()?,
+        async_commit: request.use_async_commit.then(|| secondaries.iter().cloned().collect()),
         try_one_pc: request.try_one_pc,
     };
+    // The Rust client also commits the keys that it only checks, so they need a lock.
+    for mutation in prewrite.mutations.iter_mut().filter(|it| it.op == MutationOp::CheckNotExists) {
+        if mutation.key == prewrite.primary || secondaries.contains(&mutation.key) {
+            (mutation.op, mutation.assertion) = (MutationOp::Lock, txn::Assertion::NotExist);
+        }
+    }
     call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use troupe_actors::runtime::observe::audit::AuditEvent;
 use troupe_types::NodeId;
 use troupe_types::access::{ClusterLevel, Digest, Grant, Level, Limits, Role, Token, User};
-use troupe_types::key::RAW_PREFIX;
+use troupe_types::key::{COORDINATOR_KEYSPACE, RAW_PREFIX, keyspace_of, raw_key, txn_key};
 use utoipa::ToSchema;
 
 /// What a user, or all holders of a role together, may use on each node. An omitted field means no limit.
@@ -61,6 +61,9 @@ fn choose<T: Copy>(field: &'static str, text: &str, known: [(&str, T); 3]) -> Re
 pub struct GrantIn {
     #[schema(pattern = "^(kv|raw)$")]
     pub space: String,
+    /// The id of a keyspace of TiKV's clients. Default: 0, which the JSON API uses.
+    #[serde(default)]
+    pub keyspace: u32,
     /// Empty for the whole space.
     pub prefix: BytesIn,
     /// `read`, `write` or `admin`. Each includes those before it.
@@ -88,12 +91,19 @@ impl RoleBody {
     /// # Errors
     /// `BAD_PARAMETER`, `BAD_ENCODING`, `TOO_LARGE`.
     pub fn read(self, call: &Call) -> Result<Role, Problem> {
-        let grant = |GrantIn { space, prefix, allow }| {
+        let grant = |GrantIn { space, keyspace, prefix, allow }| {
             let prefix = prefix.key()?;
             call.check_key_size(&prefix)?;
             let space = Space::from_name(&space)
                 .ok_or_else(|| not_one_of("space", &space, Space::NAMES))?;
-            Ok(Grant { prefix: space.key(&prefix), level: choose("allow", &allow, LEVELS)? })
+            if keyspace >= COORDINATOR_KEYSPACE {
+                return Err(Problem::new(
+                    troupe_types::Code::BadParameter,
+                    format!("`keyspace` must be below {COORDINATOR_KEYSPACE}"),
+                ));
+            }
+            let stored = if matches!(space, Space::Raw) { raw_key } else { txn_key };
+            Ok(Grant { prefix: stored(keyspace, &prefix), level: choose("allow", &allow, LEVELS)? })
         };
         let cluster = choose("cluster", self.cluster.as_deref().unwrap_or("none"), CLUSTER_LEVELS)?;
         let grants = self.grants.into_iter().map(grant).collect::<Result<_, Problem>>()?;
@@ -105,6 +115,9 @@ impl RoleBody {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GrantOut {
     pub space: &'static str,
+    /// Omitted if it is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     pub prefix: BytesOut,
     pub allow: &'static str,
 }
@@ -124,6 +137,7 @@ impl RoleOut {
     pub fn new(name: &str, role: &Role) -> Self {
         let grant = |Grant { prefix, level }: &Grant| GrantOut {
             space: if prefix.first() == Some(&RAW_PREFIX) { "raw" } else { "kv" },
+            keyspace: keyspace_of(prefix).filter(|id| *id > 0),
             prefix: BytesOut::key(user_part(prefix), Enc::Auto),
             allow: LEVELS[*level as usize].0,
         };

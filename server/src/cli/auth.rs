@@ -42,7 +42,7 @@ pub enum RoleCommand {
     Set {
         /// Name of the role
         name: String,
-        /// Allow reading the keys with a prefix, e.g. kv:shop/ or raw: (no wildcards); may be repeated
+        /// Allow reading the keys with a prefix, e.g. kv:shop/, raw:, or kv@1: for keyspace 1 (no wildcards); may be repeated
         #[arg(long, value_name = "SPACE:PREFIX")]
         read: Vec<String>,
         /// Allow reading and writing the keys with a prefix; may be repeated

@@ -54,13 +54,14 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
 }
 
 /// Prints URLs and the first commands to try.
-pub(super) fn print(urls: &[String], folder: Option<&Path>, certs: Option<&Path>) {
+pub(super) fn print(urls: &[String], grpc: &str, folder: Option<&Path>, certs: Option<&Path>) {
     let Some(first) = urls.first() else { return };
     let noun = if urls.len() == 1 { "node" } else { "nodes" };
     println!("\nTroupe is ready: {} {noun}", urls.len());
     for (i, url) in urls.iter().enumerate() {
         println!("  node {}   {url}", i + 1);
     }
+    println!("  PD       {grpc} (for TiKV's clients)");
     if let Some(folder) = folder {
         println!("  data     {}", folder.display());
     }

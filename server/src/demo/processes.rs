@@ -25,6 +25,7 @@ pub(super) fn run(
     plans: Vec<NodePlan>,
     certs: Option<&Path>,
 ) -> Result<(), DemoError> {
+    let grpc = plans[0].config.node.grpc_address.clone();
     let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
     let system = actix_rt::System::new();
     let mut processes: Vec<Process> = Vec::new();
@@ -43,7 +44,7 @@ pub(super) fn run(
             write_control_file(path, &processes)?;
         }
         banner::until_ready(&urls, certs).await?;
-        banner::print(&urls, folder.as_deref(), certs);
+        banner::print(&urls, &grpc, folder.as_deref(), certs);
         println!("Kill a node:");
         for process in &processes {
             println!("  kill -9 {}   (node {})", process.child.id(), process.number);

@@ -143,8 +143,15 @@ fn text(value: &Value, cell: Cell) -> String {
         }
         (Cell::Grants, Value::Array(grants)) if !grants.is_empty() => {
             let part = |grant: &Value, name: &str| self::cell(&grant[name]);
-            let one =
-                |it| format!("{} {}:{}", part(it, "allow"), part(it, "space"), part(it, "prefix"));
+            let one = |it: &Value| {
+                let keyspace = it.get("keyspace").map(|id| format!("@{id}")).unwrap_or_default();
+                format!(
+                    "{} {}{keyspace}:{}",
+                    part(it, "allow"),
+                    part(it, "space"),
+                    part(it, "prefix")
+                )
+            };
             grants.iter().map(one).collect::<Vec<_>>().join(", ")
         }
         (_, Value::Null) => "-".to_owned(),

@@ -161,7 +161,7 @@ func TestTxnMeetsJSONLock(t *testing.T) {
 	s := txnClient(t)
 	holder := act(t, "hold held/a json")
 	equal(t, "", s.scan("held"))
-	require.ErrorIs(t, s.pessimistic("").LockKeys(ctx, s.wait(1500), b("held/a")), tikverr.ErrLockWaitTimeout)
+	require.ErrorContains(t, s.pessimistic("").LockKeys(ctx, s.wait(1500), b("held/a")), "write conflict")
 	act(t, "json POST "+holder+"/commit")
 	equal(t, "held/a=json", s.scan("held"))
 }

@@ -1,6 +1,7 @@
 import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
 
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -32,9 +33,9 @@ public class RawTest extends ClientTest {
     client.batchPut(Map.of(b("r/1"), b("1"), b("r/2"), b("2"), b("r/3"), b("3"), b("r/4"), b("4")));
     act("split raw r/3");
     assertEquals(List.of("r/1=1", "r/2=2", "r/3=3"), rows(client.scan(b("r/"), b("r0"), 3)));
-    assertEquals(List.of("r/1=1"), rows(client.batchGet(List.of(b("r/1"), b("r/9")))));
+    assertEquals(List.of("r/1=1"), rows(client.batchGet(Arrays.asList(b("r/1"), b("r/9")))));
     client.deleteRange(b("r/2"), b("r/4"));
-    client.batchDelete(List.of(b("r/1")));
+    client.batchDelete(Arrays.asList(b("r/1")));
     assertEquals(List.of("r/4=4"), rows(client.scan(b("r/"), b("r0"), 9)));
   }
 

@@ -2,6 +2,7 @@ import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
+import java.util.Arrays;
 import java.util.List;
 import org.junit.Test;
 import org.tikv.common.BytePairWrapper;
@@ -68,7 +69,7 @@ public class TxnTest extends ClientTest {
     if (session.getConf().getApiVersion().isV1()) {
       assertEquals(List.of("s/0=old", "s/4=old"), rows(client.scan(b("s/"), b("s0"), before)));
     }
-    var keys = List.of(b("s/0"), b("s/9"));
+    var keys = Arrays.asList(b("s/0"), b("s/9"));
     assertEquals(List.of("s/0=new"), rows(client.batchGet(backOff(), keys, now())));
     assertEquals("new", act("value kv s/4"));
   }

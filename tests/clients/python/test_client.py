@@ -117,7 +117,7 @@ class Txn(unittest.TestCase):
     def test_json_lock(self):
         holder = act("hold held json")
         self.assertIsNone(self.snapshot().get(b"held"))
-        self.assertRaisesRegex(Exception, "(?i)resolve.?lock", self.write, {b"held": b"grpc"})
+        self.assertRaisesRegex(Exception, "write conflict", self.write, {b"held": b"grpc"})
         act(f"json POST {holder}/commit")
         self.assertEqual(self.snapshot().get(b"held"), b"json")
 
@@ -148,4 +148,5 @@ class Txn(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    # The client's native threads can crash while the interpreter shuts down.
+    os._exit(not unittest.main(exit=False).result.wasSuccessful())

@@ -63,7 +63,10 @@ pub const fn provoked(code: Code) -> Provoked {
         Code::TxnCommitted => By(TXNS, "an_interactive_transaction_commits_exactly_once"),
         Code::TxnExpired => By(SESSIONS, "an_open_transaction_expires_when_its_owner_crashes"),
         Code::DataNotReady => By(CODES, "data_not_ready_says_that_no_replica_meets_the_bound"),
-        Code::ActorCrashed | Code::NotSupported => Nowhere,
+        Code::NotSupported => {
+            By("tests/simulated/tikv/transactions.rs", "a_client_may_not_bypass_an_index")
+        }
+        Code::ActorCrashed => Nowhere,
         Code::BadHost
         | Code::PlanInvalid
         | Code::PlanTooCostly

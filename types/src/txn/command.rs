@@ -1,7 +1,9 @@
 //! Transaction commands and their replies.
 use super::{LockInfo, Mutation, MutationOp};
 use crate::ids::{Term, Timestamp, UnixMillis};
-use crate::key::{COORDINATOR_KEYSPACE, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key};
+use crate::key::{
+    COORDINATOR_KEYSPACE, ETCD_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -477,7 +479,7 @@ impl TxnCommand {
     /// Returns whether the command stores values, including empty ones, whose keys still use space.
     ///
     /// A Store low on space rejects only such commands, so transactions can still delete and finish.
-    /// Updates to lease rows are exempt; otherwise leases could not be kept alive.
+    /// Updates to lease rows and etcd's rows are exempt; otherwise leases could not be kept alive.
     #[must_use]
     pub fn stores_values(&self) -> bool {
         let (Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. }) = self
@@ -486,7 +488,9 @@ impl TxnCommand {
         };
         mutations.iter().any(|Mutation { key, op, .. }| match op {
             MutationOp::Insert { .. } => true,
-            MutationOp::Put { .. } => !key.starts_with(&txn_key(COORDINATOR_KEYSPACE, LEASE_ROWS)),
+            MutationOp::Put { .. } => ![LEASE_ROWS, ETCD_ROWS]
+                .iter()
+                .any(|rows| key.starts_with(&txn_key(COORDINATOR_KEYSPACE, rows))),
             MutationOp::Delete | MutationOp::Lock | MutationOp::CheckNotExists => false,
         })
     }

@@ -460,12 +460,16 @@ impl Serving {
         Scheduler::ALL.map(view).into()
     }
 
-    pub(super) fn on_scatter(&mut self, range: KeyRange) -> Result<(), PdError> {
+    pub(super) fn on_scatter(&mut self, mut range: KeyRange) -> Result<(), PdError> {
         if range.is_empty() || range.end.is_empty() || !is_edge(&range.start) {
             return refuse(Code::BadParameter, "the range does not belong to a key space");
         }
         if range.start.len().max(range.end.len()) > MAX_PIN_BYTES {
             return refuse(Code::TooLarge, format!("a key may have at most {MAX_PIN_BYTES} bytes"));
+        }
+        // TiKV's clients ask for one Region at a time, and a single Region is already spread evenly.
+        if let Some((start, _)) = self.state.scatters.iter().find(|(_, end)| **end == range.start) {
+            range.start = start.clone();
         }
         if self.state.scatters.len() >= MAX_SCATTERS
             && !self.state.scatters.contains_key(&range.start)

@@ -152,12 +152,12 @@ impl Coordinator {
         let keys = plan.locked_keys();
         match prewritten {
             Prewritten::OnePhase(commit_ts) => {
-                self.resolver.outcomes().insert(start_ts, commit_ts);
+                self.resolver.outcomes().insert(start_ts, &plan.primary, commit_ts);
                 let by = CommittedBy::OnePhase;
                 Finished { outcome: Ok(Committed { commit_ts, by }), cleanup: Cleanup::Nothing }
             }
             Prewritten::Async(commit_ts) => {
-                self.resolver.outcomes().insert(start_ts, commit_ts);
+                self.resolver.outcomes().insert(start_ts, &plan.primary, commit_ts);
                 let cleanup = Cleanup::Commit { keys, start_ts, commit_ts };
                 Finished { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), cleanup }
             }
@@ -247,7 +247,7 @@ impl Coordinator {
             let mut causes = Causes::default();
             match self.client.send_to_key(&primary, command, options, &mut causes).await {
                 Ok(Ok(_)) => {
-                    self.resolver.outcomes().insert(start_ts, commit_ts);
+                    self.resolver.outcomes().insert(start_ts, &primary, commit_ts);
                     let cleanup = Cleanup::Commit { keys, start_ts, commit_ts };
                     let by = CommittedBy::TwoPhase;
                     return Finished { outcome: Ok(Committed { commit_ts, by }), cleanup };

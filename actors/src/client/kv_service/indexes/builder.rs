@@ -5,7 +5,8 @@ use crate::client::kv_service::coordinator::{
 };
 use crate::client::kv_service::oracle::Oracle;
 use crate::client::kv_service::reader::SnapshotReader;
-use crate::client::kv_service::region_client::RegionClient;
+use crate::client::kv_service::region_client::{RegionClient, remaining_range};
+use crate::client::kv_service::resolver::{LockFilter, LockResolver};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use troupe_coprocessor::index::entry_key;
 use troupe_types::pd::PdRequest;
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
-use troupe_types::txn::TxnRow;
+use troupe_types::txn::{LockKind, TxnError, TxnRow};
 use troupe_types::{Class, Key, KeyRange, Moment, Timestamp};
 
 const PAGE_ROWS: u32 = 1024;
@@ -26,6 +27,7 @@ pub(crate) struct IndexBuilder {
     pub(crate) client: Arc<RegionClient>,
     pub(crate) oracle: Arc<Oracle>,
     pub(crate) reader: Arc<SnapshotReader>,
+    pub(crate) resolver: Arc<LockResolver>,
     pub(crate) catalog: Arc<CatalogCache>,
     pub(crate) coordinator: Arc<Coordinator>,
     /// For each index, a state and a timestamp that was taken after seeing it.
@@ -129,9 +131,10 @@ impl IndexBuilder {
         limit: u32,
     ) -> Result<(Option<KeyRange>, u64), ServiceError> {
         let options = &self.client.background_options();
+        let part = self.settled_part(&range, options).await?;
         let mut txn = self.coordinator.begin(settings_for_entries(), options).await?;
         let scan = ScanOptions { limit, max_bytes: PAGE_BYTES, reverse: false, keys_only: false };
-        let page = self.reader.scan(range, scan, Some(txn.start_ts), options).await?;
+        let page = self.reader.scan(part.clone(), scan, Some(txn.start_ts), options).await?;
         let count = page.rows.len() as u64;
         if index.state.is_dropped() {
             page.rows.into_iter().for_each(|entry| txn.buffer.delete(entry.key));
@@ -141,7 +144,28 @@ impl IndexBuilder {
         let Finished { outcome, cleanup } =
             self.coordinator.commit(&txn, Timestamp::ZERO, options).await;
         self.coordinator.clean_up(cleanup);
-        outcome.map(|_| (page.rest, count))
+        outcome.map(|_| (remaining_range(&range, &part, page.rest, false), count))
+    }
+
+    /// Rule 10. Returns a first part of `range` in which no old prewrite is waiting to commit.
+    async fn settled_part(
+        &self,
+        range: &KeyRange,
+        options: &CallOptions,
+    ) -> Result<KeyRange, ServiceError> {
+        let route =
+            self.client.route_or_wait(&range.start, options, &mut Default::default()).await?;
+        let part = range.intersect(&route.region.range).unwrap_or_else(|| range.clone());
+        let old =
+            Timestamp::compose(self.timestamp().await?.physical_ms().saturating_sub(LEASE_MS), 0);
+        let filter = LockFilter { max_ts: Some(old), except: None };
+        let (mut locks, rest) =
+            self.resolver.list_locks(part.clone(), filter, PAGE_ROWS, options).await?;
+        locks.retain(|lock| lock.kind != LockKind::Pessimistic);
+        match self.resolver.unblock_write(&locks, options).await? {
+            Some(alive) => Err(TxnError::Locked(alive.clone().into()).into()),
+            None => Ok(KeyRange::new(part.start, rest.map_or(part.end, |rest| rest.start))),
+        }
     }
 
     /// Rule 6. A document whose entry changes often has one already, so it cannot starve the build.

@@ -9,7 +9,7 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Code, Timestamp};
 
 /// All nodes must agree on this.
-pub(super) const LEASE_MS: u64 = 4000;
+pub(crate) const LEASE_MS: u64 = 4000;
 
 pub(super) fn after(ts: Timestamp, ms: u64) -> Timestamp {
     Timestamp::compose(ts.physical_ms() + ms, 0)

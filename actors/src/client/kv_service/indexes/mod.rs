@@ -10,4 +10,4 @@ mod builder;
 mod catalog;
 
 pub(crate) use builder::IndexBuilder;
-pub(super) use catalog::{CatalogCache, CatalogCopy};
+pub(super) use catalog::{CatalogCache, CatalogCopy, LEASE_MS};

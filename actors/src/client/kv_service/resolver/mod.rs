@@ -25,7 +25,8 @@ mod status;
 pub(crate) use self::core::outcome::{TxnOutcome, is_expired, resolve_command};
 pub(crate) use range::{LockFilter, group_by_txn};
 pub(crate) use read_context::ReadContext;
-pub(crate) use resolve::{can_resolve, lock_backoff, or_locked, resolve_keys};
+pub(crate) use resolve::{MIN_SWEEP_KEYS, can_resolve, lock_backoff, or_locked, resolve_keys};
+pub(crate) use status::decided_outcome;
 
 use self::core::cache::OutcomeCache;
 use super::oracle::Oracle;

@@ -1,5 +1,5 @@
 //! Lists and resolves all locks in a range, for operators and garbage collection.
-use super::LockResolver;
+use super::{LockResolver, TxnOutcome};
 use crate::client::kv_service::region_client::{Causes, RequestOutcome, remaining_range};
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError, Walked};
 use futures::{StreamExt, stream};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::gc::Coverage;
-use troupe_types::txn::{LockInfo, LockKind};
+use troupe_types::txn::{LockInfo, LockKind, TxnError};
 use troupe_types::{
     Code, Footprint, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
 };
@@ -36,10 +36,10 @@ pub(crate) struct LockFilter {
 
 /// Groups `locks` by transaction, with pessimistic locks in separate groups.
 pub(crate) fn group_by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
-    let mut group_by_txn: BTreeMap<(Timestamp, bool), Vec<LockInfo>> = BTreeMap::new();
+    let mut group_by_txn: BTreeMap<_, Vec<LockInfo>> = BTreeMap::new();
     for lock in locks {
         let kind = lock.kind == LockKind::Pessimistic;
-        group_by_txn.entry((lock.start_ts, kind)).or_default().push(lock);
+        group_by_txn.entry((lock.start_ts, kind, lock.primary.clone())).or_default().push(lock);
     }
     group_by_txn.into_values().collect()
 }
@@ -145,9 +145,25 @@ impl LockResolver {
         let count = locks.len() as u64;
         for locks in group_by_txn(locks) {
             let first = &locks[0];
-            let outcome =
-                self.lock_outcome_at(first, Timestamp::ZERO, Timestamp::MAX, options).await?;
-            if !self.resolve_txn(&locks, outcome, options).await? {
+            let resolved = async {
+                let outcome =
+                    self.lock_outcome_at(first, Timestamp::ZERO, Timestamp::MAX, options).await?;
+                self.resolve_txn(&locks, outcome, options).await
+            };
+            let is_resolved = match resolved.await {
+                // Such locks can never commit, and must not stop garbage collection for everyone.
+                Err(error)
+                    if matches!(
+                        error.txn.as_deref(),
+                        Some(TxnError::PrimaryMismatch(_) | TxnError::CommitTsExpired { .. })
+                    ) =>
+                {
+                    tracing::error!(%error, start_ts = %first.start_ts, "rolling back the locks of a client that broke the commit protocol");
+                    self.resolve_txn(&locks, TxnOutcome::RolledBack, options).await?
+                }
+                result => result?,
+            };
+            if !is_resolved {
                 let detail = format!("could not resolve transaction {}", first.start_ts);
                 return Err(ServiceError::new(Code::LockWaitTimeout, detail));
             }

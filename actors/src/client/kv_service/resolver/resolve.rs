@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::access::{Level, Need};
-use troupe_types::key::PREFIX_LEN;
+use troupe_types::key::keyspace_of;
 use troupe_types::txn::{LockInfo, LockKind, TxnCommand, TxnError, TxnReply, TxnResult};
 use troupe_types::{Code, Key, Timestamp, UnixMillis};
 
 /// A finished transaction with at least this many keys gets a sweep: its locks are resolved a whole
 /// Region at a time, in the background.
-const MIN_SWEEP_KEYS: u64 = 16;
+pub(crate) const MIN_SWEEP_KEYS: u64 = 16;
 /// Maximum number of sweeps that a node runs at a time.
 const MAX_SWEEPS: usize = 16;
 
@@ -30,12 +30,14 @@ impl LockResolver {
         let _waiting = options.wait_for_lock()?;
         let (mut waits_for, mut handled) = (None, BTreeSet::new());
         for lock in locks {
-            if handled.contains(&lock.start_ts) {
+            if handled.contains(&(lock.start_ts, &lock.primary)) {
                 continue;
             }
             let outcome = self.lock_outcome(lock, context.ts(), options).await;
             let outcome = outcome.map_err(|error| or_locked(error, lock))?;
-            handled.extend(covers_other_locks(lock, outcome).then_some(lock.start_ts));
+            handled.extend(
+                covers_other_locks(lock, outcome).then_some((lock.start_ts, &lock.primary)),
+            );
             match reader_action(outcome, context.ts()) {
                 ReaderAction::Bypass => {
                     context.bypass(lock.start_ts);
@@ -71,7 +73,7 @@ impl LockResolver {
     ) -> Result<Option<&'a LockInfo>, ServiceError> {
         let (mut alive, mut handled) = (None, BTreeSet::new());
         for lock in locks {
-            if handled.contains(&lock.start_ts) {
+            if handled.contains(&(lock.start_ts, &lock.primary)) {
                 continue;
             }
             let outcome = if self.is_certainly_held(lock, options).await {
@@ -80,7 +82,9 @@ impl LockResolver {
                 // A writer does not read past the lock, so it does not push the holder.
                 self.lock_outcome(lock, Timestamp::ZERO, options).await?
             };
-            handled.extend(covers_other_locks(lock, outcome).then_some(lock.start_ts));
+            handled.extend(
+                covers_other_locks(lock, outcome).then_some((lock.start_ts, &lock.primary)),
+            );
             if resolve_command(lock, outcome).is_some() {
                 self.resolve_group(&group_of(lock, locks), outcome, options).await?;
             } else {
@@ -95,7 +99,7 @@ impl LockResolver {
     async fn is_certainly_held(&self, lock: &LockInfo, options: &CallOptions) -> bool {
         let end = UnixMillis(lock.start_ts.physical_ms().saturating_add(lock.ttl_ms));
         lock.key == lock.primary
-            && self.outcomes().get(lock.start_ts).is_none()
+            && self.outcomes().get(lock).is_none()
             && !self.oracle.has_expired(end, &options.at_leaders()).await
     }
 
@@ -249,8 +253,7 @@ impl LockResolver {
 /// transactions that a node coordinates also lock rows in another.
 pub(crate) fn can_resolve(caller: &Caller, lock: &LockInfo) -> bool {
     [&lock.key, &lock.primary].into_iter().chain(&lock.secondaries).all(|key| {
-        key.get(..PREFIX_LEN) == lock.key.get(..PREFIX_LEN)
-            && caller.allows(Need::Key(Level::Write, key))
+        keyspace_of(key) == keyspace_of(&lock.key) && caller.allows(Need::Key(Level::Write, key))
     })
 }
 
@@ -275,7 +278,10 @@ fn group_of(lock: &LockInfo, locks: &[LockInfo]) -> Vec<LockInfo> {
         return vec![lock.clone()];
     }
     let prewritten = locks.iter().filter(|other| other.kind != LockKind::Pessimistic);
-    prewritten.filter(|other| other.start_ts == lock.start_ts).cloned().collect()
+    prewritten
+        .filter(|other| other.start_ts == lock.start_ts && other.primary == lock.primary)
+        .cloned()
+        .collect()
 }
 
 /// Returns whether handling `lock` also takes care of its transaction's other blocking locks.

@@ -19,7 +19,7 @@ impl LockResolver {
         caller: Timestamp,
         options: &CallOptions,
     ) -> Result<TxnOutcome, ServiceError> {
-        if let Some(commit_ts) = self.outcomes().get(lock.start_ts) {
+        if let Some(commit_ts) = self.outcomes().get(lock) {
             return Ok(decided_outcome(commit_ts));
         }
         let now = self.oracle.timestamp(&options.at_leaders()).await?;
@@ -67,13 +67,13 @@ impl LockResolver {
             };
             match verdict {
                 StatusVerdict::TxnOutcome(outcome) => {
-                    self.cache_outcome(start_ts, outcome);
+                    self.cache_outcome(lock, outcome);
                     return Ok(outcome);
                 }
                 StatusVerdict::CheckSecondaries { keys, min_commit_ts } => {
                     match self.check_secondaries(start_ts, &keys, min_commit_ts, options).await? {
                         Some(outcome) => {
-                            self.cache_outcome(start_ts, outcome);
+                            self.cache_outcome(lock, outcome);
                             self.resolve_async_commit(lock, keys, outcome);
                             return Ok(outcome);
                         }
@@ -123,10 +123,14 @@ impl LockResolver {
         }
     }
 
-    fn cache_outcome(&self, start_ts: Timestamp, outcome: TxnOutcome) {
+    fn cache_outcome(&self, lock: &LockInfo, outcome: TxnOutcome) {
         match outcome {
-            TxnOutcome::Committed(commit_ts) => self.outcomes().insert(start_ts, commit_ts),
-            TxnOutcome::RolledBack => self.outcomes().insert(start_ts, Timestamp::ZERO),
+            TxnOutcome::Committed(commit_ts) => {
+                self.outcomes().insert(lock.start_ts, &lock.primary, commit_ts)
+            }
+            TxnOutcome::RolledBack => {
+                self.outcomes().insert(lock.start_ts, &lock.primary, Timestamp::ZERO)
+            }
             // Not final.
             TxnOutcome::LocksVoid | TxnOutcome::Pushed | TxnOutcome::Alive => {}
         }
@@ -175,7 +179,7 @@ impl LockResolver {
     }
 }
 
-fn decided_outcome(commit_ts: Timestamp) -> TxnOutcome {
+pub(crate) fn decided_outcome(commit_ts: Timestamp) -> TxnOutcome {
     if commit_ts == Timestamp::ZERO {
         TxnOutcome::RolledBack
     } else {

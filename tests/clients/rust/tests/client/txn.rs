@@ -69,7 +69,7 @@ async fn a_json_transaction_blocks_writers() {
     let holder = act("hold held/a json").await;
     assert!(scan(&client, "held").await.is_empty());
     let mut txn = begin(&client, optimistic().no_resolve_locks(), &["held/a"], "grpc").await;
-    assert_fails(txn.commit().await, "ResolveLockError");
+    assert_fails(txn.commit().await, "write conflict");
     act(&format!("json POST {holder}/commit")).await;
     assert_eq!(scan(&client, "held").await, ["held/a=json"]);
 }

@@ -2,9 +2,13 @@
 //! [can resolve](can_resolve); the node deals with the others.
 use super::read::FEW_VALUES;
 use super::{KvService, moved};
+use crate::client::kv_service::indexes::LEASE_MS;
 use crate::client::kv_service::region_client::{Causes, CommandOutcome};
-use crate::client::kv_service::resolver::{can_resolve, group_by_txn, lock_backoff};
+use crate::client::kv_service::resolver::{
+    can_resolve, decided_outcome, group_by_txn, lock_backoff,
+};
 use crate::client::kv_service::{CallOptions, ServiceError};
+use std::time::Duration;
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
@@ -59,11 +63,17 @@ impl KvService {
     /// `REGION_NOT_FOUND` if they are not. Only after `OUTCOME_UNKNOWN` may it have taken effect.
     pub async fn external_command(
         &self,
-        command: TxnCommand,
+        mut command: TxnCommand,
         options: &CallOptions,
     ) -> Result<TxnReply, ServiceError> {
         let options = &self.traced(command.name(), &options.at_leaders());
-        self.validate(&command, options).await?;
+        self.validate(&mut command, options).await?;
+        // The check for indexes holds only this long (rule 10 of ADR 21).
+        let is_prewrite = matches!(command, TxnCommand::Prewrite(_) | TxnCommand::Flush { .. });
+        let options = &self.client.with_timeout(
+            if is_prewrite { Duration::from_millis(LEASE_MS) } else { Duration::MAX },
+            options,
+        );
         let _waiting = command.lock_wait().map(|_| options.wait_for_lock()).transpose()?;
         let mut causes = Causes::default();
         match self.run_past_locks(&command, options, &mut causes).await {
@@ -104,7 +114,23 @@ impl KvService {
             if locks.is_empty() {
                 return Ok(result?);
             }
-            if let Some(lock) = Box::pin(self.resolver.unblock_write(&locks, options)).await? {
+            if matches!(command, TxnCommand::CheckTxnStatus(check) if check.current_ts == Timestamp::MAX)
+            {
+                let commit_ts = Box::pin(self.resolver.force_outcome(
+                    &locks[0].primary,
+                    locks[0].start_ts,
+                    options,
+                ))
+                .await?;
+                Box::pin(self.resolver.resolve_lock(
+                    &locks[0],
+                    decided_outcome(commit_ts),
+                    options,
+                ))
+                .await?;
+            } else if let Some(lock) =
+                Box::pin(self.resolver.unblock_write(&locks, options)).await?
+            {
                 if locks.iter().all(|lock| can_resolve(&options.caller, lock)) {
                     return Ok(result?);
                 }

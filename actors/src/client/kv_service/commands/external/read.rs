@@ -13,7 +13,7 @@ use troupe_types::{Code, Footprint, Key, KeyRange, ReadCommand, ReadReply, Times
 
 /// Together about an eighth of a second.
 const MAX_WAITS: u32 = 7;
-const PAGE_ROWS: u32 = 1024;
+pub(super) const PAGE_ROWS: u32 = 1024;
 /// The number of values to fetch with a command that has no limit in bytes.
 pub(super) const FEW_VALUES: usize = 4;
 
@@ -79,6 +79,7 @@ impl KvService {
     ) -> Result<Vec<TxnValue>, ServiceError> {
         options.caller.check_keys(Level::Read, keys)?;
         let options = &self.traced("external_get", options);
+        self.check_issued(view.ts, options).await?;
         let mut ts = view.ts;
         loop {
             let mut context = self.external_context(view, ts);
@@ -131,6 +132,7 @@ impl KvService {
         let ExternalScan { range, limit, reverse, keys_only, step } = scan;
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("external_scan", options);
+        self.check_issued(view.ts, options).await?;
         let (mut context, mut pending) =
             (self.external_context(view, view.ts), vec![Pending::Range(range)]);
         let (mut values, mut bytes, mut seen, mut max_bytes) = (Vec::new(), 0, 0_u64, SMALL_READ);

@@ -1,10 +1,14 @@
-//! Stores trust the commands of a node's own coordinator. A client's must earn that trust here.
+//! Checks a client's command before a Store sees it. Stores assume that a coordinator follows the protocol.
 use super::KvService;
+use super::read::PAGE_ROWS;
+use crate::client::kv_service::resolver::{LockFilter, MIN_SWEEP_KEYS, group_by_txn};
 use crate::client::kv_service::{CallOptions, ServiceError};
-use troupe_types::access::Level;
+use std::collections::BTreeSet;
+use troupe_types::access::{ClusterLevel, Level, Need};
+use troupe_types::key::successor;
 use troupe_types::pd::indexes::Upkeep;
-use troupe_types::txn::{Mutation, MutationOp, TxnCommand};
-use troupe_types::{Code, Timestamp};
+use troupe_types::txn::{LockKind, Mutation, MutationOp, TxnCommand, TxnError};
+use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 /// Each lock holds a copy of the primary key. This limits their total size in one command.
 const MAX_PRIMARY_COPIES_BYTES: usize = 4 << 20;
@@ -39,20 +43,34 @@ fn objection(command: &TxnCommand) -> Option<&'static str> {
 impl KvService {
     pub(super) async fn validate(
         &self,
-        command: &TxnCommand,
+        command: &mut TxnCommand,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
-        let keys = command.keys();
+        // A sweep goes by the start timestamp alone, so it could reach the locks of other users.
+        match command {
+            TxnCommand::Prewrite(it) if !options.caller.is_admin() => {
+                it.txn_size = it.txn_size.min(MIN_SWEEP_KEYS - 1)
+            }
+            TxnCommand::Flush { .. } => options.caller.check(Need::Cluster(ClusterLevel::Admin))?,
+            _ => {}
+        }
+        let (command, keys) = (&*command, command.keys());
         options.caller.check_keys(Level::Write, keys.iter().copied())?;
         if let Some(why) = objection(command) {
             return Err(ServiceError::new(Code::BadParameter, why));
         }
+        // A commit timestamp may be one more than any that has been issued.
+        self.check_issued(Timestamp(command.newest_ts().get().saturating_sub(1)), options).await?;
         let (primary, secondaries, mutations) = match command {
             TxnCommand::Prewrite(it) => {
                 (&it.primary, it.async_commit.as_deref(), &it.mutations[..])
             }
             TxnCommand::Flush { primary, mutations, .. } => (primary, None, &mutations[..]),
             TxnCommand::PessimisticLock(it) => (&it.primary, None, &[][..]),
+            TxnCommand::Rollback { keys, start_ts }
+            | TxnCommand::ResolveKeys { keys, start_ts, commit_ts: Timestamp::ZERO } => {
+                return Box::pin(self.decide_rollback(keys, *start_ts, options)).await;
+            }
             _ => return Ok(()),
         };
         // Whoever resolves the locks writes to these keys.
@@ -71,6 +89,62 @@ impl KvService {
             .grow(copies as u64)
             .map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
         self.check_not_indexed(mutations, options).await
+    }
+
+    /// Stores accept a timestamp that is slightly ahead of the oracle, which would move other users'
+    /// commits into the future. The check costs a request to PD, so administrators are exempt.
+    pub(super) async fn check_issued(
+        &self,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        if options.caller.is_admin() || ts == Timestamp::MAX {
+            return Ok(());
+        }
+        self.oracle.read_ts(Some(ts), &options.at_leaders()).await.map(drop).map_err(|error| {
+            if error.code == Code::BadParameter {
+                TxnError::FutureTimestamp { ts }.into()
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Makes the primary decide before any other key is rolled back. Some clients roll back all keys
+    /// at once, even after a commit whose outcome they do not know.
+    async fn decide_rollback(
+        &self,
+        keys: &[Key],
+        start_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let (keys, filter) =
+            (BTreeSet::from_iter(keys), LockFilter { max_ts: Some(start_ts), except: None });
+        let mut left = keys
+            .first()
+            .zip(keys.last())
+            .map(|(first, last)| KeyRange::new(Key::clone(first), successor(last)));
+        while let Some(range) = left {
+            let (mut locks, rest) =
+                self.resolver.list_locks(range, filter, PAGE_ROWS, options).await?;
+            locks.retain(|it| {
+                it.start_ts == start_ts
+                    && it.kind != LockKind::Pessimistic
+                    && keys.contains(&it.key)
+            });
+            for lock in group_by_txn(locks).iter().map(|group| &group[0]) {
+                options.caller.check(Need::Key(Level::Write, &lock.primary))?;
+                let commit_ts =
+                    self.resolver.force_outcome(&lock.primary, start_ts, options).await?;
+                if commit_ts > Timestamp::ZERO {
+                    return Err(
+                        TxnError::Committed { start_ts, commit_ts, key: lock.key.clone() }.into()
+                    );
+                }
+            }
+            left = rest;
+        }
+        Ok(())
     }
 
     /// A client's transaction would not update the entries of a secondary index.

@@ -1,0 +1,118 @@
+//! Each node has a copy of etcd's state. Clients must not be able to tell.
+use super::*;
+use troupe_grpc_api::proto::etcdserverpb::*;
+
+impl Wire {
+    async fn etcd<R: Message + Default>(
+        &self,
+        node: u64,
+        method: &str,
+        request: impl Message,
+    ) -> Result<R, Status> {
+        self.call(NodeId(node), &format!("/etcdserverpb.{method}"), &request).await
+    }
+
+    async fn watch_from(&self, node: u64, start_revision: i64) -> Stream {
+        let create = WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
+        let request = WatchRequest {
+            request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
+        };
+        let mut stream = self
+            .open(NodeId(node), "/etcdserverpb.Watch/Watch", frame(&request.encode_to_vec()), false)
+            .await;
+        assert!(stream.next::<WatchResponse>().await.unwrap().created);
+        stream
+    }
+}
+
+fn put(value: impl Into<Bytes>) -> PutRequest {
+    PutRequest { key: "k".into(), value: value.into(), ..Default::default() }
+}
+
+fn get(revision: i64) -> RangeRequest {
+    RangeRequest { key: "k".into(), revision, ..Default::default() }
+}
+
+#[test]
+fn writes_through_all_nodes_form_one_history_despite_partitions() {
+    with_wire(async |wire| {
+        let mut watch = wire.watch_from(1, 0).await;
+        let write = async |node: u64| {
+            let mut acknowledged = Vec::new();
+            for i in 0..60 {
+                let value = format!("{node}/{i}");
+                let result = wire.etcd::<PutResponse>(node, "KV/Put", put(value.clone())).await;
+                acknowledged.extend(result.map(|it| (it.header.unwrap().revision, value)));
+                sleep(millis(i % 3 * 100)).await;
+            }
+            acknowledged
+        };
+        let partitions = async {
+            for node in wire.world.ids() {
+                sleep(SECOND).await;
+                wire.world.set_isolated(node, true);
+                sleep(12 * SECOND).await;
+                wire.world.set_isolated(node, false);
+            }
+        };
+        let acknowledged =
+            futures::join!(futures::future::join_all([1, 2, 3].map(write)), partitions).0.concat();
+        assert!(
+            (150..180).contains(&acknowledged.len()),
+            "{} writes succeeded",
+            acknowledged.len()
+        );
+        let mut history = Vec::new();
+        for revision in 2..=acknowledged.iter().max().unwrap().0 {
+            let record = watch.next::<WatchResponse>().await.unwrap().events[0].kv.clone().unwrap();
+            assert_eq!((record.mod_revision, record.version), (revision, revision - 1));
+            assert!(!history.contains(&record.value), "a write took effect twice");
+            history.push(record.value.clone());
+            assert_eq!(
+                wire.etcd::<RangeResponse>(2, "KV/Range", get(revision)).await.unwrap().kvs,
+                [record]
+            );
+        }
+        acknowledged
+            .iter()
+            .for_each(|(revision, value)| assert_eq!(history[*revision as usize - 2], value));
+    });
+}
+
+#[test]
+fn a_node_that_has_missed_part_of_the_log_loads_everything() {
+    with_wire(async |wire| {
+        let lease = wire
+            .etcd::<LeaseGrantResponse>(2, "Lease/LeaseGrant", LeaseGrantRequest { ttl: 30, id: 0 })
+            .await
+            .unwrap()
+            .id;
+        wire.etcd::<()>(1, "KV/Put", PutRequest { key: "leased".into(), lease, ..put("") })
+            .await
+            .unwrap();
+        for i in 0..12 {
+            wire.etcd::<()>(1, "KV/Put", put(vec![i; 500_000])).await.unwrap();
+        }
+        let count = async |node| {
+            wire.etcd::<RangeResponse>(
+                node,
+                "KV/Range",
+                RangeRequest { range_end: "\0".into(), ..get(0) },
+            )
+            .await
+            .unwrap()
+            .count
+        };
+        assert_eq!(count(2).await, 2);
+        assert_eq!(
+            wire.etcd::<()>(2, "KV/Range", get(3)).await.unwrap_err().code(),
+            Code::OutOfRange
+        );
+        let oldest =
+            wire.watch_from(2, 3).await.next::<WatchResponse>().await.unwrap().compact_revision;
+        let first = wire.watch_from(2, oldest).await.next::<WatchResponse>().await.unwrap();
+        assert_eq!(first.events[0].kv.as_ref().unwrap().mod_revision, oldest);
+        sleep(30 * SECOND).await;
+        assert_eq!(count(3).await, 1);
+    });
+}

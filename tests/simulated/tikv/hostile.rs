@@ -1,0 +1,146 @@
+//! Each kind of bad request gets a clear error.
+use super::*;
+use kvrpcpb::*;
+use troupe_actors::transport::tls::secrets::digest;
+use troupe_grpc_api::proto::pdpb::{PlainRequest, RequestHeader};
+use troupe_types::access::{Access, Grant, Level, Role, Token, User};
+
+#[test]
+fn a_bad_message_gets_a_status() {
+    with_wire(async |wire| {
+        let other_cluster =
+            PlainRequest { header: Some(RequestHeader { cluster_id: 8 }) }.encode_to_vec();
+        for (path, bytes, is_last, expected) in [
+            ("/tikvpb.Tikv/RawPut", frame(b"\xff"), true, "failed to decode"),
+            ("/tikvpb.Tikv/RawPut", frame(b"ab").slice(..6), true, "truncated"),
+            ("/tikvpb.Tikv/RawPut", frame(b"ab").slice(..6), false, "too slowly"),
+            ("/tikvpb.Tikv/RawPut", vec![0, 255, 0, 0, 0].into(), false, "TOO_LARGE"),
+            ("/tikvpb.Tikv/RawPut", vec![1, 0, 0, 0, 0].into(), true, "compression"),
+            (
+                "/tikvpb.Tikv/BatchCommands",
+                frame(&[10, 0].repeat(1 << 20)),
+                true,
+                "too many fields",
+            ),
+            ("/tikvpb.Tikv/KvGC", frame(b""), true, "does not serve"),
+            (
+                "/pdpb.PD/GetAllStores",
+                frame(&other_cluster),
+                true,
+                "mismatch cluster id, need 7 but got 8",
+            ),
+        ] {
+            let status = wire.open(N1, path, bytes, is_last).await.next::<()>().await.unwrap_err();
+            assert!(status.message().contains(expected), "{status}");
+        }
+    });
+}
+
+#[test]
+fn a_bad_request_gets_an_error_in_its_response() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        let (node, context) = wire.route(&key).await;
+        let good =
+            || RawPutRequest { context: context.clone(), key: key.clone(), ..Default::default() };
+        for (request, expected) in [
+            (RawPutRequest { key: raw_key(0, &[b'k'; 8193]), ..good() }, "limits.key"),
+            (RawPutRequest { value: vec![0; 7 << 20].into(), ..good() }, "limits.value"),
+            (RawPutRequest { key: "system".into(), ..good() }, "must start with"),
+            (RawPutRequest { cf: "lock".into(), ..good() }, "column family"),
+            (
+                RawPutRequest {
+                    context: context.clone().map(|it| Context { api_version: 0, ..it }),
+                    ..good()
+                },
+                "tikv-api=v1-raw",
+            ),
+            (
+                RawPutRequest {
+                    context: context.clone().map(|it| Context { cluster_id: 8, ..it }),
+                    ..good()
+                },
+                "mismatch cluster id",
+            ),
+        ] {
+            let response: RawPutResponse =
+                wire.call(node, "/tikvpb.Tikv/RawPut", &request).await.unwrap();
+            assert!(response.error.contains(expected), "{response:?}");
+        }
+        let reserved = txn_key(troupe_types::key::COORDINATOR_KEYSPACE, b"lease/");
+        assert!(tikv!(wire, reserved, "KvGet", GetRequest { key: reserved.clone(), version: u64::MAX } -> GetResponse).error.is_some());
+    });
+}
+
+#[test]
+fn a_web_page_cannot_use_the_port() {
+    with_wire(async |wire| {
+        for (path, (name, value), status) in [
+            ("/pd/api/v1/regions", ("host", "127.0.0.1:20160"), 200),
+            ("/pd/api/v1/regions", ("host", "evil.example:20160"), 403),
+            ("/pd/api/v1/regions", ("origin", "http://localhost"), 403),
+            ("/tikvpb.Tikv/RawGet", ("content-type", "application/grpc"), 404),
+        ] {
+            let request = http::Request::get(path).header(name, value).body(Body::empty()).unwrap();
+            assert_eq!(
+                wire.gateways[0].call(request, Arc::default()).await.status(),
+                status,
+                "{value}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
+    with_wire(async |wire| {
+        let mut access = Access::default();
+        access.roles.insert(
+            "app".into(),
+            Role { grants: vec![Grant { prefix: key(0), level: Level::Write }], ..Role::default() }
+                .into(),
+        );
+        access.users.insert("ann".into(), User { roles: ["app".into()].into(), ..User::default() });
+        access.tokens.insert(
+            digest(b"troupe_ann"),
+            Token { user: "ann".into(), created_at: wire.unix(N1), expires_at: None },
+        );
+        wire.access.advance(access.into());
+        wire.token.set("troupe_eve");
+        assert_eq!(
+            wire.call::<()>(N1, "/pdpb.PD/GetMembers", &()).await.unwrap_err().code(),
+            Code::Unauthenticated
+        );
+        wire.token.set("troupe_ann");
+        for path in [
+            "/pdpb.PD/UpdateGCSafePoint",
+            "/pdpb.PD/SplitRegions",
+            "/etcdserverpb.KV/Range",
+            "/tikvpb.Tikv/UnsafeDestroyRange",
+        ] {
+            assert_eq!(
+                wire.call::<()>(N1, path, &()).await.unwrap_err().code(),
+                Code::PermissionDenied,
+                "{path}"
+            );
+        }
+        for (written, primary, ahead_ms, expected) in [
+            (4, 0, 0, "PREFIX_FORBIDDEN"),
+            (0, 4, 0, "PREFIX_FORBIDDEN"),
+            (0, 0, 90, "invalid max_ts update"),
+            (0, 0, 0, ""),
+        ] {
+            let (mutations, start_version) = (
+                vec![Mutation { key: key(written), ..Default::default() }],
+                wire.now().await + (ahead_ms << 18),
+            );
+            let mut response = tikv!(wire, key(0), "KvPrewrite", PrewriteRequest {
+                mutations, primary_lock: key(primary), start_version
+            } -> PrewriteResponse);
+            assert_eq!(
+                response.errors.pop().unwrap_or_default().abort.split(':').next(),
+                Some(expected)
+            );
+        }
+    });
+}

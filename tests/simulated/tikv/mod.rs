@@ -1,0 +1,159 @@
+//! TiKV's protocol, message by message, in situations that the real clients in `tests/clients` cannot arrange.
+mod etcd;
+mod fuzz;
+mod hostile;
+mod routes;
+mod transactions;
+
+use crate::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
+use crate::transactions::key;
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::channel::mpsc;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use prost::Message;
+use std::cell::Cell;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::{Code, Status};
+use troupe_actors::client::access::SharedAccess;
+use troupe_actors::transport::clients::ClientApi;
+use troupe_config::{Config, TikvApi};
+use troupe_grpc_api::proto::{kvrpcpb, metapb};
+use troupe_grpc_api::{Gateway, GatewayParts};
+use troupe_types::key::{raw_key, txn_key};
+use troupe_types::{ClusterId, Key, NodeId};
+
+const N1: NodeId = NodeId(1);
+
+/// A cluster with a gateway on each node.
+struct Wire {
+    cluster: Rc<Cluster>,
+    gateways: Vec<Arc<Gateway>>,
+    access: SharedAccess,
+    token: Cell<&'static str>,
+}
+
+impl Deref for Wire {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+fn with_wire(test: impl AsyncFnOnce(&Wire)) {
+    in_cluster(plan(1), |cluster| async move { test(&Wire::new(&cluster, TikvApi::V2)).await });
+}
+
+fn frame(message: &[u8]) -> Bytes {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
+}
+
+/// Sends a request to the leader of a key: `tikv!(wire, key, "KvGet", GetRequest { .. } -> GetResponse)`.
+macro_rules! tikv {
+    ($wire:expr, $key:expr, $method:literal, $request:ident { $($fields:tt)* } -> $response:ty) => {{
+        let (node, context) = $wire.route(&$key).await;
+        #[allow(clippy::needless_update)]
+        let request = $request { context, $($fields)*, ..Default::default() };
+        $wire.call::<$response>(node, concat!("/tikvpb.Tikv/", $method), &request).await.unwrap()
+    }};
+}
+use tikv;
+
+impl Wire {
+    fn new(cluster: &Rc<Cluster>, api: TikvApi) -> Self {
+        let mut config = Config::default();
+        config.cluster.tikv_api = api;
+        let access = SharedAccess::default();
+        let start = |node| {
+            let (service, config) = (cluster.service(node), config.clone().into());
+            Gateway::start(
+                GatewayParts {
+                    service,
+                    config,
+                    access: access.clone(),
+                    cluster: ClusterId(7),
+                    node,
+                    has_tls: false,
+                },
+                0,
+            )
+        };
+        Self {
+            gateways: cluster.world.ids().into_iter().map(start).collect(),
+            cluster: cluster.clone(),
+            access,
+            token: Cell::new(""),
+        }
+    }
+
+    /// Starts a request with `first`, and returns once its response has begun.
+    async fn open(&self, node: NodeId, path: &str, first: Bytes, is_last: bool) -> Stream {
+        let (input, frames) = mpsc::unbounded();
+        input.unbounded_send(first).unwrap();
+        if is_last {
+            input.close_channel();
+        }
+        let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Status>(Frame::data(it)))));
+        let request = http::Request::post(path)
+            .version(http::Version::HTTP_2)
+            .header("authorization", format!("Bearer {}", self.token.get()))
+            .header("content-type", "application/grpc");
+        let output = self.gateways[node.get() as usize - 1]
+            .call(request.body(body).unwrap(), Arc::default())
+            .await;
+        Stream { input, output }
+    }
+
+    async fn call<R: Message + Default>(
+        &self,
+        node: NodeId,
+        path: &str,
+        request: &impl Message,
+    ) -> Result<R, Status> {
+        self.open(node, path, frame(&request.encode_to_vec()), true).await.next().await
+    }
+
+    async fn route(&self, key: &Key) -> (NodeId, Option<kvrpcpb::Context>) {
+        let (node, region) = (self.locate(key).await.1, self.shape(key));
+        let region_epoch = Some(metapb::RegionEpoch {
+            conf_ver: region.epoch.conf_ver,
+            version: region.epoch.version,
+        });
+        let api_version = kvrpcpb::ApiVersion::V2.into();
+        (
+            node,
+            Some(kvrpcpb::Context {
+                region_id: region.id.get(),
+                region_epoch,
+                api_version,
+                ..Default::default()
+            }),
+        )
+    }
+
+    async fn now(&self) -> u64 {
+        self.timestamp().await.get()
+    }
+}
+
+struct Stream {
+    input: mpsc::UnboundedSender<Bytes>,
+    output: http::Response<Body>,
+}
+
+impl Stream {
+    /// Returns the next message, or the status at the end.
+    async fn next<R: Message + Default>(&mut self) -> Result<R, Status> {
+        match self.output.frame().await.map(|frame| frame.unwrap().into_data()) {
+            Some(Ok(data)) => Ok(R::decode(&data[5..]).unwrap()),
+            Some(Err(end)) => Err(Status::from_header_map(end.trailers_ref().unwrap()).unwrap()),
+            None => Err(Status::from_header_map(self.output.headers()).unwrap()),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What clients see of Regions, and how they are told of changes.
+use super::*;
+use kvrpcpb::*;
+use troupe_grpc_api::proto::pdpb::*;
+use troupe_grpc_api::proto::tikvpb::BatchCommandsRequest;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+
+impl Wire {
+    async fn region(&self, node: NodeId, method: &str, region_key: Bytes) -> GetRegionResponse {
+        self.call(
+            node,
+            &format!("/pdpb.PD/{method}"),
+            &GetRegionRequest { header: None, region_key },
+        )
+        .await
+        .unwrap()
+    }
+}
+
+#[test]
+fn regions_cover_all_keys_in_every_api_version() {
+    with_wire(async |wire| {
+        for key in [
+            raw_key(1, b""),
+            txn_key(1, b"a"),
+            txn_key(troupe_types::key::COORDINATOR_KEYSPACE, b"m"),
+        ] {
+            wire.split(&key).await;
+        }
+        sleep(SECOND).await;
+        for api in [TikvApi::V2, TikvApi::V1Raw, TikvApi::V1Txn] {
+            let wire = Wire::new(&wire.cluster, api);
+            let all: ScanRegionsResponse =
+                wire.call(N1, "/pdpb.PD/ScanRegions", &()).await.unwrap();
+            let mut previous = None::<metapb::Region>;
+            assert!(all.region_metas.len() > 1);
+            for region in all.region_metas {
+                assert_ne!(region.id, troupe_types::SYSTEM_REGION.get());
+                assert_eq!(
+                    region.start_key,
+                    previous.clone().unwrap_or_default().end_key,
+                    "{api:?}"
+                );
+                assert_eq!(
+                    wire.region(N1, "GetPrevRegion", region.start_key.clone()).await.region,
+                    previous
+                );
+                previous = wire.region(N1, "GetRegion", region.start_key.clone()).await.region;
+                assert_eq!(previous, Some(region));
+            }
+            assert!(previous.unwrap().end_key.is_empty());
+        }
+    });
+}
+
+#[test]
+fn a_client_with_an_old_route_learns_the_new_one() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        let (leader, context) = wire.route(&key).await;
+        let get = RawGetRequest { context, key: key.clone(), cf: String::new() };
+        let error = async |node| {
+            wire.call::<RawGetResponse>(node, "/tikvpb.Tikv/RawGet", &get)
+                .await
+                .unwrap()
+                .region_error
+        };
+        let hint = error(wire.others(leader)[0]).await.unwrap().not_leader.unwrap().leader.unwrap();
+        assert_eq!(hint.id, wire.peer(leader, wire.shape(&key).id).id.get());
+        assert_eq!(error(leader).await, None);
+        wire.split(&key).await;
+        assert_eq!(error(leader).await, None, "the node finds the new Region on the way");
+        assert_eq!(error(leader).await.unwrap().epoch_not_match.unwrap().current_regions.len(), 1);
+    });
+}
+
+#[test]
+fn a_lookup_replaces_the_dead_leader_of_an_idle_region() {
+    with_wire(async |wire| {
+        sleep(60 * SECOND).await;
+        let (region, leader) = wire.locate(&key(0)).await;
+        wire.cut_off(leader);
+        let found = wire
+            .region(wire.others(leader)[0], "GetRegion", troupe_types::key::encode_ordered(&key(0)))
+            .await;
+        assert_ne!(found.leader.unwrap().id, wire.peer(leader, region).id.get());
+    });
+}
+
+#[test]
+fn a_write_that_may_still_commit_is_not_a_region_error() {
+    with_wire(async |wire| {
+        let (start_version, (leader, context)) = (wire.now().await, wire.route(&key(0)).await);
+        tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version: start_version } -> GetResponse);
+        wire.cut_off(leader);
+        let mutations = vec![Mutation { key: key(0), ..Default::default() }];
+        let prewrite = PrewriteRequest {
+            context,
+            mutations,
+            primary_lock: key(0),
+            start_version,
+            ..Default::default()
+        };
+        let requests = vec![Request {
+            cmd: Some(Cmd::Prewrite(PrewriteRequest {
+                mutations: vec![Mutation { key: key(4), ..Default::default() }],
+                ..prewrite.clone()
+            })),
+        }];
+        let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
+        let (result, batched) = futures::join!(
+            wire.call::<()>(leader, "/tikvpb.Tikv/KvPrewrite", &prewrite),
+            wire.call::<()>(leader, "/tikvpb.Tikv/BatchCommands", &batch)
+        );
+        assert_eq!(result.unwrap_err().code(), Code::Unknown);
+        assert_eq!(batched.unwrap_err().code(), Code::Unknown);
+    });
+}
+
+#[test]
+fn a_client_that_drives_collection_holds_the_safe_point() {
+    with_wire(async |wire| {
+        let advance = async |keyspace_id: Option<u32>, target| {
+            let request = AdvanceRequest {
+                header: None,
+                keyspace_scope: keyspace_id.map(|_| KeyspaceScope { keyspace_id }),
+                target,
+            };
+            wire.call::<AdvanceResponse>(N1, "/pdpb.PD/AdvanceTxnSafePoint", &request)
+                .await
+                .unwrap()
+        };
+        let (early, late) = (wire.now().await, wire.now().await);
+        assert_eq!(advance(Some(5), early).await.new_safe_point, early);
+        assert_eq!(
+            advance(None, late).await.new_safe_point,
+            early,
+            "the keyspace holds the cluster back"
+        );
+        assert!(advance(None, 1).await.header.unwrap().error.is_some());
+        sleep(120 * SECOND).await;
+        let state = wire
+            .call::<GetGcStateResponse>(N1, "/pdpb.PD/GetGCState", &())
+            .await
+            .unwrap()
+            .gc_state
+            .unwrap();
+        assert_eq!((state.txn_safe_point, state.gc_safe_point), (early, early));
+    });
+}

@@ -1,0 +1,258 @@
+//! The rules that clients who coordinate their own transactions rely on.
+use super::*;
+use kvrpcpb::*;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
+
+fn put(key: &Key) -> Vec<Mutation> {
+    vec![Mutation { key: key.clone(), value: "new".into(), ..Default::default() }]
+}
+
+impl Wire {
+    async fn store(&self, keys: &[Key], bytes: usize, ttl_ms: Option<u64>) {
+        let then = keys
+            .iter()
+            .map(|key| TxnOp::Put { key: key.clone(), value: vec![b'v'; bytes].into(), ttl_ms })
+            .collect();
+        self.once(N1, OneShot { then, ..OneShot::default() }, 5 * SECOND).await.unwrap();
+    }
+
+    async fn prewrite_async(
+        &self,
+        key: &Key,
+        start_version: u64,
+        secondaries: Vec<Key>,
+    ) -> PrewriteResponse {
+        tikv!(self, key, "KvPrewrite", PrewriteRequest {
+            mutations: put(key), primary_lock: key.clone(), start_version, lock_ttl: 3000, use_async_commit: true, secondaries
+        } -> PrewriteResponse)
+    }
+
+    async fn prewrite_key(&self, key: &Key, primary: &Key, start_version: u64) {
+        let response = tikv!(self, key, "KvPrewrite", PrewriteRequest {
+            mutations: put(key), primary_lock: primary.clone(), start_version, lock_ttl: 60_000
+        } -> PrewriteResponse);
+        assert_eq!(response, Default::default());
+    }
+
+    async fn commit_key(&self, key: &Key, start_version: u64) {
+        let (keys, commit_version) = (vec![key.clone()], self.now().await);
+        let response = tikv!(self, key, "KvCommit", CommitRequest { keys, start_version, commit_version } -> CommitResponse);
+        assert_eq!(response.commit_version, commit_version, "{response:?}");
+    }
+
+    async fn exists(&self, key: Key) -> bool {
+        self.values(N1, &[key], None).await.0[0].is_some()
+    }
+
+    async fn lock(&self, key: &Key, ts: u64, wait_timeout: i64) -> PessimisticLockResponse {
+        tikv!(self, key, "KvPessimisticLock", PessimisticLockRequest {
+            mutations: put(key), primary_lock: key.clone(), start_version: ts, for_update_ts: ts, lock_ttl: 20_000, wait_timeout
+        } -> PessimisticLockResponse)
+    }
+}
+
+#[test]
+fn a_scan_fills_its_page_past_large_values_and_locks() {
+    with_wire(async |wire| {
+        let keys = [b"k1", b"k2", b"k3", b"k4", b"k5"].map(|it| txn_key(0, it));
+        wire.store(&keys, 300_000, None).await;
+        wire.prewrite_async(&keys[2], wire.now().await, vec![key(0)]).await;
+        let version = wire.now().await;
+        for (reverse, expected) in [(false, [0, 1, 2, 3]), (true, [4, 3, 2, 1])] {
+            let pairs = tikv!(wire, keys[0], "KvScan", ScanRequest { limit: 4, version, reverse } -> ScanResponse).pairs;
+            let found = Vec::from_iter(pairs.iter().map(|it| (&it.key, it.error.is_some())));
+            assert_eq!(found, expected.map(|i| (&keys[i], i == 2)));
+        }
+        let pairs = tikv!(wire, keys[0], "KvBatchGet", BatchGetRequest { keys: keys.to_vec(), version } -> BatchGetResponse).pairs;
+        assert_eq!(
+            Vec::from_iter(pairs.iter().map(|it| it.error.is_some())),
+            [false, false, true, false, false]
+        );
+    });
+}
+
+#[test]
+fn the_largest_timestamp_reads_the_present_and_others_from_the_future_are_refused() {
+    with_wire(async |wire| {
+        let get = async |version| tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version } -> GetResponse);
+        wire.store(&[key(0)], 1, Some(1000)).await;
+        assert_eq!(get(u64::MAX).await.value, "v");
+        assert!(get(u64::MAX - 1).await.error.unwrap().abort.contains("in the future"));
+        let refused = tikv!(wire, key(0), "KvScan", ScanRequest { limit: 9, version: u64::MAX - 1 } -> ScanResponse);
+        assert!(refused.pairs[0].error.is_some(), "some clients look only here");
+        sleep(2 * SECOND).await;
+        assert!(get(u64::MAX).await.not_found);
+        assert_eq!(
+            tikv!(wire, key(0), "KvScan", ScanRequest { limit: 9, version: u64::MAX } -> ScanResponse),
+            Default::default()
+        );
+        let least = wire.prewrite_async(&key(0), wire.now().await, Vec::new()).await.min_commit_ts;
+        assert!((1..=wire.now().await).contains(&least));
+    });
+}
+
+#[test]
+fn an_old_client_cannot_clean_up_an_async_commit() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        let first = wire.prewrite_async(&key(0), start_version, Vec::new()).await;
+        let cleaned = tikv!(wire, key(0), "KvCleanup", CleanupRequest { key: key(0), start_version } -> CleanupResponse);
+        assert_eq!(cleaned.commit_version, first.min_commit_ts);
+        assert_eq!(
+            wire.prewrite_async(&key(0), start_version, Vec::new()).await,
+            first,
+            "a late repeat"
+        );
+    });
+}
+
+#[test]
+fn a_client_never_sees_a_lock_whose_primary_it_cannot_address() {
+    with_wire(async |wire| {
+        let id = wire
+            .begin(N1, TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() })
+            .await;
+        wire.ops(N1, id, vec![TxnOp::Delete { key: key(0) }]).await.unwrap();
+        let ts = wire.now().await;
+        for errors in [
+            wire.lock(&key(0), ts, -1).await.errors,
+            wire.prewrite_async(&key(0), ts, Vec::new()).await.errors,
+        ] {
+            assert_eq!(errors[0].conflict.as_ref().unwrap().conflict_ts, id.start_ts.get());
+        }
+        assert_eq!(
+            tikv!(wire, key(0), "KvScanLock", ScanLockRequest { max_version: ts } -> ScanLockResponse),
+            Default::default()
+        );
+    });
+}
+
+#[test]
+fn a_heartbeat_raises_the_commit_timestamp_and_a_rollback_needs_no_keys() {
+    with_wire(async |wire| {
+        let (start_version, min_commit_ts) = (wire.now().await, wire.now().await);
+        let locks = async || {
+            tikv!(wire, key(0), "KvScanLock", ScanLockRequest { max_version: u64::MAX } -> ScanLockResponse).locks
+        };
+        futures::join!(async { wire.lock(&key(0), start_version, 0).await }, async {
+            wire.lock(&key(4), start_version, 0).await
+        });
+        tikv!(wire, key(0), "KvTxnHeartBeat", TxnHeartBeatRequest { primary_lock: key(0), start_version, min_commit_ts } -> ());
+        assert_eq!(
+            Vec::from_iter(locks().await.iter().map(|it| it.min_commit_ts)),
+            [min_commit_ts, 0]
+        );
+        tikv!(wire, key(0), "KVPessimisticRollback", PessimisticRollbackRequest { start_version, for_update_ts: u64::MAX } -> ());
+        assert_eq!(locks().await, []);
+    });
+}
+
+#[test]
+fn a_waiting_lock_does_not_hold_up_its_batch() {
+    with_wire(async |wire| {
+        wire.lock(&key(0), wire.now().await, 0).await;
+        let (ts, (node, context)) = (wire.now().await, wire.route(&key(0)).await);
+        let get = Cmd::Get(GetRequest { context: context.clone(), key: key(0), version: ts });
+        let lock = PessimisticLockRequest {
+            context,
+            mutations: put(&key(0)),
+            primary_lock: key(0),
+            start_version: ts,
+            for_update_ts: ts,
+            ..Default::default()
+        };
+        let batch = |id, cmd| {
+            frame(
+                &BatchCommandsRequest {
+                    request_ids: vec![id],
+                    requests: vec![Request { cmd: Some(cmd) }],
+                }
+                .encode_to_vec(),
+            )
+        };
+        let mut stream = wire
+            .open(node, "/tikvpb.Tikv/BatchCommands", batch(1, Cmd::PessimisticLock(lock)), false)
+            .await;
+        sleep(millis(500)).await;
+        stream.input.unbounded_send(batch(2, get)).unwrap();
+        for id in [2, 1] {
+            assert_eq!(stream.next::<BatchCommandsResponse>().await.unwrap().request_ids, [id]);
+        }
+    });
+}
+
+#[test]
+fn a_client_may_not_bypass_an_index() {
+    with_wire(async |wire| {
+        let (early, start_version) = (txn_key(0, b"q0"), wire.now().await);
+        // Keeps the simulator's eager garbage collector from rolling the transaction back.
+        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        wire.prewrite_key(&early, &early, start_version).await;
+        assert!(
+            wire.service(N1).env().timeout(14 * SECOND, wire.build_index("n")).await.is_none(),
+            "the build must wait"
+        );
+        wire.commit_key(&early, start_version).await;
+        wire.build_index("n").await;
+        let errors =
+            wire.prewrite_async(&txn_key(0, b"q1"), wire.now().await, Vec::new()).await.errors;
+        assert!(errors[0].abort.starts_with("NOT_SUPPORTED"), "{errors:?}");
+    });
+}
+
+#[test]
+fn a_secondary_of_a_committed_transaction_cannot_be_rolled_back() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        for i in [0, 1] {
+            wire.prewrite_key(&key(i), &key(0), start_version).await;
+        }
+        wire.commit_key(&key(0), start_version).await;
+        tikv!(wire, key(1), "KvBatchRollback", BatchRollbackRequest { keys: vec![key(1)], start_version } -> ());
+        tikv!(wire, key(1), "KvResolveLock", ResolveLockRequest { start_version } -> ());
+        assert!(wire.exists(key(1)).await);
+    });
+}
+
+#[test]
+fn an_async_commit_survives_a_secondary_that_is_only_checked() {
+    with_wire(async |wire| {
+        let (start_version, mut mutations) = (wire.now().await, put(&key(0)));
+        mutations.push(Mutation {
+            key: key(4),
+            op: Op::CheckNotExists.into(),
+            ..Default::default()
+        });
+        tikv!(wire, key(0), "KvPrewrite", PrewriteRequest {
+            mutations, primary_lock: key(0), start_version, use_async_commit: true, secondaries: vec![key(4)]
+        } -> ());
+        assert!(wire.exists(key(0)).await);
+    });
+}
+
+#[test]
+fn a_borrowed_start_timestamp_does_not_decide_another_transaction() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        for (i, primary) in [(0, 0), (1, 0), (2, 2)] {
+            wire.prewrite_key(&key(i), &key(primary), start_version).await;
+        }
+        wire.commit_key(&key(0), start_version).await;
+        assert_eq!([wire.exists(key(1)).await, wire.exists(key(2)).await], [true, false]);
+    });
+}
+
+#[test]
+fn locks_that_name_each_other_do_not_stop_garbage_collection() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        for (i, primary) in [(0, 1), (1, 0)] {
+            wire.prewrite_key(&key(i), &key(primary), start_version).await;
+        }
+        wire.world
+            .until("the locks to go", 120 * SECOND, || async { wire.locks().await == 0 })
+            .await;
+    });
+}
