@@ -12,11 +12,21 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         descriptors.encode_to_vec(),
     )?;
     // Errors are rare and large, so they are boxed.
-    tonic_prost_build::configure()
+    let kvrpcpb = descriptors
+        .file
+        .iter()
+        .filter(|file| file.package() == "kvrpcpb")
+        .flat_map(|file| &file.message_type);
+    let with_key_error = kvrpcpb.filter(|it| {
+        it.field.iter().any(|field| field.name() == "error" && field.type_name.is_some())
+    });
+    with_key_error
+        .fold(tonic_prost_build::configure(), |builder, it| {
+            builder.boxed(format!(".kvrpcpb.{}.error", it.name()))
+        })
         .bytes(".")
         .btree_map(".")
         .boxed("region_error")
-        .boxed(".kvrpcpb.KvPair.error")
         .build_client(false)
         .build_server(false)
         .include_file("all.rs")

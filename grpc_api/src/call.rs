@@ -18,7 +18,24 @@ use troupe_types::access::{ClusterLevel, Need};
 use troupe_types::request::Consistency;
 use troupe_types::{Code, TraceTags};
 
+/// Maximum number of open gRPC requests of a user with limits, including streams.
+const MAX_USER_EXCHANGES: usize = 1024;
+
+/// What a user with limits has open on this node. Each [`Client`] holds a clone of it.
+#[derive(Default)]
+pub(crate) struct Usage {
+    /// Each [`Slot`] holds a clone.
+    calls: Arc<()>,
+}
+
+/// Counts a call as in progress.
+pub(crate) struct Slot {
+    pub(crate) memory: Arc<MemoryShare>,
+    _user: Option<Arc<()>>,
+}
+
 pub(crate) struct Client {
+    usage: Option<Arc<Usage>>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) uri: http::Uri,
     remote: Arc<Remote>,
@@ -41,6 +58,21 @@ fn parse_timeout(header: &http::HeaderValue) -> Option<Duration> {
     unit.checked_mul(count.parse().ok()?)
 }
 
+fn usage_of(shared: &Shared, user: &str) -> Result<Arc<Usage>, ServiceError> {
+    let mut users = shared.users.lock();
+    if !users.contains_key(user) {
+        users.retain(|_, usage| Arc::strong_count(usage) > 1);
+    }
+    let usage = users.entry(user.to_owned()).or_default();
+    if Arc::strong_count(usage) > MAX_USER_EXCHANGES {
+        return Err(ServiceError::new(
+            Code::RateLimited,
+            format!("user {user} has {MAX_USER_EXCHANGES} requests and streams open"),
+        ));
+    }
+    Ok(usage.clone())
+}
+
 impl Client {
     pub(crate) fn admit(
         shared: &Arc<Shared>,
@@ -49,7 +81,8 @@ impl Client {
     ) -> Result<Rc<Self>, Status> {
         let authorization =
             request.headers().get(http::header::AUTHORIZATION).map(|it| it.as_bytes());
-        let client = Self {
+        let mut client = Self {
+            usage: None,
             shared: shared.clone(),
             uri: request.uri().clone(),
             credential: Credential::new(
@@ -61,6 +94,11 @@ impl Client {
             remote,
         };
         let admitted = client.caller().and_then(|caller| {
+            if let Caller::User(account) = &caller
+                && account.is_limited()
+            {
+                client.usage = Some(usage_of(shared, &account.name)?);
+            }
             if client.remote.state.get().is_none() {
                 Connection::open(shared, &client.remote, &client.credential, &caller)?;
                 if !matches!(client.credential, Credential::NotRequired) {
@@ -113,12 +151,18 @@ impl Client {
                 .inspect_err(|error| self.audit_refusal(error))?;
             account.charge_memory(&memory);
         }
-        if parts.service.memory().requests() > limits.in_flight_requests as u64 {
+        // One stalled stream can hold thousands of calls, so a quarter is left for the JSON API.
+        let (quarter, user) =
+            (limits.in_flight_requests / 4, self.usage.as_ref().map(|it| &it.calls));
+        if parts.service.memory().requests() > (limits.in_flight_requests - quarter) as u64
+            || user.is_some_and(|calls| Arc::strong_count(calls) > quarter.max(1))
+        {
             return Err(ServiceError::new(
                 Code::ServerBusy,
-                "the node has too many requests in progress (limits.in-flight-requests)",
+                "too many requests are in progress (limits.in-flight-requests)",
             ));
         }
+        let slot = Rc::new(Slot { memory: memory.clone(), _user: user.cloned() });
         // The reply should arrive before the client gives up.
         let timeout = self
             .timeout
@@ -130,7 +174,7 @@ impl Client {
             memory,
             caller,
         };
-        Ok(Call { client: self.clone(), options, _message: message })
+        Ok(Call { client: self.clone(), options, slot, _message: message })
     }
 
     pub(crate) fn audit_refusal(&self, error: &ServiceError) {
@@ -167,6 +211,7 @@ impl Client {
 pub(crate) struct Call {
     pub(crate) client: Rc<Client>,
     pub(crate) options: CallOptions,
+    pub(crate) slot: Rc<Slot>,
     _message: Option<Arc<MemoryShare>>,
 }
 

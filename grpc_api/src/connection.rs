@@ -75,7 +75,7 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// Gives the responses of each period until the end of the next.
+/// Closes the connection if a response stays unsent for a full period, or its credentials become invalid.
 async fn watch(shared: Weak<Shared>, remote: Weak<Remote>, credential: Credential) -> Option<()> {
     let (env, period) =
         shared.upgrade().map(|it| (it.env().clone(), it.parts.config.limits.body_base))?;

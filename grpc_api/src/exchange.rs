@@ -3,7 +3,7 @@ use crate::call::{Call, Client};
 use crate::framing::{self, HEADER_BYTES};
 use crate::gateway::unavailable;
 use bytes::{Buf, Bytes, BytesMut};
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
@@ -76,7 +76,11 @@ impl Exchange {
             if wanted.is_some_and(|bytes| bytes <= self.buffer.len()) {
                 return Ok(wanted);
             }
-            let frame = if self.buffer.is_empty() && self.stream.is_some() {
+            let frame = if self.buffer.is_empty()
+                && let Some(frame) = self.body.frame().now_or_never()
+            {
+                frame
+            } else if self.buffer.is_empty() && self.stream.is_some() {
                 self.body.frame().await
             } else {
                 let (since, memory) =

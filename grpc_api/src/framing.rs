@@ -8,9 +8,9 @@ use tonic::Status;
 pub(crate) const HEADER_BYTES: usize = 5;
 /// Decoding a field takes two or three reads.
 const MAX_READS: u64 = 400_000;
-/// The typical memory that one read results in.
+/// Estimated bytes allocated per read.
 const BYTES_PER_READ: u64 = 32;
-/// The longest number. prost would panic if the input shrank in the middle of the last one.
+/// Maximum length of a varint. prost would panic if the input shrank in the middle of the last one.
 const MAX_VARINT_BYTES: usize = 10;
 
 /// Returns the size of the first frame, including its header, once that header is complete.

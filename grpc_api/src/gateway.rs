@@ -1,5 +1,5 @@
 //! Moves each request to one of the gateway's threads, and passes it to its service.
-use crate::call::Client;
+use crate::call::{Client, Usage};
 use crate::etcd::MetaStore;
 use crate::exchange::{Exchange, Responder};
 use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
@@ -8,8 +8,9 @@ use crate::view::View;
 use crate::{etcd, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -49,6 +50,9 @@ pub(crate) struct Shared {
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
     pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
+    /// Starts at a random value, because it also identifies traces.
+    pub(crate) next_request_id: AtomicU64,
+    pub(crate) users: parking_lot::Mutex<BTreeMap<String, Arc<Usage>>>,
     exchanges: Semaphore,
 }
 
@@ -80,6 +84,8 @@ impl Gateway {
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),
             recent_stores: Default::default(),
+            next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
+            users: Default::default(),
             exchanges: Semaphore::new(MAX_EXCHANGES),
             parts,
         });

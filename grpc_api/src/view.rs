@@ -18,7 +18,8 @@ use troupe_types::{Key, KeyRange, Peer, PeerRole, Region, RegionId, SYSTEM_REGIO
 
 /// The Rust client's raw scan starts over after a Region without an end. In V1, the last raw Region
 /// is therefore shown as two: the *tail* starts at this key, and has this bit set in its id.
-const TAIL_START: [u8; 8] = [u8::MAX; 8];
+/// The key is validly encoded, so that a transactional client gets as far as a clear error.
+const TAIL_START: [u8; 18] = *b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0\0\0\0\0\xf7";
 const TAIL_BIT: u64 = 1 << 62;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -110,9 +110,9 @@ fn grant(level: &str, text: &str) -> Result<Value, CliError> {
             }
             Ok(grant)
         }
-        Some(_) | None => {
-            Err(CliError::Usage(format!("--{level} {text}: expected kv:PREFIX or raw:PREFIX")))
-        }
+        Some(_) | None => Err(CliError::Usage(format!(
+            "--{level} {text}: expected kv:PREFIX or raw:PREFIX; for the keyspace with id 1, write kv@1:PREFIX"
+        ))),
     }
 }
 

@@ -51,7 +51,7 @@ section! {
         /// `txn-session-bytes`. At the limit, steps that need more memory are rejected as busy. At
         /// least `txn-session-bytes`.
         txn_open_bytes: ByteSize = ByteSize::mib(256),
-        /// Maximum size of a non-streamed HTTP body. At least `batch-bytes`, and at least 4/3 of
+        /// Maximum size of a non-streamed HTTP body or of a TiKV request. At least `batch-bytes`, and at least 4/3 of
         /// `txn-bytes` to allow for base64.
         body: ByteSize = ByteSize::mib(24),
         /// Maximum size of an import line. At least 2 * (`key` + `value`) + 4KiB, to allow for hex
@@ -92,6 +92,7 @@ section! {
         /// Maximum number of connections per worker. At the limit, a new connection evicts one that
         /// is idle or whose client has stalled for a second. If all are busy, 16 more are accepted,
         /// 4 per address; beyond that, only `/livez`, `/readyz` and `/metrics` are served.
+        /// TiKV's clients may have as many connections to a node as one worker.
         max_connections: usize = 1024,
         /// With TLS: how many connections and requests per second one address may make without valid
         /// credentials. Ten seconds' worth may arrive at once. 0 means no limit; use that if all clients

@@ -9,14 +9,14 @@ section! {
     NodeConfig as "node" {
         /// Listen address of the JSON API, as `host:port`. A non-loopback host requires `certs` or `insecure`.
         http_address: String = "127.0.0.1:20180".to_owned(),
-        /// Listen address for traffic from other nodes, as `host:port`. A non-loopback host
+        /// Listen address for other nodes and TiKV's clients, as `host:port`. A non-loopback host
         /// requires `certs` or `insecure`.
         grpc_address: String = "127.0.0.1:20160".to_owned(),
         /// Advertised `host:port` of the JSON API. If empty, `http-address` is used. Required when
         /// `http-address` listens on all interfaces (`0.0.0.0`).
         #[serde(with = "crate::units::empty_is_none")]
         advertise_http: Option<String> = None,
-        /// The `host:port` advertised to other nodes. If empty, `grpc-address` is used. Required
+        /// The `host:port` advertised to nodes and TiKV's clients. If empty, `grpc-address` is used. Required
         /// when `grpc-address` listens on all interfaces (`0.0.0.0`).
         #[serde(with = "crate::units::empty_is_none")]
         advertise_grpc: Option<String> = None,

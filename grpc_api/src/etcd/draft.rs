@@ -1,6 +1,6 @@
 //! Runs etcd's requests for keys against a state, and collects what they change. Clients match the
 //! texts that start with `etcdserver:`.
-use super::state::{MAX_KEY_BYTES, State, is_in, record_bytes};
+use super::state::{MAX_STATE_BYTES, State, is_in, record_bytes};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -19,7 +19,7 @@ use troupe_types::Timestamp;
 const MAX_KEY_LENGTH: usize = 4 << 10;
 /// Limits for one request, including nested transactions.
 const MAX_LOOKUPS: usize = 512;
-const MAX_READ_BYTES: usize = 4 * MAX_KEY_BYTES;
+const MAX_READ_BYTES: usize = 4 * MAX_STATE_BYTES;
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 type Result<T> = std::result::Result<T, Status>;
@@ -52,7 +52,7 @@ impl<'a> Draft<'a> {
         let added: usize = change.events.iter().filter_map(Event::after).map(record_bytes).sum();
         let removed: usize =
             change.events.iter().flat_map(|it| &it.prev_kv).map(record_bytes).sum();
-        if self.state.key_bytes + added - removed > MAX_KEY_BYTES {
+        if self.state.key_bytes + added - removed > MAX_STATE_BYTES {
             return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
         } else if change == self.state.next_change() {
             return Ok(None);

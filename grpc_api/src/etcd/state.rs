@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Deleting all keys makes one change of this size, which has to fit in a Raft entry.
-pub(super) const MAX_KEY_BYTES: usize = 4 << 20;
+pub(super) const MAX_STATE_BYTES: usize = 4 << 20;
 const MAX_LOG_BYTES: usize = 8 << 20;
 const CHANGE_OVERHEAD_BYTES: usize = 1 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 192;

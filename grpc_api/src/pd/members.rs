@@ -10,7 +10,7 @@ use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Moment;
 use troupe_types::pd::{ClusterView, MAX_TIMESTAMPS, NodeInfo, PdReply, PdRequest, StoreState};
 
-/// A node takes one large batch of timestamps in this time, which cannot push the oracle ahead of its clock.
+/// Minimum interval between large batches of timestamps, so that they cannot push the oracle ahead of its clock.
 const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
 const STORES_MAX_AGE: Duration = Duration::from_secs(1);
 /// Clients connect to every member.

@@ -103,7 +103,10 @@ pub(super) async fn load_keyspace(
             .await?
             .and_then(keyspace_in),
     };
-    let missing = refusal(ErrorType::EntryNotFound, "keyspace does not exist".to_owned());
+    let missing = refusal(
+        ErrorType::EntryNotFound,
+        "keyspace does not exist; create it with POST /pd/api/v2/keyspaces".to_owned(),
+    );
     Ok(LoadKeyspaceResponse { header: missing.filter(|_| keyspace.is_none()), keyspace })
 }
 

@@ -213,7 +213,7 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
     while let Some(first) = keys.first() {
         let region = route_of(call, first).await?.region;
         if keys.remove(&region.range.start) {
-            // Clients split for a load that passes, and never remove a boundary.
+            // Clients never remove their split keys, so unpin the boundary to allow a later merge.
             if requested.contains(&region.range.start) {
                 call.pd(PdRequest::Unpin { key: region.range.start }).await?;
             }

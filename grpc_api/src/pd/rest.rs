@@ -112,7 +112,7 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
                 .await?
                 .into_iter()
                 .find(|it| id.parse() == Ok(it.id))
-                .ok_or_else(missing)?,
+                .ok_or_else(|| Status::not_found(format!("there is no Store {id}")))?,
         ),
         ("GET", ["v1", "regions"] | ["v1", "regions", "key"]) => {
             let [start, end, limit] =
@@ -135,7 +135,12 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
                 },
             )
             .await?;
-            region(found.region.ok_or_else(missing)?, found.leader)
+            region(
+                found
+                    .region
+                    .ok_or_else(|| Status::not_found(format!("there is no Region {id}")))?,
+                found.leader,
+            )
         }
         ("GET", ["v2", "keyspaces"]) => {
             json!({ "keyspaces": Vec::from_iter(records::all_keyspaces(call, Default::default()).await?.keyspaces.into_iter().map(keyspace)) })

@@ -4,6 +4,7 @@ use super::{Response, start};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
 use prost::Message;
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -11,6 +12,8 @@ use tonic::Status;
 const MAX_REQUESTS: usize = 4096;
 /// No more responses are added to a message of this size.
 const MESSAGE_BYTES: usize = 256 << 10;
+/// How long other requests get to finish before an unknown outcome ends the stream.
+const DRAIN: Duration = Duration::from_secs(1);
 
 impl BatchCommandsResponse {
     fn add(&mut self, id: u64, cmd: Response) {
@@ -22,15 +25,19 @@ impl BatchCommandsResponse {
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     exchange.start_stream();
     let (mut running, mut is_open) = (JoinSet::new(), true);
-    loop {
+    let (env, mut result, mut end) = (exchange.client.shared.env().clone(), Ok(()), None);
+    while is_open || !running.is_empty() {
         let mut ready = BatchCommandsResponse::default();
         tokio::select! {
             biased;
             Some(first) = running.join_next() => {
                 let mut bytes = 0;
                 for ended in [first].into_iter().chain(std::iter::from_fn(|| running.try_join_next())) {
-                    let (id, response, _memory) = ended.map_err(|_| Status::unknown("a request crashed"))?;
-                    ready.add(id, response?);
+                    let (id, response, _slot) = ended.map_err(|_| Status::unknown("a request crashed"))?;
+                    match response {
+                        Ok(response) => ready.add(id, response),
+                        Err(status) => (result, is_open, end) = (Err(status), false, end.or(Some(env.now().after(DRAIN)))),
+                    }
                     bytes += ready.responses.last().map_or(0, Message::encoded_len);
                     if bytes >= MESSAGE_BYTES {
                         break;
@@ -45,15 +52,19 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                 for (id, request) in requests(batch)? {
                     let call = exchange.client.begin(Some(message.clone()));
                     // A call counts as in progress until its response has been encoded.
-                    let memory = call.as_ref().ok().map(|it| it.options.memory.clone());
+                    let slot = call.as_ref().ok().map(|it| it.slot.clone());
                     let response = start(call, request);
-                    match memory {
-                        Some(memory) => drop(running.spawn_local(async move { (id, response.await, memory) })),
+                    match slot {
+                        Some(slot) => drop(running.spawn_local(async move {
+                            let response = response.await;
+                            slot.memory.hold(response.as_ref().map_or(0, Response::encoded_len) as u64);
+                            (id, response, slot)
+                        })),
                         None => ready.add(id, response.await?),
                     }
                 }
             }
-            else => return Ok(()),
+            _ = async { env.within(end?, std::future::pending::<()>()).await }, if end.is_some() => break,
         }
         if !ready.request_ids.is_empty() {
             let sent = exchange.send(&ready);
@@ -61,6 +72,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             sent.await?;
         }
     }
+    result
 }
 
 fn requests(

@@ -81,7 +81,7 @@ pub(super) fn clamp(
 ) -> Result<Option<KeyRange>, ServiceError> {
     // A bound may be the successor of the longest key.
     let limit = PREFIX_LEN + call.shared().parts.config.limits.key.as_usize() + 1;
-    at_most(start.len().max(end.len()), limit, "the size of a range's bound")?;
+    at_most(start.len().max(end.len()), limit, "the size in bytes of a range's bound")?;
     let (start, end) =
         (call.view().stored(start), if end.is_empty() { end } else { call.view().stored(end) });
     // A missing end is that of the keyspace.
@@ -161,7 +161,7 @@ impl RegionCall {
         at_most(
             key.len() - PREFIX_LEN,
             self.shared().parts.config.limits.key.as_usize(),
-            "the size of a key (limits.key)",
+            "the size in bytes of a key (limits.key)",
         )?;
         Ok(key)
     }
@@ -192,7 +192,7 @@ impl RegionCall {
         at_most(
             value.len(),
             self.shared().parts.config.limits.value.as_usize(),
-            "the size of a value (limits.value)",
+            "the size in bytes of a value (limits.value)",
         )
         .map(|()| value)
     }

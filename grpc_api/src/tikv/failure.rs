@@ -96,10 +96,10 @@ macro_rules! fallible {
     )*};
 }
 
-fallible!(error = Some; GetResponse, BufferBatchGetResponse, CommitResponse,
+fallible!(error = |error| Some(Box::new(error)); GetResponse, BufferBatchGetResponse, CommitResponse,
     BatchRollbackResponse, TxnHeartBeatResponse, CheckTxnStatusResponse, CheckSecondaryLocksResponse,
     CleanupResponse, ResolveLockResponse, ScanLockResponse, GcResponse);
-// The Rust and Java clients would take the field `error` for an empty result.
+// The Rust and Java clients ignore `error`, and would see an empty result.
 fallible!(pairs = |error| vec![KvPair { error: Some(Box::new(error)), ..Default::default() }]; BatchGetResponse, ScanResponse);
 fallible!(errors = |error| vec![error]; PrewriteResponse, FlushResponse, PessimisticLockResponse,
     PessimisticRollbackResponse);

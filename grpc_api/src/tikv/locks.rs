@@ -89,7 +89,7 @@ fn key_result(key: LockedKey) -> PessimisticLockKeyResult {
 
 impl RegionCall {
     /// Runs a command for the `keys` of transaction `start_ts`. Without keys, runs one for each
-    /// transaction up to that one that has locks in the Region.
+    /// transaction that started at or before `start_ts` and has locks in the Region.
     async fn for_locks(
         &self,
         keys: Vec<Bytes>,
@@ -247,7 +247,7 @@ pub(super) async fn clean_up(
     };
     let CheckTxnStatusResponse { commit_version, lock_info, .. } =
         check_status(call, check).await?;
-    let error = lock_info.map(|lock| KeyError { locked: Some(lock), ..Default::default() });
+    let error = lock_info.map(|lock| KeyError { locked: Some(lock), ..Default::default() }.into());
     Ok(CleanupResponse { region_error: None, error, commit_version })
 }
 

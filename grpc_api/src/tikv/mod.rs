@@ -6,6 +6,7 @@
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
+//! | `record` | latencies, traces and slow requests |
 //! | `raw`, `read`, `write`, `locks`, `store` | the methods |
 mod batch;
 mod context;
@@ -13,6 +14,7 @@ mod failure;
 mod locks;
 mod raw;
 mod read;
+mod record;
 mod store;
 mod write;
 
@@ -26,10 +28,9 @@ use context::RegionCall;
 use failure::{Failure, Fallible};
 use futures::future::LocalBoxFuture;
 use prost::Message;
-use std::sync::atomic::Ordering;
+use record::Record;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::Class;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
@@ -41,6 +42,7 @@ enum Access {
 macro_rules! methods {
     ($($name:literal $($arm:ident)? ($request:ty) => $space:ident $access:ident $serve:path,)*) => {
         $(impl Method for $request {
+            const NAME: &str = $name;
             const KIND: (Space, Access) = (Space::$space, Access::$access);
 
             fn take_context(&mut self) -> Context {
@@ -50,6 +52,9 @@ macro_rules! methods {
 
         pub(crate) fn serve<'a>(method: &'a str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
             exchange.max_message_bytes = exchange.client.shared.parts.config.limits.body.as_usize();
+            if method == "RawScan" {
+                return Box::pin(unary_raw_scan(exchange));
+            }
             match method {
                 $($name => Box::pin(unary(exchange, $serve)),)*
                 "BatchCommands" => Box::pin(batch::serve(exchange)),
@@ -105,6 +110,7 @@ methods! {
 
 /// A request to one Region.
 trait Method: Message + Default {
+    const NAME: &str;
     const KIND: (Space, Access);
 
     fn take_context(&mut self) -> Context;
@@ -121,25 +127,36 @@ async fn unary<Q: Method, R: Fallible + Message>(
     exchange.send(&response).await
 }
 
+/// The Python client, which always names the column family, takes a Region error here for an empty result.
+async fn unary_raw_scan(exchange: &mut Exchange) -> Result<(), Status> {
+    let (request, memory) = exchange.request::<RawScanRequest>().await?;
+    let needs_status = !request.cf.is_empty();
+    match run(exchange.client.begin(Some(memory)), request, raw::scan)
+        .await
+        .or_else(Failure::into_response)?
+    {
+        RawScanResponse { region_error: Some(error), .. } if needs_status => {
+            Err(Status::unavailable(error.message))
+        }
+        response => exchange.send(&response).await,
+    }
+}
+
 async fn run<Q: Method, R>(
     call: Result<Call, ServiceError>,
     mut request: Q,
     serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
 ) -> Result<R, Failure> {
-    let call = RegionCall::enter(call?, request.take_context(), Q::KIND).await?;
-    let began = call.shared().env().now();
+    let mut call = call?;
+    let record = Record::begin(&mut call, Q::NAME);
+    let call = RegionCall::enter(call, request.take_context(), Q::KIND).await?;
     let result = serve(&call, request).await;
-    let env = call.shared().env();
-    if Q::KIND.1 == Access::Write { &env.observer.writes } else { &env.observer.reads }
-        .record(env.now().since(began));
+    record.end(&call, Q::KIND.1, result.as_ref().err());
     result.map_err(|error| fail(&call, error))
 }
 
 fn fail(call: &RegionCall, mut error: ServiceError) -> Failure {
     call.client.audit_refusal(&error);
-    if !matches!(error.code.class(), Class::BadInput | Class::Conflict) {
-        call.shared().env().observer.failures.fetch_add(1, Ordering::Relaxed);
-    }
     error.region = Some(troupe_types::RegionId(call.context.region_id));
     match error.txn.take() {
         Some(error) => Failure::Key(failure::key_error(*error, call.view()).into()),

@@ -79,7 +79,7 @@ pub(super) async fn get(call: &RegionCall, request: GetRequest) -> Result<GetRes
     let pair = call.pairs(Wanted::Keys(vec![call.key(request.key)?]), request.version).await?.pop();
     let (not_found, KvPair { error, value, commit_ts, .. }) =
         (pair.is_none(), pair.unwrap_or_default());
-    Ok(GetResponse { region_error: None, error: error.map(|it| *it), value, not_found, commit_ts })
+    Ok(GetResponse { region_error: None, error, value, not_found, commit_ts })
 }
 
 pub(super) async fn batch_get(

@@ -3,10 +3,11 @@ use super::context::{RegionCall, check_count, invalid};
 use super::failure::{all_written, locked};
 use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
 use crate::proto::kvrpcpb::*;
-use std::collections::BTreeSet;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Timestamp;
-use troupe_types::txn::{self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnReply};
+use troupe_types::txn::{
+    self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnReply,
+};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -92,11 +93,8 @@ pub(super) async fn prewrite(
         return Err(invalid("a pessimistic prewrite needs one action for each mutation"));
     }
     let level = request.assertion_level();
-    let secondaries = request
-        .secondaries
-        .into_iter()
-        .map(|key| call.any_key(key))
-        .collect::<Result<BTreeSet<_>>>()?;
+    let secondaries =
+        request.secondaries.into_iter().map(|key| call.any_key(key)).collect::<Result<Vec<_>>>()?;
     let mut prewrite = Prewrite {
         mutations: call.mutations(request.mutations, &request.pessimistic_actions, level)?,
         primary: call.any_key(request.primary_lock)?,
@@ -111,16 +109,27 @@ pub(super) async fn prewrite(
             .collect(),
         min_commit_ts: Timestamp(request.min_commit_ts),
         max_commit_ts: Timestamp(request.max_commit_ts),
-        async_commit: request.use_async_commit.then(|| secondaries.iter().cloned().collect()),
+        async_commit: request.use_async_commit.then_some(secondaries),
         try_one_pc: request.try_one_pc,
     };
-    // The Rust client also commits the keys that it only checks, so they need a lock.
-    for mutation in prewrite.mutations.iter_mut().filter(|it| it.op == MutationOp::CheckNotExists) {
-        if mutation.key == prewrite.primary || secondaries.contains(&mutation.key) {
+    // The Rust client, which alone sends these two values, also commits the keys that it only checks. They need a lock.
+    if request.txn_size == u64::MAX && request.min_commit_ts == 0 {
+        for mutation in
+            prewrite.mutations.iter_mut().filter(|it| it.op == MutationOp::CheckNotExists)
+        {
             (mutation.op, mutation.assertion) = (MutationOp::Lock, txn::Assertion::NotExist);
         }
     }
-    call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await
+    call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await.map_err(|error| {
+        match error.txn.as_deref().cloned() {
+            Some(TxnError::AssertionFailed { key, existing_start_ts, .. })
+                if level == AssertionLevel::Off =>
+            {
+                TxnError::AlreadyExists { key, existing_start_ts }.into()
+            }
+            _ => error,
+        }
+    })
 }
 
 pub(super) async fn flush(call: &RegionCall, request: FlushRequest) -> Result<FlushResponse> {

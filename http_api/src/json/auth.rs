@@ -63,6 +63,7 @@ pub struct GrantIn {
     pub space: String,
     /// The id of a keyspace of TiKV's clients. Default: 0, which the JSON API uses.
     #[serde(default)]
+    #[schema(maximum = 16777213)]
     pub keyspace: u32,
     /// Empty for the whole space.
     pub prefix: BytesIn,

@@ -13,7 +13,7 @@ pub struct StartArgs {
     /// Address of the JSON API [node.http-address]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
-    /// Address for traffic between nodes [node.grpc-address]
+    /// Address for other nodes and TiKV's clients [node.grpc-address]
     #[arg(long, value_name = "HOST:PORT")]
     pub grpc: Option<String>,
     /// Data directory; repeat for each disk [node.data]

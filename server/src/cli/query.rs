@@ -46,7 +46,7 @@ pub struct QueryArgs {
     /// Scan the range even if an index would help
     #[arg(long, conflicts_with = "index")]
     pub no_index: bool,
-    /// Do not use cached results
+    /// Bypass the result and column caches
     #[arg(long)]
     pub no_cache: bool,
     /// Also print what the query cost

@@ -20,7 +20,7 @@ pub(super) fn lock(
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<Outcome, Stop> {
-    if request.lock_only_if_exists && !request.return_values {
+    if request.lock_only_if_exists && !request.return_values && !request.check_existence {
         return Err(TxnError::LockIfExistsNeedsValues { start_ts: request.start_ts }.into());
     }
     let mut locked = Vec::with_capacity(request.keys.len());

@@ -3,7 +3,7 @@ use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
 use super::draft::{Decision, Draft, Held, Place};
 use super::rollback::write_protected_rollback;
-use troupe_types::txn::TxnReply;
+use troupe_types::txn::{LockInfo, TxnReply};
 use troupe_types::{Key, Timestamp};
 
 /// Executes [`troupe_types::TxnCommand::CheckSecondaryLocks`]. Stops at the first key that
@@ -21,7 +21,8 @@ pub(super) fn check(
         if let Some(Held { lock, .. }) =
             held.as_ref().filter(|held| held.is_of(start_ts) && !held.is_pessimistic())
         {
-            locks.push(lock.info(key.clone()));
+            // A client may ask about primaries, whose lists would make the reply huge.
+            locks.push(LockInfo { secondaries: Vec::new(), ..lock.info(key.clone()) });
             continue;
         }
         let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;

@@ -64,6 +64,18 @@ class Raw(unittest.TestCase):
         self.client.batch_delete([b"r/5"])
         self.assertEqual(self.client.scan_keys(b"r/", b"r0", 9), [b"r/0", b"r/4"])
 
+    def test_scan_with_an_old_route_is_not_empty(self):
+        self.client.put(b"old/b", b"1")
+        act("split raw old/a")
+        act("value raw old/b")
+        for _ in range(2):
+            try:
+                keys = self.client.scan_keys(b"old/", b"old0", 9)
+            except Exception:
+                self.client.get(b"old/b")
+                keys = self.client.scan_keys(b"old/", b"old0", 9)
+            self.assertEqual(keys, [b"old/b"])
+
     def test_writes_survive_faults(self):
         def row(number):
             return b"bank/%d/%d" % (number % 10, number), b"%d" % number

@@ -3,7 +3,7 @@ use super::*;
 use kvrpcpb::*;
 use troupe_actors::transport::tls::secrets::digest;
 use troupe_grpc_api::proto::pdpb::{PlainRequest, RequestHeader};
-use troupe_types::access::{Access, Grant, Level, Role, Token, User};
+use troupe_types::access::{Access, Grant, Level, Limits, Role, Token, User};
 
 #[test]
 fn a_bad_message_gets_a_status() {
@@ -100,7 +100,14 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
             Role { grants: vec![Grant { prefix: key(0), level: Level::Write }], ..Role::default() }
                 .into(),
         );
-        access.users.insert("ann".into(), User { roles: ["app".into()].into(), ..User::default() });
+        access.users.insert(
+            "ann".into(),
+            User {
+                id: 1,
+                roles: ["app".into()].into(),
+                limits: Limits { connections: Some(9999), ..Limits::default() },
+            },
+        );
         access.tokens.insert(
             digest(b"troupe_ann"),
             Token { user: "ann".into(), created_at: wire.unix(N1), expires_at: None },
@@ -142,5 +149,28 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
                 Some(expected)
             );
         }
+        let open = |_| wire.open(N1, "/pdpb.PD/Tso", Bytes::new(), false);
+        let streams = futures::future::join_all((0..1100).map(open)).await;
+        assert_eq!(
+            streams.iter().filter(|it| !it.output.headers().contains_key("grpc-status")).count(),
+            1024
+        );
+    });
+}
+
+#[test]
+fn a_stalled_stream_leaves_room_for_the_json_api() {
+    use troupe_grpc_api::proto::tikvpb::BatchCommandsRequest;
+    use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+    with_wire(async |wire| {
+        let batch = |count| {
+            let requests = vec![Request { cmd: Some(Cmd::Empty(Default::default())) }; count];
+            frame(&BatchCommandsRequest { requests, request_ids: vec![1; count] }.encode_to_vec())
+        };
+        let stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", batch(1), false).await;
+        sleep(SECOND).await;
+        stream.input.unbounded_send(batch(4096)).unwrap();
+        sleep(SECOND).await;
+        assert_eq!(wire.service(N1).memory().requests(), 3072);
     });
 }

@@ -226,7 +226,7 @@ fn an_async_commit_survives_a_secondary_that_is_only_checked() {
             ..Default::default()
         });
         tikv!(wire, key(0), "KvPrewrite", PrewriteRequest {
-            mutations, primary_lock: key(0), start_version, use_async_commit: true, secondaries: vec![key(4)]
+            mutations, primary_lock: key(0), start_version, use_async_commit: true, secondaries: vec![key(4)], txn_size: u64::MAX
         } -> ());
         assert!(wire.exists(key(0)).await);
     });
@@ -254,5 +254,42 @@ fn locks_that_name_each_other_do_not_stop_garbage_collection() {
         wire.world
             .until("the locks to go", 120 * SECOND, || async { wire.locks().await == 0 })
             .await;
+    });
+}
+
+/// A key that is only checked is not among the secondaries, so its failure leaves no trace.
+#[test]
+fn a_client_can_roll_back_an_async_commit_whose_keys_are_all_locked() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        wire.prewrite_async(&key(0), start_version, Vec::new()).await;
+        tikv!(wire, key(0), "KvBatchRollback", BatchRollbackRequest { keys: vec![key(0)], start_version } -> ());
+        assert!(!wire.exists(key(0)).await);
+    });
+}
+
+#[test]
+fn a_rollback_and_a_resolver_agree_on_an_async_commit() {
+    with_wire(async |wire| {
+        let mut outcomes = std::collections::BTreeSet::new();
+        for delay in 0..40 {
+            let [primary, secondary] = [0, 1].map(|i| Key::from([&key(i)[..], &[delay]].concat()));
+            let start_version = wire.now().await;
+            for key in [&primary, &secondary] {
+                tikv!(wire, key, "KvPrewrite", PrewriteRequest {
+                    mutations: put(key), primary_lock: primary.clone(), start_version, use_async_commit: true, secondaries: vec![secondary.clone()]
+                } -> ());
+            }
+            let roll_back = async {
+                sleep(millis(delay.into())).await;
+                tikv!(wire, primary, "KvBatchRollback", BatchRollbackRequest { keys: vec![primary.clone()], start_version } -> ());
+            };
+            let read = async {
+                sleep(millis(15)).await;
+                wire.exists(secondary).await
+            };
+            outcomes.insert((futures::join!(read, roll_back).0, wire.exists(primary).await));
+        }
+        assert_eq!(outcomes, [(false, false), (true, true)].into());
     });
 }

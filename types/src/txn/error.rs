@@ -100,7 +100,7 @@ pub enum TxnError {
     /// The timestamp is too far ahead of the oracle.
     #[error("timestamp {ts} is in the future")]
     FutureTimestamp { ts: Timestamp },
-    /// `lock_only_if_exists` was set without `return_values`.
+    /// `lock_only_if_exists` was set without `return_values` or `check_existence`.
     #[error("locking only existing keys requires returning their values")]
     LockIfExistsNeedsValues { start_ts: Timestamp },
     /// A newer generation has already been flushed.

@@ -35,7 +35,8 @@ impl KvService {
             Some((key, _)) if changes.len() == 1 => {
                 self.write_one(key.clone(), changes, options).await
             }
-            Some(_) | None => self.write_many(changes, options).await,
+            // Boxed, so that the future of a single write stays small.
+            Some(_) | None => Box::pin(self.write_many(changes, options)).await,
         }
     }
 

@@ -175,7 +175,7 @@ impl RegionClient {
         }
         let (request, mut causes) =
             (PdRequest::RegionById { region: target.region }, Causes::default());
-        match self.fetch_routes(request, deadline, &mut causes).await {
+        match Box::pin(self.fetch_routes(request, deadline, &mut causes)).await {
             Ok(_) => Ok(cached()),
             Err(NoRoute) => Err(ServiceError::timed_out(&causes)),
         }

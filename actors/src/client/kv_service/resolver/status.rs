@@ -71,7 +71,7 @@ impl LockResolver {
                     return Ok(outcome);
                 }
                 StatusVerdict::CheckSecondaries { keys, min_commit_ts } => {
-                    match self.check_secondaries(start_ts, &keys, min_commit_ts, options).await? {
+                    match self.check_secondaries(&check, &keys, min_commit_ts, options).await? {
                         Some(outcome) => {
                             self.cache_outcome(lock, outcome);
                             self.resolve_async_commit(lock, keys, outcome);
@@ -114,7 +114,7 @@ impl LockResolver {
                 TxnStatus::Alive { lock, .. } => lock,
             };
             let (keys, min_commit_ts) = (&lock.secondaries, lock.min_commit_ts);
-            match self.check_secondaries(start_ts, keys, min_commit_ts, options).await? {
+            match self.check_secondaries(&check, keys, min_commit_ts, options).await? {
                 Some(TxnOutcome::Committed(commit_ts)) => return Ok(commit_ts),
                 Some(_) => return Ok(Timestamp::ZERO),
                 // It fell back to two-phase commit, so the primary alone decides.
@@ -154,11 +154,12 @@ impl LockResolver {
     /// Decides an async commit from its secondaries. Returns `None` if it fell back to two phases.
     async fn check_secondaries(
         &self,
-        start_ts: Timestamp,
+        check: &CheckTxnStatus,
         keys: &[Key],
         min_commit_ts: Timestamp,
         options: &CallOptions,
     ) -> Result<Option<TxnOutcome>, ServiceError> {
+        let start_ts = check.start_ts;
         let build = move |keys| TxnCommand::CheckSecondaryLocks { keys, start_ts };
         let mut all = Secondaries::none(min_commit_ts);
         self.client
@@ -172,7 +173,20 @@ impl LockResolver {
             })
             .await?;
         Ok(match all {
-            Secondaries::Locked(commit_ts) => Some(TxnOutcome::Committed(commit_ts)),
+            // TiKV's clients may still roll back the primary, so the decision counts only once it is stored there.
+            Secondaries::Locked(commit_ts) => {
+                let commit =
+                    TxnCommand::Commit { keys: vec![check.primary.clone()], start_ts, commit_ts };
+                match self
+                    .client
+                    .send_to_key(&check.primary, commit, options, &mut Causes::default())
+                    .await?
+                {
+                    Ok(_) => Some(TxnOutcome::Committed(commit_ts)),
+                    Err(TxnError::LockNotFound { .. }) => Some(TxnOutcome::RolledBack),
+                    Err(other) => return Err(other.into()),
+                }
+            }
             Secondaries::Decided(commit_ts) => Some(decided_outcome(commit_ts)),
             Secondaries::Ordinary => None,
         })

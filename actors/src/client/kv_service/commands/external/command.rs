@@ -1,6 +1,5 @@
 //! Runs the steps of a transaction that a client coordinates. The client sees only locks that it
 //! [can resolve](can_resolve); the node deals with the others.
-use super::read::FEW_VALUES;
 use super::{KvService, moved};
 use crate::client::kv_service::indexes::LEASE_MS;
 use crate::client::kv_service::region_client::{Causes, CommandOutcome};
@@ -143,15 +142,14 @@ impl KvService {
         }
     }
 
-    /// Acquires pessimistic locks. The values of many keys are read afterwards, within the memory
+    /// Acquires pessimistic locks. Their values are read afterwards, within the memory
     /// limit, so an error may leave the keys locked.
     pub async fn external_lock(
         &self,
         mut lock: PessimisticLock,
         options: &CallOptions,
     ) -> Result<Vec<LockedKey>, ServiceError> {
-        let reads_later =
-            lock.return_values && lock.keys.len() > FEW_VALUES && !lock.lock_only_if_exists;
+        let reads_later = lock.return_values;
         if reads_later {
             (lock.return_values, lock.check_existence) = (false, true);
         }
@@ -168,7 +166,11 @@ impl KvService {
                 .reader
                 .read_rows(&keys, &self.reader.context(ts).read_committed(), &options.at_leaders())
                 .await?;
-            locked.iter_mut().zip(rows).for_each(|(key, row)| key.value = row.map(|it| it.value));
+            locked
+                .iter_mut()
+                .zip(rows)
+                .filter(|(key, _)| key.exists)
+                .for_each(|(key, row)| key.value = row.map(|it| it.value));
         }
         Ok(locked)
     }

@@ -5,17 +5,17 @@ use crate::client::kv_service::region_client::{Causes, Read};
 use crate::client::kv_service::resolver::{LockFilter, ReadContext, can_resolve};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use std::slice::from_ref;
-use troupe_types::access::{Level, Need};
+use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
 use troupe_types::txn::{LockInfo, MvccHistory, ReadIsolation, ReadView, TxnValue};
-use troupe_types::{Code, Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp};
+use troupe_types::{Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp};
 
 /// Together about an eighth of a second.
 const MAX_WAITS: u32 = 7;
 pub(super) const PAGE_ROWS: u32 = 1024;
 /// The number of values to fetch with a command that has no limit in bytes.
-pub(super) const FEW_VALUES: usize = 4;
+const FEW_VALUES: usize = 4;
 
 /// A scan that returns fewer than `limit` items only at the end of `range`.
 #[derive(Clone, Debug)]
@@ -197,7 +197,7 @@ impl KvService {
         start_ts: Timestamp,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
-        options.caller.check_keys(Level::Write, keys)?;
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
         let (mut values, mut bytes, options) = (Vec::new(), 0, &options.at_leaders());
         for keys in keys.chunks(FEW_VALUES) {
             let command = ReadCommand::TxnBufferGet { keys: keys.to_vec(), start_ts };
@@ -252,12 +252,7 @@ impl KvService {
         start_ts: Timestamp,
         options: &CallOptions,
     ) -> Result<Option<MvccHistory>, ServiceError> {
-        if !options.caller.is_admin() {
-            return Err(ServiceError::new(
-                Code::Forbidden,
-                "only an administrator may search a whole Region",
-            ));
-        }
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
         let (start, command) = (range.start.clone(), ReadCommand::MvccByStart { range, start_ts });
         match self
             .client

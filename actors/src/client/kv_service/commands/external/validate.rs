@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::key::successor;
 use troupe_types::pd::indexes::Upkeep;
-use troupe_types::txn::{LockKind, Mutation, MutationOp, TxnCommand, TxnError};
+use troupe_types::txn::{LockKind, Mutation, MutationOp, Prewrite, TxnCommand, TxnError};
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 /// Each lock holds a copy of the primary key. This limits their total size in one command.
 const MAX_PRIMARY_COPIES_BYTES: usize = 4 << 20;
-/// `lock_only_if_exists` makes a Store return all values at once.
-const MAX_CONDITIONAL_LOCKS: usize = 16;
+/// Limits for an async commit. Everyone who meets its primary lock gets a copy of its other keys.
+const MAX_SECONDARIES: usize = 1024;
+const MAX_SECONDARY_BYTES: usize = 64 << 10;
 
 fn objection(command: &TxnCommand) -> Option<&'static str> {
     let mut keys = command.keys();
@@ -30,11 +31,12 @@ fn objection(command: &TxnCommand) -> Option<&'static str> {
         TxnCommand::PessimisticLock(lock) if lock.for_update_ts == Timestamp::ZERO => {
             Some("for_update_ts must not be 0")
         }
-        TxnCommand::PessimisticLock(lock)
-            if lock.lock_only_if_exists
-                && (!lock.return_values || keys.len() > MAX_CONDITIONAL_LOCKS) =>
+        TxnCommand::Prewrite(Prewrite { async_commit: Some(keys), .. })
+        | TxnCommand::CheckSecondaryLocks { keys, .. }
+            if keys.len() > MAX_SECONDARIES
+                || keys.iter().map(Key::len).sum::<usize>() > MAX_SECONDARY_BYTES =>
         {
-            Some("lock_only_if_exists needs return_values, and at most 16 keys")
+            Some("an async commit may have 1,024 keys of 64 KiB in all; commit in two phases")
         }
         _ => None,
     }
@@ -67,9 +69,14 @@ impl KvService {
             }
             TxnCommand::Flush { primary, mutations, .. } => (primary, None, &mutations[..]),
             TxnCommand::PessimisticLock(it) => (&it.primary, None, &[][..]),
-            TxnCommand::Rollback { keys, start_ts }
-            | TxnCommand::ResolveKeys { keys, start_ts, commit_ts: Timestamp::ZERO } => {
-                return Box::pin(self.decide_rollback(keys, *start_ts, options)).await;
+            TxnCommand::Rollback { keys, start_ts } => {
+                // Otherwise a late prewrite could complete an async commit between the decision and the rollback.
+                let fence = |keys| TxnCommand::CheckSecondaryLocks { keys, start_ts: *start_ts };
+                Box::pin(self.client.send_to_regions(keys, &fence, options, |_, _| Ok(()))).await?;
+                return Box::pin(self.decide_rollback(keys, *start_ts, true, options)).await;
+            }
+            TxnCommand::ResolveKeys { keys, start_ts, commit_ts: Timestamp::ZERO } => {
+                return Box::pin(self.decide_rollback(keys, *start_ts, false, options)).await;
             }
             _ => return Ok(()),
         };
@@ -116,6 +123,7 @@ impl KvService {
         &self,
         keys: &[Key],
         start_ts: Timestamp,
+        is_own: bool,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         let (keys, filter) =
@@ -132,7 +140,12 @@ impl KvService {
                     && it.kind != LockKind::Pessimistic
                     && keys.contains(&it.key)
             });
-            for lock in group_by_txn(locks).iter().map(|group| &group[0]) {
+            for group in group_by_txn(locks) {
+                // Only the client knows of checks that have failed. A resolver that disagrees must commit the primary first.
+                if is_own && group.iter().any(|it| it.key == it.primary) {
+                    continue;
+                }
+                let lock = &group[0];
                 options.caller.check(Need::Key(Level::Write, &lock.primary))?;
                 let commit_ts =
                     self.resolver.force_outcome(&lock.primary, start_ts, options).await?;
