@@ -120,16 +120,22 @@ pub(super) async fn prewrite(
             (mutation.op, mutation.assertion) = (MutationOp::Lock, txn::Assertion::NotExist);
         }
     }
-    call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await.map_err(|error| {
-        match error.txn.as_deref().cloned() {
-            Some(TxnError::AssertionFailed { key, existing_start_ts, .. })
-                if level == AssertionLevel::Off =>
-            {
-                TxnError::AlreadyExists { key, existing_start_ts }.into()
-            }
-            _ => error,
+    let only_checks = prewrite.mutations.iter().all(|it| it.op == MutationOp::CheckNotExists);
+    let result = call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await;
+    let mut response = result.map_err(|error| match error.txn.as_deref().cloned() {
+        Some(TxnError::AssertionFailed { key, existing_start_ts, .. })
+            if level == AssertionLevel::Off =>
+        {
+            TxnError::AlreadyExists { key, existing_start_ts }.into()
         }
-    })
+        _ => error,
+    })?;
+    // A resolver computes the commit timestamp from the locks, so a request without any must not raise it.
+    if only_checks {
+        response.min_commit_ts =
+            response.min_commit_ts.min(request.start_version.saturating_add(1));
+    }
+    Ok(response)
 }
 
 pub(super) async fn flush(call: &RegionCall, request: FlushRequest) -> Result<FlushResponse> {

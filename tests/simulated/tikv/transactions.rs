@@ -293,3 +293,22 @@ fn a_rollback_and_a_resolver_agree_on_an_async_commit() {
         assert_eq!(outcomes, [(false, false), (true, true)].into());
     });
 }
+
+#[test]
+fn clients_learn_nothing_from_which_to_decide_an_async_commit_differently() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        let least = wire.prewrite_async(&key(0), start_version, vec![key(2)]).await.min_commit_ts;
+        assert!(!wire.exists(key(1)).await);
+        let mutations =
+            vec![Mutation { key: key(1), op: Op::CheckNotExists.into(), ..Default::default() }];
+        let checked = tikv!(wire, key(1), "KvPrewrite", PrewriteRequest {
+            mutations, primary_lock: key(0), start_version, use_async_commit: true
+        } -> PrewriteResponse);
+        assert!((1..=least).contains(&checked.min_commit_ts));
+        let status = tikv!(wire, key(0), "KvCheckTxnStatus", CheckTxnStatusRequest {
+            primary_key: key(0), lock_ts: start_version
+        } -> CheckTxnStatusResponse);
+        assert!(!status.lock_info.unwrap().use_async_commit);
+    });
+}

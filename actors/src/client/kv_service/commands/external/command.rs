@@ -29,7 +29,7 @@ fn locks_in(result: &TxnResult) -> &[LockInfo] {
     }
 }
 
-/// Replaces a `result` with a live `lock` that the client cannot resolve by one that makes it try again later.
+/// Replaces a `result` with a live `lock` that the client must not resolve by one that makes it try again later.
 fn without_lock(result: TxnResult, lock: &LockInfo, command: &TxnCommand) -> TxnResult {
     if let Ok(TxnReply::Status(TxnStatus::Alive { action, .. })) = result {
         // A client would decide the outcome of an async commit from the secondaries that it sees.
@@ -130,7 +130,8 @@ impl KvService {
             } else if let Some(lock) =
                 Box::pin(self.resolver.unblock_write(&locks, options)).await?
             {
-                if locks.iter().all(|lock| can_resolve(&options.caller, lock)) {
+                let is_status = matches!(result, Ok(TxnReply::Status(_)));
+                if !is_status && locks.iter().all(|lock| can_resolve(&options.caller, lock)) {
                     return Ok(result?);
                 }
                 if waits == MAX_WAITS || !matches!(result, Ok(TxnReply::Blocked(_))) {

@@ -142,7 +142,7 @@ impl KvService {
             });
             for group in group_by_txn(locks) {
                 // Only the client knows of checks that have failed. A resolver that disagrees must commit the primary first.
-                if is_own && group.iter().any(|it| it.key == it.primary) {
+                if is_own && keys.contains(&group[0].primary) {
                     continue;
                 }
                 let lock = &group[0];
