@@ -130,6 +130,11 @@ pub trait RegionService: Send + Sync + 'static {
         None
     }
 
+    /// Returns a timestamp that this node's replicas have resolved unless they lag, or 0 if there is none.
+    fn resolved_ts(&self) -> Timestamp {
+        Timestamp::ZERO
+    }
+
     /// Serves `request` as part of the caller's current traces.
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult>;
 }

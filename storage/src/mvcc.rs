@@ -11,7 +11,8 @@
 //!
 //! Invariant: a new commit record is always the key's newest commit. A lock commits above its
 //! `start_ts` and `for_update_ts` and no earlier than its `min_commit_ts`, which together cover
-//! every commit that existed when it was acquired. Only rollbacks are inserted out of order.
+//! every commit that existed when it was acquired. Only rollbacks and the records of shared locks are
+//! inserted out of order.
 //!
 //! | file | subject |
 //! |---|---|

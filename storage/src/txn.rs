@@ -120,8 +120,9 @@ fn decide(
         TxnCommand::Cleanup { key, start_ts, current_ts } => {
             rollback::cleanup(key, (*start_ts, *current_ts), context, draft)
         }
-        TxnCommand::PessimisticLock(request) => {
-            return match pessimistic::lock(request, context, draft)? {
+        TxnCommand::PessimisticLock(request) | TxnCommand::SharedLock(request) => {
+            let wants_shared = matches!(command, TxnCommand::SharedLock(_));
+            return match pessimistic::lock(request, wants_shared, context, draft)? {
                 pessimistic::Outcome::Locked(keys) => Ok(Outcome::Reply(TxnReply::Locked(keys))),
                 pessimistic::Outcome::Wait(lock) => Ok(Outcome::Wait(lock)),
             };

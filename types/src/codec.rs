@@ -65,9 +65,14 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 
 /// Decodes the output of [`encode`]. Never panics, whatever the input.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
+    decode_first(bytes).map(|(value, _)| value)
+}
+
+/// Like [`decode`], but also returns the bytes that follow the value.
+pub fn decode_first<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),
-        Some((&FORMAT, body)) => postcard::from_bytes(body).map_err(malformed::<T>),
+        Some((&FORMAT, body)) => postcard::take_from_bytes(body).map_err(malformed::<T>),
         Some((&found, _)) => Err(CodecError::UnknownFormat { found }),
     }
 }

@@ -43,6 +43,17 @@ pub enum RawChange {
     },
 }
 
+impl RawChange {
+    /// Returns the length of the new value, or 0 if there is none.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        match self {
+            Self::Put { value, .. } => value.len(),
+            Self::Delete | Self::Touch { .. } => 0,
+        }
+    }
+}
+
 /// What a compare-and-swap expects to find. An expired value counts as absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RawExpectation {
@@ -145,10 +156,7 @@ impl WriteCommand {
     #[must_use]
     pub fn approximate_bytes(&self) -> usize {
         const OVERHEAD: usize = 16;
-        let change = |change: &RawChange| match change {
-            RawChange::Put { value, .. } => value.len() + OVERHEAD,
-            RawChange::Delete | RawChange::Touch { .. } => OVERHEAD,
-        };
+        let change = |change: &RawChange| change.value_bytes() + OVERHEAD;
         let row = |(key, value): &(Key, Option<Bytes>)| {
             key.len() + value.as_ref().map_or(0, Bytes::len) + OVERHEAD
         };

@@ -60,6 +60,8 @@ pub enum MutationOp {
     Lock,
     /// Check at prewrite that the key does not exist. Leaves no lock.
     CheckNotExists,
+    /// Like `Lock`, but other transactions may lock the key in the same way.
+    SharedLock,
 }
 
 /// The sender's assertion about whether a key existed before the transaction.

@@ -77,9 +77,10 @@ fn a_result_is_not_kept_if_the_scan_passed_a_lock() {
         rollbacks: Vec::new(),
         generation: 0,
         locked_with_conflict: false,
+        is_shared: false,
         readers_wait_until: none,
     };
-    table.write(Modify::Put(Cf::Lock, encode_ordered(&key(90)), lock.encode()));
+    table.write(Modify::Put(Cf::Lock, encode_ordered(&key(90)), lock.encode(&[])));
     assert_eq!([5, 9, 9].map(|ms| hits(&table, 1, &sum_at(ms))), [false; 3]);
     assert_eq!([5, 9].map(|ms| parsed_rows(&table, 1, ms, &select("json.a"))), [100, 90]);
 }

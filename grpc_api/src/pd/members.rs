@@ -23,7 +23,7 @@ pub(crate) async fn cluster(call: &Call) -> Result<ClusterView, ServiceError> {
     }
 }
 
-fn member(call: &Call, node: &NodeInfo) -> Member {
+pub(super) fn member(call: &Call, node: &NodeInfo) -> Member {
     let urls = vec![format!(
         "{}://{}",
         if call.shared().parts.has_tls { "https" } else { "http" },

@@ -7,11 +7,12 @@
 //! | `regions` | routes, splits and scattering |
 //! | `gc` | safe points and barriers |
 //! | `records` | keyspaces, the global configuration and the external timestamp |
-//! | `rest` | PD's HTTP paths |
+//! | `rest`, `reports` | PD's HTTP paths, and the JSON that they return |
 mod gc;
 mod members;
 mod records;
 mod regions;
+mod reports;
 mod rest;
 
 pub(crate) use members::{cluster, members};

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::client::kv_service::{CallOptions, ServiceError};
+use troupe_types::access::Level;
 use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::key::successor;
 use troupe_types::pd::schedule::{
@@ -19,7 +20,7 @@ use troupe_types::{Class, Code, Key};
 
 const PAGE: usize = 256;
 /// Clients continue a scan from the last Region that they get.
-const MAX_REGIONS: usize = 10_240;
+pub(super) const MAX_REGIONS: usize = 10_240;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -134,42 +135,53 @@ fn max_regions(limit: i32) -> usize {
     usize::try_from(limit).ok().filter(|it| *it > 0).map_or(MAX_REGIONS, |it| it.min(MAX_REGIONS))
 }
 
-/// Returns the first Regions between two bounds in the clients' form, without gaps.
-pub(crate) async fn scan_regions(
+/// Visits the first `limit` Regions between two bounds in the clients' form, without gaps. Returns
+/// whether there are no more.
+pub(super) async fn walk(
     call: &Call,
-    mut start: Bytes,
-    end: &Bytes,
-    limit: i32,
-) -> Result<Vec<Region>> {
-    let (mut found, mut bytes, limit) =
-        (Vec::new(), call.options.memory.bytes(), max_regions(limit));
+    (mut start, end): (Bytes, &Bytes),
+    mut limit: usize,
+    visit: &mut dyn FnMut(metapb::Region, &RegionRoute) -> Result<()>,
+) -> Result<bool> {
     loop {
-        let before = found.len();
+        let before = limit;
         // Two more, for the system Region and one that ends before `start`.
-        for route in page(call, &start, end, limit - before + 2).await? {
+        for route in page(call, &start, end, limit + 2).await? {
             for region in call.view().regions(&route.region) {
                 if region.start_key > start || !ends_after(&region, &start) {
                     continue;
                 }
-                call.service().grow_response(
-                    &mut bytes,
-                    2 * (ITEM_BYTES + region.encoded_len() as u64),
-                    &call.options,
-                )?;
-                start = region.end_key.clone();
-                found.push(Region {
-                    region: Some(region),
-                    leader: Some(route.leader.map(view::peer).unwrap_or_default()),
-                });
-                if found.len() == limit || start.is_empty() || (!end.is_empty() && start >= *end) {
-                    return Ok(found);
+                (start, limit) = (region.end_key.clone(), limit - 1);
+                visit(region, &route)?;
+                let is_last = start.is_empty() || (!end.is_empty() && start >= *end);
+                if is_last || limit == 0 {
+                    return Ok(is_last);
                 }
             }
         }
-        if found.len() == before {
+        if limit == before {
             call.pause("a Region to report").await?;
         }
     }
+}
+
+/// Returns the first Regions between two bounds.
+pub(crate) async fn scan_regions(
+    call: &Call,
+    start: Bytes,
+    end: &Bytes,
+    limit: i32,
+) -> Result<Vec<Region>> {
+    let (mut found, mut bytes) = (Vec::new(), call.options.memory.bytes());
+    let mut add = |region: metapb::Region, route: &RegionRoute| {
+        let more = 2 * (ITEM_BYTES + region.encoded_len() as u64);
+        call.service().grow_response(&mut bytes, more, &call.options)?;
+        let leader = Some(route.leader.map(view::peer).unwrap_or_default());
+        found.push(Region { region: Some(region), leader });
+        Ok(())
+    };
+    walk(call, (start, end), max_regions(limit), &mut add).await?;
+    Ok(found)
 }
 
 pub(super) async fn scan(call: &Call, request: ScanRegionsRequest) -> Result<ScanRegionsResponse> {
@@ -201,6 +213,7 @@ pub(super) async fn batch_scan(
 /// Splits until a Region starts at each of `keys`, and returns the ids of those Regions.
 pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
     call.administer()?;
+    call.service().admit_keys(Level::Admin, &keys, &call.options)?;
     let spaces = [Space::Raw, Space::Txn].map(|space| call.view().keys(space));
     if !keys.iter().all(|key| spaces.iter().flatten().any(|space| space.contains(key))) {
         return Err(ServiceError::new(

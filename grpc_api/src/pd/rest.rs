@@ -1,9 +1,6 @@
 //! The paths of PD's HTTP API that clients and simple tools read. They are for administrators.
-use super::{VERSION, members, records, regions};
+use super::{VERSION, records, reports};
 use crate::call::{Call, Client};
-use crate::proto::keyspacepb::KeyspaceMeta;
-use crate::proto::metapb::{Peer, Region, Store};
-use crate::proto::pdpb::{GetRegionByIdRequest, Member};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use serde_json::{Value, json};
@@ -94,99 +91,46 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
             "not found; this port serves TiKV's protocol, and docs/COMPATIBILITY.md lists its HTTP paths",
         )
     };
-    Ok(match (request.method.as_str(), &path[..]) {
-        ("GET", ["v1", "status" | "version"]) => json!({ "version": format!("v{VERSION}") }),
-        ("GET", ["v1", "config"]) => {
-            json!({ "replication": { "max-replicas": members::cluster(call).await?.replicas } })
-        }
-        ("GET", ["v1", "members"]) => {
-            let all = Vec::from_iter(members::members(call).await?.into_iter().map(member));
-            json!({ "header": { "cluster_id": call.shared().parts.cluster }, "leader": all.first(), "members": all })
-        }
-        ("GET", ["v1", "stores"]) => {
-            let stores = Vec::from_iter(members::stores(call).await?.into_iter().map(store));
-            json!({ "count": stores.len(), "stores": stores })
-        }
-        ("GET", ["v1", "store", id]) => store(
-            members::stores(call)
-                .await?
-                .into_iter()
-                .find(|it| id.parse() == Ok(it.id))
-                .ok_or_else(|| Status::not_found(format!("there is no Store {id}")))?,
-        ),
+    let key = |name| parameter(&request.uri, name);
+    let id = |text: &str| text.parse::<u64>().map_err(|_| missing());
+    match (request.method.as_str(), &path[..]) {
+        ("GET", ["v1", "status" | "version"]) => Ok(json!({ "version": format!("v{VERSION}") })),
+        ("GET", ["v1", "config"]) => reports::config(call).await,
+        ("GET", ["v1", "config", "rules"]) => reports::rules(call).await,
+        ("GET", ["v1", "members"]) => reports::all_members(call).await,
+        ("GET", ["v1", "health"]) => reports::health(call).await,
+        ("GET", ["v1", "stores"]) => reports::stores(call).await,
+        ("GET", ["v1", "store", store]) => reports::one_store(call, id(store)?).await,
         ("GET", ["v1", "regions"] | ["v1", "regions", "key"]) => {
-            let [start, end, limit] =
-                ["key", "end_key", "limit"].map(|name| parameter(&request.uri, name));
-            let found = regions::scan_regions(
-                call,
-                start,
-                &end,
-                String::from_utf8_lossy(&limit).parse().unwrap_or(0),
-            )
-            .await?;
-            json!({ "count": found.len(), "regions": Vec::from_iter(found.into_iter().filter_map(|it| Some(region(it.region?, it.leader)))) })
+            let limit = String::from_utf8_lossy(&key("limit")).parse().unwrap_or(0);
+            reports::regions_in(call, key("key"), &key("end_key"), limit).await
         }
-        ("GET", ["v1", "region", "id", id]) => {
-            let found = regions::by_id(
-                call,
-                GetRegionByIdRequest {
-                    header: None,
-                    region_id: id.parse().map_err(|_| missing())?,
-                },
-            )
-            .await?;
-            region(
-                found
-                    .region
-                    .ok_or_else(|| Status::not_found(format!("there is no Region {id}")))?,
-                found.leader,
-            )
+        ("GET", ["v1", "regions", "store", store]) => reports::regions_on(call, id(store)?).await,
+        ("GET", ["v1", "region", "id", region]) => reports::one_region(call, id(region)?).await,
+        ("GET", ["v1", "stats", "region"]) => {
+            reports::totals(call, key("start_key"), &key("end_key")).await
         }
+        ("GET", ["v1", "hotspot", "regions", "read"]) => reports::hot(call, |it| it.reads).await,
+        ("GET", ["v1", "hotspot", "regions", "write"]) => reports::hot(call, |it| it.writes).await,
+        ("GET", ["v1", "min-resolved-ts"]) => Ok(
+            json!({ "is_real_time": true, "min_resolved_ts": call.service().resolved_ts().get() }),
+        ),
+        ("GET", ["v1", "schedulers"]) => reports::schedulers(call).await,
+        ("GET", ["v1", "replication_mode", "status"]) => Ok(json!({ "mode": "majority" })),
         ("GET", ["v2", "keyspaces"]) => {
-            json!({ "keyspaces": Vec::from_iter(records::all_keyspaces(call, Default::default()).await?.keyspaces.into_iter().map(keyspace)) })
+            let all = records::all_keyspaces(call, Default::default()).await?.keyspaces;
+            Ok(json!({ "keyspaces": Vec::from_iter(all.into_iter().map(reports::keyspace)) }))
         }
-        ("POST", ["v2", "keyspaces"]) => {
-            let body = call
-                .shared()
-                .env()
-                .within(call.options.deadline, Limited::new(body, MAX_BODY_BYTES).collect())
-                .await;
-            let body: Value = body
-                .and_then(|it| serde_json::from_slice(&it.ok()?.to_bytes()).ok())
-                .unwrap_or_default();
-            keyspace(
-                records::create_keyspace(call, body["name"].as_str().unwrap_or_default()).await?,
-            )
-        }
-        _ => return Err(missing()),
-    })
+        ("POST", ["v2", "keyspaces"]) => create_keyspace(call, body).await,
+        _ => Err(missing()),
+    }
 }
 
-fn member(member: Member) -> Value {
-    json!({ "name": member.name, "member_id": member.member_id, "client_urls": member.client_urls, "peer_urls": member.peer_urls })
-}
-
-fn store(store: Store) -> Value {
-    let labels =
-        Vec::from_iter(store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })));
-    json!({ "store": {
-        "id": store.id, "address": store.address, "labels": labels, "version": store.version,
-        "state": store.state, "state_name": store.state().as_str_name(),
-    } })
-}
-
-fn region(region: Region, leader: Option<Peer>) -> Value {
-    let peer = |it: Peer| json!({ "id": it.id, "store_id": it.store_id, "role_name": it.role().as_str_name() });
-    json!({
-        "id": region.id,
-        "start_key": hex::encode_upper(region.start_key),
-        "end_key": hex::encode_upper(region.end_key),
-        "epoch": region.region_epoch.map(|it| json!({ "conf_ver": it.conf_ver, "version": it.version })),
-        "peers": Vec::from_iter(region.peers.into_iter().map(peer)),
-        "leader": leader.map(peer),
-    })
-}
-
-fn keyspace(keyspace: KeyspaceMeta) -> Value {
-    json!({ "id": keyspace.id, "name": keyspace.name, "state": "ENABLED" })
+async fn create_keyspace(call: &Call, body: Body) -> Result<Value, Status> {
+    let body = Limited::new(body, MAX_BODY_BYTES).collect();
+    let body = call.shared().env().within(call.options.deadline, body).await;
+    let body: Value =
+        body.and_then(|it| serde_json::from_slice(&it.ok()?.to_bytes()).ok()).unwrap_or_default();
+    let name = body["name"].as_str().unwrap_or_default();
+    Ok(reports::keyspace(records::create_keyspace(call, name).await?))
 }

@@ -158,11 +158,6 @@ impl RegionCall {
                 "in API V2, a key must start with `r` (raw) or `x` (transactional) and the id of a keyspace",
             ));
         }
-        at_most(
-            key.len() - PREFIX_LEN,
-            self.shared().parts.config.limits.key.as_usize(),
-            "the size in bytes of a key (limits.key)",
-        )?;
         Ok(key)
     }
 
@@ -186,15 +181,6 @@ impl RegionCall {
         keys.sort();
         keys.dedup();
         Ok(keys)
-    }
-
-    pub(super) fn value(&self, value: Bytes) -> Result<Bytes, ServiceError> {
-        at_most(
-            value.len(),
-            self.shared().parts.config.limits.value.as_usize(),
-            "the size in bytes of a value (limits.value)",
-        )
-        .map(|()| value)
     }
 
     /// Returns the keys of the Region that clients may use.

@@ -25,6 +25,10 @@ pub(super) async fn acquire(
     if is_forced && request.mutations.len() != 1 {
         return Err(invalid("WakeUpModeForceLock needs exactly one key"));
     }
+    let shared = request.mutations.iter().filter(|it| it.op() == Op::SharedPessimisticLock).count();
+    if shared > 0 && shared < request.mutations.len() {
+        return Err(invalid("request shared and exclusive locks separately"));
+    }
     let keys = request
         .mutations
         .iter()
@@ -50,7 +54,7 @@ pub(super) async fn acquire(
         min_commit_ts: Timestamp(request.min_commit_ts),
     };
     let mut response = PessimisticLockResponse::default();
-    match call.service().external_lock(lock, &call.options).await {
+    match call.service().external_lock(lock, shared > 0, &call.options).await {
         Ok(keys) if is_forced => response.results = keys.into_iter().map(key_result).collect(),
         Ok(keys) => {
             for key in keys {

@@ -29,10 +29,10 @@ impl RegionCall {
         self.shared().env().clock.unix().get()
     }
 
-    fn put(&self, value: Bytes, ttl_seconds: u64) -> Result<RawChange> {
+    fn put(&self, value: Bytes, ttl_seconds: u64) -> RawChange {
         let expires_at = (ttl_seconds > 0)
             .then(|| UnixMillis(self.unix_ms() + ttl_seconds.min(MAX_TTL_SECONDS) * 1000));
-        Ok(RawChange::Put { value: self.value(value)?, expires_at })
+        RawChange::Put { value, expires_at }
     }
 
     fn raw_pair(&self, row: RawRow) -> KvPair {
@@ -165,7 +165,7 @@ pub(super) async fn checksum(
 }
 
 pub(super) async fn put(call: &RegionCall, request: RawPutRequest) -> Result<RawPutResponse> {
-    call.write(&request.cf, vec![(call.key(request.key)?, call.put(request.value, request.ttl)?)])
+    call.write(&request.cf, vec![(call.key(request.key)?, call.put(request.value, request.ttl))])
         .await?;
     Ok(Default::default())
 }
@@ -183,7 +183,7 @@ pub(super) async fn batch_put(
     let changes = pairs
         .into_iter()
         .zip(ttls)
-        .map(|(pair, ttl)| Ok((call.key(pair.key)?, call.put(pair.value, ttl)?)));
+        .map(|(pair, ttl)| Ok((call.key(pair.key)?, call.put(pair.value, ttl))));
     call.write(&cf, changes.collect::<Result<_>>()?).await?;
     Ok(Default::default())
 }
@@ -225,11 +225,11 @@ pub(super) async fn compare_and_swap(
 ) -> Result<RawCasResponse> {
     check_family(&request.cf)?;
     let change =
-        if request.delete { RawChange::Delete } else { call.put(request.value, request.ttl)? };
+        if request.delete { RawChange::Delete } else { call.put(request.value, request.ttl) };
     let expect = if request.previous_not_exist {
         RawExpectation::Absent
     } else {
-        RawExpectation::Equals(call.value(request.previous_value)?)
+        RawExpectation::Equals(request.previous_value)
     };
     let (key, mut max_copied) = (call.key(request.key)?, SMALL_VALUE);
     loop {

@@ -24,8 +24,9 @@ pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
         }
         "UnsafeDestroyRange" => exchange.unary(destroy_range).await,
         "GetLockWaitInfo" => exchange.unary(lock_waits).await,
+        "GetStoreSafeTS" => exchange.unary(safe_ts).await,
         // Clients poll these or send them as hints. An empty response says that nothing is known.
-        "GetStoreSafeTS" | "GetHealthFeedback" | "BroadcastTxnStatus" => {
+        "GetHealthFeedback" | "BroadcastTxnStatus" => {
             exchange.unary(async |_, Ignored {}| Ok(Ignored {})).await
         }
         _ => Err(unimplemented()),
@@ -94,6 +95,11 @@ async fn destroy_range(
         all_written(call.service().txn_delete_range(range, &call.options).await)?;
     }
     Ok(Default::default())
+}
+
+/// A client asks for stale reads up to this timestamp, and goes to the leader if one is refused.
+async fn safe_ts(call: &Call, _: Ignored) -> Result<StoreSafeTsResponse, Status> {
+    Ok(StoreSafeTsResponse { safe_ts: call.service().resolved_ts().get() })
 }
 
 /// Clients ask every Store, so each node reports only its own waits.

@@ -4,10 +4,10 @@ use super::failure::{all_written, locked};
 use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
 use crate::proto::kvrpcpb::*;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::Timestamp;
 use troupe_types::txn::{
     self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnReply,
 };
+use troupe_types::{Code, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -38,12 +38,11 @@ impl RegionCall {
             (Assertion::NotExist, _) => txn::Assertion::NotExist,
         };
         let op = match Op::try_from(mutation.op) {
-            Ok(Op::Put) => MutationOp::Put { value: self.value(mutation.value)?, expires_at: None },
-            Ok(Op::Insert) => {
-                MutationOp::Insert { value: self.value(mutation.value)?, expires_at: None }
-            }
+            Ok(Op::Put) => MutationOp::Put { value: mutation.value, expires_at: None },
+            Ok(Op::Insert) => MutationOp::Insert { value: mutation.value, expires_at: None },
             Ok(Op::Del) => MutationOp::Delete,
-            Ok(Op::Lock | Op::SharedLock) => MutationOp::Lock,
+            Ok(Op::Lock) => MutationOp::Lock,
+            Ok(Op::SharedLock) => MutationOp::SharedLock,
             Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,
             Ok(Op::Rollback | Op::PessimisticLock | Op::SharedPessimisticLock) | Err(_) => {
                 return Err(invalid(format!("operation {} cannot be prewritten", mutation.op)));
@@ -121,6 +120,10 @@ pub(super) async fn prewrite(
         }
     }
     let only_checks = prewrite.mutations.iter().all(|it| it.op == MutationOp::CheckNotExists);
+    // No lock would tell a resolver that this request has fallen back to two phases.
+    if only_checks {
+        prewrite.max_commit_ts = Timestamp::ZERO;
+    }
     let result = call.lock_for_commit(TxnCommand::Prewrite(prewrite)).await;
     let mut response = result.map_err(|error| match error.txn.as_deref().cloned() {
         Some(TxnError::AssertionFailed { key, existing_start_ts, .. })
@@ -157,7 +160,12 @@ pub(super) async fn commit(call: &RegionCall, request: CommitRequest) -> Result<
         start_ts: Timestamp(start_version),
         commit_ts: Timestamp(commit_version),
     })
-    .await?;
+    .await
+    .map_err(|error| match error.txn.as_deref() {
+        // It has committed at another timestamp. A key error would look like a definite failure.
+        Some(TxnError::Committed { .. }) => ServiceError::new(Code::OutcomeUnknown, error.detail),
+        _ => error,
+    })?;
     Ok(CommitResponse { commit_version, ..Default::default() })
 }
 

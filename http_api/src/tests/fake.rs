@@ -381,6 +381,10 @@ pub fn service(
         pd: Arc::new(Shared(fake.clone())),
         directory,
         read_bytes: config.limits.read_bytes.bytes(),
+        row_limits: troupe_actors::client::kv_service::RowLimits {
+            key_bytes: config.limits.key.as_usize(),
+            value_bytes: config.limits.value.as_usize(),
+        },
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
     })
 }

@@ -1,6 +1,7 @@
 //! Translates the configuration into each component's options.
 use crate::node::{NewCluster, NodeOptions};
 use std::time::Duration;
+use troupe_actors::client::kv_service::RowLimits;
 use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::{GcOptions, SWEEP_ROWS};
 use troupe_actors::replica::region_peer::core::CoreOptions;
@@ -45,6 +46,10 @@ pub(super) fn node(config: &Config) -> NodeOptions {
         gc: gc(config),
         resolve_interval: Some(config.raft.resolve_interval),
         read_bytes: config.limits.read_bytes.bytes(),
+        row_limits: RowLimits {
+            key_bytes: config.limits.key.as_usize(),
+            value_bytes: config.limits.value.as_usize(),
+        },
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
         register_retry: Duration::from_millis(100),
         labels: config.node.labels.clone().into_iter().collect(),

@@ -93,6 +93,7 @@ impl Node {
             pd: pd_client.clone(),
             directory: directory.clone(),
             read_bytes: options.read_bytes,
+            row_limits: options.row_limits,
             in_flight_bytes: options.in_flight_bytes,
         });
         let sessions = start_sessions(parts, &service, &stores);

@@ -2,6 +2,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_actors::client::kv_service::RowLimits;
 use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::GcOptions;
 use troupe_actors::node::SharedDirectory;
@@ -45,6 +46,7 @@ pub struct NodeOptions {
     pub resolve_interval: Option<Duration>,
     /// Maximum bytes that one request may read.
     pub read_bytes: u64,
+    pub row_limits: RowLimits,
     /// Memory budget shared by all requests.
     pub in_flight_bytes: u64,
     /// Pause between attempts to register with PD.

@@ -57,10 +57,11 @@ fn prewritten(key: u8) -> Vec<Modify> {
         rollbacks: Vec::new(),
         generation: 0,
         locked_with_conflict: false,
+        is_shared: false,
         readers_wait_until: Timestamp::ZERO,
     };
     vec![
-        Modify::Put(Cf::Lock, key.bytes().clone(), lock.encode()),
+        Modify::Put(Cf::Lock, key.bytes().clone(), lock.encode(&[])),
         Modify::Put(Cf::Default, key.at(start_ts), "pending".into()),
     ]
 }

@@ -71,7 +71,7 @@ pub fn by_start(
     let mut rows = rows_of(range);
     let mut first = None;
     reader.scan(Cf::Lock, &rows, false, &mut |row, stored| {
-        let own = Lock::decode(stored)?.start_ts == start_ts;
+        let own = Lock::decode_all(stored)?.iter().any(|lock| lock.start_ts == start_ts);
         Ok(if own { found(row, &mut first) } else { ControlFlow::Continue(()) })
     })?;
     if let Some(locked) = &first {

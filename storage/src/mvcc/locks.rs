@@ -11,7 +11,7 @@ use troupe_types::command::SMALL_READ;
 use troupe_types::{Footprint, KeyRange, ReadReply, Timestamp};
 
 /// Returns up to `limit` stored locks held by transactions that started at or before `max_ts`.
-/// Stops early once they take up [`SMALL_READ`] bytes.
+/// Stops early once they take up [`SMALL_READ`] bytes. The shared locks on the last key may exceed both limits.
 pub fn scan_locks(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
@@ -26,13 +26,14 @@ pub fn scan_locks(
             left = Some(rest(range, false, &stored_key(row)?));
             return Ok(ControlFlow::Break(()));
         }
-        let lock = Lock::decode(stored)?;
-        if lock.start_ts <= max_ts {
-            let info = lock.info(stored_key(row)?);
-            bytes += info.footprint();
-            locks.push(info);
-        } else {
-            passed += 1;
+        for lock in Lock::decode_all(stored)? {
+            if lock.start_ts <= max_ts {
+                let info = lock.info(stored_key(row)?);
+                bytes += info.footprint();
+                locks.push(info);
+            } else {
+                passed += 1;
+            }
         }
         Ok(ControlFlow::Continue(()))
     })?;

@@ -56,13 +56,19 @@ impl<'a> Reader<'a> {
         Self { snapshot }
     }
 
-    /// Returns the stored lock on `key`.
+    /// Returns the stored lock on `key`, or the first of its shared locks.
     ///
     /// # Errors
     /// Like all of the reader's methods, fails on a read error or an undecodable row.
     pub fn lock(&self, key: &Ordered) -> Result<Option<Lock>, StorageError> {
         let stored = self.snapshot.get(Cf::Lock, key.bytes())?;
         stored.map(|stored| Lock::decode(&stored)).transpose()
+    }
+
+    /// Returns all stored locks on `key`.
+    pub(crate) fn locks(&self, key: &Ordered) -> Result<Vec<Lock>, StorageError> {
+        let stored = self.snapshot.get(Cf::Lock, key.bytes())?;
+        stored.map_or(Ok(Vec::new()), |stored| Lock::decode_all(&stored))
     }
 
     /// Walks the versions of a key from `newest` down.

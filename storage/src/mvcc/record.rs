@@ -1,4 +1,10 @@
 //! The stored form of locks and commit records, encoded with the versioned [`troupe_types::codec`].
+//!
+//! ```text
+//! an exclusive lock   format | Lock
+//! shared locks        format | the first Lock | a list of the others, which may be empty
+//! ```
+//! Shared locks change no value, so a reader needs only the first lock in a row.
 use crate::error::StorageError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -40,18 +46,44 @@ pub struct Lock {
     pub locked_with_conflict: bool,
     /// Until this time, readers wait for the transaction instead of pushing its `min_commit_ts`.
     pub readers_wait_until: Timestamp,
+    /// Whether other transactions may hold shared locks on the key. The layout of the row records this.
+    #[serde(skip)]
+    pub is_shared: bool,
 }
 
 impl Lock {
-    /// Encodes the lock for storage.
+    /// Encodes a row with this lock and `sharers`.
+    ///
+    /// # Panics
+    /// If an exclusive lock has sharers.
     #[must_use]
-    pub fn encode(&self) -> Bytes {
+    pub fn encode(&self, sharers: &[Self]) -> Bytes {
+        if self.is_shared {
+            return codec::encode(&(self, sharers)).into();
+        }
+        assert!(sharers.is_empty(), "an exclusive lock must be the only lock on its key");
         codec::encode(self).into()
     }
 
-    /// Decodes the output of [`Lock::encode`].
-    pub fn decode(bytes: &[u8]) -> Result<Self, StorageError> {
-        codec::decode(bytes).map_err(|source| StorageError::Corrupt { what: "lock", source })
+    /// Decodes the first lock in a row.
+    pub fn decode(row: &[u8]) -> Result<Self, StorageError> {
+        Self::decode_first(row).map(|(lock, _)| lock)
+    }
+
+    /// Decodes all locks in a row.
+    pub fn decode_all(row: &[u8]) -> Result<Vec<Self>, StorageError> {
+        let (first, mut rest) = Self::decode_first(row)?;
+        let mut locks = vec![first];
+        if !rest.is_empty() {
+            let others: Vec<Self> = codec::take(&mut rest).map_err(corrupt_lock)?;
+            locks.extend(others.into_iter().map(|lock| Self { is_shared: true, ..lock }));
+        }
+        Ok(locks)
+    }
+
+    fn decode_first(row: &[u8]) -> Result<(Self, &[u8]), StorageError> {
+        let (lock, rest) = codec::decode_first(row).map_err(corrupt_lock)?;
+        Ok((Self { is_shared: !rest.is_empty(), ..lock }, rest))
     }
 
     /// Returns the description of this lock that is reported to other transactions.
@@ -77,7 +109,7 @@ impl Lock {
 pub struct WriteRecord<V = Bytes> {
     pub kind: WriteKind,
     pub start_ts: Timestamp,
-    /// The value of a put, if it is short enough to inline.
+    /// The value of a put, if it is short enough to inline. See also [`WriteRecord::is_shared`].
     pub short_value: Option<V>,
     /// When the value expires.
     pub expires_at: Option<UnixMillis>,
@@ -115,11 +147,20 @@ impl WriteRecord {
         codec::decode(bytes).map_err(corrupt_record)
     }
 
+    /// Returns whether it records a shared lock. An empty value marks those, so that older builds can read them.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.kind == WriteKind::Lock && self.short_value.is_some()
+    }
+
     pub(crate) fn borrowed(&self) -> WriteRecord<&[u8]> {
         let Self { kind, start_ts, expires_at, protects_rollback, last_change, .. } = *self;
         let short_value = self.short_value.as_deref();
         WriteRecord { kind, start_ts, short_value, expires_at, protects_rollback, last_change }
     }
+}
+
+fn corrupt_lock(source: codec::CodecError) -> StorageError {
+    StorageError::Corrupt { what: "lock", source }
 }
 
 fn corrupt_record(source: codec::CodecError) -> StorageError {

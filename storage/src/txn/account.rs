@@ -22,6 +22,8 @@ pub(super) struct KeyHistory {
     pub(super) txn_outcome: TxnOutcome,
     /// Start and commit timestamps of the newest commit by another transaction since the start.
     pub(super) newest: Option<(Timestamp, Timestamp)>,
+    /// The same, apart from the records of shared locks.
+    newest_exclusive: Option<(Timestamp, Timestamp)>,
     /// Start timestamps of later transactions rolled back on this key. If this transaction commits
     /// at one of them, its record overwrites that rollback record.
     pub(super) rollbacks: Vec<Timestamp>,
@@ -83,12 +85,21 @@ impl KeyHistory {
                 self.txn_outcome = TxnOutcome::RolledBack;
             }
             self.at_start = Some(record.clone());
-        } else if self.newest.is_none() {
-            self.newest = Some((record.start_ts, *commit_ts));
+        } else {
+            let commit = (record.start_ts, *commit_ts);
+            self.newest.get_or_insert(commit);
+            if !record.is_shared() {
+                self.newest_exclusive.get_or_insert(commit);
+            }
         }
         if record.is_change() && self.change.is_none() {
             self.change = Some(version);
         }
+    }
+
+    /// Returns the newest commit that conflicts with a new lock, like [`KeyHistory::newest`].
+    pub(super) fn conflict(&self, is_shared: bool) -> Option<(Timestamp, Timestamp)> {
+        if is_shared { self.newest_exclusive } else { self.newest }
     }
 
     /// Returns the key's newest put or delete. Requires [`Depth::Below`].

@@ -4,6 +4,7 @@ use super::account::{Depth, KeyHistory, TxnOutcome};
 use super::draft::{Decision, Draft, Held, Place, Stop, commit_kind, next_ts};
 use crate::error::StorageError;
 use crate::mvcc::{LastChange, Lock, WriteRecord};
+use bytes::Bytes;
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
 use troupe_types::{Key, Timestamp};
 
@@ -15,18 +16,24 @@ pub(super) fn commit(
     draft: &mut Draft,
 ) -> Decision {
     for key in keys {
-        let place = Place::of(key);
-        match context.lock(&place)? {
+        let (place, held) = context.open(key, start_ts)?;
+        match held {
             Some(held) if held.is_of(start_ts) && !held.is_pessimistic() => {
                 commit_lock(&place, held, commit_ts, (context, &mut *draft))?;
             }
             held => {
                 let account =
                     KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
-                let TxnOutcome::Committed(_) = account.txn_outcome else {
+                let TxnOutcome::Committed(at) = account.txn_outcome else {
                     let key = key.clone();
                     return Err(TxnError::LockNotFound { start_ts, commit_ts, key }.into());
                 };
+                // The sender would go on to commit its other keys at the wrong timestamp.
+                if at != commit_ts {
+                    return Err(
+                        TxnError::Committed { start_ts, commit_ts: at, key: key.clone() }.into()
+                    );
+                }
                 // Remove a stale pessimistic lock that a delayed request reacquired.
                 if let Some(stale) = held.filter(|held| held.is_of(start_ts)) {
                     draft.release_lock(&place, &stale);
@@ -76,7 +83,7 @@ pub(super) fn commit_record(
     Ok(WriteRecord {
         kind,
         start_ts: lock.start_ts,
-        short_value: lock.short_value.clone(),
+        short_value: if lock.is_shared { Some(Bytes::new()) } else { lock.short_value.clone() },
         expires_at: lock.expires_at,
         protects_rollback: lock.rollbacks.contains(&commit_ts),
         last_change,

@@ -6,7 +6,10 @@ use crate::mvcc::{Lock, Reader, WriteRecord};
 use bytes::Bytes;
 use troupe_types::command::{TxnCf, TxnChange};
 use troupe_types::txn::{LockKind, TxnError, TxnReply, WriteKind};
-use troupe_types::{Key, Timestamp};
+use troupe_types::{Key, Timestamp, codec};
+
+/// A key takes no more shared locks once they have this size, because each change rewrites them all.
+const MAX_SHARED_BYTES: usize = 4 << 10;
 
 /// Why a command ends early.
 #[derive(Debug)]
@@ -54,11 +57,30 @@ impl Held {
 pub(super) struct Place<'a> {
     pub(super) key: &'a Key,
     pub(super) ordered: Ordered,
+    /// The shared locks of other transactions, which every change to the key's row must keep.
+    sharers: Vec<Lock>,
 }
 
 impl<'a> Place<'a> {
+    /// Describes a key without shared locks. Use [`TxnContext::open`] for any other.
     pub(super) fn of(key: &'a Key) -> Self {
-        Self { key, ordered: Ordered::of(key) }
+        Self { key, ordered: Ordered::of(key), sharers: Vec::new() }
+    }
+
+    /// Returns the lock that keeps the transaction `start_ts` from locking the key, if there is one.
+    pub(super) fn blocker<'b>(
+        &'b self,
+        held: Option<&'b Held>,
+        start_ts: Timestamp,
+        wants_shared: bool,
+    ) -> Option<&'b Lock> {
+        if let Some(other) = held.filter(|held| !held.is_of(start_ts)) {
+            return Some(&other.lock);
+        }
+        let may_join = || held.is_some() || codec::encoded_bytes(&self.sharers) < MAX_SHARED_BYTES;
+        // Waiting for the oldest keeps the edge in the wait-for graph stable.
+        let oldest = self.sharers.iter().min_by_key(|lock| lock.start_ts);
+        oldest.filter(|_| !(wants_shared && may_join()))
     }
 }
 
@@ -67,13 +89,22 @@ impl<'a> TxnContext<'a> {
         Reader::new(self.snapshot)
     }
 
-    /// Returns the lock on a key, checking in-memory locks first.
-    pub(super) fn lock(&self, place: &Place<'_>) -> Result<Option<Held>, StorageError> {
-        if let Some(lock) = self.memory.get(place.key) {
-            return Ok(Some(Held { lock: lock.clone(), in_memory: true }));
+    /// Returns a key with its exclusive lock, or with the shared lock of the transaction `start_ts`.
+    /// In-memory locks take precedence.
+    pub(super) fn open<'k>(
+        &self,
+        key: &'k Key,
+        start_ts: Timestamp,
+    ) -> Result<(Place<'k>, Option<Held>), StorageError> {
+        let mut place = Place::of(key);
+        if let Some(lock) = self.memory.get(key) {
+            return Ok((place, Some(Held { lock: lock.clone(), in_memory: true })));
         }
-        let stored = self.reader().lock(&place.ordered)?;
-        Ok(stored.map(|lock| Held { lock, in_memory: false }))
+        let mut locks = self.reader().locks(&place.ordered)?;
+        let found = locks.iter().position(|lock| !lock.is_shared || lock.start_ts == start_ts);
+        let held = found.map(|i| Held { lock: locks.remove(i), in_memory: false });
+        place.sharers = locks;
+        Ok((place, held))
     }
 }
 
@@ -90,7 +121,7 @@ impl Draft {
 
     /// Stores `lock`, superseding `replaced`.
     pub(super) fn store_lock(&mut self, place: &Place<'_>, lock: &Lock, replaced: Option<&Held>) {
-        self.change(TxnCf::Lock, place.ordered.bytes().clone(), Some(lock.encode()));
+        self.change(TxnCf::Lock, place.ordered.bytes().clone(), Some(lock.encode(&place.sharers)));
         if replaced.is_some_and(|held| held.in_memory) {
             self.out.forgotten.push(place.key.clone());
         }
@@ -109,7 +140,8 @@ impl Draft {
         if held.in_memory {
             self.out.forgotten.push(place.key.clone());
         } else {
-            self.change(TxnCf::Lock, place.ordered.bytes().clone(), None);
+            let rest = place.sharers.split_first().map(|(first, others)| first.encode(others));
+            self.change(TxnCf::Lock, place.ordered.bytes().clone(), rest);
         }
         self.out.released.push(place.key.clone());
     }
@@ -152,6 +184,11 @@ pub(super) const fn commit_kind(kind: LockKind) -> WriteKind {
         LockKind::Delete => WriteKind::Delete,
         LockKind::Lock | LockKind::Pessimistic => WriteKind::Lock,
     }
+}
+
+/// Returns whether a new lock that replaces `held` is shared. An exclusive lock stays exclusive.
+pub(super) fn stays_shared(wants_shared: bool, held: Option<&Held>) -> bool {
+    wants_shared && held.is_none_or(|held| held.lock.is_shared)
 }
 
 /// Returns whether the lock's TTL has elapsed by `current_ts`.

@@ -74,5 +74,6 @@ fn lock_of(part: &Part<'_>, key: &Fresh<'_>) -> Lock {
         generation: part.generation,
         locked_with_conflict: false,
         readers_wait_until: Timestamp::ZERO,
+        is_shared: key.is_shared,
     }
 }

@@ -1,7 +1,7 @@
 //! Checks whether a prewrite may lock a key.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Held, Place, Stop, next_ts};
+use super::draft::{Held, Place, Stop, next_ts, stays_shared};
 use super::prewrite::{BlockingLock, Fresh};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::error::ConflictReason;
@@ -39,18 +39,17 @@ impl<'a> Judge<'a> {
         mutation: &'a Mutation,
         expected: Option<Timestamp>,
     ) -> Result<Verdict<'a>, Stop> {
-        let place = Place::of(&mutation.key);
+        let (place, held) = self.context.open(&mutation.key, self.start_ts)?;
         let checks =
             mutation.pessimistic == PessimisticAction::Check && self.for_update_ts.get() > 0;
-        let held = self.context.lock(&place)?;
-        match held {
-            Some(held) if !held.is_of(self.start_ts) => {
-                // Another transaction holds the key, so our pessimistic lock must have been lost.
-                if checks {
-                    return Err(self.lost(&place));
-                }
-                Ok(Verdict::Blocked(Box::new(held.lock.info(mutation.key.clone()))))
+        if let Some(other) = place.blocker(held.as_ref(), self.start_ts, wants_shared(mutation)) {
+            // Another transaction holds the key, so our pessimistic lock must have been lost.
+            if checks {
+                return Err(self.lost(&place));
             }
+            return Ok(Verdict::Blocked(Box::new(other.info(mutation.key.clone()))));
+        }
+        match held {
             Some(held) if held.is_pessimistic() => {
                 if expected.is_some_and(|ts| checks && ts != held.lock.for_update_ts) {
                     return Err(self.lost(&place));
@@ -75,16 +74,11 @@ impl<'a> Judge<'a> {
         if self.generation <= held.lock.generation {
             return Ok(Verdict::Repeated(Box::new(held.lock)));
         }
-        let is_insert = match mutation.op {
-            MutationOp::Insert { .. } => true,
-            MutationOp::Put { .. }
-            | MutationOp::Delete
-            | MutationOp::Lock
-            | MutationOp::CheckNotExists => false,
-        };
         let is_check = mutation.op == MutationOp::CheckNotExists;
         match held.lock.kind {
-            LockKind::Put if is_insert || is_check => Err(self.exists(&place, self.start_ts)),
+            LockKind::Put if mutation.op.requires_absence() => {
+                Err(self.exists(&place, self.start_ts))
+            }
             LockKind::Put | LockKind::Delete if is_check => Ok(Verdict::Checked),
             LockKind::Put | LockKind::Delete => Ok(fresh(mutation, (place, Some(held)), None)),
             LockKind::Lock | LockKind::Pessimistic => {
@@ -101,7 +95,10 @@ impl<'a> Judge<'a> {
         (place, held): (Place<'a>, Option<Held>),
         is_safe: bool,
     ) -> Result<Verdict<'a>, Stop> {
-        let needs_value = needs_value(mutation);
+        let needs_value = mutation.op.requires_absence() || mutation.assertion != Assertion::None;
+        let is_shared = stays_shared(wants_shared(mutation), held.as_ref());
+        // A shared lock has not kept its sharers from committing, and an exclusive one conflicts with them.
+        let is_safe = is_safe && held.as_ref().is_none_or(|held| held.lock.is_shared == is_shared);
         if is_safe && !needs_value {
             return Ok(fresh(mutation, (place, held), None));
         }
@@ -112,7 +109,7 @@ impl<'a> Judge<'a> {
             if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
                 return Ok(Verdict::Committed(commit_ts));
             }
-            self.conflict(mutation, &place, &account)?;
+            self.conflict((mutation, is_shared), &place, &account)?;
         }
         let after_newest = account.newest.map(|(_, commit_ts)| next_ts(commit_ts));
         let rollbacks = std::mem::take(&mut account.rollbacks);
@@ -145,7 +142,7 @@ impl<'a> Judge<'a> {
     /// Fails if the transaction was rolled back, or another one committed since it read the key.
     fn conflict(
         &self,
-        mutation: &Mutation,
+        (mutation, is_shared): (&Mutation, bool),
         place: &Place<'_>,
         account: &KeyHistory,
     ) -> Result<(), Stop> {
@@ -154,7 +151,7 @@ impl<'a> Judge<'a> {
         }
         let found = |newest, reason| self.conflict_with(newest, place.key, reason);
         let is_pessimistic = self.for_update_ts.get() > 0;
-        match (mutation.pessimistic, account.newest) {
+        match (mutation.pessimistic, account.conflict(is_shared)) {
             (PessimisticAction::Skip, _) if is_pessimistic => Ok(()),
             // The pessimistic lock was lost, so the key can be relocked only if it is unchanged.
             (PessimisticAction::Check, newest) if is_pessimistic => {
@@ -177,11 +174,7 @@ impl<'a> Judge<'a> {
         newest: Option<Version>,
     ) -> Result<Option<Verdict<'a>>, Stop> {
         let existing_start_ts = newest.as_ref().map(|version| version.record.start_ts);
-        let must_be_absent = match mutation.op {
-            MutationOp::Insert { .. } | MutationOp::CheckNotExists => true,
-            MutationOp::Put { .. } | MutationOp::Delete | MutationOp::Lock => false,
-        };
-        if let (true, Some(start_ts)) = (must_be_absent, existing_start_ts) {
+        if let (true, Some(start_ts)) = (mutation.op.requires_absence(), existing_start_ts) {
             return Err(self.exists(place, start_ts));
         }
         let exists = newest.is_some();
@@ -237,12 +230,8 @@ impl<'a> Judge<'a> {
     }
 }
 
-fn needs_value(mutation: &Mutation) -> bool {
-    let by_op = match mutation.op {
-        MutationOp::Insert { .. } | MutationOp::CheckNotExists => true,
-        MutationOp::Put { .. } | MutationOp::Delete | MutationOp::Lock => false,
-    };
-    by_op || mutation.assertion != Assertion::None
+fn wants_shared(mutation: &Mutation) -> bool {
+    mutation.op == MutationOp::SharedLock
 }
 
 /// Builds the verdict for a key to lock. `known` has the commit floor and the rollbacks from the
@@ -259,5 +248,6 @@ fn fresh<'a>(
             .extend(noted.iter().filter(|ts| !rollbacks.contains(ts)).copied().collect::<Vec<_>>());
     }
     let floor = floor.unwrap_or_default();
-    Verdict::Fresh(Fresh { place, mutation, held, floor, rollbacks })
+    let is_shared = stays_shared(wants_shared(mutation), held.as_ref());
+    Verdict::Fresh(Fresh { place, mutation, held, floor, rollbacks, is_shared })
 }

@@ -17,16 +17,15 @@ pub(super) fn lock_first(
 ) -> Decision {
     let mut lock = request.clone();
     let keys = std::mem::take(&mut lock.keys);
-    let places: Vec<Place<'_>> = keys.iter().map(|(key, _)| Place::of(key)).collect();
-    let held: Vec<Option<Held>> =
-        places.iter().map(|place| context.lock(place)).collect::<Result<_, _>>()?;
+    let places: Vec<_> =
+        keys.iter().map(|(key, _)| context.open(key, lock.start_ts)).collect::<Result<_, _>>()?;
     let is_repeated =
         |held: &Option<Held>| held.as_ref().is_some_and(|held| is_same(request, held));
-    let only_repeated = held.iter().any(is_repeated);
+    let only_repeated = places.iter().any(|(_, held)| is_repeated(held));
     let (mut rows, mut bytes) = (rows.max(1), bytes);
     let mut has_primary = !lock.primary.is_empty();
     let mut found = Vec::with_capacity(places.len());
-    for (place, held) in places.iter().zip(held) {
+    for (place, held) in places {
         let is_full = rows == 0 || bytes == 0;
         if is_full || (only_repeated && !is_repeated(&held)) {
             // A retry does not check the other keys, so they must not be reported as deleted.
@@ -37,7 +36,7 @@ pub(super) fn lock_first(
         if !has_primary {
             lock.primary = place.key.clone();
         }
-        let locked = lock_if_free(&lock, (place, held), context, draft)?;
+        let locked = lock_if_free(&lock, (&place, held), context, draft)?;
         if !locked.skipped {
             has_primary = true;
             rows -= 1;
@@ -64,11 +63,11 @@ fn lock_if_free(
     draft: &mut Draft,
 ) -> Result<LockedKey, Stop> {
     let passed = LockedKey { skipped: true, is_held: true, ..LockedKey::default() };
-    if let Some(other) = held.as_ref().filter(|held| !held.is_of(request.start_ts)) {
-        let has_expired = has_expired(&other.lock, request.for_update_ts);
+    if let Some(other) = place.blocker(held.as_ref(), request.start_ts, false) {
+        let has_expired = has_expired(other, request.for_update_ts);
         return Ok(LockedKey { has_expired, ..passed });
     }
-    match lock_key(request, (place, held, false), context, draft) {
+    match lock_key((request, false), (place, held, false), context, draft) {
         Err(Stop::Rejected(TxnError::WriteConflict { .. })) => Ok(passed),
         locked => locked,
     }

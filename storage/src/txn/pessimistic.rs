@@ -1,7 +1,7 @@
 //! Pessimistic locks, which are acquired before the prewrite and leave no record when released.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place, Stop};
+use super::draft::{Decision, Draft, Held, Place, Stop, stays_shared};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
@@ -14,9 +14,10 @@ pub(super) enum Outcome {
     Wait(Box<LockInfo>),
 }
 
-/// Executes [`troupe_types::TxnCommand::PessimisticLock`].
+/// Executes [`troupe_types::TxnCommand::PessimisticLock`] or [`troupe_types::TxnCommand::SharedLock`].
 pub(super) fn lock(
     request: &PessimisticLock,
+    wants_shared: bool,
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<Outcome, Stop> {
@@ -25,23 +26,28 @@ pub(super) fn lock(
     }
     let mut locked = Vec::with_capacity(request.keys.len());
     for (key, must_be_absent) in &request.keys {
-        let place = Place::of(key);
-        let held = context.lock(&place)?;
-        if let Some(other) = held.as_ref().filter(|held| !held.is_of(request.start_ts)) {
-            let info = Box::new(other.lock.info(key.clone()));
+        let (place, held) = context.open(key, request.start_ts)?;
+        if let Some(other) = place.blocker(held.as_ref(), request.start_ts, wants_shared) {
+            let info = Box::new(other.info(key.clone()));
             return match request.wait_ms {
                 Some(_) => Ok(Outcome::Wait(info)),
                 None => Err(TxnError::Locked(info).into()),
             };
         }
-        locked.push(lock_key(request, (&place, held, *must_be_absent), context, draft)?);
+        let is_shared = stays_shared(wants_shared, held.as_ref());
+        locked.push(lock_key(
+            (request, is_shared),
+            (&place, held, *must_be_absent),
+            context,
+            draft,
+        )?);
     }
     Ok(Outcome::Locked(locked))
 }
 
-/// Locks a key that no other transaction holds.
+/// Locks a key on which no other lock is in the way.
 pub(super) fn lock_key(
-    request: &PessimisticLock,
+    (request, is_shared): (&PessimisticLock, bool),
     (place, held, must_be_absent): (&Place<'_>, Option<Held>, bool),
     context: &TxnContext<'_>,
     draft: &mut Draft,
@@ -63,7 +69,7 @@ pub(super) fn lock_key(
             return Err(TxnError::Committed { start_ts, commit_ts, key: key.clone() }.into());
         }
     }
-    let conflict_ts = conflict(request, key, &account)?;
+    let conflict_ts = conflict(request, key, account.conflict(is_shared))?;
     let rollbacks = std::mem::take(&mut account.rollbacks);
     let mut locked = LockedKey { conflict_ts, ..LockedKey::default() };
     if wants_value {
@@ -74,7 +80,7 @@ pub(super) fn lock_key(
     }
     locked.skipped = request.lock_only_if_exists && !locked.exists;
     if !locked.skipped {
-        take(request, (place, held), (conflict_ts, rollbacks), (context, draft));
+        take((request, is_shared), (place, held), (conflict_ts, rollbacks), (context, draft));
     }
     Ok(locked)
 }
@@ -83,10 +89,10 @@ pub(super) fn lock_key(
 fn conflict(
     request: &PessimisticLock,
     key: &Key,
-    account: &KeyHistory,
+    newest: Option<(Timestamp, Timestamp)>,
 ) -> Result<Timestamp, TxnError> {
     let seen = request.unchanged_since.unwrap_or(Timestamp::MAX).min(request.for_update_ts);
-    match account.newest {
+    match newest {
         Some((conflict_start_ts, commit_ts)) if commit_ts > seen => {
             if request.allow_conflict {
                 return Ok(commit_ts);
@@ -128,7 +134,7 @@ fn read(
 
 /// Acquires or renews the lock.
 fn take(
-    request: &PessimisticLock,
+    (request, is_shared): (&PessimisticLock, bool),
     (place, held): (&Place<'_>, Option<Held>),
     (conflict_ts, rollbacks): (Timestamp, Vec<Timestamp>),
     (context, draft): (&TxnContext<'_>, &mut Draft),
@@ -149,9 +155,11 @@ fn take(
         generation: 0,
         locked_with_conflict: conflict_ts != Timestamp::ZERO,
         readers_wait_until: Timestamp::ZERO,
+        is_shared,
     };
     let Some(held) = held else {
-        if context.may_remember {
+        // The table in memory has room for only one lock per key.
+        if context.may_remember && !is_shared {
             draft.out.remembered.push((place.key.clone(), asked));
         } else {
             draft.store_lock(place, &asked, None);
@@ -172,6 +180,10 @@ fn renewed(held: &Lock, asked: Lock) -> Lock {
     let mut lock = held.clone();
     lock.ttl_ms = held.ttl_ms.max(asked.ttl_ms);
     lock.min_commit_ts = held.min_commit_ts.max(asked.min_commit_ts);
+    if held.is_shared && !asked.is_shared {
+        // Rollbacks are not recorded on shared locks.
+        (lock.is_shared, lock.rollbacks) = (false, asked.rollbacks);
+    }
     if newer {
         lock.for_update_ts = asked.for_update_ts;
         lock.primary = asked.primary;
@@ -188,13 +200,13 @@ pub(super) fn rollback(
     draft: &mut Draft,
 ) -> Decision {
     for key in keys {
-        let place = Place::of(key);
+        let (place, held) = context.open(key, start_ts)?;
         let own = |held: &Held| {
             held.is_of(start_ts)
                 && held.is_pessimistic()
                 && held.lock.for_update_ts <= for_update_ts
         };
-        if let Some(held) = context.lock(&place)?.filter(own) {
+        if let Some(held) = held.filter(own) {
             draft.release_lock(&place, &held);
         }
     }

@@ -29,6 +29,7 @@ pub(super) struct Fresh<'a> {
     pub(super) floor: Timestamp,
     /// See [`Lock::rollbacks`].
     pub(super) rollbacks: Vec<Timestamp>,
+    pub(super) is_shared: bool,
 }
 
 /// How the keys of a prewrite commit.
@@ -131,7 +132,8 @@ fn choose(
 ) -> CommitMode {
     let one_phase = request.try_one_pc && !repeated.any;
     let is_async = request.async_commit.is_some() && !repeated.in_two_phases;
-    if !one_phase && !is_async {
+    // Sharers could otherwise choose the same commit timestamp, and overwrite each other's records.
+    if (!one_phase && !is_async) || fresh.iter().any(|key| key.is_shared) {
         return CommitMode::TwoPhase;
     }
     if fresh.is_empty() && repeated.any {
@@ -229,6 +231,7 @@ impl Fresh<'_> {
             generation: 0,
             locked_with_conflict: false,
             readers_wait_until: Timestamp::ZERO,
+            is_shared: self.is_shared,
         }
     }
 
@@ -255,7 +258,9 @@ pub(super) fn content(op: &MutationOp) -> (LockKind, Option<&Bytes>, Option<Unix
             (LockKind::Put, Some(value), *expires_at)
         }
         MutationOp::Delete => (LockKind::Delete, None, None),
-        MutationOp::Lock | MutationOp::CheckNotExists => (LockKind::Lock, None, None),
+        MutationOp::Lock | MutationOp::SharedLock | MutationOp::CheckNotExists => {
+            (LockKind::Lock, None, None)
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Resolves the locks of a transaction whose outcome is known.
 use super::TxnContext;
 use super::commit::commit_lock;
-use super::draft::{Decision, Draft, Place};
+use super::draft::{Decision, Draft};
 use super::rollback::roll_back;
 use troupe_types::txn::TxnReply;
 use troupe_types::{Key, Timestamp};
@@ -15,8 +15,8 @@ pub(super) fn resolve_keys(
     draft: &mut Draft,
 ) -> Decision {
     for key in keys {
-        let place = Place::of(key);
-        let Some(held) = context.lock(&place)?.filter(|held| held.is_of(start_ts)) else {
+        let (place, held) = context.open(key, start_ts)?;
+        let Some(held) = held.filter(|held| held.is_of(start_ts)) else {
             continue;
         };
         if commit_ts == Timestamp::ZERO {

@@ -16,8 +16,7 @@ pub(super) fn rollback(
     draft: &mut Draft,
 ) -> Decision {
     for key in keys {
-        let place = Place::of(key);
-        let held = context.lock(&place)?;
+        let (place, held) = context.open(key, start_ts)?;
         roll_back(&place, held, start_ts, (context, &mut *draft))?;
     }
     Ok(TxnReply::Done)
@@ -30,8 +29,7 @@ pub(super) fn cleanup(
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Decision {
-    let place = Place::of(key);
-    let held = context.lock(&place)?;
+    let (place, held) = context.open(key, start_ts)?;
     let own = held.as_ref().filter(|held| held.is_of(start_ts));
     if let Some(Held { lock, .. }) = own
         && current_ts != Timestamp::ZERO
@@ -127,7 +125,8 @@ fn rollback_record(start_ts: Timestamp, protected: bool) -> WriteRecord {
     }
 }
 
-/// Records the rollback on another transaction's lock if that lock could commit at `start_ts`.
+/// Records the rollback on another transaction's lock if that lock could commit at `start_ts`. A shared
+/// lock cannot: it commits in two phases, at a timestamp that PD has issued to nobody else.
 fn mark_on(place: &Place<'_>, mut other: Held, start_ts: Timestamp, draft: &mut Draft) {
     let may_meet = start_ts >= earliest_commit_ts(&other.lock);
     if may_meet && !other.lock.rollbacks.contains(&start_ts) {

@@ -1,7 +1,7 @@
 //! Checks whether the secondary keys of an async commit are locked.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place};
+use super::draft::{Decision, Draft, Held};
 use super::rollback::write_protected_rollback;
 use troupe_types::txn::{LockInfo, TxnReply};
 use troupe_types::{Key, Timestamp};
@@ -16,8 +16,7 @@ pub(super) fn check(
 ) -> Decision {
     let mut locks = Vec::with_capacity(keys.len());
     for key in keys {
-        let place = Place::of(key);
-        let held = context.lock(&place)?;
+        let (place, held) = context.open(key, start_ts)?;
         if let Some(Held { lock, .. }) =
             held.as_ref().filter(|held| held.is_of(start_ts) && !held.is_pessimistic())
         {

@@ -13,8 +13,8 @@ pub(super) fn check_txn_status(
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Decision {
-    let place = Place::of(&check.primary);
-    let status = match context.lock(&place)? {
+    let (place, held) = context.open(&check.primary, check.start_ts)?;
+    let status = match held {
         Some(held) if held.is_of(check.start_ts) => {
             let is_primary = !check.verify_is_primary || held.lock.primary == check.primary;
             if is_primary {
@@ -113,8 +113,8 @@ pub(super) fn heart_beat(
     draft: &mut Draft,
 ) -> Decision {
     let HeartBeat { primary, start_ts, ttl_ms, readers_wait_until } = beat;
-    let place = Place::of(primary);
-    let Some(mut held) = context.lock(&place)?.filter(|held| held.is_of(*start_ts)) else {
+    let (place, held) = context.open(primary, *start_ts)?;
+    let Some(mut held) = held.filter(|held| held.is_of(*start_ts)) else {
         let (start_ts, primary) = (*start_ts, primary.clone());
         return Err(TxnError::TxnNotFound { start_ts, primary }.into());
     };

@@ -18,6 +18,7 @@ mod lock_first;
 mod model;
 mod repeated;
 mod scripts;
+mod shared;
 mod status;
 mod transcript;
 mod values;

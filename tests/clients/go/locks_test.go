@@ -184,3 +184,26 @@ func TestGC(t *testing.T) {
 	require.NotErrorIs(t, errorOf(s.GetSnapshot(old).Get(ctx, b("gc/a"))), tikverr.ErrNotExist)
 	equal(t, "gc/a=new gc/b=new gc/c=old", s.scan("gc"))
 }
+
+func TestTxnSharedLocks(t *testing.T) {
+	s := txnClient(t)
+	s.write("shared/parent", "old")
+	var children []*txnkv.KVTxn
+	for _, child := range []string{"shared/a", "shared/b"} {
+		txn, lock := s.pessimistic(child), s.wait(kv.LockNoWait)
+		lock.InShareMode = true
+		ok(t, txn.LockKeys(ctx, lock, b("shared/parent")))
+		ok(t, txn.Set(b(child), b("child")))
+		children = append(children, txn)
+	}
+	writer := s.pessimistic("shared/writer")
+	for _, txn := range children {
+		require.Error(t, writer.LockKeys(ctx, s.wait(kv.LockNoWait), b("shared/parent")))
+		ok(t, txn.Commit(ctx))
+	}
+	// The children commit their secondaries in the background.
+	eventually(t, func() bool { return writer.LockKeys(ctx, s.wait(1000), b("shared/parent")) == nil })
+	ok(t, writer.Delete(b("shared/parent")))
+	ok(t, writer.Commit(ctx))
+	equal(t, 2, strings.Count(s.scan("shared"), "="))
+}

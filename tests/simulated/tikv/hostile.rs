@@ -4,6 +4,7 @@ use kvrpcpb::*;
 use troupe_actors::transport::tls::secrets::digest;
 use troupe_grpc_api::proto::pdpb::{PlainRequest, RequestHeader};
 use troupe_types::access::{Access, Grant, Level, Limits, Role, Token, User};
+use troupe_types::txn::session::{OneShot, TxnOp};
 
 #[test]
 fn a_bad_message_gets_a_status() {
@@ -67,6 +68,29 @@ fn a_bad_request_gets_an_error_in_its_response() {
                 wire.call(node, "/tikvpb.Tikv/RawPut", &request).await.unwrap();
             assert!(response.error.contains(expected), "{response:?}");
         }
+        let long = txn_key(0, &[b'k'; 8193]);
+        for (key, primary_lock, bytes, expected) in [
+            (long.clone(), long.clone(), 1, "limits.key"),
+            (super::key(0), long, 1, "limits.key"),
+            (super::key(0), super::key(0), 7 << 20, "limits.value"),
+        ] {
+            let mutations = vec![Mutation {
+                key: key.clone(),
+                value: vec![0; bytes].into(),
+                ..Default::default()
+            }];
+            let response = tikv!(wire, key, "KvPrewrite", PrewriteRequest {
+                mutations, primary_lock, start_version: wire.now().await
+            } -> PrewriteResponse);
+            assert!(response.errors[0].abort.contains(expected), "{:?}", response.errors);
+        }
+        let then =
+            vec![TxnOp::Put { key: super::key(0), value: vec![0; 7 << 20].into(), ttl_ms: None }];
+        let refused = wire.once(N1, OneShot { then, ..OneShot::default() }, SECOND).await;
+        assert!(
+            refused.unwrap_err().detail.contains("limits.value"),
+            "the limit holds below the gateways"
+        );
         let reserved = txn_key(troupe_types::key::COORDINATOR_KEYSPACE, b"lease/");
         assert!(tikv!(wire, reserved, "KvGet", GetRequest { key: reserved.clone(), version: u64::MAX } -> GetResponse).error.is_some());
     });
@@ -149,6 +173,12 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
                 Some(expected)
             );
         }
+        let elsewhere = txn_key(1, &key(0)[4..]);
+        let refused = tikv!(wire, elsewhere, "KvGet", GetRequest { key: elsewhere.clone(), version: u64::MAX } -> GetResponse);
+        assert!(
+            refused.error.unwrap().abort.starts_with("PREFIX_FORBIDDEN"),
+            "a grant covers one keyspace"
+        );
         let open = |_| wire.open(N1, "/pdpb.PD/Tso", Bytes::new(), false);
         let streams = futures::future::join_all((0..1100).map(open)).await;
         assert_eq!(

@@ -2,8 +2,11 @@
 mod etcd;
 mod fuzz;
 mod hostile;
+mod protocol;
 mod routes;
+mod shared_locks;
 mod transactions;
+mod workload;
 
 use crate::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
 use crate::transactions::key;

@@ -148,3 +148,57 @@ fn a_client_that_drives_collection_holds_the_safe_point() {
         assert_eq!((state.txn_safe_point, state.gc_safe_point), (early, early));
     });
 }
+
+#[test]
+fn the_http_paths_describe_the_cluster() {
+    with_wire(async |wire| {
+        let get = async |path: &str| -> serde_json::Value {
+            let request = http::Request::get(format!("/pd/api/v1/{path}")).body(Body::empty());
+            let response = wire.gateways[0].call(request.unwrap(), Arc::default()).await;
+            assert_eq!(response.status(), 200, "{path}");
+            serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap()
+        };
+        let (all, totals) = (get("regions").await, get("stats/region").await);
+        assert_eq!(totals["count"], all["count"]);
+        assert_eq!(get("regions/store/1").await["count"], totals["store_peer_count"]["1"]);
+        assert_eq!(get("regions/store/99").await["count"], 0);
+        assert_eq!(get("stats/region?end_key=r").await["count"], 1);
+        assert!(get("schedulers").await.as_array().unwrap().contains(&"missing-replicas".into()));
+        let rules = get("config/rules").await;
+        assert_eq!(
+            (&rules[0]["role"], &rules[0]["count"]),
+            (&"voter".into(), &3.into()),
+            "{rules}"
+        );
+        assert!(get("hotspot/regions/read").await["as_leader"].is_object());
+        assert!(get("min-resolved-ts").await["min_resolved_ts"].is_u64());
+        assert_eq!(get("health").await[1]["health"], true);
+        wire.world.set_isolated(NodeId(2), true);
+        sleep(45 * SECOND).await;
+        assert_eq!(get("health").await[1]["health"], false);
+    });
+}
+
+#[test]
+fn a_large_batch_of_timestamps_overlaps_no_other() {
+    with_wire(async |wire| {
+        let (before, request) =
+            (wire.now().await, TsoRequest { count: 20_000, ..Default::default() });
+        let response: TsoResponse = wire.call(N1, "/pdpb.PD/Tso", &request).await.unwrap();
+        let last = response.timestamp.unwrap();
+        assert!(response.count == 20_000 && last.logical >= 19_999, "{last:?}");
+        let last = ((last.physical << 18) + last.logical) as u64;
+        assert!(before <= last - 20_000 && last < wire.now().await);
+    });
+}
+
+#[test]
+fn reflection_lists_the_services() {
+    with_wire(async |wire| {
+        // Field 7 of the request is `list_services`.
+        let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+        let mut stream = wire.open(N1, path, frame(&[7 << 3 | 2, 0]), true).await;
+        let listed = stream.output.frame().await.unwrap().unwrap().into_data().unwrap();
+        assert!(String::from_utf8_lossy(&listed).contains("tikvpb.Tikv"));
+    });
+}

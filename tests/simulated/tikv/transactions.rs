@@ -3,7 +3,10 @@ use super::*;
 use kvrpcpb::*;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
 use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use troupe_tests::sim::net::CallVerdict;
+use troupe_types::request::RegionBody;
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
+use troupe_types::txn::{TxnCommand, TxnReply};
 
 fn put(key: &Key) -> Vec<Mutation> {
     vec![Mutation { key: key.clone(), value: "new".into(), ..Default::default() }]
@@ -203,6 +206,101 @@ fn a_client_may_not_bypass_an_index() {
 }
 
 #[test]
+fn a_prewrite_that_arrives_after_an_index_was_built_does_not_commit() {
+    with_wire(async |wire| {
+        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        let (document, holder) = (txn_key(0, b"q0"), wire.now().await);
+        wire.lock(&document, holder, 0).await;
+        // The request itself meets the lock, and its copy arrives much later.
+        wire.world.net.judge_calls(|request| match &request.body {
+            RegionBody::Txn(command) if !command.mutations().is_empty() => {
+                CallVerdict::Repeat(vec![20_000])
+            }
+            _ => CallVerdict::Deliver,
+        });
+        let gateway = wire.others(wire.locate(&document).await.1)[0];
+        let late = troupe_types::txn::Prewrite {
+            try_one_pc: true,
+            ..crate::transactions::prewrite(
+                std::slice::from_ref(&document),
+                0,
+                wire.timestamp().await,
+            )
+        };
+        let options = wire.options(gateway, SECOND);
+        let reply =
+            wire.service(gateway).external_command(TxnCommand::Prewrite(late), &options).await;
+        assert!(matches!(reply, Ok(TxnReply::Blocked(_))), "{reply:?}");
+        wire.world.net.judge_calls(|_| CallVerdict::Deliver);
+        tikv!(wire, document, "KVPessimisticRollback", PessimisticRollbackRequest {
+            start_version: holder, for_update_ts: holder
+        } -> PessimisticRollbackResponse);
+        futures::join!(wire.build_index("n"), sleep(21 * SECOND));
+        assert_eq!(
+            wire.locks().await,
+            1,
+            "the copy has arrived, and has fallen back to two phases"
+        );
+        assert!(!wire.exists(document).await);
+    });
+}
+
+#[test]
+fn a_client_without_a_limit_on_its_commit_timestamp_gets_an_error_instead_of_a_fallback() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        wire.prewrite_key(&key(0), &key(0), start_version).await;
+        let response = wire.prewrite_async(&key(0), start_version, Vec::new()).await;
+        assert!(response.errors[0].conflict.is_some(), "{response:?}");
+    });
+}
+
+#[test]
+fn a_rollback_asks_the_primary_about_locks_beyond_the_first_page() {
+    with_wire(async |wire| {
+        let (other, start_version) = (wire.now().await, wire.now().await);
+        let keys = Vec::from_iter((0..1100).map(|i| txn_key(0, format!("k{i:04}").as_bytes())));
+        let (last, others) = keys.split_last().unwrap();
+        let mutations = others.iter().flat_map(put).collect();
+        tikv!(wire, last, "KvPrewrite", PrewriteRequest {
+            mutations, primary_lock: keys[0].clone(), start_version: other, lock_ttl: 60_000
+        } -> PrewriteResponse);
+        wire.prewrite_key(&key(0), &key(0), start_version).await;
+        wire.prewrite_key(last, &key(0), start_version).await;
+        wire.commit_key(&key(0), start_version).await;
+        let response = tikv!(wire, last, "KvResolveLock", ResolveLockRequest {
+            start_version, keys: vec![keys[0].clone(), last.clone()]
+        } -> ResolveLockResponse);
+        assert!(response.error.is_some() && wire.exists(last.clone()).await, "{response:?}");
+    });
+}
+
+#[test]
+fn a_follower_serves_stale_reads_at_its_safe_timestamp_without_the_leader() {
+    let resolving = troupe_tests::sim::plan::Plan { balances: true, ..plan(1) };
+    in_cluster(resolving, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
+        wire.store(&[key(0)], 1, None).await;
+        let written = wire.now().await;
+        sleep(3 * SECOND).await;
+        let (leader, context) = wire.route(&key(0)).await;
+        let follower = wire.others(leader)[0];
+        let safe: StoreSafeTsResponse =
+            wire.call(follower, "/tikvpb.Tikv/GetStoreSafeTS", &()).await.unwrap();
+        assert!((written..wire.now().await).contains(&safe.safe_ts), "{safe:?}");
+        let context = context.map(|it| Context { stale_read: true, ..it });
+        let request = GetRequest { context, key: key(0), version: safe.safe_ts };
+        // The first request also looks up the Region.
+        for is_isolated in [false, true] {
+            wire.world.set_isolated(leader, is_isolated);
+            let found: GetResponse =
+                wire.call(follower, "/tikvpb.Tikv/KvGet", &request).await.unwrap();
+            assert_eq!(found.value, "v", "{found:?}");
+        }
+    });
+}
+
+#[test]
 fn a_secondary_of_a_committed_transaction_cannot_be_rolled_back() {
     with_wire(async |wire| {
         let start_version = wire.now().await;
@@ -303,12 +401,59 @@ fn clients_learn_nothing_from_which_to_decide_an_async_commit_differently() {
         let mutations =
             vec![Mutation { key: key(1), op: Op::CheckNotExists.into(), ..Default::default() }];
         let checked = tikv!(wire, key(1), "KvPrewrite", PrewriteRequest {
-            mutations, primary_lock: key(0), start_version, use_async_commit: true
+            mutations, primary_lock: key(0), start_version, use_async_commit: true, max_commit_ts: start_version
         } -> PrewriteResponse);
         assert!((1..=least).contains(&checked.min_commit_ts));
         let status = tikv!(wire, key(0), "KvCheckTxnStatus", CheckTxnStatusRequest {
             primary_key: key(0), lock_ts: start_version
         } -> CheckTxnStatusResponse);
         assert!(!status.lock_info.unwrap().use_async_commit);
+    });
+}
+
+#[test]
+fn a_second_commit_at_another_timestamp_does_not_succeed() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        wire.prewrite_key(&key(0), &key(0), start_version).await;
+        wire.commit_key(&key(0), start_version).await;
+        let ((node, context), commit_version) = (wire.route(&key(0)).await, wire.now().await);
+        let again = CommitRequest { context, keys: vec![key(0)], start_version, commit_version };
+        let status = wire.call::<()>(node, "/tikvpb.Tikv/KvCommit", &again).await.unwrap_err();
+        assert_eq!(status.code(), Code::Unknown);
+    });
+}
+
+#[test]
+fn resolving_a_pessimistic_lock_does_not_undo_its_prewrite() {
+    with_wire(async |wire| {
+        let mut committed = 0;
+        for delay in 0..40 {
+            let [primary, secondary] = [0, 1].map(|i| Key::from([&key(i)[..], &[delay]].concat()));
+            let start_version = wire.now().await;
+            tikv!(wire, secondary, "KvPessimisticLock", PessimisticLockRequest {
+                mutations: put(&secondary), primary_lock: primary.clone(), start_version, for_update_ts: start_version
+            } -> ());
+            let prewrite = async |key: &Key| {
+                tikv!(wire, key, "KvPrewrite", PrewriteRequest {
+                mutations: put(key), primary_lock: primary.clone(), start_version, for_update_ts: start_version,
+                lock_ttl: 60_000, pessimistic_actions: vec![prewrite_request::PessimisticAction::DoPessimisticCheck.into()]
+            } -> PrewriteResponse).errors.is_empty()
+            };
+            let resolve = async {
+                sleep(millis(20)).await;
+                tikv!(wire, secondary, "KvResolveLock", ResolveLockRequest { start_version } -> ());
+            };
+            let owner = async {
+                sleep(millis(delay.into())).await;
+                prewrite(&secondary).await
+            };
+            if futures::join!(owner, resolve).0 && prewrite(&primary).await {
+                wire.commit_key(&primary, start_version).await;
+                assert!(wire.exists(secondary).await, "with a delay of {delay} ms");
+                committed += 1;
+            }
+        }
+        assert!(committed > 0);
     });
 }

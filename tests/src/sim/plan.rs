@@ -3,6 +3,7 @@ use super::net::millis;
 use super::reshape::Reshaping;
 use super::space::space_of;
 use std::time::Duration;
+use troupe_actors::client::kv_service::RowLimits;
 use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::GcOptions;
 use troupe_actors::replica::region_peer::core::CoreOptions;
@@ -301,6 +302,7 @@ impl Plan {
             gc: self.gc(),
             resolve_interval: self.balances.then_some(millis(400)),
             read_bytes: READ_BYTES,
+            row_limits: RowLimits { key_bytes: 8 << 10, value_bytes: 6 << 20 },
             in_flight_bytes: self.memory_bytes,
             register_retry: millis(500),
             labels: self

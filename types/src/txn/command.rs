@@ -15,7 +15,8 @@ pub enum TxnCommand {
     /// Phase one: locks the keys and writes their values. Returns [`TxnReply::Prewritten`] or
     /// [`TxnReply::Blocked`].
     Prewrite(Prewrite),
-    /// Phase two: turns the locks into commit records. Returns [`TxnReply::Done`].
+    /// Phase two: turns the locks into commit records. Returns [`TxnReply::Done`], or fails with
+    /// [`super::TxnError::Committed`] if a key has committed at another timestamp.
     Commit {
         /// Must lie inside the Region.
         keys: Vec<Key>,
@@ -106,6 +107,9 @@ pub enum TxnCommand {
         /// Stop once the locked values reach this total size.
         bytes: u64,
     },
+    /// Like [`TxnCommand::PessimisticLock`], but other transactions may hold shared locks on the
+    /// same keys. The primary must not be among them.
+    SharedLock(PessimisticLock),
 }
 
 /// Phase one of a commit, for the keys of one Region.
@@ -311,7 +315,7 @@ impl TxnCommand {
             | Self::CheckSecondaryLocks { keys, .. }
             | Self::ResolveKeys { keys, .. } => keys.iter().collect(),
             Self::Cleanup { key, .. } => vec![key],
-            Self::PessimisticLock(lock) | Self::LockFirst { lock, .. } => {
+            Self::PessimisticLock(lock) | Self::SharedLock(lock) | Self::LockFirst { lock, .. } => {
                 lock.keys.iter().map(|(key, _)| key).collect()
             }
             Self::HeartBeat(beat) => vec![&beat.primary],
@@ -326,6 +330,7 @@ impl TxnCommand {
         match self {
             Self::Prewrite(Prewrite { start_ts, .. })
             | Self::PessimisticLock(PessimisticLock { start_ts, .. })
+            | Self::SharedLock(PessimisticLock { start_ts, .. })
             | Self::LockFirst { lock: PessimisticLock { start_ts, .. }, .. }
             | Self::HeartBeat(HeartBeat { start_ts, .. })
             | Self::CheckTxnStatus(CheckTxnStatus { start_ts, .. })
@@ -340,11 +345,31 @@ impl TxnCommand {
         }
     }
 
+    /// Returns the mutations of a prewrite or a flush. Other commands have none.
+    #[must_use]
+    pub fn mutations(&self) -> &[Mutation] {
+        match self {
+            Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. } => mutations,
+            _ => &[],
+        }
+    }
+
+    /// Returns the request, if the command acquires pessimistic locks.
+    #[must_use]
+    pub const fn lock_request(&self) -> Option<&PessimisticLock> {
+        match self {
+            Self::PessimisticLock(lock) | Self::SharedLock(lock) | Self::LockFirst { lock, .. } => {
+                Some(lock)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns how long the command may wait for a conflicting lock, or `None` if it never waits.
     #[must_use]
     pub fn lock_wait(&self) -> Option<Duration> {
         match self {
-            Self::PessimisticLock(lock) => {
+            Self::PessimisticLock(lock) | Self::SharedLock(lock) => {
                 lock.wait_ms.filter(|wait| *wait > 0).map(Duration::from_millis)
             }
             Self::Prewrite(_)
@@ -371,6 +396,7 @@ impl TxnCommand {
             Self::Prewrite(Prewrite { start_ts, .. })
             | Self::Flush { start_ts, .. }
             | Self::PessimisticLock(PessimisticLock { start_ts, .. })
+            | Self::SharedLock(PessimisticLock { start_ts, .. })
             | Self::LockFirst { lock: PessimisticLock { start_ts, .. }, .. } => Some(*start_ts),
             Self::Commit { .. }
             | Self::Rollback { .. }
@@ -401,7 +427,7 @@ impl TxnCommand {
                 (checks(mutations), *start_ts.max(for_update_ts))
             }
             Self::Flush { mutations, start_ts, .. } => (checks(mutations), *start_ts),
-            Self::PessimisticLock(lock) | Self::LockFirst { lock, .. } => {
+            Self::PessimisticLock(lock) | Self::SharedLock(lock) | Self::LockFirst { lock, .. } => {
                 let must_be_absent = lock.keys.iter().any(|(_, must_be_absent)| *must_be_absent);
                 let reads = lock.return_values || lock.check_existence || must_be_absent;
                 (reads, lock.for_update_ts.max(lock.start_ts))
@@ -427,7 +453,7 @@ impl TxnCommand {
         let given = |ts: Timestamp| if ts == Timestamp::MAX { Timestamp::ZERO } else { ts };
         let others = match self {
             Self::Prewrite(prewrite) => prewrite.for_update_ts.max(prewrite.min_commit_ts),
-            Self::PessimisticLock(lock) | Self::LockFirst { lock, .. } => {
+            Self::PessimisticLock(lock) | Self::SharedLock(lock) | Self::LockFirst { lock, .. } => {
                 lock.for_update_ts.max(lock.min_commit_ts)
             }
             Self::Commit { commit_ts, .. } | Self::ResolveKeys { commit_ts, .. } => *commit_ts,
@@ -464,6 +490,7 @@ impl TxnCommand {
             Self::Rollback { .. } => "rollback",
             Self::Cleanup { .. } => "cleanup",
             Self::PessimisticLock(_) => "pessimistic_lock",
+            Self::SharedLock(_) => "shared_lock",
             Self::LockFirst { .. } => "lock_first",
             Self::PessimisticRollback { .. } => "pessimistic_rollback",
             Self::HeartBeat(_) => "heart_beat",
@@ -482,16 +509,15 @@ impl TxnCommand {
     /// Updates to lease rows and etcd's rows are exempt; otherwise leases could not be kept alive.
     #[must_use]
     pub fn stores_values(&self) -> bool {
-        let (Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. }) = self
-        else {
-            return false;
-        };
-        mutations.iter().any(|Mutation { key, op, .. }| match op {
+        self.mutations().iter().any(|Mutation { key, op, .. }| match op {
             MutationOp::Insert { .. } => true,
             MutationOp::Put { .. } => ![LEASE_ROWS, ETCD_ROWS]
                 .iter()
                 .any(|rows| key.starts_with(&txn_key(COORDINATOR_KEYSPACE, rows))),
-            MutationOp::Delete | MutationOp::Lock | MutationOp::CheckNotExists => false,
+            MutationOp::Delete
+            | MutationOp::Lock
+            | MutationOp::SharedLock
+            | MutationOp::CheckNotExists => false,
         })
     }
 
@@ -507,37 +533,36 @@ impl TxnCommand {
     pub fn approximate_bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
         let keys = self.keys();
-        keys.iter().map(|key| key.len() + OVERHEAD).sum::<usize>() + self.value_bytes() + OVERHEAD
-    }
-
-    fn value_bytes(&self) -> usize {
-        match self {
-            Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. } => {
-                mutations.iter().map(|mutation| mutation.op.value_bytes()).sum()
-            }
-            Self::Commit { .. }
-            | Self::Rollback { .. }
-            | Self::PessimisticRollback { .. }
-            | Self::CheckSecondaryLocks { .. }
-            | Self::ResolveKeys { .. }
-            | Self::Cleanup { .. }
-            | Self::PessimisticLock(_)
-            | Self::LockFirst { .. }
-            | Self::HeartBeat(_)
-            | Self::CheckTxnStatus(_)
-            | Self::ResolveLocks { .. }
-            | Self::PersistLocks { .. } => 0,
-        }
+        let value_bytes: usize = self.mutations().iter().map(|it| it.op.value_bytes()).sum();
+        keys.iter().map(|key| key.len() + OVERHEAD).sum::<usize>() + value_bytes + OVERHEAD
     }
 }
 
 impl MutationOp {
+    /// Returns whether it stores or removes a value.
+    #[must_use]
+    pub const fn is_change(&self) -> bool {
+        match self {
+            Self::Put { .. } | Self::Insert { .. } | Self::Delete => true,
+            Self::Lock | Self::SharedLock | Self::CheckNotExists => false,
+        }
+    }
+
+    /// Returns whether it fails if the key exists.
+    #[must_use]
+    pub const fn requires_absence(&self) -> bool {
+        match self {
+            Self::Insert { .. } | Self::CheckNotExists => true,
+            Self::Put { .. } | Self::Delete | Self::Lock | Self::SharedLock => false,
+        }
+    }
+
     /// Returns the length of the value, or 0 if there is none.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Put { value, .. } | Self::Insert { value, .. } => value.len(),
-            Self::Delete | Self::Lock | Self::CheckNotExists => 0,
+            Self::Delete | Self::Lock | Self::SharedLock | Self::CheckNotExists => 0,
         }
     }
 }

@@ -33,7 +33,7 @@ mod throttle;
 mod types;
 
 pub(crate) use commands::ROWS_PER_SCAN;
-pub use commands::{ExternalScan, KvService, Location, Staleness};
+pub use commands::{ExternalScan, KvService, Location, RowLimits, Staleness};
 pub use error::ServiceError;
 pub(crate) use indexes::IndexBuilder;
 pub use leases::{Lease, LeaseList, LeaseRounds, Revoked};

@@ -1,5 +1,5 @@
 //! The types that gateways exchange with the service layer.
-use super::ServiceError;
+use super::{RowLimits, ServiceError};
 use crate::client::access::Caller;
 use crate::client::memory::{MemoryShare, PartOfShare, Waiting};
 use crate::node::{PdCaller, RegionService, SharedDirectory};
@@ -22,6 +22,7 @@ pub struct ServiceParts {
     pub directory: SharedDirectory,
     /// Maximum total size of the rows that one request may read. Does not apply to paged scans.
     pub read_bytes: u64,
+    pub row_limits: RowLimits,
     /// Memory limit shared by all requests. Covers request bodies, rows read and responses.
     pub in_flight_bytes: u64,
 }

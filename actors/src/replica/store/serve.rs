@@ -28,7 +28,7 @@ use troupe_types::request::{
 };
 use troupe_types::{
     Key, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, Term,
-    WriteCommand,
+    Timestamp, WriteCommand,
 };
 
 mod check;
@@ -64,6 +64,12 @@ impl RegionService for LocalStores {
 
     fn leaseholder(&self, region: RegionId, now: Moment) -> Option<(StoreId, Term)> {
         self.iter().find_map(|store| Some((store.id, store.router.lease_term(region, now)?)))
+    }
+
+    fn resolved_ts(&self) -> Timestamp {
+        let reached = self.iter().map(|store| store.resolved.promises.read().reached());
+        // A Store without replicas has no promises.
+        reached.filter(|ts| *ts > Timestamp::ZERO).min().unwrap_or_default()
     }
 
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {

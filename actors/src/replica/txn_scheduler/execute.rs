@@ -131,9 +131,7 @@ impl Executor {
 
     fn run_one(self: &Arc<Self>, job: Job) {
         let Task { command, target, waiter, .. } = &job.task;
-        let takes_locks =
-            matches!(**command, TxnCommand::PessimisticLock(_) | TxnCommand::LockFirst { .. });
-        if takes_locks && waiter.reply.is_abandoned() {
+        if command.lock_request().is_some() && waiter.reply.is_abandoned() {
             // The caller is gone, perhaps after a long wait, and would never release the locks.
             return self.scheduler.cast(Core(Input::NoEffect(job.id)));
         }
@@ -432,7 +430,7 @@ fn provisional(prewrite: &Prewrite) -> Vec<LockInfo> {
     let kind = |op: &MutationOp| match op {
         MutationOp::Put { .. } | MutationOp::Insert { .. } => LockKind::Put,
         MutationOp::Delete => LockKind::Delete,
-        MutationOp::Lock | MutationOp::CheckNotExists => LockKind::Lock,
+        MutationOp::Lock | MutationOp::SharedLock | MutationOp::CheckNotExists => LockKind::Lock,
     };
     let changing = prewrite.mutations.iter().filter(|m| m.op != MutationOp::CheckNotExists);
     let lock = |mutation: &Mutation| LockInfo {
@@ -468,7 +466,8 @@ fn effects_of(
     })
 }
 
-/// Returns the locks acquired by a pessimistic lock command.
+/// Returns the exclusive locks acquired by a pessimistic lock command. After a shared lock, the next
+/// waiter is woken as if the key were free.
 pub(super) fn locks_taken(
     command: &TxnCommand,
     result: &Result<TxnReply, TxnError>,

@@ -68,6 +68,7 @@ fn new_lock(kind: LockKind, start_ts: Timestamp, min_commit_ts: Timestamp) -> Lo
         rollbacks: Vec::new(),
         generation: 0,
         locked_with_conflict: false,
+        is_shared: false,
         readers_wait_until: Timestamp::ZERO,
     }
 }

@@ -18,6 +18,7 @@ fn lock() -> Lock {
         rollbacks: vec![Timestamp(8)],
         generation: 1,
         locked_with_conflict: false,
+        is_shared: false,
         readers_wait_until: Timestamp(4),
     }
 }
@@ -36,7 +37,7 @@ fn record() -> WriteRecord {
 #[test]
 fn the_lock_encoding_is_stable() {
     let bytes = [2, 0, 1, b'p', 5, 3, 1, 1, b'v', 1, 9, 6, 2, 7, 1, 1, 1, b's', 1, 8, 1, 0, 4];
-    assert_eq!(lock().encode(), bytes[..]);
+    assert_eq!(lock().encode(&[]), bytes[..]);
     assert_eq!(Lock::decode(&bytes).unwrap(), lock());
 }
 
@@ -55,13 +56,13 @@ proptest! {
     fn decoding_a_lock_or_record_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..64), at in any::<usize>(), to in any::<u8>(),
     ) {
-        for mut stored in [bytes, lock().encode().to_vec(), record().encode().to_vec()] {
+        for mut stored in [bytes, lock().encode(&[]).to_vec(), record().encode().to_vec()] {
             if !stored.is_empty() {
                 let at = at % stored.len();
                 stored[at] = to;
             }
             if let Ok(lock) = Lock::decode(&stored) {
-                prop_assert_eq!(Lock::decode(&lock.encode()).unwrap(), lock);
+                prop_assert_eq!(Lock::decode(&lock.encode(&[])).unwrap(), lock);
             }
             if let Ok(record) = WriteRecord::decode(&stored) {
                 prop_assert_eq!(WriteRecord::decode(&record.encode()).unwrap(), record);

@@ -129,7 +129,8 @@ impl ModelKey {
                 self.commits.insert(at, (start, lock.kind, lock.value));
                 Answer::Done
             }
-            None if self.committed(start).is_some() => Answer::Done,
+            None if self.committed(start) == Some(at) => Answer::Done,
+            None if self.committed(start).is_some() => Answer::Committed,
             None => Answer::NotFound,
         }
     }
@@ -190,10 +191,10 @@ impl ModelKey {
 }
 
 /// A small deterministic generator (xorshift), so that failures are reproducible.
-struct Dice(u64);
+pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
-    fn below(&mut self, sides: u64) -> u64 {
+    pub(super) fn below(&mut self, sides: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;

@@ -6,13 +6,13 @@
 //!
 //! | command | further arguments |
 //! |---|---|
-//! | `prewrite a=1 … [delete=b,…]` | `primary=` (default: the first key), `ttl=`, `insert`, `one_phase`, `async`, `secondaries=`, `max_commit=`, `for_update=` |
+//! | `prewrite a=1 … [delete=b,…] [share=c,…]` | `primary=` (default: the first key), `ttl=`, `insert`, `one_phase`, `async`, `secondaries=`, `max_commit=`, `for_update=` |
 //! | `commit a …`, `resolve a …` | `commit=`; `resolve` without it rolls back |
 //! | `rollback a …`, `check_secondaries a …` | |
 //! | `cleanup a` | `now=` |
 //! | `check_status a` | `now=`, `reader=`, `rollback_if_missing`, `force_two_phase` |
 //! | `heartbeat a` | `ttl=` |
-//! | `lock a …`, `unlock a …` | `for_update=`; `lock` also takes `primary=`, `ttl=`, `read`, `in_memory` |
+//! | `lock a …`, `unlock a …` | `for_update=`; `lock` also takes `primary=`, `ttl=`, `read`, `in_memory`, `shared` |
 //! | `write a=1` | `commit=`; prewrites and commits, to set the scene |
 //! | `get a at=TS` | `bypass=`; a snapshot read, which raises `max_ts` as in the scheduler |
 //! | `rows` | prints all rows |
@@ -105,6 +105,7 @@ fn parse(command: &mut Command) -> TxnCommand {
             ttl_ms: command.value("ttl"),
             readers_wait_until: Timestamp::ZERO,
         }),
+        "lock" if command.flag("shared") => TxnCommand::SharedLock(parse_lock(command, start_ts)),
         "lock" => TxnCommand::PessimisticLock(parse_lock(command, start_ts)),
         "unlock" => {
             let for_update_ts = ts(command, "for_update");
@@ -147,9 +148,11 @@ fn parse_lock(command: &mut Command, start_ts: Timestamp) -> PessimisticLock {
     }
 }
 
-/// Takes the deletes and all remaining `key=value` pairs.
+/// Takes the deletes, the shared locks and all remaining `key=value` pairs.
 fn mutations(command: &mut Command) -> Vec<Mutation> {
     let (is_insert, deleted) = (command.flag("insert"), command.list::<String>("delete"));
+    let shared = command.list::<String>("share");
+    let shared = shared.iter().map(|name| mutation(&key(name), MutationOp::SharedLock));
     let stored = command.pairs().into_iter().map(|(name, text)| {
         let repeated =
             text.split_once('*').map(|(part, times)| part.repeat(times.parse().unwrap()));
@@ -159,7 +162,10 @@ fn mutations(command: &mut Command) -> Vec<Mutation> {
             false => mutation(&key(&name), MutationOp::Put { value, expires_at }),
         }
     });
-    stored.chain(deleted.iter().map(|name| mutation(&key(name), MutationOp::Delete))).collect()
+    stored
+        .chain(deleted.iter().map(|name| mutation(&key(name), MutationOp::Delete)))
+        .chain(shared)
+        .collect()
 }
 
 fn keys(command: &mut Command) -> Vec<Key> {

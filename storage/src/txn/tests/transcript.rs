@@ -19,7 +19,7 @@ pub(super) fn rows(world: &World) -> Vec<String> {
             rows.push(match cf {
                 Cf::Lock => {
                     let key = stored_key(key).unwrap();
-                    row("lock", name(&key), lock(&Lock::decode(stored).unwrap()))
+                    row("lock", name(&key), join(&Lock::decode_all(stored).unwrap(), lock, " & "))
                 }
                 Cf::Write => {
                     row("write", version(key), record(&WriteRecord::decode(stored).unwrap()))
@@ -39,6 +39,9 @@ fn lock(lock: &Lock) -> String {
     text += &format!(" ttl={}", lock.ttl_ms);
     text += &field("for_update", lock.for_update_ts);
     text += &field("min_commit", lock.min_commit_ts);
+    if lock.is_shared {
+        text += " shared";
+    }
     if lock.use_async_commit {
         text += " async";
     }
@@ -52,7 +55,10 @@ fn lock(lock: &Lock) -> String {
 }
 
 fn record(record: &WriteRecord) -> String {
-    let change = change(record.kind, record.short_value.as_deref());
+    let change = match record.is_shared() {
+        true => "shared lock".to_owned(),
+        false => change(record.kind, record.short_value.as_deref()),
+    };
     let protected = if record.protects_rollback { " protected" } else { "" };
     format!("{change} start={}{protected}", ts(record.start_ts))
 }

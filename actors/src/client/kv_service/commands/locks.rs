@@ -61,7 +61,7 @@ impl KvService {
         newest: Timestamp,
         options: &CallOptions,
     ) -> Result<Option<MvccHistory>, ServiceError> {
-        options.caller.check(Need::Key(Level::Read, &key))?;
+        self.admit_keys(Level::Read, [&key], options)?;
         let options = &self.traced("txn_history", options);
         let options = &options.at_leaders();
         let (mut causes, held) = (Causes::default(), options.memory.bytes());

@@ -10,6 +10,7 @@
 //! | `txn` | timestamps, snapshot reads, queries, transactions |
 //! | `external` | for clients that route requests and coordinate transactions themselves |
 //! | `permissions` | what the steps of a transaction require, and whose it is |
+//! | `sizes` | the limits on keys and values |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
 //! | `indexes`, `modules` | secondary indexes and WASM modules, for queries |
@@ -31,12 +32,14 @@ mod raw_cas;
 mod raw_get;
 mod raw_range;
 mod raw_write;
+mod sizes;
 mod stale;
 mod traces;
 mod txn;
 
 pub use external::{ExternalScan, Location};
 pub(crate) use gc::ROWS_PER_SCAN;
+pub use sizes::RowLimits;
 pub use stale::Staleness;
 
 use super::ServiceParts;
@@ -63,6 +66,7 @@ const MAX_CONCURRENT_TRACES: usize = 2;
 #[derive(Clone)]
 pub struct KvService {
     pub(crate) client: Arc<RegionClient>,
+    limits: RowLimits,
     oracle: Arc<Oracle>,
     resolver: Arc<LockResolver>,
     reader: Arc<SnapshotReader>,
@@ -81,6 +85,7 @@ impl KvService {
     /// Creates a service with an empty route cache.
     #[must_use]
     pub fn new(parts: ServiceParts) -> Self {
+        let limits = parts.row_limits;
         let client = RegionClient::new(parts);
         let oracle = Oracle::new(&client);
         let resolver = LockResolver::new(&client, &oracle);
@@ -94,6 +99,7 @@ impl KvService {
         let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
         Self {
             client,
+            limits,
             oracle,
             resolver,
             reader,

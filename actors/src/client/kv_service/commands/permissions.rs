@@ -17,6 +17,7 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         separate(&mut request.idempotency, &options.caller);
+        request.conditions.iter().try_for_each(|it| self.limits.check(&it.key, 0))?;
         authorize_conditions(request, &options.caller)?;
         self.authorize_steps([&request.then, &request.otherwise], Missing::LeftToCommit, options)
             .await
@@ -51,6 +52,7 @@ impl KvService {
         missing: Missing,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
+        steps.into_iter().flatten().try_for_each(|step| self.limits.check_step(step))?;
         if options.caller.is_admin() {
             return Ok(());
         }

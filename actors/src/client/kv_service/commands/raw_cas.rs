@@ -7,7 +7,7 @@ use super::KvService;
 use crate::client::kv_service::region_client::{Causes, MAX_CONCURRENT_COMMANDS, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError, Swapped};
 use futures::StreamExt;
-use troupe_types::access::{Level, Need};
+use troupe_types::access::Level;
 use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Code, Key, UnixMillis, WriteCommand, WriteReply};
@@ -27,7 +27,8 @@ impl KvService {
         max_copied: u64,
         options: &CallOptions,
     ) -> Result<Swapped, ServiceError> {
-        options.caller.check(Need::Key(Level::Write, &key))?;
+        self.admit_change(&key, &change, options)?;
+        self.limits.check(&key, expect.value_bytes())?;
         let options = &self.traced("raw_cas", options);
         self.compare_and_swap(&key, &expect, &change, max_copied, options).await
     }
@@ -44,7 +45,7 @@ impl KvService {
         expires_at: Option<UnixMillis>,
         options: &CallOptions,
     ) -> Result<Swapped, ServiceError> {
-        options.caller.check(Need::Key(Level::Write, &key))?;
+        self.admit_keys(Level::Write, [&key], options)?;
         let options = &self.traced("raw_touch", options);
         self.touch(&key, &expect, expires_at, SMALL_VALUE, options).await
     }
@@ -57,7 +58,7 @@ impl KvService {
         expires_at: Option<UnixMillis>,
         options: &CallOptions,
     ) -> Vec<(Key, Result<bool, ServiceError>)> {
-        if let Err(error) = options.caller.check_keys(Level::Write, &keys) {
+        if let Err(error) = self.admit_keys(Level::Write, &keys, options) {
             return keys.into_iter().map(|key| (key, Err(error.clone()))).collect();
         }
         let options = &self.traced("raw_touch", options);

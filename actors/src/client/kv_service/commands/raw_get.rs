@@ -2,7 +2,7 @@
 use super::KvService;
 use crate::client::kv_service::region_client::{Causes, Group, Quota};
 use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
-use troupe_types::access::{Level, Need};
+use troupe_types::access::Level;
 use troupe_types::command::RawRow;
 use troupe_types::{Key, ReadCommand, ReadReply};
 
@@ -13,7 +13,7 @@ impl KvService {
         key: Key,
         options: &CallOptions,
     ) -> Result<(Option<RawRow>, ServedBy), ServiceError> {
-        options.caller.check(Need::Key(Level::Read, &key))?;
+        self.admit_keys(Level::Read, [&key], options)?;
         let options = &self.traced("raw_get", options);
         let (mut causes, held) = (Causes::default(), options.memory.bytes());
         let build = |max_bytes| ReadCommand::RawGet { keys: vec![key.clone()], max_bytes };
@@ -38,7 +38,7 @@ impl KvService {
         keys: Vec<Key>,
         options: &CallOptions,
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
-        options.caller.check_keys(Level::Read, &keys)?;
+        self.admit_keys(Level::Read, &keys, options)?;
         let options = &self.traced("raw_batch_get", options);
         let read = |group, quota| self.get_group(&keys, group, quota, options);
         self.client.read_keys(&keys, self.client.read_bytes, options, read).await

@@ -5,7 +5,6 @@ use crate::client::kv_service::{CallOptions, ServiceError, WriteOutcome};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
-use troupe_types::access::Level;
 use troupe_types::command::RawChange;
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, WriteCommand, WriteReply};
@@ -25,9 +24,8 @@ impl KvService {
         changes: Vec<(Key, RawChange)>,
         options: &CallOptions,
     ) -> WriteOutcome {
-        if let Err(error) =
-            options.caller.check_keys(Level::Write, changes.iter().map(|(key, _)| key))
-        {
+        let admit = |(key, change): &(Key, RawChange)| self.admit_change(key, change, options);
+        if let Err(error) = changes.iter().try_for_each(admit) {
             return WriteOutcome::refused(changes[0].0.clone(), error);
         }
         let options = &self.traced("raw_write", options);
@@ -161,11 +159,7 @@ impl KvService {
 
 fn change_bytes(key: &Key, change: &RawChange) -> usize {
     const OVERHEAD: usize = 16;
-    let value = match change {
-        RawChange::Put { value, .. } => value.len(),
-        RawChange::Delete | RawChange::Touch { .. } => 0,
-    };
-    key.len() + value + OVERHEAD
+    key.len() + change.value_bytes() + OVERHEAD
 }
 
 fn fail(outcome: &mut WriteOutcome, group: ChangeGroup, error: &ServiceError) {

@@ -84,6 +84,12 @@ impl KvService {
         Ok((Timestamp::compose(now, 0), Timestamp::compose(now.saturating_sub(bound).max(1), 0)))
     }
 
+    /// Returns a recent timestamp at which this node can serve stale reads, unless a replica lags. 0 means none.
+    #[must_use]
+    pub fn resolved_ts(&self) -> Timestamp {
+        self.client.local.resolved_ts()
+    }
+
     /// Takes note of a timestamp that PD has issued to another node.
     pub(crate) fn observe(&self, ts: Timestamp) {
         self.oracle.observe(ts);

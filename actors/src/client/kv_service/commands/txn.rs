@@ -42,7 +42,7 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Option<TxnRow>, ServedBy), ServiceError> {
-        options.caller.check(Need::Key(Level::Read, &key))?;
+        self.admit_keys(Level::Read, [&key], options)?;
         let options = &self.traced("txn_get", options);
         self.reader.get(key, at, options).await.map_err(|error| options.caller.censor(error))
     }
@@ -58,7 +58,7 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Vec<Option<TxnRow>>, Timestamp), ServiceError> {
-        options.caller.check_keys(Level::Read, &keys)?;
+        self.admit_keys(Level::Read, &keys, options)?;
         let options = &self.traced("txn_batch_get", options);
         self.reader.batch_get(keys, at, options).await.map_err(|error| options.caller.censor(error))
     }

@@ -3,6 +3,7 @@
 use super::Coordinator;
 use super::transaction::Transaction;
 use crate::client::kv_service::region_client::Causes;
+use crate::client::kv_service::resolver::committed_at;
 use crate::client::kv_service::resolver::resolve_keys;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
@@ -181,7 +182,7 @@ impl Coordinator {
                     // The transaction is so old that garbage collection has resolved it.
                     return Ok(());
                 }
-                let commit_ts = if result.is_ok() { commit_ts } else { Timestamp::ZERO };
+                let commit_ts = committed_at(result, commit_ts).unwrap_or(Timestamp::ZERO);
                 let rest = Cleanup::for_outcome(keys, start_ts, commit_ts);
                 Box::pin(self.try_clean_up(&rest, options)).await
             }

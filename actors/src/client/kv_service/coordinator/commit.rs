@@ -29,6 +29,7 @@ use super::pessimistic::reserve_for_locks;
 use super::prewrite::{CommitContext, Prewritten};
 use super::transaction::Transaction;
 use crate::client::kv_service::region_client::Causes;
+use crate::client::kv_service::resolver::committed_at;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -245,8 +246,9 @@ impl Coordinator {
             let primary = plan.primary.clone();
             let command = TxnCommand::Commit { keys: vec![primary.clone()], start_ts, commit_ts };
             let mut causes = Causes::default();
-            match self.client.send_to_key(&primary, command, options, &mut causes).await {
-                Ok(Ok(_)) => {
+            let result = self.client.send_to_key(&primary, command, options, &mut causes).await;
+            match result.map(|result| committed_at(result, commit_ts)) {
+                Ok(Ok(commit_ts)) => {
                     self.resolver.outcomes().insert(start_ts, &primary, commit_ts);
                     let cleanup = Cleanup::Commit { keys, start_ts, commit_ts };
                     let by = CommittedBy::TwoPhase;

@@ -5,7 +5,7 @@ use crate::client::kv_service::coordinator::{
 };
 use crate::client::kv_service::oracle::Oracle;
 use crate::client::kv_service::reader::SnapshotReader;
-use crate::client::kv_service::region_client::{RegionClient, remaining_range};
+use crate::client::kv_service::region_client::{RegionClient, RequestOutcome, remaining_range};
 use crate::client::kv_service::resolver::{LockFilter, LockResolver};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
@@ -15,8 +15,9 @@ use std::time::Duration;
 use troupe_coprocessor::index::entry_key;
 use troupe_types::pd::PdRequest;
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
-use troupe_types::txn::{LockKind, TxnError, TxnRow};
-use troupe_types::{Class, Key, KeyRange, Moment, Timestamp};
+use troupe_types::request::{RegionBody, RegionReply};
+use troupe_types::txn::{LockKind, ReadView, TxnError, TxnRow};
+use troupe_types::{Class, Code, Key, KeyRange, Moment, Timestamp};
 
 const PAGE_ROWS: u32 = 1024;
 const PAGE_BYTES: u64 = 1 << 20;
@@ -158,6 +159,7 @@ impl IndexBuilder {
         let part = range.intersect(&route.region.range).unwrap_or_else(|| range.clone());
         let old =
             Timestamp::compose(self.timestamp().await?.physical_ms().saturating_sub(LEASE_MS), 0);
+        self.stop_commits_until(&part, old, options).await?;
         let filter = LockFilter { max_ts: Some(old), except: None };
         let (mut locks, rest) =
             self.resolver.list_locks(part.clone(), filter, PAGE_ROWS, options).await?;
@@ -165,6 +167,28 @@ impl IndexBuilder {
         match self.resolver.unblock_write(&locks, options).await? {
             Some(alive) => Err(TxnError::Locked(alive.clone().into()).into()),
             None => Ok(KeyRange::new(part.start, rest.map_or(part.end, |rest| rest.start))),
+        }
+    }
+
+    /// Makes the leader of `part` choose only commit timestamps after `ts`, as a read would.
+    async fn stop_commits_until(
+        &self,
+        part: &KeyRange,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let (ranges, view) = (vec![part.clone()], ReadView::at(ts).into());
+        let (body, causes) =
+            (RegionBody::SnapshotReadIndex { ranges, view }, &mut Default::default());
+        match self.client.send_to_leader(&part.start, &body, options, causes).await? {
+            RequestOutcome::Reply(RegionReply::ReadIndex(_), _) => Ok(()),
+            RequestOutcome::Reply(RegionReply::ReadBlocked(lock), _) => {
+                Err(TxnError::Locked(lock).into())
+            }
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => {
+                Err(ServiceError::new(Code::RegionNotFound, "the Region has split"))
+            }
         }
     }
 

@@ -22,7 +22,7 @@ mod read_context;
 mod resolve;
 mod status;
 
-pub(crate) use self::core::outcome::{TxnOutcome, is_expired, resolve_command};
+pub(crate) use self::core::outcome::{TxnOutcome, committed_at, is_expired, resolve_command};
 pub(crate) use range::{LockFilter, group_by_txn};
 pub(crate) use read_context::ReadContext;
 pub(crate) use resolve::{MIN_SWEEP_KEYS, can_resolve, lock_backoff, or_locked, resolve_keys};

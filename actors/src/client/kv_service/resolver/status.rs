@@ -1,7 +1,8 @@
 //! Determines the outcome of a transaction from its primary and, for an async commit, its secondaries.
 use super::LockResolver;
 use super::core::outcome::{
-    Secondaries, StatusVerdict, TxnOutcome, interpret_status, is_expired, secondaries_of,
+    Secondaries, StatusVerdict, TxnOutcome, committed_at, interpret_status, is_expired,
+    secondaries_of,
 };
 use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
@@ -177,12 +178,11 @@ impl LockResolver {
             Secondaries::Locked(commit_ts) => {
                 let commit =
                     TxnCommand::Commit { keys: vec![check.primary.clone()], start_ts, commit_ts };
-                match self
-                    .client
-                    .send_to_key(&check.primary, commit, options, &mut Causes::default())
-                    .await?
-                {
-                    Ok(_) => Some(TxnOutcome::Committed(commit_ts)),
+                let causes = &mut Causes::default();
+                let result =
+                    self.client.send_to_key(&check.primary, commit, options, causes).await?;
+                match committed_at(result, commit_ts) {
+                    Ok(commit_ts) => Some(TxnOutcome::Committed(commit_ts)),
                     Err(TxnError::LockNotFound { .. }) => Some(TxnOutcome::RolledBack),
                     Err(other) => return Err(other.into()),
                 }

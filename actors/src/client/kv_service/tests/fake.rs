@@ -89,6 +89,7 @@ impl Fake {
             pd: Arc::new(self.clone()),
             directory: SharedDirectory::default(),
             read_bytes: 16 << 20,
+            row_limits: crate::client::kv_service::RowLimits::NONE,
             in_flight_bytes: 256 << 20,
         }
     }

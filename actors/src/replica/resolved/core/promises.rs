@@ -6,6 +6,8 @@ use troupe_types::{LogIndex, Region, RegionId, StoreId, Timestamp};
 /// An update checks whether Regions still have a replica here: one for each that it names, and this
 /// many more.
 const SWEEP: usize = 4;
+/// A Store whose last round is this much older than another's has probably lost its leaders.
+const MAX_LAG_MS: u64 = 10_000;
 
 #[derive(Debug, Default)]
 struct FromStore {
@@ -82,6 +84,14 @@ impl Promises {
             kept.map(|it| from.ts(it.until))
         });
         timestamps.max().unwrap_or_default()
+    }
+
+    /// Returns the oldest of the Stores' last rounds. Replicas that keep up have resolved it.
+    #[must_use]
+    pub fn reached(&self) -> Timestamp {
+        let rounds = self.0.values().map(|from| from.reached);
+        let newest_ms = rounds.clone().max().unwrap_or_default().physical_ms();
+        rounds.filter(|ts| ts.physical_ms() + MAX_LAG_MS >= newest_ms).min().unwrap_or_default()
     }
 
     /// Forgets the Stores that are no longer `neighbours`.

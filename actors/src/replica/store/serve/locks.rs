@@ -3,13 +3,10 @@ use super::{Outcome, refused_by};
 use crate::replica::store::StoreHandle;
 use crate::replica::txn_scheduler::SchedulerMessage;
 use crate::runtime::cell::ReplyTo;
-use std::collections::BTreeMap;
 use troupe_types::key::successor;
 use troupe_types::request::{Consistency, RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::LockInfo;
-use troupe_types::{
-    Key, KeyRange, Moment, ReadCommand, ReadReply, RegionError, RegionId, Timestamp,
-};
+use troupe_types::{KeyRange, Moment, ReadCommand, ReadReply, RegionError, RegionId, Timestamp};
 
 /// Locks in key order, and the range that remains to be scanned.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,22 +57,25 @@ impl StoreHandle {
 }
 
 impl Found {
-    /// Merges in the in-memory locks of `range`, keeping at most `limit` locks in total.
+    /// Merges in the in-memory locks of `range`, and stops at the key that reaches `limit` locks.
     /// `remembered` holds the first of them: more than `limit`, if that many exist. A stored lock
     /// takes precedence over an in-memory lock on the same key.
     fn with(self, remembered: Vec<LockInfo>, range: &KeyRange, limit: usize) -> Self {
-        let is_seen = |key: &Key| self.rest.as_ref().is_none_or(|rest| *key < rest.start);
-        let remembered = remembered.into_iter().filter(|lock| is_seen(&lock.key));
-        let mut all: BTreeMap<Key, LockInfo> =
-            remembered.map(|lock| (lock.key.clone(), lock)).collect();
-        all.extend(self.locks.into_iter().map(|lock| (lock.key.clone(), lock)));
-        let mut locks: Vec<LockInfo> = all.into_values().collect();
-        if locks.len() <= limit {
-            return Self { locks, rest: self.rest };
+        let Self { mut locks, rest } = self;
+        let is_new = |lock: &LockInfo| {
+            rest.as_ref().is_none_or(|rest| lock.key < rest.start)
+                && locks.binary_search_by(|stored| stored.key.cmp(&lock.key)).is_err()
+        };
+        locks.extend(Vec::from_iter(remembered.into_iter().filter(is_new)));
+        locks.sort_by(|a, b| a.key.cmp(&b.key));
+        let last = limit.checked_sub(1).and_then(|i| locks.get(i));
+        let next = last.map_or_else(|| range.start.clone(), |lock| successor(&lock.key));
+        let kept = locks.partition_point(|lock| lock.key < next);
+        if locks.len() <= limit || kept == locks.len() {
+            return Self { locks, rest };
         }
-        locks.truncate(limit);
-        let start = locks.last().map_or_else(|| range.start.clone(), |lock| successor(&lock.key));
-        Self { locks, rest: Some(KeyRange::new(start, range.end.clone())) }
+        locks.truncate(kept);
+        Self { locks, rest: Some(KeyRange::new(next, range.end.clone())) }
     }
 }
 

@@ -105,6 +105,11 @@ impl<W> SchedulerCore<W> {
         let Some(waiting) = self.waits.remove(id) else { return };
         out.push(wait_ended(&waiting));
         out.push(Output::Answer(waiting.task.waiter, answer));
+        // A request for a shared lock may have been waiting only for its turn.
+        let next = self.waits.oldest(&waiting.key).and_then(|id| self.waits.get(id));
+        if next.is_some_and(|next| matches!(*next.task.command, TxnCommand::SharedLock(_))) {
+            self.wake_oldest(&waiting.key, out);
+        }
     }
 
     /// Cancels transaction `start_ts`'s earlier requests for locks it has given up, since nothing would
@@ -120,8 +125,8 @@ impl<W> SchedulerCore<W> {
             return;
         }
         let is_void = |task: &Task<W>| {
-            matches!(&*task.command, TxnCommand::PessimisticLock(lock)
-                if lock.start_ts == start_ts && lock.for_update_ts <= *for_update_ts)
+            let lock = task.command.lock_request();
+            lock.is_some_and(|it| it.start_ts == start_ts && it.for_update_ts <= *for_update_ts)
         };
         let rolled_back = |key: &Key| {
             let error = TxnError::RolledBack { start_ts, key: key.clone() };

@@ -5,7 +5,8 @@ use tikv_client::Result;
 
 /// Moves 1 between two accounts, and writes a receipt.
 async fn transfer(client: &TransactionClient, number: usize) -> Result<()> {
-    let mut txn = client.begin_with_options(optimistic()).await?;
+    let options = if number % 4 < 2 { optimistic() } else { optimistic().use_async_commit() };
+    let mut txn = client.begin_with_options(options).await?;
     for (account, change) in [(number % 10, -1), ((number + 1 + number % 7) % 10, 1)] {
         let account = format!("bank/{account}");
         let balance: i64 = text(txn.get(account.clone()).await?.unwrap()).parse().unwrap();

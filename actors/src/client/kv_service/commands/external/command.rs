@@ -1,13 +1,11 @@
 //! Runs the steps of a transaction that a client coordinates. The client sees only locks that it
 //! [can resolve](can_resolve); the node deals with the others.
 use super::{KvService, moved};
-use crate::client::kv_service::indexes::LEASE_MS;
 use crate::client::kv_service::region_client::{Causes, CommandOutcome};
 use crate::client::kv_service::resolver::{
     can_resolve, decided_outcome, group_by_txn, lock_backoff,
 };
 use crate::client::kv_service::{CallOptions, ServiceError};
-use std::time::Duration;
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
@@ -47,7 +45,7 @@ fn without_lock(result: TxnResult, lock: &LockInfo, command: &TxnCommand) -> Txn
         conflict_commit_ts: Timestamp::ZERO,
         key: lock.key.clone(),
         primary: lock.key.clone(),
-        reason: if matches!(command, TxnCommand::PessimisticLock(_)) {
+        reason: if command.lock_request().is_some() {
             ConflictReason::PessimisticRetry
         } else {
             ConflictReason::Optimistic
@@ -67,15 +65,28 @@ impl KvService {
     ) -> Result<TxnReply, ServiceError> {
         let options = &self.traced(command.name(), &options.at_leaders());
         self.validate(&mut command, options).await?;
-        // The check for indexes holds only this long (rule 10 of ADR 21).
-        let is_prewrite = matches!(command, TxnCommand::Prewrite(_) | TxnCommand::Flush { .. });
-        let options = &self.client.with_timeout(
-            if is_prewrite { Duration::from_millis(LEASE_MS) } else { Duration::MAX },
-            options,
-        );
+        match command {
+            TxnCommand::Rollback { keys, start_ts } => {
+                Box::pin(self.roll_back_own(keys, start_ts, options)).await
+            }
+            TxnCommand::ResolveKeys { keys, start_ts, commit_ts: Timestamp::ZERO } => {
+                Box::pin(self.roll_back_other(keys, start_ts, options)).await
+            }
+            _ if command.mutations().iter().any(|it| it.op.is_change()) => {
+                self.write_unindexed(command, options).await
+            }
+            _ => self.run_command(&command, options).await,
+        }
+    }
+
+    pub(super) async fn run_command(
+        &self,
+        command: &TxnCommand,
+        options: &CallOptions,
+    ) -> Result<TxnReply, ServiceError> {
         let _waiting = command.lock_wait().map(|_| options.wait_for_lock()).transpose()?;
         let mut causes = Causes::default();
-        match self.run_past_locks(&command, options, &mut causes).await {
+        match self.run_past_locks(command, options, &mut causes).await {
             // The attempt whose reply was lost may still succeed.
             Err(_) | Ok(TxnReply::Blocked(_)) if causes.may_have_arrived() => {
                 Err(ServiceError::with_causes(
@@ -148,6 +159,7 @@ impl KvService {
     pub async fn external_lock(
         &self,
         mut lock: PessimisticLock,
+        is_shared: bool,
         options: &CallOptions,
     ) -> Result<Vec<LockedKey>, ServiceError> {
         let reads_later = lock.return_values;
@@ -156,11 +168,11 @@ impl KvService {
         }
         let (keys, ts) =
             (Vec::from_iter(lock.keys.iter().map(|it| it.0.clone())), lock.for_update_ts);
-        let mut locked =
-            match self.external_command(TxnCommand::PessimisticLock(lock), options).await? {
-                TxnReply::Locked(locked) => locked,
-                other => return Err(ServiceError::unexpected(&other)),
-            };
+        let command = if is_shared { TxnCommand::SharedLock } else { TxnCommand::PessimisticLock };
+        let mut locked = match self.external_command(command(lock), options).await? {
+            TxnReply::Locked(locked) => locked,
+            other => return Err(ServiceError::unexpected(&other)),
+        };
         if reads_later {
             let ts = locked.iter().fold(ts, |ts, key| key.for_update_ts(ts));
             let rows = self

@@ -7,8 +7,12 @@
 //! | `read` | reads that return a lock instead of waiting long for it |
 //! | `command` | the steps of a transaction |
 //! | `validate` | what a step must satisfy before a Store sees it |
+//! | `rollback` | asks the primary before other keys are rolled back |
+//! | `indexes` | refuses writes that would bypass a secondary index |
 mod command;
+mod indexes;
 mod read;
+mod rollback;
 mod validate;
 
 pub use read::ExternalScan;

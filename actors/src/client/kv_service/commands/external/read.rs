@@ -77,7 +77,7 @@ impl KvService {
         view: &ReadView,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
-        options.caller.check_keys(Level::Read, keys)?;
+        self.admit_keys(Level::Read, keys, options)?;
         let options = &self.traced("external_get", options);
         self.check_issued(view.ts, options).await?;
         let mut ts = view.ts;

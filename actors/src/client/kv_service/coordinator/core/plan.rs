@@ -1,7 +1,7 @@
 //! Plans a commit: its mutations, primary and protocol.
 use troupe_types::pd::indexes::is_entry;
 use troupe_types::txn::session::CommitProtocol;
-use troupe_types::txn::{Mutation, MutationOp};
+use troupe_types::txn::Mutation;
 use troupe_types::{Key, Timestamp};
 
 /// Maximum number of keys in an async commit, whose primary lock lists all the other keys.
@@ -46,13 +46,9 @@ impl Plan {
     /// Chooses a primary unless one is given. Returns `None` if there is nothing to commit.
     #[must_use]
     pub fn new(mutations: Vec<Mutation>, primary: Option<Key>) -> Option<Self> {
-        let changes = |mutation: &&Mutation| match mutation.op {
-            MutationOp::Put { .. } | MutationOp::Insert { .. } | MutationOp::Delete => true,
-            MutationOp::Lock | MutationOp::CheckNotExists => false,
-        };
         let cheapest = mutations
             .iter()
-            .filter(changes)
+            .filter(|m| m.op.is_change())
             .min_by_key(|m| (is_entry(&m.key), primary_cost(&m.key)));
         let chosen = cheapest.or(mutations.first())?;
         let primary = primary.unwrap_or_else(|| chosen.key.clone());

@@ -1,6 +1,8 @@
 //! Derives a transaction's outcome from its primary, and decides how to handle its locks.
 use troupe_types::txn::command::StatusAction;
-use troupe_types::txn::{LockInfo, LockKind, TxnCommand, TxnReply, TxnStatus, has_expired};
+use troupe_types::txn::{
+    LockInfo, LockKind, TxnCommand, TxnError, TxnReply, TxnResult, TxnStatus, has_expired,
+};
 use troupe_types::{Key, Timestamp};
 
 /// The state of the transaction that holds a lock.
@@ -105,6 +107,14 @@ impl Secondaries {
             Self::Decided(known) => Self::Decided(known.max(commit_ts)),
             Self::Ordinary => Self::Ordinary,
         }
+    }
+}
+
+/// Returns the commit timestamp, given the `result` of a commit at `asked`. Someone else may have been first.
+pub fn committed_at(result: TxnResult, asked: Timestamp) -> Result<Timestamp, TxnError> {
+    match result {
+        Err(TxnError::Committed { commit_ts, .. }) => Ok(commit_ts),
+        result => result.map(|_| asked),
     }
 }
 

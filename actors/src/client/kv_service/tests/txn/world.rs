@@ -227,6 +227,7 @@ impl World {
             pd: Arc::new(self.clone()),
             directory: SharedDirectory::default(),
             read_bytes: 16 << 20,
+            row_limits: crate::client::kv_service::RowLimits::NONE,
             in_flight_bytes: 256 << 20,
         })
     }

@@ -55,3 +55,9 @@ fn a_stored_lock_takes_precedence_over_an_in_memory_lock() {
     let found = found.with(locks("a", 2), &range("a", "z"), 10);
     assert_eq!(found.locks, locks("a", 1));
 }
+
+#[test]
+fn a_page_ends_after_all_shared_locks_on_its_last_key() {
+    assert_eq!(page("abbb", None, "c", 2), ("abbb".to_owned(), key("b\0")));
+    assert_eq!(page("abbb", None, "", 2), ("abbb".to_owned(), None));
+}

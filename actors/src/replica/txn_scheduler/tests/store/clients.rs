@@ -84,6 +84,7 @@ pub(super) fn service(world: &World, work: Duration) -> KvService {
         pd: Arc::new(RoutingPd::new(world)),
         directory: directory(),
         read_bytes: 16 << 20,
+        row_limits: crate::client::kv_service::RowLimits::NONE,
         in_flight_bytes: 256 << 20,
     })
 }

@@ -1,0 +1,80 @@
+//! The limits on keys and values, which hold for every gateway.
+use super::KvService;
+use crate::client::kv_service::{CallOptions, ServiceError};
+use troupe_types::access::Level;
+use troupe_types::command::RawChange;
+use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, keyspace_of};
+use troupe_types::txn::session::TxnOp;
+use troupe_types::{Code, Key};
+
+/// The largest user key and value, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct RowLimits {
+    pub key_bytes: usize,
+    pub value_bytes: usize,
+}
+
+impl RowLimits {
+    /// Leaves only the limit on a Raft entry.
+    pub const NONE: Self = Self { key_bytes: usize::MAX, value_bytes: usize::MAX };
+
+    /// Checks `key` and the length of its value. The rows that Troupe keeps for itself are exempt.
+    pub(super) fn check(self, key: &Key, value_bytes: usize) -> Result<(), ServiceError> {
+        let key_bytes = key.len().saturating_sub(PREFIX_LEN);
+        let (what, actual, limit) = if key_bytes > self.key_bytes {
+            ("key", key_bytes, self.key_bytes)
+        } else {
+            ("value", value_bytes, self.value_bytes)
+        };
+        if actual <= limit || keyspace_of(key) == Some(COORDINATOR_KEYSPACE) {
+            return Ok(());
+        }
+        let detail =
+            format!("a {what} has {actual} bytes, and the limit is {limit} (limits.{what})");
+        Err(ServiceError::new(Code::TooLarge, detail))
+    }
+
+    pub(super) fn check_step(self, step: &TxnOp) -> Result<(), ServiceError> {
+        match step {
+            TxnOp::Put { key, value, .. } | TxnOp::Insert { key, value, .. } => {
+                self.check(key, value.len())
+            }
+            TxnOp::Get { key, .. }
+            | TxnOp::Delete { key }
+            | TxnOp::Add { key, .. }
+            | TxnOp::Touch { key, .. } => self.check(key, 0),
+            TxnOp::Lock { keys, .. } => keys.iter().try_for_each(|key| self.check(key, 0)),
+            TxnOp::Scan { .. } | TxnOp::Take { .. } => Ok(()),
+            TxnOp::Leased { op, .. } => self.check_step(op),
+        }
+    }
+}
+
+impl KvService {
+    /// Checks the size of each key, and the caller's permission for it.
+    ///
+    /// # Errors
+    /// `TOO_LARGE` or `PREFIX_FORBIDDEN`.
+    pub fn admit_keys<'a>(
+        &self,
+        level: Level,
+        keys: impl IntoIterator<Item = &'a Key>,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        keys.into_iter().try_for_each(|key| {
+            self.limits.check(key, 0)?;
+            options.caller.check_keys(level, [key])
+        })
+    }
+
+    /// Like [`KvService::admit_keys`], for one change to a raw key.
+    pub(super) fn admit_change(
+        &self,
+        key: &Key,
+        change: &RawChange,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        self.limits.check(key, change.value_bytes())?;
+        options.caller.check_keys(Level::Write, [key])
+    }
+}
