@@ -115,6 +115,10 @@ impl Client {
         self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
     }
 
+    pub(crate) fn has_limits(&self) -> bool {
+        matches!(self.caller(), Ok(Caller::User(account)) if account.is_limited())
+    }
+
     pub(crate) fn check_admin(&self) -> Result<(), ServiceError> {
         self.caller()?
             .check(Need::Cluster(ClusterLevel::Admin))
@@ -174,7 +178,7 @@ impl Client {
             memory,
             caller,
         };
-        Ok(Call { client: self.clone(), options, slot, _message: message })
+        Ok(Call { client: self.clone(), options, slot, message })
     }
 
     pub(crate) fn audit_refusal(&self, error: &ServiceError) {
@@ -212,7 +216,8 @@ pub(crate) struct Call {
     pub(crate) client: Rc<Client>,
     pub(crate) options: CallOptions,
     pub(crate) slot: Rc<Slot>,
-    _message: Option<Arc<MemoryShare>>,
+    /// The memory of the message that the call has arrived in.
+    pub(crate) message: Option<Arc<MemoryShare>>,
 }
 
 impl Call {

@@ -52,7 +52,10 @@ impl Flavor for Output {
 /// Encodes `value`, prefixed with the format byte.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let encoded = postcard::serialize_with_flavor(value, Output(vec![FORMAT]));
+    // Measuring first is cheaper than growing the buffer.
+    let mut buffer = Vec::with_capacity(encoded_bytes(value));
+    buffer.push(FORMAT);
+    let encoded = postcard::serialize_with_flavor(value, Output(buffer));
     encoded.expect("invariant: serialising a plain value to a Vec cannot fail")
 }
 

@@ -25,6 +25,7 @@ pub use span::{
 };
 
 use crate::runtime::registry::ActorId;
+use futures::future::Either;
 use std::cell::RefCell;
 use std::future::Future;
 use std::time::Duration;
@@ -89,12 +90,15 @@ pub fn with_tags<T>(tags: TraceTags, act: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `future` with `tags` set during each poll, on whichever thread polls it.
-pub async fn scoped<F: Future>(tags: TraceTags, future: F) -> F::Output {
-    let mut future = std::pin::pin!(future);
+pub fn scoped<F: Future>(tags: TraceTags, future: F) -> impl Future<Output = F::Output> {
+    // An `async fn` would need room for `future` twice, and every request copies that room.
     if tags.is_empty() {
-        return future.await;
+        return Either::Left(future);
     }
-    std::future::poll_fn(|cx| with_tags(tags.clone(), || future.as_mut().poll(cx))).await
+    let mut future = Box::pin(future);
+    Either::Right(std::future::poll_fn(move |cx| {
+        with_tags(tags.clone(), || future.as_mut().poll(cx))
+    }))
 }
 
 #[cfg(test)]

@@ -1,12 +1,17 @@
-//! Runs each request of a `BatchCommands` stream as a task of its own, and sends all responses that
-//! are ready in one message. An unknown outcome ends the stream, which is the only way to report it to every client.
-use super::{Response, start};
+//! Runs each request of a `BatchCommands` stream, or each group of puts, as a task of its own, and sends all
+//! responses that are ready in one message. An unknown outcome ends the stream, which is the only way to
+//! report it to every client.
+use super::{Request, Response, puts, start};
+use crate::call::{Call, Client, Slot};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
-use prost::Message;
+use futures::FutureExt;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::Status;
+use troupe_actors::client::memory::MemoryShare;
 
 /// Maximum number of requests in one message. Clients send up to 128 by default.
 const MAX_REQUESTS: usize = 4096;
@@ -15,16 +20,24 @@ const MESSAGE_BYTES: usize = 256 << 10;
 /// How long other requests get to finish before an unknown outcome ends the stream.
 const DRAIN: Duration = Duration::from_secs(1);
 
+/// The id of a request, and its response.
+pub(super) type Answer = (u64, Result<Response, Status>);
+/// A call counts as in progress until its responses have been encoded.
+type Running = JoinSet<(Vec<Answer>, Rc<Slot>)>;
+
 impl BatchCommandsResponse {
-    fn add(&mut self, id: u64, cmd: Response) {
+    /// Returns the size of the response.
+    fn add(&mut self, id: u64, cmd: Response) -> usize {
+        let bytes = cmd.encoded_len();
         self.request_ids.push(id);
         self.responses.push(batch_commands_response::Response { cmd: Some(cmd) });
+        bytes
     }
 }
 
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     exchange.start_stream();
-    let (mut running, mut is_open) = (JoinSet::new(), true);
+    let (mut running, mut is_open) = (Running::new(), true);
     let (env, mut result, mut end) = (exchange.client.shared.env().clone(), Ok(()), None);
     while is_open || !running.is_empty() {
         let mut ready = BatchCommandsResponse::default();
@@ -33,37 +46,22 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             Some(first) = running.join_next() => {
                 let mut bytes = 0;
                 for ended in [first].into_iter().chain(std::iter::from_fn(|| running.try_join_next())) {
-                    let (id, response, _slot) = ended.map_err(|_| Status::unknown("a request crashed"))?;
-                    match response {
-                        Ok(response) => ready.add(id, response),
-                        Err(status) => (result, is_open, end) = (Err(status), false, end.or(Some(env.now().after(DRAIN)))),
+                    let (answers, _slot) = ended.map_err(|_| Status::unknown("a request crashed"))?;
+                    for (id, response) in answers {
+                        match response {
+                            Ok(response) => bytes += ready.add(id, response),
+                            Err(status) => (result, is_open, end) = (Err(status), false, end.or(Some(env.now().after(DRAIN)))),
+                        }
                     }
-                    bytes += ready.responses.last().map_or(0, Message::encoded_len);
                     if bytes >= MESSAGE_BYTES {
                         break;
                     }
                 }
             }
-            received = exchange.receive(), if is_open => {
-                let Some((batch, message)) = received? else {
-                    is_open = false;
-                    continue;
-                };
-                for (id, request) in requests(batch)? {
-                    let call = exchange.client.begin(Some(message.clone()));
-                    // A call counts as in progress until its response has been encoded.
-                    let slot = call.as_ref().ok().map(|it| it.slot.clone());
-                    let response = start(call, request);
-                    match slot {
-                        Some(slot) => drop(running.spawn_local(async move {
-                            let response = response.await;
-                            slot.memory.hold(response.as_ref().map_or(0, Response::encoded_len) as u64);
-                            (id, response, slot)
-                        })),
-                        None => ready.add(id, response.await?),
-                    }
-                }
-            }
+            received = exchange.receive(), if is_open => match received? {
+                Some((batch, message)) => ready = start_all(&exchange.client, (requests(batch)?, message), &mut running).await?,
+                None => is_open = false,
+            },
             _ = async { env.within(end?, std::future::pending::<()>()).await }, if end.is_some() => break,
         }
         if !ready.request_ids.is_empty() {
@@ -75,17 +73,53 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     result
 }
 
-fn requests(
-    batch: BatchCommandsRequest,
-) -> Result<impl Iterator<Item = (u64, super::Request)>, Status> {
+/// Starts the requests of one message. Returns the responses to those that are refused.
+async fn start_all(
+    client: &Rc<Client>,
+    (requests, message): (Vec<(u64, Request)>, Arc<MemoryShare>),
+    running: &mut Running,
+) -> Result<BatchCommandsResponse, Status> {
+    // A user's limits count each request.
+    let (groups, mut others) =
+        if client.has_limits() { (Vec::new(), requests) } else { puts::group(requests) };
+    for group in groups {
+        match client.begin(Some(message.clone())) {
+            Ok(call) => spawn(running, call, |call| group.write(call)),
+            Err(_) => others.extend(group.into_requests()),
+        }
+    }
+    let mut refused = BatchCommandsResponse::default();
+    for (id, request) in others {
+        match client.begin(Some(message.clone())) {
+            Ok(call) => {
+                spawn(running, call, |call| start(Ok(call), request).map(move |it| vec![(id, it)]))
+            }
+            Err(error) => _ = refused.add(id, start(Err(error), request).await?),
+        }
+    }
+    Ok(refused)
+}
+
+fn spawn<F: Future<Output = Vec<Answer>> + 'static>(
+    running: &mut Running,
+    call: Call,
+    work: impl FnOnce(Call) -> F,
+) {
+    let slot = call.slot.clone();
+    running.spawn_local(work(call).map(|answers| {
+        let responses = answers.iter().filter_map(|(_, response)| response.as_ref().ok());
+        slot.memory.hold(responses.map(Response::encoded_len).sum::<usize>() as u64);
+        (answers, slot)
+    }));
+}
+
+fn requests(batch: BatchCommandsRequest) -> Result<Vec<(u64, Request)>, Status> {
     let BatchCommandsRequest { requests, request_ids } = batch;
     if requests.len() != request_ids.len() || requests.len() > MAX_REQUESTS {
         return Err(Status::invalid_argument(format!(
             "a batch needs one id for each of at most {MAX_REQUESTS} requests"
         )));
     }
-    if requests.iter().any(|it| it.cmd.is_none()) {
-        return Err(crate::gateway::unimplemented());
-    }
-    Ok(request_ids.into_iter().zip(requests.into_iter().filter_map(|it| it.cmd)))
+    let all = request_ids.into_iter().zip(requests).map(|(id, request)| Some((id, request.cmd?)));
+    all.collect::<Option<_>>().ok_or_else(crate::gateway::unimplemented)
 }

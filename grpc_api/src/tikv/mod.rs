@@ -4,6 +4,7 @@
 //! |---|---|
 //! | this one | the table of methods |
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
+//! | `puts` | combines the puts in a batch |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
 //! | `record` | latencies, traces and slow requests |
@@ -12,6 +13,7 @@ mod batch;
 mod context;
 mod failure;
 mod locks;
+mod puts;
 mod raw;
 mod read;
 mod record;

@@ -202,3 +202,53 @@ fn reflection_lists_the_services() {
         assert!(String::from_utf8_lossy(&listed).contains("tikvpb.Tikv"));
     });
 }
+
+#[test]
+fn the_puts_in_a_batch_share_a_write_but_not_their_errors() {
+    use troupe_grpc_api::proto::tikvpb::BatchCommandsResponse;
+    use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+    with_wire(async |wire| {
+        let name = |i: u64| raw_key(0, format!("k{i}").as_bytes());
+        let (node, context) = wire.route(&name(0)).await;
+        for (value, bad_key) in
+            [("a", None), ("b", Some(raw_key(0, &[b'k'; 8193]))), ("c", Some(raw_key(0, b"\xff")))]
+        {
+            let keys = (0..3).map(name).chain(bad_key);
+            let put = |(ttl, key)| {
+                let put = RawPutRequest {
+                    context: context.clone(),
+                    key,
+                    value: value.into(),
+                    ttl,
+                    ..Default::default()
+                };
+                (ttl, Request { cmd: Some(Cmd::RawPut(put)) })
+            };
+            let (request_ids, requests): (Vec<_>, _) = (0..).zip(keys).map(put).unzip();
+            let (count, batch) =
+                (request_ids.len(), BatchCommandsRequest { request_ids, requests });
+            let mut stream = wire
+                .open(node, "/tikvpb.Tikv/BatchCommands", frame(&batch.encode_to_vec()), true)
+                .await;
+            let replies: BatchCommandsResponse = stream.next().await.unwrap();
+            assert_eq!(replies.request_ids.len(), count);
+            for (id, reply) in replies.request_ids.into_iter().zip(replies.responses) {
+                assert_eq!(
+                    reply.cmd == Some(Reply::RawPut(Default::default())),
+                    id < 3,
+                    "{reply:?}"
+                );
+            }
+            let options = wire.options(node, SECOND);
+            let rows = wire
+                .service(node)
+                .raw_batch_get((0..3).map(name).collect(), &options)
+                .await
+                .unwrap();
+            let found = Vec::from_iter(
+                rows.into_iter().flatten().map(|row| (row.value, row.expires_at.is_some())),
+            );
+            assert_eq!(found, [false, true, true].map(|expires| (value.into(), expires)));
+        }
+    });
+}

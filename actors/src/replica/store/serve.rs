@@ -13,7 +13,7 @@ use crate::replica::region_peer::{PeerMessage, Waiter};
 use crate::replica::router::PeerHandle;
 use crate::runtime::cell::{Refused, ReplyTo};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -73,13 +73,10 @@ impl RegionService for LocalStores {
     }
 
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {
-        let Some(store) = self.get(request.store).cloned() else {
-            return Box::pin(async { Err(RegionError::WrongRecipient) });
-        };
-        let stores = self.clone();
+        let (stores, RegionRequest { store, target, body }) = (self.clone(), request);
         let served = async move {
-            let RegionRequest { target, body, .. } = request;
-            let result = stores.dispatch(&store, target, body, deadline).await;
+            let store = stores.get(store).ok_or(RegionError::WrongRecipient)?;
+            let result = stores.dispatch(store, target, body, deadline).await;
             result.map_err(|error| store.with_siblings(error))
         };
         Box::pin(trace::scoped(trace::current().tags, served))
@@ -87,57 +84,55 @@ impl RegionService for LocalStores {
 }
 
 impl LocalStores {
-    async fn dispatch(
-        &self,
-        store: &StoreHandle,
+    /// Boxes each kind of request separately, so that a write does not copy the state of the largest kind.
+    fn dispatch<'a>(
+        &'a self,
+        store: &'a StoreHandle,
         target: RegionTarget,
         body: RegionBody,
         deadline: Moment,
-    ) -> RegionResult {
+    ) -> BoxFuture<'a, RegionResult> {
         match body {
             RegionBody::Read {
                 command: ReadCommand::ScanLocks { range, max_ts, limit },
                 consistency: Consistency::Leader,
-            } => store.all_locks(target, (range, max_ts, limit), deadline).await,
+            } => store.all_locks(target, (range, max_ts, limit), deadline).boxed(),
             RegionBody::Read { command, consistency: Consistency::Stale { at, .. } } => {
-                store.read_stale(target, command, at, deadline).await
+                store.read_stale(target, command, at, deadline).boxed()
             }
-            RegionBody::Resolved(request) => store.answer_resolved(request),
+            RegionBody::Resolved(request) => ready(store.answer_resolved(request)).boxed(),
             RegionBody::Read { command, consistency } => {
-                store.read(target, command, consistency, deadline).await
+                store.read(target, command, consistency, deadline).boxed()
             }
-            RegionBody::Write(command) => store.write(target, command, deadline).await,
-            RegionBody::Admin(command) => store.admin(target, command, deadline).await,
-            RegionBody::Status => {
-                let handle = store.peer(target)?;
+            RegionBody::Write(command) => store.write(target, command, deadline).boxed(),
+            RegionBody::Admin(command) => store.admin(target, command, deadline).boxed(),
+            RegionBody::Status => Box::pin(async move {
                 let query = |waiter| PeerMessage::StatusQuery { waiter };
-                store.ask(&handle, deadline, Outcome::NoEffect, query).await
-            }
-            RegionBody::ReadIndex => {
-                let handle = store.peer(target)?;
-                let index = store.read_index(&handle, deadline).await?;
-                Ok(RegionReply::ReadIndex(index))
-            }
+                store.ask(&store.peer(target)?, deadline, Outcome::NoEffect, query).await
+            }),
+            RegionBody::ReadIndex => Box::pin(async move {
+                store.read_index(&store.peer(target)?, deadline).await.map(RegionReply::ReadIndex)
+            }),
             RegionBody::ReadAt { command, index } => {
-                store.read_at(target, command, index, deadline).await
+                store.read_at(target, command, index, deadline).boxed()
             }
-            RegionBody::Release { force } => store.release(target, force, deadline).await,
-            RegionBody::Check(request) => store.check(target, request, deadline).await,
-            RegionBody::Txn(command) => store.txn(target, *command, deadline).await,
+            RegionBody::Release { force } => store.release(target, force, deadline).boxed(),
+            RegionBody::Check(request) => store.check(target, request, deadline).boxed(),
+            RegionBody::Txn(command) => store.txn(target, *command, deadline).boxed(),
             RegionBody::SnapshotReadIndex { ranges, view } => {
-                store.snapshot_read_index(target, ranges, *view, deadline).await
+                store.snapshot_read_index(target, ranges, *view, deadline).boxed()
             }
-            RegionBody::Detect(request) => store.detect(target, request),
-            RegionBody::Session(request) => self.session(target, *request, deadline).await,
+            RegionBody::Detect(request) => ready(store.detect(target, request)).boxed(),
+            RegionBody::Session(request) => self.session(target, *request, deadline).boxed(),
             RegionBody::LastLocks { range, safe_point, limit } => {
-                store.last_locks(target, (range, safe_point, limit), deadline).await
+                store.last_locks(target, (range, safe_point, limit), deadline).boxed()
             }
             RegionBody::StoreLocks { safe_point } => {
-                store.store_locks(target.region, safe_point, deadline).await
+                store.store_locks(target.region, safe_point, deadline).boxed()
             }
-            RegionBody::LockWaits => store.lock_waits(target, deadline).await,
-            RegionBody::ReportAll => store.report_all(),
-            RegionBody::MiddleKey => store.middle_key(target, deadline).await,
+            RegionBody::LockWaits => store.lock_waits(target, deadline).boxed(),
+            RegionBody::ReportAll => ready(store.report_all()).boxed(),
+            RegionBody::MiddleKey => store.middle_key(target, deadline).boxed(),
         }
     }
 }

@@ -35,8 +35,9 @@ impl RegionClient {
             return Ok(route);
         }
         let range = KeyRange::new(key.clone(), Key::new());
-        self.fetch_routes(PdRequest::Regions { range, limit: ROUTES_PER_FETCH }, deadline, causes)
-            .await?;
+        let request = PdRequest::Regions { range, limit: ROUTES_PER_FETCH };
+        // Boxed, so that requests with a cached route do not carry its state.
+        Box::pin(self.fetch_routes(request, deadline, causes)).await?;
         let found = self.cache.read().lookup(key);
         found.ok_or_else(|| {
             causes.no_region();

@@ -1,7 +1,7 @@
 //! Plans a commit: its mutations, primary and protocol.
 use troupe_types::pd::indexes::is_entry;
-use troupe_types::txn::session::CommitProtocol;
 use troupe_types::txn::Mutation;
+use troupe_types::txn::session::CommitProtocol;
 use troupe_types::{Key, Timestamp};
 
 /// Maximum number of keys in an async commit, whose primary lock lists all the other keys.
