@@ -135,6 +135,10 @@ pub trait RegionService: Send + Sync + 'static {
         Timestamp::ZERO
     }
 
+    /// Counts one more request for each of `keys` towards the load of `region`, if it is led here. They have
+    /// been written as part of another request.
+    fn count_writes(&self, _region: RegionId, _keys: &mut dyn Iterator<Item = Key>) {}
+
     /// Serves `request` as part of the caller's current traces.
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult>;
 }

@@ -115,6 +115,10 @@ impl Client {
         self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
     }
 
+    pub(crate) fn is_batch(&self) -> bool {
+        self.uri.path().ends_with("/BatchCommands")
+    }
+
     pub(crate) fn has_limits(&self) -> bool {
         matches!(self.caller(), Ok(Caller::User(account)) if account.is_limited())
     }

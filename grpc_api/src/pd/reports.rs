@@ -5,7 +5,7 @@ use crate::call::Call;
 use crate::proto::keyspacepb::KeyspaceMeta;
 use crate::proto::metapb::{Peer, Region, Store};
 use crate::proto::pdpb::{GetRegionByIdRequest, Member};
-use crate::view;
+use crate::view::{self, Space};
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
@@ -174,7 +174,10 @@ pub(super) async fn rules(call: &Call) -> Report {
 fn rule_parts(rule: &PlacementRule, view: view::View) -> impl Iterator<Item = Value> {
     let [start, end] =
         [&rule.range.start, &rule.range.end].map(|key| hex::encode(view.shown_bound(key.clone())));
-    let is_visible = rule.range.intersect(&view.all()).is_some();
+    let is_visible = [Space::Raw, Space::Txn]
+        .into_iter()
+        .filter_map(|it| view.keys(it))
+        .any(|it| it.intersect(&rule.range).is_some());
     rule.replicas.iter().filter(move |_| is_visible).enumerate().map(move |(i, set)| {
         json!({
             "group_id": rule.name.group,

@@ -4,12 +4,17 @@ use super::batch::Answer;
 use super::failure::{Failure, Fallible};
 use super::{Request, Response, raw, run, start};
 use crate::call::Call;
+use crate::gateway::Shared;
 use crate::proto::kvrpcpb::{RawBatchPutRequest, RawPair, RawPutRequest, RawPutResponse};
+use crate::view;
 use futures::future::join_all;
+use prost::Message;
 use std::collections::BTreeMap;
 
-/// A group fits in the smallest Raft entry that can be configured, so it is applied as a whole.
+/// A group fits in the smallest Raft entry that can be configured.
 const MAX_GROUP_BYTES: usize = 32 << 10;
+/// Limits the total size of the copies of a Region error, which may hold two long keys.
+const MAX_ERROR_BYTES: usize = 256 << 10;
 /// The size of a put in an entry, apart from its key and value.
 const PUT_OVERHEAD_BYTES: usize = 32;
 
@@ -70,13 +75,26 @@ impl Group {
         }
     }
 
+    /// The Region has counted one request, but the others matter for splitting it by load.
+    fn report_load(&self, shared: &Shared) {
+        let region = view::region_id(self.puts[0].1.context.as_ref().map_or(0, |it| it.region_id));
+        let mut keys = self.puts[1..].iter().map(|(_, put)| shared.view.stored(put.key.clone()));
+        shared.parts.service.count_writes(region, &mut keys);
+    }
+
     pub(super) async fn write(self, call: Call) -> Vec<Answer> {
         let client = call.client.clone();
         let (env, _message) = (client.shared.env(), call.message.clone());
         let began = env.now();
         let result = match run(Ok(call), self.as_batch(), raw::batch_put).await {
-            Ok(_) => Ok(RawPutResponse::default()),
-            Err(Failure::Region(error)) if error.key_not_in_region.is_none() => {
+            Ok(_) => {
+                self.report_load(&client.shared);
+                Ok(RawPutResponse::default())
+            }
+            Err(Failure::Region(error))
+                if error.key_not_in_region.is_none()
+                    && error.encoded_len() * self.puts.len() <= MAX_ERROR_BYTES =>
+            {
                 Ok(RawPutResponse::with_region_error(error))
             }
             Err(unknown @ Failure::Unknown(_)) => unknown.into_response(),

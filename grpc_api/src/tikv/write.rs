@@ -155,17 +155,23 @@ pub(super) async fn flush(call: &RegionCall, request: FlushRequest) -> Result<Fl
 
 pub(super) async fn commit(call: &RegionCall, request: CommitRequest) -> Result<CommitResponse> {
     let CommitRequest { keys, start_version, commit_version, .. } = request;
-    call.command(TxnCommand::Commit {
-        keys: call.distinct_keys(keys)?,
-        start_ts: Timestamp(start_version),
-        commit_ts: Timestamp(commit_version),
-    })
-    .await
-    .map_err(|error| match error.txn.as_deref() {
-        // It has committed at another timestamp. A key error would look like a definite failure.
-        Some(TxnError::Committed { .. }) => ServiceError::new(Code::OutcomeUnknown, error.detail),
-        _ => error,
-    })?;
+    let (start_ts, commit_ts) = (Timestamp(start_version), Timestamp(commit_version));
+    let command = TxnCommand::Commit { keys: call.distinct_keys(keys)?, start_ts, commit_ts };
+    let commit_version = match call.command(command).await {
+        Ok(_) => commit_version,
+        Err(error) => match error.txn.as_deref() {
+            // Only the Go client sends batches. It chooses a second timestamp only if it has missed the
+            // reply to a one-phase commit, which leaves no other key to commit.
+            Some(TxnError::Committed { commit_ts, .. }) if call.client.is_batch() => {
+                commit_ts.get()
+            }
+            // A key error would look like a definite failure.
+            Some(TxnError::Committed { .. }) => {
+                return Err(ServiceError::new(Code::OutcomeUnknown, error.detail));
+            }
+            _ => return Err(error),
+        },
+    };
     Ok(CommitResponse { commit_version, ..Default::default() })
 }
 

@@ -22,7 +22,7 @@ pub(super) struct KeyHistory {
     pub(super) txn_outcome: TxnOutcome,
     /// Start and commit timestamps of the newest commit by another transaction since the start.
     pub(super) newest: Option<(Timestamp, Timestamp)>,
-    /// The same, apart from the records of shared locks.
+    /// Like `newest`, but ignores the records of shared locks.
     newest_exclusive: Option<(Timestamp, Timestamp)>,
     /// Start timestamps of later transactions rolled back on this key. If this transaction commits
     /// at one of them, its record overwrites that rollback record.

@@ -6,10 +6,12 @@ use crate::mvcc::{Lock, Reader, WriteRecord};
 use bytes::Bytes;
 use troupe_types::command::{TxnCf, TxnChange};
 use troupe_types::txn::{LockKind, TxnError, TxnReply, WriteKind};
-use troupe_types::{Key, Timestamp, codec};
+use troupe_types::{Key, Timestamp};
 
-/// A key takes no more shared locks once they have this size, because each change rewrites them all.
-const MAX_SHARED_BYTES: usize = 4 << 10;
+/// Each change to a shared lock rewrites all locks on its key. These limits keep that row below 6 KiB, so
+/// that a command for 1,024 keys fits in a Raft entry.
+const MAX_SHARERS: usize = 32;
+const MAX_SHARER_PRIMARY_BYTES: usize = 128;
 
 /// Why a command ends early.
 #[derive(Debug)]
@@ -72,15 +74,14 @@ impl<'a> Place<'a> {
         &'b self,
         held: Option<&'b Held>,
         start_ts: Timestamp,
-        wants_shared: bool,
+        is_shared: bool,
     ) -> Option<&'b Lock> {
         if let Some(other) = held.filter(|held| !held.is_of(start_ts)) {
             return Some(&other.lock);
         }
-        let may_join = || held.is_some() || codec::encoded_bytes(&self.sharers) < MAX_SHARED_BYTES;
         // Waiting for the oldest keeps the edge in the wait-for graph stable.
         let oldest = self.sharers.iter().min_by_key(|lock| lock.start_ts);
-        oldest.filter(|_| !(wants_shared && may_join()))
+        oldest.filter(|_| !is_shared || self.sharers.len() >= MAX_SHARERS)
     }
 }
 
@@ -186,9 +187,9 @@ pub(super) const fn commit_kind(kind: LockKind) -> WriteKind {
     }
 }
 
-/// Returns whether a new lock that replaces `held` is shared. An exclusive lock stays exclusive.
-pub(super) fn stays_shared(wants_shared: bool, held: Option<&Held>) -> bool {
-    wants_shared && held.is_none_or(|held| held.lock.is_shared)
+/// Returns whether a request for a shared lock gets one, rather than an exclusive lock.
+pub(super) fn may_share(primary: &Key, held: Option<&Held>) -> bool {
+    primary.len() <= MAX_SHARER_PRIMARY_BYTES && held.is_none_or(|held| held.lock.is_shared)
 }
 
 /// Returns whether the lock's TTL has elapsed by `current_ts`.

@@ -1,7 +1,7 @@
 //! Checks whether a prewrite may lock a key.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Held, Place, Stop, next_ts, stays_shared};
+use super::draft::{Held, Place, Stop, may_share, next_ts};
 use super::prewrite::{BlockingLock, Fresh};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::error::ConflictReason;
@@ -42,7 +42,8 @@ impl<'a> Judge<'a> {
         let (place, held) = self.context.open(&mutation.key, self.start_ts)?;
         let checks =
             mutation.pessimistic == PessimisticAction::Check && self.for_update_ts.get() > 0;
-        if let Some(other) = place.blocker(held.as_ref(), self.start_ts, wants_shared(mutation)) {
+        let is_shared = self.is_shared(mutation, held.as_ref());
+        if let Some(other) = place.blocker(held.as_ref(), self.start_ts, is_shared) {
             // Another transaction holds the key, so our pessimistic lock must have been lost.
             if checks {
                 return Err(self.lost(&place));
@@ -59,6 +60,10 @@ impl<'a> Judge<'a> {
             Some(held) => self.own(mutation, (place, held)),
             None => self.unlocked(mutation, (place, None), false),
         }
+    }
+
+    fn is_shared(&self, mutation: &Mutation, held: Option<&Held>) -> bool {
+        mutation.op == MutationOp::SharedLock && may_share(self.primary, held)
     }
 
     /// Checks a key that this transaction has already prewritten.
@@ -80,7 +85,7 @@ impl<'a> Judge<'a> {
                 Err(self.exists(&place, self.start_ts))
             }
             LockKind::Put | LockKind::Delete if is_check => Ok(Verdict::Checked),
-            LockKind::Put | LockKind::Delete => Ok(fresh(mutation, (place, Some(held)), None)),
+            LockKind::Put | LockKind::Delete => Ok(self.fresh(mutation, (place, Some(held)), None)),
             LockKind::Lock | LockKind::Pessimistic => {
                 self.unlocked(mutation, (place, Some(held)), true)
             }
@@ -96,16 +101,18 @@ impl<'a> Judge<'a> {
         is_safe: bool,
     ) -> Result<Verdict<'a>, Stop> {
         let needs_value = mutation.op.requires_absence() || mutation.assertion != Assertion::None;
-        let is_shared = stays_shared(wants_shared(mutation), held.as_ref());
-        // A shared lock has not kept its sharers from committing, and an exclusive one conflicts with them.
-        let is_safe = is_safe && held.as_ref().is_none_or(|held| held.lock.is_shared == is_shared);
-        if is_safe && !needs_value {
-            return Ok(fresh(mutation, (place, held), None));
+        let is_shared = self.is_shared(mutation, held.as_ref());
+        let upgraded = held.as_ref().filter(|held| held.lock.is_shared && !is_shared);
+        if is_safe && !needs_value && upgraded.is_none() {
+            return Ok(self.fresh(mutation, (place, held), None));
         }
         let depth = if needs_value { Depth::Below } else { Depth::Start };
         let reader = self.context.reader();
         let mut account = KeyHistory::of(reader, &place.ordered, self.start_ts, depth)?;
-        if !is_safe {
+        // A shared lock has not kept its sharers from committing, and an exclusive one conflicts with them.
+        let has_missed =
+            |held: &Held| account.newest.is_some_and(|(_, at)| at > held.lock.for_update_ts);
+        if !is_safe || upgraded.is_some_and(has_missed) {
             if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
                 return Ok(Verdict::Committed(commit_ts));
             }
@@ -120,7 +127,7 @@ impl<'a> Judge<'a> {
                 return Ok(verdict);
             }
         }
-        Ok(fresh(mutation, (place, held), Some((after_newest, rollbacks))))
+        Ok(self.fresh(mutation, (place, held), Some((after_newest, rollbacks))))
     }
 
     /// Returns the transaction's commit timestamp if any of the keys has its commit record. Fails
@@ -228,26 +235,26 @@ impl<'a> Judge<'a> {
     fn exists(&self, place: &Place<'_>, existing_start_ts: Timestamp) -> Stop {
         TxnError::AlreadyExists { key: place.key.clone(), existing_start_ts }.into()
     }
-}
 
-fn wants_shared(mutation: &Mutation) -> bool {
-    mutation.op == MutationOp::SharedLock
-}
-
-/// Builds the verdict for a key to lock. `known` has the commit floor and the rollbacks from the
-/// key's records, if they were read.
-fn fresh<'a>(
-    mutation: &'a Mutation,
-    (place, held): (Place<'a>, Option<Held>),
-    known: Option<(Option<Timestamp>, Vec<Timestamp>)>,
-) -> Verdict<'a> {
-    let (floor, mut rollbacks) = known.unwrap_or_default();
-    if let Some(held) = &held {
-        let noted = &held.lock.rollbacks;
-        rollbacks
-            .extend(noted.iter().filter(|ts| !rollbacks.contains(ts)).copied().collect::<Vec<_>>());
+    /// Builds the verdict for a key to lock. `known` has the commit floor and the rollbacks from the
+    /// key's records, if they were read.
+    fn fresh(
+        &self,
+        mutation: &'a Mutation,
+        (place, held): (Place<'a>, Option<Held>),
+        known: Option<(Option<Timestamp>, Vec<Timestamp>)>,
+    ) -> Verdict<'a> {
+        let (floor, mut rollbacks) = known.unwrap_or_default();
+        let is_shared = self.is_shared(mutation, held.as_ref());
+        if is_shared {
+            rollbacks.clear();
+        } else if let Some(held) = &held {
+            let noted = &held.lock.rollbacks;
+            rollbacks.extend(
+                noted.iter().filter(|ts| !rollbacks.contains(ts)).copied().collect::<Vec<_>>(),
+            );
+        }
+        let floor = floor.unwrap_or_default();
+        Verdict::Fresh(Fresh { place, mutation, held, floor, rollbacks, is_shared })
     }
-    let floor = floor.unwrap_or_default();
-    let is_shared = stays_shared(wants_shared(mutation), held.as_ref());
-    Verdict::Fresh(Fresh { place, mutation, held, floor, rollbacks, is_shared })
 }

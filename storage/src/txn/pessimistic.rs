@@ -1,7 +1,7 @@
 //! Pessimistic locks, which are acquired before the prewrite and leave no record when released.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place, Stop, stays_shared};
+use super::draft::{Decision, Draft, Held, Place, Stop, may_share};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
@@ -27,14 +27,14 @@ pub(super) fn lock(
     let mut locked = Vec::with_capacity(request.keys.len());
     for (key, must_be_absent) in &request.keys {
         let (place, held) = context.open(key, request.start_ts)?;
-        if let Some(other) = place.blocker(held.as_ref(), request.start_ts, wants_shared) {
+        let is_shared = wants_shared && may_share(&request.primary, held.as_ref());
+        if let Some(other) = place.blocker(held.as_ref(), request.start_ts, is_shared) {
             let info = Box::new(other.info(key.clone()));
             return match request.wait_ms {
                 Some(_) => Ok(Outcome::Wait(info)),
                 None => Err(TxnError::Locked(info).into()),
             };
         }
-        let is_shared = stays_shared(wants_shared, held.as_ref());
         locked.push(lock_key(
             (request, is_shared),
             (&place, held, *must_be_absent),
@@ -151,7 +151,7 @@ fn take(
         min_commit_ts: request.min_commit_ts,
         use_async_commit: false,
         secondaries: Vec::new(),
-        rollbacks,
+        rollbacks: if is_shared { Vec::new() } else { rollbacks },
         generation: 0,
         locked_with_conflict: conflict_ts != Timestamp::ZERO,
         readers_wait_until: Timestamp::ZERO,

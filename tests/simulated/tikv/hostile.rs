@@ -68,6 +68,9 @@ fn a_bad_request_gets_an_error_in_its_response() {
                 wire.call(node, "/tikvpb.Tikv/RawPut", &request).await.unwrap();
             assert!(response.error.contains(expected), "{response:?}");
         }
+        let unreserved = raw_key(troupe_types::key::COORDINATOR_KEYSPACE, &[b'k'; 8193]);
+        let response = tikv!(wire, unreserved, "RawPut", RawPutRequest { key: unreserved.clone() } -> RawPutResponse);
+        assert!(response.error.contains("limits.key"), "only the transactional keyspace is exempt");
         let long = txn_key(0, &[b'k'; 8193]);
         for (key, primary_lock, bytes, expected) in [
             (long.clone(), long.clone(), 1, "limits.key"),

@@ -23,7 +23,11 @@
 //! 18. A prewrite's failure is reported as unknown if an earlier attempt may still arrive.
 //!
 //! As in TiKV, no lock of a Go async commit names a key that is only checked. If the locks expire
-//! before the owner has rolled back its primary, a resolver commits even if that check fails.
+//! before the owner has rolled back its primary, a resolver commits even if that check fails. The Rust
+//! client forgets its own lost attempts, so its errors after one count as unknown outcomes.
+//!
+//! Not modelled: one-phase commit, flushes, shared locks, splits, requests with several keys, and the
+//! error that the Rust client gets instead of a fallback.
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 use {Key::*, Rule::*, Step::*};
 
@@ -165,7 +169,7 @@ impl Model {
         let is_pessimistic = self.kind == Kind::Pessimistic;
         let keys = [if is_pessimistic { Pessimistic } else { Empty }; KEYS];
         let mut it = State { keys, owner: Owner::Prewriting, sent: [[0; KEYS]; STEPS.len()] };
-        // Only Go sets `max_commit_ts`, so only its async commits fall back.
+        // Only Go is told of a fallback.
         let modes = if self.is_async { Ts::from(!self.is_go)..FROM_PD } else { 0..1 };
         modes.for_each(|ts| it.send_all(Prewrite, ts));
         let others: &[Step] = if self.expires { &[Ask, Cleanup, Collect, Status] } else { &[Ask] };
@@ -445,7 +449,7 @@ fn the_rules_keep_every_promise_that_tikv_makes() {
 }
 
 #[test]
-fn every_rule_is_needed() {
+fn every_rule_but_one_is_needed_for_safety() {
     for &rule in RULES {
         assert_eq!(check_all(Some(rule), false).is_ok(), rule == ForceForCollector, "{rule:?}");
     }

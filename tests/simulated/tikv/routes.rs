@@ -170,8 +170,7 @@ fn the_http_paths_describe_the_cluster() {
             (&"voter".into(), &3.into()),
             "{rules}"
         );
-        assert!(get("hotspot/regions/read").await["as_leader"].is_object());
-        assert!(get("min-resolved-ts").await["min_resolved_ts"].is_u64());
+        assert!(rules.as_array().unwrap().iter().all(|it| it["id"] != "pd"), "{rules}");
         assert_eq!(get("health").await[1]["health"], true);
         wire.world.set_isolated(NodeId(2), true);
         sleep(45 * SECOND).await;
@@ -231,7 +230,11 @@ fn the_puts_in_a_batch_share_a_write_but_not_their_errors() {
                 .open(node, "/tikvpb.Tikv/BatchCommands", frame(&batch.encode_to_vec()), true)
                 .await;
             let replies: BatchCommandsResponse = stream.next().await.unwrap();
-            assert_eq!(replies.request_ids.len(), count);
+            assert_eq!(
+                replies.request_ids.len(),
+                count,
+                "a separate call would be refused at once"
+            );
             for (id, reply) in replies.request_ids.into_iter().zip(replies.responses) {
                 assert_eq!(
                     reply.cmd == Some(Reply::RawPut(Default::default())),

@@ -47,7 +47,7 @@ fn a_release_wakes_all_waiting_sharers_and_a_writer_waits_for_the_last() {
 }
 
 #[test]
-fn a_sharer_queues_behind_a_writer_until_that_gives_up() {
+fn a_sharer_queues_behind_a_writer_until_the_writer_gives_up() {
     with_wire(async |wire| {
         let [holder, writer, late] = [wire.now().await, wire.now().await, wire.now().await];
         assert_eq!(wire.share(0, holder).await, None);

@@ -2,6 +2,7 @@
 use super::*;
 use kvrpcpb::*;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
 use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use troupe_tests::sim::net::CallVerdict;
 use troupe_types::request::RegionBody;
@@ -421,6 +422,42 @@ fn a_second_commit_at_another_timestamp_does_not_succeed() {
         let again = CommitRequest { context, keys: vec![key(0)], start_version, commit_version };
         let status = wire.call::<()>(node, "/tikvpb.Tikv/KvCommit", &again).await.unwrap_err();
         assert_eq!(status.code(), Code::Unknown);
+        let requests = vec![Request { cmd: Some(Cmd::Commit(again)) }];
+        let batch = BatchCommandsRequest { request_ids: vec![1], requests };
+        let replies: BatchCommandsResponse =
+            wire.call(node, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        let Some(Reply::Commit(response)) = &replies.responses[0].cmd else {
+            panic!("{replies:?}")
+        };
+        assert!((start_version..commit_version).contains(&response.commit_version), "{response:?}");
+    });
+}
+
+#[test]
+fn a_prewrite_fails_if_an_index_is_created_while_it_waits() {
+    with_wire(async |wire| {
+        let document = txn_key(0, b"q0");
+        let gateway = wire.wait_for_leader(troupe_types::SYSTEM_REGION).await;
+        let ((region, first), leader) = (wire.locate(&document).await, wire.others(gateway)[0]);
+        if first != leader {
+            wire.transfer(region, first, leader).await.unwrap();
+            wire.until("the transfer", 5 * SECOND, || wire.holder(region) == Some(leader)).await;
+        }
+        let prewrite = crate::transactions::prewrite(&[document], 0, wire.timestamp().await);
+        let (service, options) = (wire.service(gateway), wire.options(gateway, 10 * SECOND));
+        wire.world.hold(leader, true);
+        let create = async {
+            sleep(millis(200)).await;
+            let fields = ["json.n".to_owned()];
+            service.create_index("n".into(), txn_key(0, b"q"), &fields, &options).await.unwrap();
+            wire.world.hold(leader, false);
+        };
+        let (reply, ()) = futures::join!(
+            service.external_command(TxnCommand::Prewrite(prewrite), &options),
+            create
+        );
+        assert_eq!(reply.unwrap_err().code, troupe_types::Code::NotSupported);
+        assert_eq!(wire.locks().await, 1, "the first check has passed");
     });
 }
 

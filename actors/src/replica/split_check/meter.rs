@@ -116,6 +116,12 @@ impl Meter {
         self.written_bytes.fetch_add(command.approximate_bytes() as u64, Relaxed);
     }
 
+    /// Counts a request to write `key` that a gateway has combined with others. Its bytes are already counted.
+    pub(crate) fn count_write(&self, key: &Key) {
+        self.sample(|| span([key].into_iter()));
+        self.writes.fetch_add(1, Relaxed);
+    }
+
     /// Returns `true` for the first call since [`Meter::take`].
     pub(super) fn mark_used(&self) -> bool {
         !self.is_used.load(Relaxed) && !self.is_used.swap(true, Relaxed)

@@ -72,6 +72,13 @@ impl RegionService for LocalStores {
         reached.filter(|ts| *ts > Timestamp::ZERO).min().unwrap_or_default()
     }
 
+    fn count_writes(&self, region: RegionId, keys: &mut dyn Iterator<Item = Key>) {
+        let mut replicas = self.iter().filter_map(|store| store.router.get(region));
+        if let Some(leader) = replicas.find(PeerHandle::is_leader) {
+            keys.for_each(|key| leader.view.meter.count_write(&key));
+        }
+    }
+
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {
         let (stores, RegionRequest { store, target, body }) = (self.clone(), request);
         let served = async move {

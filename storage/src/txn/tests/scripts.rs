@@ -105,8 +105,10 @@ fn parse(command: &mut Command) -> TxnCommand {
             ttl_ms: command.value("ttl"),
             readers_wait_until: Timestamp::ZERO,
         }),
-        "lock" if command.flag("shared") => TxnCommand::SharedLock(parse_lock(command, start_ts)),
-        "lock" => TxnCommand::PessimisticLock(parse_lock(command, start_ts)),
+        "lock" => match command.flag("shared") {
+            true => TxnCommand::SharedLock(parse_lock(command, start_ts)),
+            false => TxnCommand::PessimisticLock(parse_lock(command, start_ts)),
+        },
         "unlock" => {
             let for_update_ts = ts(command, "for_update");
             TxnCommand::PessimisticRollback { keys: keys(command), start_ts, for_update_ts }

@@ -41,6 +41,8 @@ impl Txn {
                 TxnCommand::Prewrite(Prewrite {
                     primary: key("primary"),
                     for_update_ts: Timestamp(self.for_update),
+                    // A late copy of a refused request may have renewed the lock, as with any pessimistic lock.
+                    for_update_ts_checks: vec![(0, Timestamp(self.for_update))],
                     async_commit: (dice.below(2) == 0).then(Vec::new),
                     ..prewrite(vec![mutation], self.start)
                 })
@@ -114,9 +116,11 @@ fn a_writer_never_overlaps_another_holder() {
 fn the_shared_locks_on_a_key_are_limited_in_size_and_all_listed() {
     let (mut world, k) = (World::default(), key("k"));
     let holders = (1..1000).take_while(|ts| world.run(&share(&k, *ts, *ts)).is_ok()).count();
-    assert!((100..200).contains(&holders), "{holders}");
+    assert_eq!(holders, 32);
     assert!(world.run(&share(&k, 1, 2)).is_ok(), "a holder can renew its lock");
+    let long = PessimisticLock { primary: key(&"p".repeat(200)), ..lock_request(&k, 1, 3) };
+    assert!(world.run(&TxnCommand::SharedLock(long)).is_err(), "it would need an exclusive lock");
     let (snapshot, all) = (world.engine.snapshot(), troupe_types::KeyRange::txn_space());
-    let listed = crate::mvcc::locks::scan_locks(&*snapshot, &all, Timestamp(50), 1).unwrap();
-    assert!(matches!(listed, troupe_types::ReadReply::Locks { locks, .. } if locks.len() == 50));
+    let listed = crate::mvcc::locks::scan_locks(&*snapshot, &all, Timestamp(20), 1).unwrap();
+    assert!(matches!(listed, troupe_types::ReadReply::Locks { locks, .. } if locks.len() == 20));
 }

@@ -3,7 +3,7 @@ use super::KvService;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::access::Level;
 use troupe_types::command::RawChange;
-use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, keyspace_of};
+use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, txn_key};
 use troupe_types::txn::session::TxnOp;
 use troupe_types::{Code, Key};
 
@@ -26,7 +26,7 @@ impl RowLimits {
         } else {
             ("value", value_bytes, self.value_bytes)
         };
-        if actual <= limit || keyspace_of(key) == Some(COORDINATOR_KEYSPACE) {
+        if actual <= limit || key.starts_with(&txn_key(COORDINATOR_KEYSPACE, b"")) {
             return Ok(());
         }
         let detail =

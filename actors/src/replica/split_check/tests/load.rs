@@ -152,3 +152,16 @@ fn transactional_writes_are_sampled_by_stored_key_and_background_scans_not_at_al
     assert_eq!((activity.reads, activity.writes, activity.written.rows), (0, 1, 2));
     assert_eq!(activity.samples, [Sample { first, last }]);
 }
+
+#[test]
+fn puts_that_a_gateway_has_combined_are_split_like_separate_ones() {
+    let combined = |meter: &Meter, n: u64| match n % 20 {
+        0 => {
+            let changes =
+                [0, 99].map(|i| (key(i), troupe_types::command::RawChange::Delete)).into();
+            meter.write(&WriteCommand::RawWrite { changes });
+        }
+        _ => meter.count_write(&key(n * 37 % 100)),
+    };
+    assert!(first_key(combined).is_some_and(|it| (key(30)..key(70)).contains(&it)));
+}

@@ -57,7 +57,8 @@ impl KvService {
     /// Runs a command whose keys are all in one Region.
     ///
     /// # Errors
-    /// `REGION_NOT_FOUND` if they are not. Only after `OUTCOME_UNKNOWN` may it have taken effect.
+    /// `REGION_NOT_FOUND` if they are not. Only after `OUTCOME_UNKNOWN` may it have committed
+    /// anything. A prewrite that was too late leaves its locks.
     pub async fn external_command(
         &self,
         mut command: TxnCommand,

@@ -26,8 +26,13 @@ impl KvService {
                 if is_unlimited { valid_until } else { valid_until.min(*max_commit_ts) };
         }
         let reply = self.run_command(&command, options).await?;
-        let (min_commit_ts, one_pc_commit_ts) = (Timestamp::ZERO, Timestamp::ZERO);
-        if reply != (TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts }) {
+        if !matches!(
+            reply,
+            TxnReply::Prewritten {
+                min_commit_ts: Timestamp::ZERO,
+                one_pc_commit_ts: Timestamp::ZERO
+            }
+        ) {
             return Ok(reply);
         }
         if refuses_fallback {
@@ -37,7 +42,7 @@ impl KvService {
         self.check_not_indexed(&command, options).await.map(|_| reply)
     }
 
-    /// Returns the timestamp until which the answer holds.
+    /// Fails if a changed key is indexed. Returns the end of the catalog's lease.
     async fn check_not_indexed(
         &self,
         command: &TxnCommand,

@@ -21,7 +21,7 @@ use super::KvService;
 use crate::client::kv_service::region_client::{Causes, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
 use troupe_types::request::{Consistency, RegionBody, RegionTarget};
-use troupe_types::{Code, Key, KeyRange, Peer, Region, SYSTEM_REGION};
+use troupe_types::{Code, Key, KeyRange, Peer, Region, RegionId, SYSTEM_REGION};
 
 /// What has become of the route that a client has used.
 #[derive(Debug)]
@@ -79,6 +79,11 @@ impl KvService {
             RequestOutcome::Reply(_, served_by) => Ok(served_by),
             RequestOutcome::Moved => Err(moved()),
         }
+    }
+
+    /// See [`RegionService::count_writes`](crate::node::RegionService::count_writes).
+    pub fn count_writes(&self, region: RegionId, keys: &mut dyn Iterator<Item = Key>) {
+        self.client.local.count_writes(region, keys);
     }
 
     /// Counts `bytes` more towards a response that cannot be paged, of which `total` is the size so far.

@@ -198,6 +198,7 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
         options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        self.admit_keys(Level::Read, keys, options)?;
         let (mut values, mut bytes, options) = (Vec::new(), 0, &options.at_leaders());
         for keys in keys.chunks(FEW_VALUES) {
             let command = ReadCommand::TxnBufferGet { keys: keys.to_vec(), start_ts };

@@ -25,8 +25,8 @@ impl KvService {
         self.run_command(&TxnCommand::Rollback { keys, start_ts }, options).await
     }
 
-    /// Rolls back keys for a client that has met their locks. It may have learnt only that the pessimistic
-    /// locks are void. The owner can then still prewrite those keys and commit, so they are only released.
+    /// Rolls back another transaction's keys. Pessimistic locks are only released, because the owner may
+    /// still prewrite those keys and commit.
     pub(super) async fn roll_back_other(
         &self,
         keys: Vec<Key>,
@@ -43,7 +43,7 @@ impl KvService {
         self.run_command(&resolve_keys(start_ts, Timestamp::ZERO)(decided), options).await
     }
 
-    /// Returns those of `keys` that are prewritten and whose primary is now rolled back. Fails if it has committed.
+    /// Returns those of `keys` that are prewritten and whose transaction is now rolled back. Fails if it has committed.
     async fn decide_rollback(
         &self,
         keys: &[Key],

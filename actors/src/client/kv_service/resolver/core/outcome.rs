@@ -110,7 +110,7 @@ impl Secondaries {
     }
 }
 
-/// Returns the commit timestamp, given the `result` of a commit at `asked`. Someone else may have been first.
+/// Returns the commit timestamp, given the `result` of a commit at `asked`. A resolver may already have committed it.
 pub fn committed_at(result: TxnResult, asked: Timestamp) -> Result<Timestamp, TxnError> {
     match result {
         Err(TxnError::Committed { commit_ts, .. }) => Ok(commit_ts),

@@ -377,6 +377,7 @@ impl Engine {
         match body {
             RegionBody::Read { command, .. } => Ok(RegionReply::Read(self.read(command))),
             RegionBody::Txn(command) => self.command(command),
+            RegionBody::SnapshotReadIndex { .. } => Ok(RegionReply::ReadIndex(Default::default())),
             RegionBody::LastLocks { range, safe_point, limit } => {
                 let max_ts = Timestamp(safe_point.get() - 1);
                 let scan = ReadCommand::ScanLocks { range: range.clone(), max_ts, limit: *limit };

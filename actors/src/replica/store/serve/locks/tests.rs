@@ -2,6 +2,7 @@
 use super::super::tests::lock;
 use super::*;
 use bytes::Bytes;
+use troupe_types::Key;
 
 fn range(start: &str, end: &str) -> KeyRange {
     KeyRange::new(Bytes::from(start.to_owned()), Bytes::from(end.to_owned()))

@@ -26,7 +26,7 @@ pub(super) fn put(key: &Key, lock: Option<&Lock>) -> TxnChange {
     TxnChange {
         cf: TxnCf::Lock,
         key: encode_ordered(key),
-        value: lock.map(Lock::encode),
+        value: lock.map(|lock| lock.encode(&[])),
         if_present: false,
     }
 }
