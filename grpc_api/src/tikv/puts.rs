@@ -5,16 +5,14 @@ use super::failure::{Failure, Fallible};
 use super::{Request, Response, raw, run, start};
 use crate::call::Call;
 use crate::gateway::Shared;
+use crate::proto::errorpb;
 use crate::proto::kvrpcpb::{RawBatchPutRequest, RawPair, RawPutRequest, RawPutResponse};
 use crate::view;
 use futures::future::join_all;
-use prost::Message;
 use std::collections::BTreeMap;
 
 /// A group fits in the smallest Raft entry that can be configured.
 const MAX_GROUP_BYTES: usize = 32 << 10;
-/// Limits the total size of the copies of a Region error, which may hold two long keys.
-const MAX_ERROR_BYTES: usize = 256 << 10;
 /// The size of a put in an entry, apart from its key and value.
 const PUT_OVERHEAD_BYTES: usize = 32;
 
@@ -82,6 +80,16 @@ impl Group {
         shared.parts.service.count_writes(region, &mut keys);
     }
 
+    /// Only the first put gets the current Regions, whose keys may be long.
+    fn refuse(self, mut error: Box<errorpb::Error>) -> Vec<Answer> {
+        let answer = |(id, _)| {
+            let response = RawPutResponse::with_region_error(error.clone());
+            error.epoch_not_match.iter_mut().for_each(|it| it.current_regions.clear());
+            (id, Ok(Response::RawPut(response)))
+        };
+        self.puts.into_iter().map(answer).collect()
+    }
+
     pub(super) async fn write(self, call: Call) -> Vec<Answer> {
         let client = call.client.clone();
         let (env, _message) = (client.shared.env(), call.message.clone());
@@ -91,11 +99,8 @@ impl Group {
                 self.report_load(&client.shared);
                 Ok(RawPutResponse::default())
             }
-            Err(Failure::Region(error))
-                if error.key_not_in_region.is_none()
-                    && error.encoded_len() * self.puts.len() <= MAX_ERROR_BYTES =>
-            {
-                Ok(RawPutResponse::with_region_error(error))
+            Err(Failure::Region(error)) if error.key_not_in_region.is_none() => {
+                return self.refuse(error);
             }
             Err(unknown @ Failure::Unknown(_)) => unknown.into_response(),
             // Nothing was written, and one bad put must not fail the others.

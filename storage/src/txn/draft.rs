@@ -9,7 +9,7 @@ use troupe_types::txn::{LockKind, TxnError, TxnReply, WriteKind};
 use troupe_types::{Key, Timestamp};
 
 /// Each change to a shared lock rewrites all locks on its key. These limits keep that row below 6 KiB, so
-/// that a command for 1,024 keys fits in a Raft entry.
+/// that a resolver's command for 1,024 keys fits in a Raft entry.
 const MAX_SHARERS: usize = 32;
 const MAX_SHARER_PRIMARY_BYTES: usize = 128;
 

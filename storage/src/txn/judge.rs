@@ -20,6 +20,10 @@ pub(super) struct Judge<'a> {
 }
 
 /// The result of checking a key.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every key is fresh, so a box would only add work"
+)]
 pub(super) enum Verdict<'a> {
     /// The key should be locked.
     Fresh(Fresh<'a>),

@@ -255,3 +255,27 @@ fn the_puts_in_a_batch_share_a_write_but_not_their_errors() {
         }
     });
 }
+
+#[test]
+fn only_one_of_many_puts_with_an_old_route_gets_the_new_one() {
+    use troupe_grpc_api::proto::tikvpb::BatchCommandsResponse;
+    use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        let (node, mut context) = wire.route(&key).await;
+        context.iter_mut().for_each(|it| it.region_epoch.get_or_insert_default().version += 9);
+        let put = Request {
+            cmd: Some(Cmd::RawPut(RawPutRequest { context, key, ..Default::default() })),
+        };
+        let batch = BatchCommandsRequest { request_ids: vec![1, 2, 3], requests: vec![put; 3] };
+        let replies: BatchCommandsResponse =
+            wire.call(node, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        let regions = replies.responses.into_iter().map(|reply| match reply.cmd {
+            Some(Reply::RawPut(it)) => {
+                it.region_error.unwrap().epoch_not_match.unwrap().current_regions.len()
+            }
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(Vec::from_iter(regions), [1, 0, 0]);
+    });
+}

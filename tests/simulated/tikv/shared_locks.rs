@@ -83,6 +83,7 @@ fn a_deadlock_through_a_shared_lock_is_found_once_the_other_holders_have_left() 
 #[test]
 fn the_locks_of_dead_sharers_survive_a_leader_change_and_are_resolved() {
     with_wire(async |wire| {
+        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
         for _ in 0..3 {
             assert_eq!(wire.share(0, wire.now().await).await, None);
         }
@@ -90,6 +91,14 @@ fn the_locks_of_dead_sharers_survive_a_leader_change_and_are_resolved() {
         wire.transfer(region, leader, wire.others(leader)[0]).await.unwrap();
         assert_eq!(wire.locks().await, 3);
         sleep(4 * SECOND).await;
+        assert!(
+            wire.lock_as(Op::PessimisticLock, 0, wire.now().await, -1)
+                .await
+                .unwrap()
+                .locked
+                .is_some()
+        );
+        assert_eq!(wire.locks().await, 1, "only the lock that the client was told of remains");
         let then = vec![TxnOp::Delete { key: key(0) }];
         wire.once(N1, OneShot { then, ..OneShot::default() }, 10 * SECOND).await.unwrap();
         assert_eq!(wire.locks().await, 0);

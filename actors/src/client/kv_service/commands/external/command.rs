@@ -3,10 +3,11 @@
 use super::{KvService, moved};
 use crate::client::kv_service::region_client::{Causes, CommandOutcome};
 use crate::client::kv_service::resolver::{
-    can_resolve, decided_outcome, group_by_txn, lock_backoff,
+    LockFilter, can_resolve, decided_outcome, group_by_txn, is_expired, lock_backoff,
 };
 use crate::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::access::{Level, Need};
+use troupe_types::key::successor;
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{
@@ -170,9 +171,16 @@ impl KvService {
         let (keys, ts) =
             (Vec::from_iter(lock.keys.iter().map(|it| it.0.clone())), lock.for_update_ts);
         let command = if is_shared { TxnCommand::SharedLock } else { TxnCommand::PessimisticLock };
-        let mut locked = match self.external_command(command(lock), options).await? {
-            TxnReply::Locked(locked) => locked,
-            other => return Err(ServiceError::unexpected(&other)),
+        let mut locked = match self.external_command(command(lock), options).await {
+            Ok(TxnReply::Locked(locked)) => locked,
+            Ok(other) => return Err(ServiceError::unexpected(&other)),
+            Err(error) => {
+                if let Some(lock) = error.lock().filter(|lock| is_expired(lock, ts)) {
+                    // Best effort: the client retries either way.
+                    let _ = Box::pin(self.resolve_sharers(lock, options)).await;
+                }
+                return Err(error);
+            }
         };
         if reads_later {
             let ts = locked.iter().fold(ts, |ts, key| key.for_update_ts(ts));
@@ -187,6 +195,18 @@ impl KvService {
                 .for_each(|(key, row)| key.value = row.map(|it| it.value));
         }
         Ok(locked)
+    }
+
+    /// Resolves the other dead holders of the key of `lock`. The client would wait for each in turn.
+    async fn resolve_sharers(
+        &self,
+        lock: &LockInfo,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let range = KeyRange::new(lock.key.clone(), successor(&lock.key));
+        let filter = LockFilter { max_ts: None, except: Some(lock.start_ts) };
+        let (sharers, _) = self.resolver.list_locks(range, filter, 1, options).await?;
+        self.resolver.unblock_write(&sharers, options).await.map(drop)
     }
 
     /// Finds the locks in `range` up to `max_ts`, and runs the command that `build` returns for each
