@@ -74,7 +74,8 @@ impl Txn {
 fn run_schedule(dice: &mut Dice) -> Vec<Txn> {
     let (mut world, k) = (World::default(), key("k"));
     let (mut txns, mut sent) = (Vec::<Txn>::new(), Vec::<TxnCommand>::new());
-    for now in (10..).step_by(10).take(80) {
+    for step in 1..=80 {
+        let now = 10 * step;
         let open = Vec::from_iter((0..txns.len()).filter(|i| !txns[*i].is_over));
         world.may_remember = dice.below(2) == 0;
         if open.is_empty() || (open.len() < 3 && dice.below(3) == 0) {
