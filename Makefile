@@ -46,7 +46,7 @@ INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
 # Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
-unit_of = cargo test --locked $(NO_RUN) $(SMALL) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
+unit_of = cargo test --locked $(NO_RUN) $(SMALL) $(CLIENTS) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
 	$(foreach setting,opt-level=0 codegen-units=256 debug=false,--config profile.dev.package.troupe-$(crate).$(setting)))
 UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
