@@ -119,8 +119,22 @@ impl Client {
         self.uri.path().ends_with("/BatchCommands")
     }
 
-    pub(crate) fn has_limits(&self) -> bool {
-        matches!(self.caller(), Ok(Caller::User(account)) if account.is_limited())
+    /// Returns whether a call of this client may also carry the requests of `other`. A user's limits
+    /// count each request, so its requests never share one.
+    pub(crate) fn can_act_for(&self, other: &Self) -> bool {
+        // `begin` leaves a tenth of the timeout for the reply.
+        let is_as_patient = match (self.timeout, other.timeout) {
+            (Some(ours), Some(theirs)) => ours.abs_diff(theirs) <= theirs / 20,
+            (ours, theirs) => ours == theirs,
+        };
+        is_as_patient
+            && match (self.caller(), other.caller()) {
+                (Ok(Caller::Trusted), Ok(Caller::Trusted)) => true,
+                (Ok(Caller::User(ours)), Ok(Caller::User(theirs))) => {
+                    Arc::ptr_eq(&ours, &theirs) && !ours.is_limited()
+                }
+                _ => false,
+            }
     }
 
     pub(crate) fn check_admin(&self) -> Result<(), ServiceError> {

@@ -10,7 +10,7 @@ use prost::Message;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -35,6 +35,7 @@ pub(crate) struct Exchange {
     /// A single response waits here, so that it is written together with the headers and the status.
     response: Option<Bytes>,
     stream: Option<(mpsc::Sender<Bytes>, oneshot::Sender<Status>)>,
+    _permit: OwnedSemaphorePermit,
 }
 
 fn busy(full: String) -> Status {
@@ -46,7 +47,12 @@ fn too_slow() -> Status {
 }
 
 impl Exchange {
-    pub(crate) fn new(client: Rc<Client>, body: Body, responder: Responder) -> Self {
+    pub(crate) fn new(
+        client: Rc<Client>,
+        body: Body,
+        responder: Responder,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
         Self {
             client,
             max_message_bytes: SMALL_MESSAGE_BYTES,
@@ -56,7 +62,13 @@ impl Exchange {
             responder: Some(responder),
             response: None,
             stream: None,
+            _permit: permit,
         }
+    }
+
+    /// Raises the limit on a message to `limits.body`.
+    pub(crate) fn allow_user_data(&mut self) {
+        self.max_message_bytes = self.client.shared.parts.config.limits.body.as_usize();
     }
 
     /// Returns the next message, or `None` at the end of the stream. Safe to cancel.

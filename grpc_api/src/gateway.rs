@@ -25,6 +25,8 @@ use troupe_types::{ClusterId, Moment, NodeId};
 
 /// Maximum number of requests that wait for one thread.
 const QUEUE: usize = 4096;
+/// Maximum number of requests that a thread takes from its queue at once.
+const TURN: usize = 128;
 /// Maximum number of gRPC requests that are open, including streams.
 const MAX_EXCHANGES: usize = 16_384;
 /// A list of Regions can take megabytes, and shares its connection to PD with timestamps.
@@ -53,7 +55,7 @@ pub(crate) struct Shared {
     /// Starts at a random value, because it also identifies traces.
     pub(crate) next_request_id: AtomicU64,
     pub(crate) users: parking_lot::Mutex<BTreeMap<String, Arc<Usage>>>,
-    exchanges: Semaphore,
+    exchanges: Arc<Semaphore>,
 }
 
 impl Shared {
@@ -62,8 +64,14 @@ impl Shared {
     }
 }
 
+struct Incoming {
+    request: http::Request<Body>,
+    remote: Arc<Remote>,
+    responder: Responder,
+}
+
 enum Job {
-    Serve(Box<http::Request<Body>>, Arc<Remote>, Responder),
+    Serve(Box<Incoming>),
     Stop,
 }
 
@@ -86,7 +94,7 @@ impl Gateway {
             recent_stores: Default::default(),
             next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
             users: Default::default(),
-            exchanges: Semaphore::new(MAX_EXCHANGES),
+            exchanges: Semaphore::new(MAX_EXCHANGES).into(),
             parts,
         });
         let start = |_| {
@@ -124,7 +132,8 @@ impl ClientApi for Gateway {
     ) -> BoxFuture<'static, http::Response<Body>> {
         let (responder, response) = oneshot::channel();
         let thread = self.next.fetch_add(1, Ordering::Relaxed) % self.threads.len();
-        let _ = self.threads[thread].try_send(Job::Serve(request.into(), remote, responder));
+        let _ = self.threads[thread]
+            .try_send(Job::Serve(Incoming { request, remote, responder }.into()));
         Box::pin(async { response.await.unwrap_or_else(|_| unavailable().into_http()) })
     }
 }
@@ -137,37 +146,70 @@ pub(crate) fn unimplemented() -> Status {
     Status::unimplemented("Troupe does not serve this method; see docs/COMPATIBILITY.md")
 }
 
-async fn work(shared: Arc<Shared>, mut jobs: mpsc::Receiver<Job>) {
-    let mut running = JoinSet::new();
-    while let Some(Job::Serve(request, remote, responder)) = jobs.recv().await {
+async fn work(shared: Arc<Shared>, mut queue: mpsc::Receiver<Job>) {
+    let (mut running, mut jobs) = (JoinSet::new(), Vec::new());
+    'serving: while queue.recv_many(&mut jobs, TURN).await > 0 {
         while running.try_join_next().is_some() {}
-        running.spawn_local(serve(shared.clone(), request, remote, responder));
+        let mut puts = Vec::new();
+        for job in jobs.drain(..) {
+            match job {
+                Job::Serve(incoming) if incoming.is_put() => puts.push(*incoming),
+                Job::Serve(incoming) => drop(running.spawn_local(serve(shared.clone(), incoming))),
+                Job::Stop => break 'serving,
+            }
+        }
+        if !puts.is_empty() {
+            let shared = shared.clone();
+            running.spawn_local(async move {
+                tikv::serve_puts(puts.into_iter().filter_map(|it| it.open(&shared)).collect()).await
+            });
+        }
     }
     running.shutdown().await;
 }
 
-async fn serve(
-    shared: Arc<Shared>,
-    request: Box<http::Request<Body>>,
-    remote: Arc<Remote>,
-    responder: Responder,
-) {
+impl Incoming {
+    fn is_grpc(&self) -> bool {
+        let content_type = self.request.headers().get(http::header::CONTENT_TYPE);
+        self.request.version() == http::Version::HTTP_2
+            && content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+    }
+
+    fn is_put(&self) -> bool {
+        self.request.uri().path() == "/tikvpb.Tikv/RawPut" && self.is_grpc()
+    }
+
+    /// Admits a gRPC request, or responds with the reason why not.
+    fn open(self, shared: &Arc<Shared>) -> Option<Exchange> {
+        let Self { request, remote, responder } = self;
+        let permit = shared.exchanges.clone().try_acquire_owned().ok()?;
+        match Client::admit(shared, &request, remote) {
+            Ok(client) => Some(Exchange::new(client, request.into_body(), responder, permit)),
+            Err(status) => {
+                let _ = responder.send(status.into_http());
+                None
+            }
+        }
+    }
+}
+
+async fn serve(shared: Arc<Shared>, incoming: Box<Incoming>) {
+    if !incoming.is_grpc() || incoming.request.uri().path().starts_with("/grpc.reflection.") {
+        return Box::pin(serve_without_exchange(&shared, *incoming)).await;
+    }
+    let Some(mut exchange) = incoming.open(&shared) else { return };
+    let result = route(&mut exchange).await;
+    exchange.finish(result);
+}
+
+/// Serves PD's HTTP paths and reflection.
+async fn serve_without_exchange(shared: &Arc<Shared>, incoming: Incoming) {
     let Ok(_permit) = shared.exchanges.try_acquire() else { return };
-    let client = Client::admit(&shared, &request, remote);
-    let content_type = request.headers().get(http::header::CONTENT_TYPE);
-    let is_grpc = request.version() == http::Version::HTTP_2
-        && content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
-    let response = match client {
-        _ if !is_grpc => Box::pin(pd::serve_http(client, *request)).await,
+    let (is_grpc, Incoming { request, remote, responder }) = (incoming.is_grpc(), incoming);
+    let response = match Client::admit(shared, &request, remote) {
+        client if !is_grpc => pd::serve_http(client, request).await,
+        Ok(client) => reflect(&client, request).await.unwrap_or_else(Status::into_http),
         Err(status) => status.into_http(),
-        Ok(client) if client.uri.path().starts_with("/grpc.reflection.") => {
-            Box::pin(reflect(&client, *request)).await.unwrap_or_else(Status::into_http)
-        }
-        Ok(client) => {
-            let mut exchange = Exchange::new(client, request.into_body(), responder);
-            let result = route(&mut exchange).await;
-            return exchange.finish(result);
-        }
     };
     let _ = responder.send(response);
 }
@@ -176,7 +218,9 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
     let client = exchange.client.clone();
     match client.uri.path().rsplit_once('/').unwrap_or_default() {
         ("/tikvpb.Tikv", method) => tikv::serve(method, exchange).await,
-        ("/pdpb.PD" | "/keyspacepb.Keyspace", method) => pd::serve(method, exchange).await,
+        ("/pdpb.PD" | "/keyspacepb.Keyspace", method) => {
+            Box::pin(pd::serve(method, exchange)).await
+        }
         (service, method) if service.starts_with("/etcdserverpb.") => {
             Box::pin(etcd::serve(method, exchange)).await
         }

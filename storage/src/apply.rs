@@ -278,7 +278,7 @@ impl Overlay {
 fn modify(key: &Key, change: &RawChange) -> Option<Modify> {
     match change {
         RawChange::Put { value, expires_at } => {
-            let stored = RawValue { value: value.clone(), expires_at: *expires_at }.encode();
+            let stored = RawValue::encode_parts(value, *expires_at);
             Some(Modify::Put(Cf::Default, key.clone(), stored))
         }
         RawChange::Delete => Some(Modify::Delete(Cf::Default, key.clone())),

@@ -6,7 +6,7 @@
 //! The flags come last so that the user value is a prefix of the stored bytes and can be read by
 //! slicing.
 use crate::ids::UnixMillis;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_LEN: usize = 8;
@@ -27,16 +27,18 @@ impl RawValue {
     /// Encodes the value for storage.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(self.value.len() + EXPIRY_LEN + 1);
-        out.put_slice(&self.value);
-        match self.expires_at {
-            Some(at) => {
-                out.put_u64(at.get());
-                out.put_u8(HAS_EXPIRY);
-            }
-            None => out.put_u8(0),
-        }
-        out.freeze()
+        Self::encode_parts(&self.value, self.expires_at)
+    }
+
+    /// Like [`RawValue::encode`], for a borrowed value.
+    #[must_use]
+    pub fn encode_parts(value: &[u8], expires_at: Option<UnixMillis>) -> Bytes {
+        // With spare capacity, `Bytes` would need a second allocation.
+        let mut out = Vec::with_capacity(value.len() + expires_at.map_or(0, |_| EXPIRY_LEN) + 1);
+        out.extend_from_slice(value);
+        out.extend(expires_at.into_iter().flat_map(|at| at.get().to_be_bytes()));
+        out.push(expires_at.map_or(0, |_| HAS_EXPIRY));
+        out.into()
     }
 
     /// Decodes stored bytes without copying the value.

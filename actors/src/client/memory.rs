@@ -182,7 +182,7 @@ impl MemoryShare {
 
     /// Counts this share, which must be empty, towards a user's `total`.
     pub(super) fn count_towards(&self, total: Arc<AtomicU64>) {
-        debug_assert_eq!(self.bytes(), 0);
+        assert_eq!(self.bytes(), 0);
         let _ = self.user.set(total);
     }
 

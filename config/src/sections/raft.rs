@@ -42,6 +42,10 @@ section! {
         batch_commands: usize = 128,
         /// Maximum size of the commands that share a Raft entry.
         batch_bytes: ByteSize = ByteSize::kib(64),
+        /// In a busy Region, writes wait for the previous entry to commit and then share the next one,
+        /// unless commits take longer than this. 0s proposes every write at once.
+        #[serde(with = "crate::units::duration")]
+        batch_wait: Duration = Duration::from_millis(20),
         /// Maximum number of pending proposals per Region; further ones are rejected as busy.
         proposals_per_region: usize = 1024,
         /// Number of applied entries to keep for lagging followers. A follower that needs older

@@ -1,7 +1,8 @@
 //! Runs each request of a `BatchCommands` stream, or each group of puts, as a task of its own, and sends all
 //! responses that are ready in one message. An unknown outcome ends the stream, which is the only way to
 //! report it to every client.
-use super::{Request, Response, puts, start};
+use super::puts::{self, Put};
+use super::{Request, Response, start};
 use crate::call::{Call, Client, Slot};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
@@ -21,7 +22,7 @@ const MESSAGE_BYTES: usize = 256 << 10;
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The id of a request, and its response.
-pub(super) type Answer = (u64, Result<Response, Status>);
+type Answer = (u64, Result<Response, Status>);
 /// A call counts as in progress until its responses have been encoded.
 type Running = JoinSet<(Vec<Answer>, Rc<Slot>)>;
 
@@ -79,13 +80,22 @@ async fn start_all(
     (requests, message): (Vec<(u64, Request)>, Arc<MemoryShare>),
     running: &mut Running,
 ) -> Result<BatchCommandsResponse, Status> {
-    // A user's limits count each request.
-    let (groups, mut others) =
-        if client.has_limits() { (Vec::new(), requests) } else { puts::group(requests) };
-    for group in groups {
-        match client.begin(Some(message.clone())) {
-            Ok(call) => spawn(running, call, |call| group.write(call)),
-            Err(_) => others.extend(group.into_requests()),
+    let (mut puts, mut others) = (Vec::new(), Vec::new());
+    for (id, request) in requests {
+        match request {
+            Request::RawPut(request) => puts.push(Put { id, client: client.clone(), request }),
+            other => others.push((id, other)),
+        }
+    }
+    for group in puts::group(puts) {
+        let answer = |(id, result): (u64, Result<_, _>)| (id, result.map(Response::RawPut));
+        match (group.len() > 1).then(|| client.begin(Some(message.clone()))) {
+            Some(Ok(call)) => spawn(running, call, |call| {
+                group.write(call).map(move |all| all.into_iter().map(answer).collect())
+            }),
+            Some(Err(_)) | None => {
+                others.extend(group.into_puts().map(|it| (it.id, Request::RawPut(it.request))))
+            }
         }
     }
     let mut refused = BatchCommandsResponse::default();

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | this one | the table of methods |
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
-//! | `puts` | combines the puts in a batch |
+//! | `puts` | combines puts that arrive together |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
 //! | `record` | latencies, traces and slow requests |
@@ -19,6 +19,8 @@ mod read;
 mod record;
 mod store;
 mod write;
+
+pub(crate) use puts::serve_unary as serve_puts;
 
 use crate::call::Call;
 use crate::exchange::Exchange;
@@ -53,7 +55,7 @@ macro_rules! methods {
         })*
 
         pub(crate) fn serve<'a>(method: &'a str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
-            exchange.max_message_bytes = exchange.client.shared.parts.config.limits.body.as_usize();
+            exchange.allow_user_data();
             if method == "RawScan" {
                 return Box::pin(unary_raw_scan(exchange));
             }

@@ -90,6 +90,7 @@ fn core(config: &Config) -> CoreOptions {
         max_uncommitted_bytes: raft.max_uncommitted_bytes.bytes(),
         batch_commands: raft.batch_commands,
         batch_bytes: raft.batch_bytes.as_usize(),
+        batch_wait: raft.batch_wait,
         proposals: raft.proposals_per_region,
         log_keep_entries: raft.log_keep_entries,
         log_keep_bytes: raft.log_keep_bytes.bytes(),
@@ -211,7 +212,6 @@ pub(super) fn raft_log(config: &Config) -> RaftLogOptions {
     let file = config.storage.log_file.bytes();
     RaftLogOptions {
         target_file_bytes: file,
-        prefill_bytes: file,
         purge_threshold_bytes: file * 16,
         ..RaftLogOptions::default()
     }

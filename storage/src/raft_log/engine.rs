@@ -37,6 +37,8 @@ mod span;
 const MIB: u64 = 1024 * 1024;
 /// No more Regions are added to a block once it reaches this size.
 const BLOCK_BYTES: usize = 16 * 1024;
+/// Skips quickly over data that does not compress. Every write waits for the compression.
+const LZ4_ACCELERATION: usize = 16;
 const HARD_STATE_KEY: &[u8] = b"h";
 const TRUNCATED_KEY: &[u8] = b"t";
 const PLEDGE_KEY: &[u8] = b"p";
@@ -53,9 +55,6 @@ pub struct RaftLogOptions {
     /// Total size above which old files are freed or rewritten. Must be at least
     /// `target_file_bytes`.
     pub purge_threshold_bytes: u64,
-    /// Approximate total size of the files preallocated on first start, so that appends overwrite
-    /// existing blocks instead of growing a file.
-    pub prefill_bytes: u64,
     /// Larger batches are compressed. 0 disables compression.
     pub compression_threshold_bytes: u64,
     /// Number of threads that read the log on startup.
@@ -67,7 +66,6 @@ impl Default for RaftLogOptions {
         Self {
             target_file_bytes: 64 * MIB,
             purge_threshold_bytes: 1024 * MIB,
-            prefill_bytes: 64 * MIB,
             compression_threshold_bytes: 8 * 1024,
             recovery_threads: 2,
         }
@@ -86,9 +84,9 @@ impl RaftLogOptions {
             target_file_size: ReadableSize(self.target_file_bytes),
             purge_threshold: ReadableSize(self.purge_threshold_bytes),
             batch_compression_threshold: ReadableSize(self.compression_threshold_bytes),
+            compression_level: Some(LZ4_ACCELERATION),
+            // Files are not prefilled: when the kernel wrote them back, syncs stalled for 350 ms.
             enable_log_recycle: true,
-            prefill_for_recycle: self.prefill_bytes >= self.target_file_bytes,
-            prefill_limit: Some(ReadableSize(self.prefill_bytes)),
             ..Config::default()
         })
     }

@@ -2,7 +2,10 @@
 mod transfer;
 
 use super::data::{Random, Values};
-use super::etcd::{self, KvClient, PutRequest, RangeRequest, TxnRequest};
+use super::etcd::{
+    self, PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+use super::grpc::Connection;
 use super::http::HttpConnection;
 use super::options::Space;
 use super::routes::Routes;
@@ -15,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use tonic::transport::Channel;
 use troupe_actors::transport::tls::ClientConfig;
 
 const RAW: &[u8] = b"?raw";
@@ -44,6 +46,8 @@ pub enum ClientError {
     /// The server returned an error or an unexpected body.
     #[error("HTTP status {status}: {body}")]
     Status { status: u16, body: String },
+    #[error("HTTP/2: {0}")]
+    Http2(#[from] h2::Error),
     #[error("gRPC: {0}")]
     Grpc(#[from] Box<tonic::Status>),
     #[error("{0}")]
@@ -65,7 +69,7 @@ pub enum Client {
         routes: Option<Arc<Routes>>,
     },
     /// HTTP/2, on a connection shared with other clients.
-    Grpc(KvClient<Channel>),
+    Grpc(Connection),
     /// TiKV's protocol, on shared connections. Supports only the raw space.
     Tikv { router: Rc<Router>, number: usize },
 }
@@ -97,7 +101,7 @@ const fn base(space: Space) -> &'static [u8] {
 /// Connections that several clients may share.
 #[derive(Default)]
 pub struct Channels {
-    etcd: Vec<KvClient<Channel>>,
+    etcd: Vec<Connection>,
     tikv: Option<Rc<Router>>,
 }
 
@@ -116,7 +120,7 @@ impl Channels {
             Protocol::Http => {}
             Protocol::Grpc => {
                 for address in addresses.iter().cycle().take(count) {
-                    channels.etcd.push(KvClient::new(etcd::channel(address).await?));
+                    channels.etcd.push(Connection::open(address).await?);
                 }
             }
             Protocol::TikvUnary | Protocol::TikvBatch => {
@@ -167,7 +171,7 @@ impl Client {
                 let mut value = Vec::with_capacity(values.length());
                 values.append(write, random, &mut value);
                 let request = PutRequest { key: key.bytes.clone(), value: value.into() };
-                client.put(request).await?;
+                client.call::<PutResponse>(etcd::PUT, &request).await?;
                 Ok(())
             }
             Self::Tikv { router, number } => {
@@ -189,8 +193,9 @@ impl Client {
     pub async fn get(&mut self, key: Key<'_>) -> Result<Option<Bytes>, ClientError> {
         match self {
             Self::Grpc(client) => {
-                let answer = client.range(RangeRequest { key: key.bytes.clone() }).await?;
-                Ok(answer.into_inner().kvs.into_iter().next().map(|pair| pair.value))
+                let request = RangeRequest { key: key.bytes.clone() };
+                let answer: RangeResponse = client.call(etcd::RANGE, &request).await?;
+                Ok(answer.kvs.into_iter().next().map(|pair| pair.value))
             }
             Self::Tikv { router, number } => router.get(*number, key.bytes).await,
             Self::Http { servers, routes } => {
@@ -222,7 +227,8 @@ impl Client {
             Self::Grpc(client) => {
                 let put = |(key, value): &(Bytes, Vec<u8>)| etcd::put(key, value.clone());
                 let success = pairs.iter().map(put).collect();
-                client.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+                let request = TxnRequest { success, ..TxnRequest::default() };
+                client.call::<TxnResponse>(etcd::TXN, &request).await?;
                 Ok(())
             }
             Self::Tikv { router, number } => {

@@ -1,9 +1,8 @@
-//! The benchmark's tonic bindings for etcd's key-value service.
+//! The benchmark's bindings for etcd's key-value service.
 mod proto {
     tonic::include_proto!("etcdserverpb");
 }
 
-pub use proto::kv_client::KvClient;
 pub use proto::kv_server::{Kv, KvServer};
 pub use proto::request_op::Request;
 pub use proto::response_op::Response;
@@ -14,24 +13,16 @@ pub use proto::{
 
 use bytes::Bytes;
 use proto::compare::TargetUnion;
-use tonic::transport::{Channel, Endpoint};
 
 /// A value of [`Compare::result`].
 const EQUAL: i32 = 0;
 /// A value of [`Compare::target`]: the revision that last modified the key.
 const MOD: i32 = 2;
 
-/// HTTP/2 flow-control window in bytes; far more than a benchmark needs.
-const WINDOW: u32 = 4 << 20;
-
-/// Connects to `address`, such as `127.0.0.1:2379`. The TiKV client uses the same settings.
-pub async fn channel(address: &str) -> Result<Channel, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .tcp_nodelay(true)
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(WINDOW);
-    endpoint.connect().await
-}
+/// The paths of the methods.
+pub const PUT: &str = "/etcdserverpb.KV/Put";
+pub const RANGE: &str = "/etcdserverpb.KV/Range";
+pub const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// Returns a transaction step that stores `value`.
 #[must_use]

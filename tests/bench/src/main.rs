@@ -34,6 +34,7 @@ mod echo;
 mod etcd;
 mod fill;
 mod groups;
+mod grpc;
 mod http;
 mod idle;
 mod ledger;

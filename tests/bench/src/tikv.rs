@@ -8,7 +8,7 @@ mod tikvpb {
 }
 
 use crate::client::{ClientError, Protocol};
-use crate::etcd::channel;
+use crate::grpc::{Connection, channel};
 use batch::BatchStream;
 use bytes::Bytes;
 use pdpb::pd_client::PdClient;
@@ -39,7 +39,7 @@ pub struct Router {
 }
 
 enum Transport {
-    Unary(Vec<TikvClient<Channel>>),
+    Unary(Vec<Connection>),
     Batch(BatchStream),
 }
 
@@ -139,19 +139,19 @@ impl Transport {
         }
         let mut connections = Vec::new();
         for _ in 0..count {
-            connections.push(TikvClient::new(channel(address).await?));
+            connections.push(Connection::open(address).await?);
         }
         Ok(Self::Unary(connections))
     }
 
     async fn call(&self, client: usize, command: Command) -> Result<Reply, ClientError> {
-        let mut tikv = match self {
+        let tikv = match self {
             Self::Batch(stream) => return stream.call(command).await,
-            Self::Unary(connections) => connections[client % connections.len()].clone(),
+            Self::Unary(connections) => &connections[client % connections.len()],
         };
         Ok(match command {
-            Command::Get(get) => Reply::Get(tikv.raw_get(get).await?.into_inner()),
-            Command::Put(put) => Reply::Put(tikv.raw_put(put).await?.into_inner()),
+            Command::Get(get) => Reply::Get(tikv.call("/tikvpb.Tikv/RawGet", &get).await?),
+            Command::Put(put) => Reply::Put(tikv.call("/tikvpb.Tikv/RawPut", &put).await?),
         })
     }
 }

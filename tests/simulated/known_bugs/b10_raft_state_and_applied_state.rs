@@ -180,7 +180,7 @@ fn try_copy(from: &Path, to: &Path) -> std::io::Result<()> {
 }
 
 fn open(folder: &Path) -> (Arc<dyn KvEngine>, Arc<dyn RaftLog>) {
-    let options = RaftLogOptions { prefill_bytes: 0, ..RaftLogOptions::default() };
+    let options = RaftLogOptions::default();
     let log = EngineRaftLog::open(&folder.join("raft"), &options).unwrap();
     let engine = RocksEngine::open(&folder.join("kv"), &RocksOptions::default()).unwrap();
     (Arc::new(engine), Arc::new(log))

@@ -28,7 +28,7 @@ const NAME: &str = concat!(
 const REGIONS: std::ops::Range<u64> = 10..14;
 
 fn open(folder: &Path, watch: &Arc<DiskWatch>) -> EngineRaftLog {
-    let options = RaftLogOptions { prefill_bytes: 0, ..RaftLogOptions::default() };
+    let options = RaftLogOptions::default();
     EngineRaftLog::open_watched(&folder.join("raft"), &options, watch.clone()).unwrap()
 }
 

@@ -29,6 +29,7 @@ fn options() -> CoreOptions {
         max_uncommitted_bytes: 1 << 20,
         batch_commands: 1,
         batch_bytes: 1 << 20,
+        batch_wait: Duration::from_millis(20),
         proposals: 100,
         log_keep_entries: 100,
         log_keep_bytes: 1 << 20,

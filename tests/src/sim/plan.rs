@@ -345,6 +345,7 @@ impl Plan {
             max_uncommitted_bytes: 64 << 20,
             batch_commands: self.batch_commands,
             batch_bytes: 1 << 20,
+            batch_wait: Duration::from_millis(20),
             proposals: self.proposals,
             log_keep_entries: self.log_keep_entries,
             log_keep_bytes: self.log_keep_bytes,

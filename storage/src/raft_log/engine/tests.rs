@@ -14,7 +14,6 @@ fn small() -> RaftLogOptions {
     RaftLogOptions {
         target_file_bytes: 4096,
         purge_threshold_bytes: 4 * 4096,
-        prefill_bytes: 0,
         compression_threshold_bytes: 0,
         recovery_threads: 1,
     }
@@ -164,21 +163,9 @@ fn reading_an_entry_does_not_read_the_whole_batch() {
 #[test]
 fn the_default_options_open() {
     let dir = tempfile::tempdir().unwrap();
-    let options = RaftLogOptions { prefill_bytes: 0, ..RaftLogOptions::default() };
+    let options = RaftLogOptions::default();
     let log = EngineRaftLog::open(&dir.path().join("new").join("log"), &options).unwrap();
     append(&log, 6..=6, 5);
-}
-
-#[test]
-fn prepared_files_are_used() {
-    let dir = tempfile::tempdir().unwrap();
-    let options = RaftLogOptions { prefill_bytes: 2 * 4096, ..small() };
-    let log = EngineRaftLog::open(dir.path(), &options).unwrap();
-    for index in 6..100 {
-        append(&log, index..=index, 5);
-    }
-    let log = reopen(log, &dir);
-    assert_eq!(read(&log, 6, 100).unwrap(), entries(6..=99, 5));
 }
 
 proptest! {

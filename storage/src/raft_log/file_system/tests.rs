@@ -9,7 +9,7 @@ use crate::failure::{self, read_marks};
 use troupe_types::{LogIndex, RegionId, Term};
 
 fn open(dir: &Path, watch: &Arc<DiskWatch>) -> EngineRaftLog {
-    let options = RaftLogOptions { prefill_bytes: 0, ..RaftLogOptions::default() };
+    let options = RaftLogOptions::default();
     EngineRaftLog::open_watched(&dir.join("log"), &options, Arc::clone(watch)).unwrap()
 }
 

@@ -5,12 +5,12 @@
 //! new balances and is retried.
 use super::{Client, ClientError, Key, accepted, base, chosen};
 use crate::accounts::{Accounts, Transfer};
-use crate::etcd::{self, KeyValue, KvClient, Response, TxnRequest, TxnResponse};
+use crate::etcd::{self, KeyValue, Response, TxnRequest, TxnResponse};
+use crate::grpc::Connection;
 use crate::options::{Space, TransferKind};
 use bytes::Bytes;
 use serde::Deserialize;
 use std::fmt::Write;
-use tonic::transport::Channel;
 
 const PATH: &[u8] = b"/v1/txn";
 const RAW_ONLY: &str = "the TiKV client supports only raw workloads";
@@ -65,7 +65,7 @@ impl Client {
             Self::Grpc(client) => {
                 let success = keys.iter().map(etcd::range).collect();
                 let request = TxnRequest { success, ..TxnRequest::default() };
-                let pairs = pairs(client.txn(request).await?.into_inner());
+                let pairs = pairs(client.call(etcd::TXN, &request).await?);
                 pairs.iter().map(|pair| pair.as_ref().map(balance).transpose()).collect()
             }
             Self::Tikv { .. } => Err(ClientError::Tikv(RAW_ONLY.to_owned())),
@@ -120,13 +120,13 @@ fn unexpected(body: &[u8]) -> ClientError {
 }
 
 async fn compare_and_put(
-    client: &mut KvClient<Channel>,
+    client: &Connection,
     keys: [&Bytes; 2],
     (amount, conditional): (i64, bool),
 ) -> Result<(), ClientError> {
     let reads = || keys.map(etcd::range).to_vec();
     let request = TxnRequest { success: reads(), ..TxnRequest::default() };
-    let mut answer = client.txn(request).await?.into_inner();
+    let mut answer: TxnResponse = client.call(etcd::TXN, &request).await?;
     loop {
         let [Some(from), Some(to)] = &pairs(answer)[..] else {
             return Err(unexpected(b"an account is missing"));
@@ -143,7 +143,7 @@ async fn compare_and_put(
             ],
             failure: reads(),
         };
-        answer = client.txn(request).await?.into_inner();
+        answer = client.call(etcd::TXN, &request).await?;
         if answer.succeeded {
             return Ok(());
         }

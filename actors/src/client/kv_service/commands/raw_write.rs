@@ -67,20 +67,15 @@ impl KvService {
 
     async fn write_many(
         &self,
-        changes: Vec<(Key, RawChange)>,
+        mut changes: Vec<(Key, RawChange)>,
         options: &CallOptions,
     ) -> WriteOutcome {
         // Commands run concurrently, so duplicate keys must be resolved here.
-        let mut last: BTreeMap<Key, RawChange> = BTreeMap::new();
-        let mut counts: BTreeMap<Key, u64> = BTreeMap::new();
-        for (key, change) in changes {
-            *counts.entry(key.clone()).or_default() += 1;
-            last.insert(key, change);
-        }
+        let overwritten = keep_last_changes(&mut changes);
         let mut outcome = WriteOutcome::default();
         let mut servers = BTreeMap::new();
         let mut groups = VecDeque::new();
-        self.group_changes(last.into_iter().collect(), options, &mut groups, &mut outcome).await;
+        self.group_changes(changes, options, &mut groups, &mut outcome).await;
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < MAX_CONCURRENT_COMMANDS
@@ -92,8 +87,8 @@ impl KvService {
             match result {
                 Ok(RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), served_by)) => {
                     servers.insert(served_by.region, served_by);
-                    outcome.written +=
-                        group.iter().filter_map(|(key, _)| counts.get(key)).sum::<u64>();
+                    let earlier = group.iter().filter_map(|(key, _)| overwritten.get(key));
+                    outcome.written += group.len() as u64 + earlier.sum::<u64>();
                 }
                 Ok(RequestOutcome::Reply(other, _)) => {
                     fail(&mut outcome, group, &ServiceError::unexpected(&other));
@@ -119,10 +114,11 @@ impl KvService {
         options: &CallOptions,
     ) -> (ChangeGroup, Result<RequestOutcome, ServiceError>) {
         let anchor = group[0].0.clone();
-        let body = RegionBody::Write(WriteCommand::RawWrite { changes: group.clone() });
+        let body = RegionBody::Write(WriteCommand::RawWrite { changes: group });
         let result =
             self.client.send_to_leader(&anchor, &body, options, &mut Causes::default()).await;
-        (group, result)
+        let RegionBody::Write(WriteCommand::RawWrite { changes }) = body else { unreachable!() };
+        (changes, result)
     }
 
     /// Splits `changes` (in key order) at Region boundaries and size limits. Changes that cannot be
@@ -155,6 +151,21 @@ impl KvService {
             groups.push_back(group);
         }
     }
+}
+
+/// Sorts `changes` and keeps the last one for each key. Returns how many each key has lost.
+fn keep_last_changes(changes: &mut ChangeGroup) -> BTreeMap<Key, u64> {
+    let mut overwritten = BTreeMap::new();
+    changes.sort_by(|a, b| a.0.cmp(&b.0));
+    changes.dedup_by(|later, kept| {
+        let is_same_key = later.0 == kept.0;
+        if is_same_key {
+            *overwritten.entry(later.0.clone()).or_default() += 1;
+            std::mem::swap(later, kept);
+        }
+        is_same_key
+    });
+    overwritten
 }
 
 fn change_bytes(key: &Key, change: &RawChange) -> usize {

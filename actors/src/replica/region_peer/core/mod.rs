@@ -114,6 +114,8 @@ pub struct CoreOptions {
     pub batch_commands: usize,
     /// Maximum bytes of commands batched into one entry.
     pub batch_bytes: usize,
+    /// Writes wait for the entry in flight only while commits take less than this.
+    pub batch_wait: Duration,
     /// Maximum writes in flight.
     pub proposals: usize,
     /// Applied entries kept for slow followers.

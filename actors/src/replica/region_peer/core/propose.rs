@@ -12,9 +12,13 @@ use super::{Output, RegionCore};
 use raft::eraftpb::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::time::Duration;
 use troupe_types::command::EntryPayload;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::{LogIndex, Moment, RegionEpoch, RegionError, Term, WriteCommand, codec};
+
+/// This many concurrent writes never wait for each other: they would save too little.
+const FEW_WRITES: usize = 2;
 
 /// An uncommitted entry proposed by this replica.
 #[derive(Serialize, Deserialize)]
@@ -25,7 +29,7 @@ struct Proposal<W> {
     waiters: Vec<W>,
 }
 
-/// A write waiting for the next flush.
+/// A write that has not been proposed yet.
 #[derive(Serialize, Deserialize)]
 struct Pending<W> {
     command: WriteCommand,
@@ -36,7 +40,7 @@ struct Pending<W> {
     waiter: W,
 }
 
-/// Writes waiting for the next flush, and proposed entries whose outcome is not yet known.
+/// Writes that have not been proposed yet, and proposed entries whose outcome is not yet known.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Proposals<W> {
     pending: Vec<Pending<W>>,
@@ -44,11 +48,14 @@ pub(super) struct Proposals<W> {
     outstanding: VecDeque<Proposal<W>>,
     /// Number of waiters in `pending` and `outstanding`.
     in_flight: usize,
+    /// How long the last entry took to commit.
+    pub(super) commit_time: Duration,
 }
 
 impl<W> Default for Proposals<W> {
     fn default() -> Self {
-        Self { pending: Vec::new(), outstanding: VecDeque::new(), in_flight: 0 }
+        let (pending, outstanding) = (Vec::new(), VecDeque::new());
+        Self { pending, outstanding, in_flight: 0, commit_time: Duration::ZERO }
     }
 }
 
@@ -163,7 +170,24 @@ impl<W> RegionCore<W> {
         (is_full || self.backlog.is_behind() || self.is_out_of_memory()).then_some(busy())
     }
 
-    /// Batches the writes received since the last flush into entries and proposes them.
+    /// Returns whether the pending writes should wait until the last entry commits, so that later
+    /// writes can share their entry. An entry costs far more than a write in it. Slow commits, as
+    /// between distant zones, are not worth the wait.
+    pub(super) fn waits_for_commit(&self) -> bool {
+        let (proposals, options) = (&self.proposals, &self.options);
+        let is_committing = |last: &Proposal<W>| {
+            last.term == self.term()
+                && last.index.get() > self.node.raft.raft_log.committed
+                && self.now.since(last.sent).max(proposals.commit_time) < options.batch_wait
+        };
+        self.is_leader()
+            && proposals.in_flight > FEW_WRITES
+            && proposals.outstanding.back().is_some_and(is_committing)
+            && proposals.pending.len() < options.batch_commands
+            && proposals.pending_bytes() < options.batch_bytes as u64
+    }
+
+    /// Batches the pending writes into entries and proposes them.
     pub(super) fn submit_proposals(&mut self, out: &mut Vec<Output<W>>) {
         if self.steps.pending.is_some() {
             return;

@@ -51,7 +51,9 @@ impl<W> RegionCore<W> {
         }
         self.throttle_full_disks();
         self.seal_or_cancel(out);
-        self.submit_proposals(out);
+        if !self.waits_for_commit() {
+            self.submit_proposals(out);
+        }
         self.submit_reads();
         self.drain_ready(out);
         // If the term's first commit happened in this batch, waiting readers can now proceed.
@@ -217,6 +219,7 @@ impl<W> RegionCore<W> {
             let overtaken = resolution.overtaken.into_iter();
             out.extend(overtaken.map(|w| Output::Reply(w, Err(RegionError::StaleCommand))));
             if let Some(sent) = resolution.sent {
+                self.proposals.commit_time = self.now.since(sent);
                 self.renew_lease(Term(entry.term), sent, out);
             }
             committed.push(CommittedEntry { entry, waiters: resolution.waiters });

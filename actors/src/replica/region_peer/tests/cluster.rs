@@ -39,6 +39,7 @@ pub(super) fn options() -> CoreOptions {
         max_uncommitted_bytes: 8 << 10,
         batch_commands: 4,
         batch_bytes: 2000,
+        batch_wait: Duration::from_millis(20),
         proposals: 12,
         log_keep_entries: 10,
         log_keep_bytes: 4096,

@@ -101,6 +101,7 @@ pub(super) fn core_options() -> CoreOptions {
         max_uncommitted_bytes: 64 << 20,
         batch_commands: 256,
         batch_bytes: 1 << 20,
+        batch_wait: Duration::from_millis(20),
         proposals: 4096,
         log_keep_entries: 1024,
         log_keep_bytes: 1 << 20,
