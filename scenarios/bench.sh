@@ -63,4 +63,9 @@ expect '[.items[].verdict == "noise"] | length > 9 and all'
 for file in RESULTS.md result.json throughput-256.svg p50-256.svg p99-256.svg server-cpu-256.svg; do
     [ -s "$TROUPE_SCRATCH/page/$file" ] || fail "$file was not written"
 done
+step "YCSB's inserts can be read, and its scans return the expected rows"
+"$BENCH" run --targets running --url "$BASE" --keys "$KEYS" --clients 8 --workloads ycsb-d,ycsb-e,ycsb-f \
+    --quick --no-ceiling --warm-up 0s --duration 400ms --verify 100 --out "$result" >/dev/null
+BODY=$(<"$result")
+expect '[.repetitions[0].cells[] | .operations > 0 and .errors == 0] | length == 3 and all'
 step "done"

@@ -154,7 +154,12 @@ fn described(operation: &Operation, schemas: &mut Schemas) -> OperationBuilder {
         )))
         .request_body(request_body(operation, schemas))
         .extensions(Some(curl));
-    for param in operation.params.iter().chain(&common_params(operation.data)) {
+    for param in operation
+        .params
+        .iter()
+        .chain(&operation.keyspace_param())
+        .chain(&common_params(operation.data))
+    {
         builder = builder.parameter(parameter(param, schemas));
     }
     for reply in operation.replies {

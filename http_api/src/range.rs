@@ -68,7 +68,7 @@ impl Bounds {
                 Err(Problem::new(Code::BadRange, "specify either `prefix`, or `start` and `end`"))
             }
             Some(prefix) => {
-                let stored = space.key(prefix);
+                let stored = space.key(call, prefix);
                 let end = prefix_end(&stored);
                 Ok(KeyRange::new(stored, end))
             }
@@ -76,7 +76,7 @@ impl Bounds {
                 Code::BadRange,
                 "`start` must sort before `end`; keys sort in byte order",
             )),
-            None => Ok(space.range(start, end)),
+            None => Ok(space.range(call, start, end)),
         }
     }
 }

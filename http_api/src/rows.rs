@@ -87,7 +87,7 @@ pub fn imported(
 pub fn stored_key(call: &Call, space: Space, key: BytesIn) -> Result<Key, Problem> {
     let key = key.key()?;
     call.check_key(&key)?;
-    Ok(space.key(&key))
+    Ok(space.key(call, &key))
 }
 
 /// Converts the keys of a batch to stored keys.

@@ -43,21 +43,21 @@ pub enum Space {
 }
 
 impl Space {
-    /// Converts a user key to a stored key.
+    /// Converts a user key to a stored key in the request's keyspace.
     #[must_use]
-    pub fn key(self, user_key: &[u8]) -> Key {
+    pub fn key(self, call: &Call, user_key: &[u8]) -> Key {
         match self {
-            Self::Raw => raw_key(0, user_key),
-            Self::Txn => txn_key(0, user_key),
+            Self::Raw => raw_key(call.keyspace, user_key),
+            Self::Txn => txn_key(call.keyspace, user_key),
         }
     }
 
-    /// Converts the user key range `[start, end)` to stored keys. An empty `end` is unbounded.
+    /// Converts the user key range `[start, end)` likewise. An empty `end` is unbounded.
     #[must_use]
-    pub fn range(self, start: &[u8], end: &[u8]) -> KeyRange {
+    pub fn range(self, call: &Call, start: &[u8], end: &[u8]) -> KeyRange {
         match self {
-            Self::Raw => raw_range(0, start, end),
-            Self::Txn => txn_range(0, start, end),
+            Self::Raw => raw_range(call.keyspace, start, end),
+            Self::Txn => txn_range(call.keyspace, start, end),
         }
     }
 
@@ -148,7 +148,7 @@ impl Space {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Option<Row>, ServedBy), ServiceError> {
-        let key = self.key(user_key);
+        let key = self.key(call, user_key);
         match self {
             Self::Raw => {
                 let (row, by) = call.service().raw_get(key, options).await?;

@@ -42,7 +42,7 @@ section! {
         batch_commands: usize = 128,
         /// Maximum size of the commands that share a Raft entry.
         batch_bytes: ByteSize = ByteSize::kib(64),
-        /// In a busy Region, writes wait for the previous entry to commit and then share the next one,
+        /// In a busy Region, writes wait until the previous entry is applied and then share the next one,
         /// unless commits take longer than this. 0s proposes every write at once.
         #[serde(with = "crate::units::duration")]
         batch_wait: Duration = Duration::from_millis(20),

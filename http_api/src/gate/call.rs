@@ -9,7 +9,7 @@ use crate::gate::traceparent::TraceParent;
 use crate::gate::{RequestContext, audit, auth};
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, hex64, not_one_of, shortened, unknown};
-use crate::routes::operation::{Param, ParamType};
+use crate::routes::operation::{KEYSPACE, MAX_KEYSPACE, Param, ParamType};
 use crate::routes::{Operation, Place, ResourceOps};
 use crate::state::HttpState;
 use crate::txn::idempotency;
@@ -60,6 +60,8 @@ pub struct Call {
     pub query: Query,
     /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
+    /// The keyspace of the keys in the request.
+    pub keyspace: u32,
     pub(crate) connection: Weak<Connection>,
     timeout: Duration,
     /// `None` stands for `stale`.
@@ -75,6 +77,7 @@ impl Call {
         context.audit.replace(audit::Pending::begin(&state, request, &context, placed.operation));
         let query = read_query(request.query_string(), placed.operation)?;
         check_param_types(&query, placed.operation)?;
+        let keyspace = read_keyspace(&query)?;
         check_headers(request.headers())?;
         check_idempotency_key(request.headers(), placed.operation)?;
         check_conditions(request.headers(), placed.operation)?;
@@ -95,6 +98,7 @@ impl Call {
             state,
             context,
             query,
+            keyspace,
             connection,
             writes: placed.operation.writes,
             timeout,
@@ -117,6 +121,7 @@ impl Call {
         Ok(Self {
             state: state.clone(),
             context,
+            keyspace: read_keyspace(&query)?,
             query,
             connection: Weak::new(),
             writes: false,
@@ -352,7 +357,12 @@ fn read_query(text: &str, operation: &Operation) -> Result<Query, Problem> {
     if operation.data {
         known.push(CONSISTENCY);
     }
+    known.extend(operation.keyspace_param().map(|param| param.name));
     Query::parse(text, &known)
+}
+
+fn read_keyspace(query: &Query) -> Result<u32, Problem> {
+    Ok(query.number(KEYSPACE.name, 0, MAX_KEYSPACE)?.unwrap_or(0) as u32)
 }
 
 /// Validates parameters even if the handler will not use them, such as `limit` when a single row is

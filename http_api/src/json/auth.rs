@@ -61,7 +61,7 @@ fn choose<T: Copy>(field: &'static str, text: &str, known: [(&str, T); 3]) -> Re
 pub struct GrantIn {
     #[schema(pattern = "^(kv|raw)$")]
     pub space: String,
-    /// The id of a keyspace of TiKV's clients. Default: 0, which the JSON API uses.
+    /// The id of a keyspace of TiKV's clients. Default: 0, as in requests for keys.
     #[serde(default)]
     #[schema(maximum = 16777213)]
     pub keyspace: u32,

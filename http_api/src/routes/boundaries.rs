@@ -129,12 +129,12 @@ fn space(call: &Call) -> Result<Option<Space>, Problem> {
 fn stored_key(call: &Call, name: &str) -> Result<Key, Problem> {
     let missing = || Problem::bad_parameter(name, format!("`{name}` is required"));
     let key = call.query_key(name)?.ok_or_else(missing)?;
-    Ok(space(call)?.unwrap_or(Space::Txn).key(&key))
+    Ok(space(call)?.unwrap_or(Space::Txn).key(call, &key))
 }
 
 async fn list(call: Call) -> HandlerResult {
     let enc = call.enc()?.or_auto();
-    let range = space(&call)?.map_or_else(KeyRange::default, |space| space.range(b"", b""));
+    let range = space(&call)?.map_or_else(KeyRange::default, |space| space.range(&call, b"", b""));
     let page = Page::requested(&call, ListingParams { range, flags: flags::BOUNDARIES })?;
     let pins = pd::pins(&call, page.range(), page.limit).await?;
     let last = pins.last().filter(|_| pins.len() == page.limit as usize);
@@ -168,7 +168,7 @@ async fn set_rule(call: Call, body: Body) -> HandlerResult {
         let detail = "a rule needs a prefix or a delimiter, or the key space could never split";
         return Err(Problem::bad_parameter("prefix", detail));
     }
-    let rule = KeepTogether { prefix: space.key(&prefix), delimiter };
+    let rule = KeepTogether { prefix: space.key(&call, &prefix), delimiter };
     call.caller().check(Need::Key(Level::Admin, &rule.prefix))?;
     rules_after(&call, PdRequest::SetKeepTogether(rule)).await
 }

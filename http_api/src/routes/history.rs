@@ -37,7 +37,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
 
 async fn history(request: HttpRequest, call: Call) -> HandlerResult {
     let (key, enc) = (key_in_path(&request, &call)?, call.enc()?);
-    let (stored, cluster) = (Space::Txn.key(&key), call.state.parts.cluster);
+    let (stored, cluster) = (Space::Txn.key(&call, &key), call.state.parts.cluster);
     let range = KeyRange::new(stored.clone(), successor(&stored));
     let listing = ListingParams { range, flags: flags::HISTORY };
     let newest = match call.query.get("cursor") {

@@ -96,7 +96,7 @@ async fn get(request: HttpRequest, call: Call) -> HandlerResult {
 async fn create(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (name, enc) = (name_of(&request).to_owned(), call.enc()?);
     let body = call.json::<IndexBody>(body).await?;
-    let prefix = Space::Txn.key(&body.prefix.key()?);
+    let prefix = Space::Txn.key(&call, &body.prefix.key()?);
     let index = call.service().create_index(name, prefix, &body.fields, &call.options()).await?;
     ok(&IndexOut::new(index, enc))
 }

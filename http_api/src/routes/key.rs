@@ -392,7 +392,7 @@ async fn raw_write(
     change: RawChange,
     expect: Option<RawExpectation>,
 ) -> Result<Option<ServedBy>, Problem> {
-    let (service, stored, options) = (call.service(), Space::Raw.key(key), call.options());
+    let (service, stored, options) = (call.service(), Space::Raw.key(call, key), call.options());
     let Some(expect) = expect else {
         let outcome = service.raw_write(vec![(stored, change)], &options).await;
         return match outcome.failed.into_iter().next() {
@@ -423,7 +423,7 @@ fn raw_reply(
 
 async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let key = key_in_path(&request, &call)?;
-    let (stored, ttl_ms) = (Space::Txn.key(&key), ttl(&call)?);
+    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl(&call)?);
     let reads_first = call.query.switch("created")?;
     let condition = Precondition::of_write(Space::Txn, &request)?;
     let idempotency = idempotency::of_request(&request, &body.0)?;
@@ -440,7 +440,7 @@ async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
 
 async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
     let key = key_in_path(&request, &call)?;
-    let stored = Space::Txn.key(&key);
+    let stored = Space::Txn.key(&call, &key);
     let idempotency = idempotency::of_request(&request, b"")?;
     let condition = Precondition::of_write(Space::Txn, &request)?;
     let then = vec![TxnOp::Delete { key: stored.clone() }];
@@ -450,7 +450,7 @@ async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
 
 async fn kv_touch(request: HttpRequest, call: Call) -> HandlerResult {
     let key = key_in_path(&request, &call)?;
-    let (stored, ttl_ms) = (Space::Txn.key(&key), new_ttl(&call)?);
+    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), new_ttl(&call)?);
     let idempotency = idempotency::of_request(&request, b"")?;
     let condition = Precondition::of_write(Space::Txn, &request)?;
     let then = vec![leased(TxnOp::Touch { key: stored.clone(), ttl_ms }, call.query.get("lease"))?];

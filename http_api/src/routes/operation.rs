@@ -7,6 +7,7 @@ use actix_web::{HttpRequest, Route};
 use std::sync::Arc;
 use troupe_types::Code;
 use troupe_types::access::{ClusterLevel, Level, Need};
+use troupe_types::key::COORDINATOR_KEYSPACE;
 use utoipa::ToSchema;
 use utoipa::openapi::{Ref, RefOr, Schema};
 
@@ -169,6 +170,14 @@ impl Audience {
     }
 }
 
+/// The highest id of a keyspace for users.
+pub const MAX_KEYSPACE: u64 = COORDINATOR_KEYSPACE as u64 - 1;
+pub const KEYSPACE: Param = query(
+    "keyspace",
+    ParamType::Range(0, MAX_KEYSPACE),
+    "Id of a keyspace of TiKV's clients. Default: 0, which they call `DEFAULT`.",
+);
+
 /// One operation of the API.
 #[derive(Clone, Copy)]
 pub struct Operation {
@@ -183,7 +192,7 @@ pub struct Operation {
     pub summary: &'static str,
     /// The description shown in the documentation.
     pub about: &'static str,
-    /// Parameters other than `timeout`, `trace` and (with `data`) `consistency`.
+    /// Parameters other than `timeout`, `trace`, `keyspace` and (with `data`) `consistency`.
     pub params: &'static [Param],
     pub body: BodyKind,
     /// Schema of the request body.
@@ -209,6 +218,18 @@ impl Operation {
     pub fn rejects_idempotency_key(&self) -> bool {
         let takes = |param: &Param| param.name.eq_ignore_ascii_case(idempotency::NAME);
         self.writes && !self.params.iter().any(takes)
+    }
+
+    /// Returns the parameter that selects a keyspace, if this operation has it. Leases, interactive
+    /// transactions and indexes exist only in keyspace 0.
+    #[must_use]
+    pub fn keyspace_param(&self) -> Option<Param> {
+        let is_below = |base| {
+            self.path.strip_prefix(base).is_some_and(|it| it.is_empty() || it.starts_with('/'))
+        };
+        let names_keys =
+            ["/v1/kv", "/v1/raw", "/v1/txn", "/v1/query", "/v1/locks"].into_iter().any(is_below);
+        (self.data && names_keys).then_some(KEYSPACE)
     }
 }
 

@@ -101,7 +101,7 @@ async fn split(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
         )));
     };
     let keys = match keys {
-        Some(keys) => keys.iter().map(|key| split_key(&region, space, key)).collect(),
+        Some(keys) => keys.iter().map(|key| split_key(&call, &region, space, key)).collect(),
         None => middle_key(&call, &region).await.map(|key| vec![key]),
     }?;
     let asked = OperatorRequest::Split { keys, cause: SplitCause::Requested };
@@ -120,8 +120,8 @@ fn user_keys(call: &Call, keys: Vec<BytesIn>) -> Result<BTreeSet<Key>, Problem> 
 }
 
 /// Returns the stored form of `key`, if `region` can be split there.
-fn split_key(region: &Region, space: Space, key: &Key) -> Result<Key, Problem> {
-    let (id, stored) = (region.id, space.key(key));
+fn split_key(call: &Call, region: &Region, space: Space, key: &Key) -> Result<Key, Problem> {
+    let (id, stored) = (region.id, space.key(call, key));
     let detail = if stored == region.range.start {
         format!("Region {id} already starts at {}", display_key(key))
     } else if region.range.contains(&stored) {

@@ -195,12 +195,12 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let space = call.query.choice("space", Space::NAMES, Space::from_name)?.unwrap_or(Space::Txn);
     let enc = call.enc()?.or_auto();
     if let Some(key) = call.query_key("key")? {
-        let found = pd::region_by_key(&call, space.key(&key)).await?;
+        let found = pd::region_by_key(&call, space.key(&call, &key)).await?;
         let items = found.iter().map(|route| RegionOut::new(route, enc)).collect();
         return ok(&RegionsOut { items, next_cursor: None });
     }
     let store = call.query.number("store", 0, u64::MAX)?.map(StoreId);
-    let start = call.query_key("start")?.map(|key| space.key(&key)).unwrap_or_default();
+    let start = call.query_key("start")?.map(|key| space.key(&call, &key)).unwrap_or_default();
     let list = ListingParams { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
     let page = Page::requested(&call, list)?;
     let (found, rest) = find(&call, (page.range(), store), page.limit).await?;

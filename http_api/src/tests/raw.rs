@@ -343,3 +343,30 @@ async fn a_range_is_counted_and_deleted() {
     assert_eq!(send!(app, post("/v1/raw/delete-range", all)).status, 200);
     assert_eq!(keys(&send!(app, request("GET", "/v1/raw/scan")).json()).len(), 0);
 }
+
+#[actix_web::test]
+async fn a_request_reaches_only_the_keyspace_that_it_names() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    for id in 0..3 {
+        send!(app, request("PUT", &format!("{KEY}?keyspace={id}")).set_payload(id.to_string()));
+    }
+    assert_eq!(send!(app, request("GET", KEY)).json()["value"], "0");
+    let page = send!(app, request("GET", "/v1/raw/scan?keyspace=1")).json();
+    let items = page["items"].as_array().unwrap();
+    assert_eq!(
+        Vec::from_iter(items.iter().map(|it| (&it["key"], &it["value"]))),
+        [(&json!("greeting"), &json!("1"))]
+    );
+
+    for refused in [
+        // The database's own rows.
+        request("GET", "/v1/kv/scan?keyspace=16777214"),
+        request("PUT", "/v1/kv/keys/a?keyspace=1&lease=7"),
+        request("POST", "/v1/txns?keyspace=1").set_payload("{}"),
+    ] {
+        let response = send!(app, refused);
+        assert_eq!(response.status, 400);
+        assert!(response.json()["detail"].as_str().unwrap().contains("keyspace"));
+    }
+}

@@ -3,7 +3,6 @@ use super::fake::{app, gateway, request, send};
 use crate::json::bytes::Enc;
 use crate::json::txn::outcome::steps_out;
 use crate::json::txn::row::RowStyle;
-use crate::space::Space;
 use actix_web::http::StatusCode;
 use serde_json::{Value, json};
 use troupe_config::Config;
@@ -52,7 +51,7 @@ async fn a_take_begins_at_its_start_key() {
     assert_eq!(taken["results"][0]["items"][0]["key"], "jobs/2", "{taken}");
     assert_eq!(txn!(app, from("other")).code(), "BAD_RANGE");
 
-    let next = Some(Space::Txn.key(b"jobs/4"));
+    let next = Some(troupe_types::key::txn_key(0, b"jobs/4"));
     let ended = TxnOpResult::Taken { rows: Vec::new(), stopped_by: TakeStop::Bytes, next };
     let style = RowStyle { enc: Enc::Auto, keys_only: false, now: Default::default() };
     let shown = serde_json::to_value(steps_out(&[], vec![ended], style)).unwrap();

@@ -12,6 +12,7 @@ use crate::json::txn::request::{CompareIn, ScanStep, StepIn, TakeStep, ValueIs, 
 use crate::range::{Bounds, BoundsIn};
 use crate::rows;
 use crate::space::Space;
+use troupe_types::key::keyspace_of;
 use troupe_types::txn::session::{Comparison, Condition, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, Timestamp};
 
@@ -150,6 +151,10 @@ fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, StepInfo), Problem> {
 /// `BAD_PARAMETER`.
 pub fn leased(op: TxnOp, text: Option<&str>) -> Result<TxnOp, Problem> {
     let Some(text) = text else { return Ok(op) };
+    // A lease lists its keys without their keyspace.
+    if op.written_key().is_some_and(|key| keyspace_of(key) != Some(0)) {
+        return Err(Problem::bad_parameter("lease", "only keys in keyspace 0 can have a lease"));
+    }
     Ok(TxnOp::Leased { lease: lease::id(text)?, op: Box::new(op) })
 }
 

@@ -16,7 +16,7 @@ use std::path::Path;
 pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
     fits(args.space, &args.command)?;
     let encoding = Encoding { hex: args.hex, space: args.space };
-    match &args.command {
+    let request = match &args.command {
         KvCommand::Get(get) => encoding.get(get),
         KvCommand::Put(put) => encoding.put(put),
         KvCommand::Del(del) => encoding.delete(del),
@@ -36,7 +36,8 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
         KvCommand::Export(export) => Ok(encoding.export(export)),
         KvCommand::Checksum(range) => Ok(encoding.post("checksum", encoding.range(range))),
         KvCommand::DeleteRange(delete) => encoding.delete_range(delete),
-    }
+    };
+    Ok(request?.with_optional("keyspace", args.keyspace))
 }
 
 /// Rejects commands and flags that `space` does not support, and suggests a fix.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use troupe_server::cli::OutputFormat;
 
-/// Measure Troupe's speed and cost, and compare them with etcd.
+/// Measure Troupe's speed and cost, and compare them with other systems.
 #[derive(Debug, Parser)]
 #[command(name = "troupe-bench", version, max_term_width = 100)]
 pub struct Cli {
@@ -68,8 +68,8 @@ pub enum EchoProtocol {
 /// Start clusters, benchmark them, and write the results to a file.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Systems to measure, in order
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "troupe,etcd")]
+    /// Systems to measure, in order [default: troupe,etcd, and tikv with --tikv-pd]
+    #[arg(long, value_enum, value_delimiter = ',')]
     pub targets: Vec<TargetName>,
     /// Run for about a minute, with fewer clients, sizes and repetitions
     #[arg(long)]
@@ -116,7 +116,7 @@ pub struct RunArgs {
     /// Number of keys to read back after each repetition, to check that no acknowledged write was lost
     #[arg(long, default_value_t = 2000)]
     pub verify: u32,
-    /// Which server a client sends requests to; troupe-grpc and troupe-batch always use the leader
+    /// Which server a client sends requests to; troupe-grpc, troupe-batch, tikv and postgres always use the leader
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
     /// Number of load generator threads
@@ -134,6 +134,12 @@ pub struct RunArgs {
     /// Process ids of the cluster at --url, if it runs on this machine, to measure their CPU and memory
     #[arg(long, value_delimiter = ',')]
     pub pids: Vec<u32>,
+    /// Address of the PD of a TiKV cluster with API V1; only the first of a list is used
+    #[arg(long, env = "TIKV_PD", value_name = "HOST:PORT", value_parser = first_url)]
+    pub tikv_pd: Option<String>,
+    /// Process ids of that cluster, if it runs on this machine
+    #[arg(long, value_delimiter = ',')]
+    pub tikv_pids: Vec<u32>,
     /// Seed for random keys and values
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

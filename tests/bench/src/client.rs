@@ -1,4 +1,5 @@
-//! A benchmark client over HTTP or gRPC, and its operations.
+//! A benchmark client for any of the protocols, and its operations.
+mod scan;
 mod transfer;
 
 use super::data::{Random, Values};
@@ -8,8 +9,10 @@ use super::etcd::{
 use super::grpc::Connection;
 use super::http::HttpConnection;
 use super::options::Space;
-use super::routes::Routes;
+use super::postgres::Postgres;
+use super::routes::Regions;
 use super::tikv::Router;
+use super::zookeeper::Zookeeper;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -34,6 +37,10 @@ pub enum Protocol {
     TikvUnary,
     /// TiKV's raw API over `BatchCommands` streams.
     TikvBatch,
+    /// The same with API V1, which is the default in TiKV itself.
+    TikvBatchV1,
+    Postgres,
+    Zookeeper,
 }
 
 /// Why an operation failed.
@@ -51,7 +58,7 @@ pub enum ClientError {
     #[error("gRPC: {0}")]
     Grpc(#[from] Box<tonic::Status>),
     #[error("{0}")]
-    Tikv(String),
+    Failed(String),
 }
 
 impl From<tonic::Status> for ClientError {
@@ -66,12 +73,17 @@ pub enum Client {
     Http {
         servers: Vec<Server>,
         /// Maps keys to servers. Without routes, the first server is used.
-        routes: Option<Arc<Routes>>,
+        routes: Option<Arc<Regions>>,
     },
     /// HTTP/2, on a connection shared with other clients.
     Grpc(Connection),
     /// TiKV's protocol, on shared connections. Supports only the raw space.
-    Tikv { router: Rc<Router>, number: usize },
+    Tikv {
+        router: Rc<Router>,
+        number: usize,
+    },
+    Postgres(Postgres),
+    Zookeeper(Zookeeper),
 }
 
 /// A server and its connection, which is reopened after a failure.
@@ -85,8 +97,6 @@ pub struct Server {
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
     pub space: Space,
-    /// Index among the keys of `space`.
-    pub number: u32,
     pub bytes: &'a Bytes,
 }
 
@@ -99,14 +109,14 @@ const fn base(space: Space) -> &'static [u8] {
 }
 
 /// Connections that several clients may share.
-#[derive(Default)]
 pub struct Channels {
+    protocol: Protocol,
     etcd: Vec<Connection>,
     tikv: Option<Rc<Router>>,
 }
 
 impl Channels {
-    /// Opens `count` gRPC connections, spread over `addresses`; none for HTTP.
+    /// Opens `count` gRPC connections, spread over `addresses`, if the protocol uses gRPC.
     ///
     /// # Errors
     /// Fails if a server is unreachable.
@@ -115,15 +125,15 @@ impl Channels {
         addresses: &[String],
         count: usize,
     ) -> Result<Self, ClientError> {
-        let mut channels = Self::default();
+        let mut channels = Self { protocol, etcd: Vec::new(), tikv: None };
         match protocol {
-            Protocol::Http => {}
+            Protocol::Http | Protocol::Postgres | Protocol::Zookeeper => {}
             Protocol::Grpc => {
                 for address in addresses.iter().cycle().take(count) {
                     channels.etcd.push(Connection::open(address).await?);
                 }
             }
-            Protocol::TikvUnary | Protocol::TikvBatch => {
+            Protocol::TikvUnary | Protocol::TikvBatch | Protocol::TikvBatchV1 => {
                 let router = Router::connect(protocol, &addresses[0], count).await?;
                 channels.tikv = Some(Rc::new(router));
             }
@@ -139,7 +149,7 @@ impl Channels {
     pub async fn client(
         &self,
         number: usize,
-        (addresses, routes): (&[String], &Option<Arc<Routes>>),
+        (addresses, routes): (&[String], &Option<Arc<Regions>>),
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Client, ClientError> {
         if let Some(router) = &self.tikv {
@@ -149,6 +159,15 @@ impl Channels {
             return Ok(Client::Grpc(channel.clone()));
         }
         let own = number % addresses.len();
+        match self.protocol {
+            Protocol::Postgres => {
+                return Ok(Client::Postgres(Postgres::open(&addresses[own]).await?));
+            }
+            Protocol::Zookeeper => {
+                return Ok(Client::Zookeeper(Zookeeper::open(&addresses[own]).await?));
+            }
+            _ => {}
+        }
         let asked = if routes.is_some() { addresses } else { &addresses[own..=own] };
         let mut servers = Vec::new();
         for address in asked {
@@ -168,17 +187,17 @@ impl Client {
     ) -> Result<(), ClientError> {
         match self {
             Self::Grpc(client) => {
-                let mut value = Vec::with_capacity(values.length());
-                values.append(write, random, &mut value);
-                let request = PutRequest { key: key.bytes.clone(), value: value.into() };
-                client.call::<PutResponse>(etcd::PUT, &request).await?;
-                Ok(())
+                let request =
+                    PutRequest { key: key.bytes.clone(), value: values.make(write, random).into() };
+                client.call::<PutResponse>(etcd::PUT, &request).await.map(drop)
             }
             Self::Tikv { router, number } => {
-                let mut value = Vec::with_capacity(values.length());
-                values.append(write, random, &mut value);
-                router.put(*number, key.bytes, value.into()).await
+                router.put(*number, key.bytes, values.make(write, random).into()).await
             }
+            Self::Postgres(client) => {
+                client.put(&[(key.bytes.clone(), values.make(write, random))]).await
+            }
+            Self::Zookeeper(client) => client.update(key.bytes, &values.make(write, random)).await,
             Self::Http { servers, routes } => {
                 let server = chosen(servers, routes, key);
                 let path: &[&[u8]] = &[base(key.space), b"keys/", key.bytes];
@@ -189,15 +208,31 @@ impl Client {
         }
     }
 
+    /// Like [`Client::put`], for a key that does not exist yet.
+    pub async fn insert(
+        &mut self,
+        key: Key<'_>,
+        (values, write, random): (&Values, u64, &mut Random),
+    ) -> Result<(), ClientError> {
+        match self {
+            Self::Zookeeper(client) => {
+                client.create(&[(key.bytes.clone(), values.make(write, random))]).await
+            }
+            _ => self.put(key, (values, write, random)).await,
+        }
+    }
+
     /// Reads `key` linearizably. Returns `None` if it does not exist.
     pub async fn get(&mut self, key: Key<'_>) -> Result<Option<Bytes>, ClientError> {
         match self {
             Self::Grpc(client) => {
-                let request = RangeRequest { key: key.bytes.clone() };
+                let request = RangeRequest { key: key.bytes.clone(), ..Default::default() };
                 let answer: RangeResponse = client.call(etcd::RANGE, &request).await?;
                 Ok(answer.kvs.into_iter().next().map(|pair| pair.value))
             }
             Self::Tikv { router, number } => router.get(*number, key.bytes).await,
+            Self::Postgres(client) => client.get(key.bytes).await,
+            Self::Zookeeper(client) => client.get(key.bytes).await,
             Self::Http { servers, routes } => {
                 let server = chosen(servers, routes, key);
                 let mut open = server.take().await?;
@@ -214,7 +249,7 @@ impl Client {
         }
     }
 
-    /// Writes several pairs to `space` in one request, or concurrently over TiKV's protocol.
+    /// Writes several new keys to `space` in one request, or concurrently over TiKV's protocol.
     ///
     /// # Errors
     /// Fails unless the server acknowledges every pair.
@@ -236,6 +271,8 @@ impl Client {
                     pairs.iter().map(|(key, value)| router.put(*number, key, value.clone().into()));
                 join_all(puts).await.into_iter().collect()
             }
+            Self::Postgres(client) => client.put(pairs).await,
+            Self::Zookeeper(client) => client.create(pairs).await,
             Self::Http { servers, .. } => {
                 let body = items(pairs);
                 let path: &[&[u8]] = &[base(space), b"put"];
@@ -248,10 +285,10 @@ impl Client {
 
 fn chosen<'a>(
     servers: &'a mut [Server],
-    routes: &Option<Arc<Routes>>,
+    routes: &Option<Arc<Regions>>,
     key: Key<'_>,
 ) -> &'a mut Server {
-    let number = routes.as_ref().map_or(0, |routes| routes.server(key.space, key.number));
+    let number = routes.as_ref().map_or(0, |routes| routes.server(key.space, key.bytes));
     &mut servers[number]
 }
 

@@ -41,6 +41,12 @@ fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
+fn key(prefix: &[u8], index: u64) -> Bytes {
+    let bits = (u128::from(mix(index)) << 64) | u128::from(mix(!index));
+    let characters = (0..KEY_BYTES).map(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63]);
+    prefix.iter().copied().chain(characters).collect()
+}
+
 /// All keys of a run, spread evenly over the printable key space.
 #[derive(Clone, Debug)]
 pub struct Keys(Vec<Bytes>);
@@ -59,15 +65,21 @@ impl Keys {
     }
 
     fn numbered(prefix: &str, first: u64, count: u32) -> Self {
-        let key = |index: u32| {
-            let mut key = prefix.as_bytes().to_vec();
-            let index = first + u64::from(index);
-            let (first, second) = (mix(index), mix(!index));
-            let bits = (u128::from(first) << 64) | u128::from(second);
-            key.extend((0..KEY_BYTES).map(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63]));
-            Bytes::from(key)
-        };
-        Self((0..count).map(key).collect())
+        Self((0..count).map(|index| key(prefix.as_bytes(), first + u64::from(index))).collect())
+    }
+
+    /// Returns a key in the same format that no other set contains, and that differs for each `id`.
+    #[must_use]
+    pub fn fresh(&self, id: u64) -> Bytes {
+        let first = &self.0[0];
+        key(&first[..first.len() - KEY_BYTES], (2 << 32) + id)
+    }
+
+    #[must_use]
+    pub fn sorted(&self) -> Vec<Bytes> {
+        let mut keys = self.0.clone();
+        keys.sort_unstable();
+        keys
     }
 
     /// Returns the number of keys.
@@ -112,6 +124,13 @@ impl Values {
         let at = random.below(POOL_BYTES as u32) as usize;
         out.extend_from_slice(&write.to_le_bytes());
         out.extend_from_slice(&self.pool[at..at + self.length - STAMP_BYTES]);
+    }
+
+    /// Like [`Values::append`], but returns the value.
+    pub fn make(&self, write: u64, random: &mut Random) -> Vec<u8> {
+        let mut value = Vec::with_capacity(self.length);
+        self.append(write, random, &mut value);
+        value
     }
 
     /// Returns the write id stamped on `value`, or `None` if the value is too short.

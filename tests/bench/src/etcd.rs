@@ -34,7 +34,12 @@ pub fn put(key: &Bytes, value: impl Into<Bytes>) -> RequestOp {
 /// Returns a transaction step that reads `key`.
 #[must_use]
 pub fn range(key: &Bytes) -> RequestOp {
-    RequestOp { request: Some(Request::RequestRange(RangeRequest { key: key.clone() })) }
+    RequestOp {
+        request: Some(Request::RequestRange(RangeRequest {
+            key: key.clone(),
+            ..Default::default()
+        })),
+    }
 }
 
 /// Returns a condition that holds until `pair` is modified.

@@ -77,9 +77,7 @@ async fn write_values(
     let batch: Vec<(u32, u64)> = keys.map(|key| (key, data.write_number())).collect();
     let mut pairs: Vec<(Bytes, Vec<u8>)> = Vec::with_capacity(batch.len());
     for &(key, write) in &batch {
-        let mut value = Vec::with_capacity(data.values.length());
-        data.values.append(write, random, &mut value);
-        pairs.push((data.keys.get(key).clone(), value));
+        pairs.push((data.keys.get(key).clone(), data.values.make(write, random)));
         books.borrow_mut().values(space).begin(key, write, data.now());
     }
     put_with_retries(client, space, &pairs).await?;
@@ -117,7 +115,7 @@ pub async fn verify(
             let (mut random, servers) = (Random::new(setup.seed), clients.len());
             for round in 0..count {
                 let number = random.below(data.keys.count());
-                let key = Key { space, number, bytes: data.keys.get(number) };
+                let key = Key { space, bytes: data.keys.get(number) };
                 let client = &mut clients[round as usize % servers];
                 let value = client.get(key).await.map_err(read_failed)?;
                 let stamp = value.as_deref().map(|v| Values::stamp(v).unwrap_or(u64::MAX));

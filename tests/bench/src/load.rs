@@ -13,9 +13,10 @@ use super::accounts::Accounts;
 use super::books::Books;
 use super::client::{Channels, Client, ClientError, Protocol};
 use super::data::{Keys, Random, Values};
+use super::mix::Mix;
 use super::options::CellPlan;
 use super::recorder::Recorder;
-use super::routes::Routes;
+use super::routes::Regions;
 use client_loop::ClientLoop;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -91,7 +92,7 @@ pub struct LoadSetup {
     pub addresses: Vec<String>,
     pub tls: Option<Arc<troupe_actors::transport::tls::ClientConfig>>,
     /// The leader of each key, for clients that contact leaders directly.
-    pub routes: Option<Arc<Routes>>,
+    pub routes: Option<Arc<Regions>>,
     /// Number of load generator threads.
     pub threads: usize,
     /// Maximum number of gRPC connections.
@@ -235,6 +236,7 @@ struct Measured {
 }
 
 async fn run(share: Share, ready_tx: Connected, measured: Rc<RefCell<Measured>>) {
+    let mix = Rc::new(RefCell::new(Mix::new(share.plan.workload, &share.data.keys)));
     let clients = match connect(&share).await {
         Ok(clients) => clients,
         Err(error) => return drop(ready_tx.send(Err(error))),
@@ -247,7 +249,8 @@ async fn run(share: Share, ready_tx: Connected, measured: Rc<RefCell<Measured>>)
         let seed = share.setup.seed ^ ((number as u64 + 1) << 32);
         let client = ClientLoop {
             client,
-            plan: share.plan,
+            space: share.plan.workload.space(),
+            mix: Rc::clone(&mix),
             data: Arc::clone(&share.data),
             window: Arc::clone(&share.window),
             measured: Rc::clone(&measured),

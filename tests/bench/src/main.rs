@@ -4,14 +4,15 @@
 //! matrix ── targets/ ─ starts servers in a fresh directory and stops them
 //!    │ ──── fill ───── preloads all keys, verifies a sample afterwards
 //!    └ ──── measure ── warm-up, window, the servers' resource usage (process)
-//!              └ load/ ── threads, clients (client: http | etcd | tikv), open loop (schedule)
+//!              └ load/ ── threads, clients (mix, client), open loop (schedule)
 //!                            └ recorder, books: latencies; possible final values of each key
 //! ```
 //!
 //! | file | subject |
 //! |---|---|
 //! | `cli.rs`, `options.rs` | the command line; what a run measures, in which order |
-//! | `data.rs`, `ledger.rs`, `accounts.rs`, `books.rs`, `recorder.rs`, `schedule.rs` | pure parts |
+//! | `data.rs`, `mix.rs`, `ledger.rs`, `accounts.rs`, `books.rs`, `recorder.rs`, `schedule.rs` | pure parts |
+//! | `http/`, `grpc.rs`, `etcd.rs`, `tikv.rs`, `postgres.rs`, `zookeeper.rs` | the protocols |
 //! | `machine.rs`, `result.rs` | the result file, and details of the machine |
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
@@ -42,7 +43,9 @@ mod load;
 mod machine;
 mod matrix;
 mod measure;
+mod mix;
 mod options;
+mod postgres;
 mod process;
 mod progress;
 mod query;
@@ -56,6 +59,7 @@ mod table;
 mod targets;
 mod tikv;
 mod trace;
+mod zookeeper;
 
 use clap::Parser;
 use cli::{Cli, Command, RunArgs};
@@ -118,9 +122,9 @@ async fn until_stopped<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 }
 
 async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
-    check(args)?;
-    warn(args);
     let run = Run { args, options: Options::new(args) };
+    check(args, &run.options)?;
+    warn(args);
     let result = until_stopped(run.all()).await?;
     result.write(&args.out)?;
     print(&result, format)?;
@@ -129,24 +133,20 @@ async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, Cl
     Ok(if void == 0 { ExitCode::SUCCESS } else { Exit::Partial.into() })
 }
 
-fn check(args: &RunArgs) -> Result<(), CliError> {
+fn check(args: &RunArgs, options: &Options) -> Result<(), CliError> {
     if args.value_bytes.iter().any(|&bytes| bytes < data::STAMP_BYTES) {
         let least = data::STAMP_BYTES;
         return Err(CliError::Usage(format!("--value-bytes must be at least {least}")));
     }
-    if args.targets.contains(&TargetName::Etcd) && !targets::etcd_is_installed() {
-        let advice = "install it (Debian, Ubuntu: sudo apt-get install etcd-server), or leave it \
-                      out with --targets troupe";
-        return Err(CliError::NotFound(format!("`etcd` is not on the PATH: {advice}")));
+    if options.targets.contains(&TargetName::Tikv) && args.tikv_pd.is_none() {
+        return Err(CliError::Usage("the target tikv needs --tikv-pd or TIKV_PD".to_owned()));
     }
-    for &target in &args.targets {
-        let supported = args.workloads.iter().any(|workload| workload.is_for(target));
-        if !supported
-            && !args.workloads.is_empty()
-            && matches!(target, TargetName::TroupeGrpc | TargetName::TroupeBatch)
-        {
+    for &target in &options.targets {
+        targets::check_installed(target)?;
+        let is_useful = options.cells.iter().any(|plan| plan.workload.is_for(target));
+        if !is_useful && args.targets.contains(&target) {
             let name = target.as_str();
-            return Err(CliError::Usage(format!("{name} supports only --workloads put,get,mixed")));
+            return Err(CliError::Usage(format!("{name} supports none of these workloads")));
         }
     }
     if args.clients.contains(&0) {
@@ -163,6 +163,11 @@ fn warn(args: &RunArgs) {
         let folder = folder.display();
         eprintln!(
             "troupe-bench: {folder} is in memory, where syncs are free; choose a disk with --dir"
+        );
+    }
+    if args.targets.is_empty() && args.tikv_pd.is_none() {
+        eprintln!(
+            "troupe-bench: TiKV is not measured; to include a running cluster, set TIKV_PD=host:port"
         );
     }
     let load = machine::load_average();

@@ -10,7 +10,7 @@ use super::measure::measure;
 use super::options::{CellPlan, Options, Route, Space, TargetName, Workload};
 use super::progress::Steps;
 use super::result::{Repetition, RunResult, SCHEMA};
-use super::routes::{self, Regions, Routes};
+use super::routes::{self, Regions};
 use super::targets::{Servers, Start};
 use crate::cli::RunArgs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,7 +147,7 @@ impl Run<'_> {
         let regions = self.regions(servers, cells).await?;
         let data = self.data(servers.name, (done.value_bytes, regions.as_ref()));
         check_pairings(&data.accounts, cells)?;
-        let setup = self.setup(servers, (&data, regions.as_ref())).await?;
+        let setup = self.setup(servers, regions.as_ref()).await?;
         let mut books = Books::new(data.keys.count());
         let echo = matches!(servers.name, TargetName::EchoHttp | TargetName::EchoGrpc);
         let name = format!("{} {}, {} B", servers.name.as_str(), done.number, done.value_bytes);
@@ -187,32 +187,26 @@ impl Run<'_> {
             TargetName::Troupe | TargetName::TroupeTls | TargetName::Running if wanted => {
                 routes::of_troupe(servers).await.map(Some)
             }
-            TargetName::Troupe
-            | TargetName::TroupeTls
-            | TargetName::TroupeGrpc
-            | TargetName::TroupeBatch
-            | TargetName::Running
-            | TargetName::Etcd
-            | TargetName::EchoHttp
-            | TargetName::EchoGrpc => Ok(None),
+            _ => Ok(None),
         }
     }
 
     async fn setup(
         &self,
         servers: &Servers,
-        (data, regions): (&Data, Option<&Regions>),
+        regions: Option<&Regions>,
     ) -> Result<LoadSetup, CliError> {
         let (mut addresses, mut routes) = (servers.addresses.clone(), None);
         match (self.args.route, servers.name) {
             (_, TargetName::TroupeGrpc | TargetName::TroupeBatch) => {
                 addresses = routes::grpc_addresses(servers).await?;
             }
-            (Route::Any, _) | (_, TargetName::EchoHttp | TargetName::EchoGrpc) => {}
+            (Route::Any, _)
+            | (_, TargetName::EchoHttp | TargetName::EchoGrpc | TargetName::Tikv) => {}
+            (Route::Leader, TargetName::Postgres | TargetName::Zookeeper) => addresses.truncate(1),
             (Route::Leader, TargetName::Etcd) => addresses = vec![routes::of_etcd(servers).await?],
             (Route::Leader, TargetName::Troupe | TargetName::TroupeTls | TargetName::Running) => {
-                let of = |regions| Routes::new(regions, &data.keys, data.accounts.keys());
-                routes = regions.map(|regions| Arc::new(of(regions)));
+                routes = regions.cloned().map(Arc::new);
             }
         }
         Ok(LoadSetup {
@@ -231,7 +225,8 @@ impl Run<'_> {
         target: TargetName,
         (value_bytes, regions): (usize, Option<&Regions>),
     ) -> Arc<Data> {
-        let prefix = if target == TargetName::Running { PREFIX } else { "" };
+        let prefix =
+            if matches!(target, TargetName::Running | TargetName::Tikv) { PREFIX } else { "" };
         let accounts = Keys::others(prefix, self.options.keys);
         let regions = regions.map(|regions| regions.of(Space::Accounts, &accounts));
         Arc::new(Data {

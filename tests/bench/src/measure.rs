@@ -2,7 +2,7 @@
 use super::books::Books;
 use super::load::{Data, Load, LoadSetup};
 use super::options::CellPlan;
-use super::process::Usage;
+use super::process::{Usage, stolen_ticks};
 use super::recorder::Recorder;
 use super::result::{Cell, PerOperation, ratio};
 use super::targets::{Sample, Servers};
@@ -22,6 +22,7 @@ struct Seen {
     servers: Option<(Sample, Sample)>,
     client: Usage,
     unanswered: u64,
+    stolen: f64,
 }
 
 /// Runs one measurement and records its writes in `books`.
@@ -51,14 +52,16 @@ async fn window(
         Usage::of(std::process::id()).map_err(|source| CliError::io("cannot read /proc", source))
     };
     let (before, own_before) = (servers.sample().await?, own()?);
-    let started = now();
+    let (started, ticks_before) = (now(), stolen_ticks());
     load.window.open(data.now());
     tokio::time::sleep(duration).await;
     load.window.close(data.now());
-    let seconds = started.elapsed().as_secs_f64();
+    let (seconds, ticks) = (started.elapsed().as_secs_f64(), stolen_ticks());
+    let stolen =
+        ratio(ticks.0.saturating_sub(ticks_before.0), ticks.1.saturating_sub(ticks_before.1));
     let (client, after) = (own()?.since(own_before), servers.sample().await?);
     let unanswered = unanswered(load, duration).await;
-    Ok(Seen { seconds, servers: before.zip(after), client, unanswered })
+    Ok(Seen { seconds, servers: before.zip(after), client, unanswered, stolen })
 }
 
 /// Gives an open loop as long to drain as the measurement took. Returns how many requests remain.
@@ -89,6 +92,7 @@ fn cell(plan: CellPlan, recorder: &Recorder, seen: &Seen) -> Cell {
         latency_us: recorder.latency(),
         servers: seen.servers.map(|(before, after)| per_operation(before, after, operations)),
         client_cpu_us: rounded(ratio(seen.client.user_us + seen.client.system_us, operations), 2),
+        steal_percent: rounded(100.0 * seen.stolen, 1),
     }
 }
 

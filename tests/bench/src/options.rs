@@ -13,13 +13,19 @@ pub enum TargetName {
     Troupe,
     /// The same with TLS on every connection, and a client certificate
     TroupeTls,
-    /// A fresh Troupe cluster, through TiKV's unary gRPC calls (put, get and mixed only)
+    /// A fresh Troupe cluster, through TiKV's unary gRPC calls (raw workloads only)
     TroupeGrpc,
     /// The same through TiKV's BatchCommands streams
     TroupeBatch,
     /// A fresh three-process etcd cluster
     Etcd,
-    /// The existing cluster at --url
+    /// A fresh PostgreSQL primary with two standbys, one of which must confirm each write
+    Postgres,
+    /// A fresh three-process ZooKeeper ensemble (no scans)
+    Zookeeper,
+    /// The existing TiKV cluster at --tikv-pd, through BatchCommands streams
+    Tikv,
+    /// The existing Troupe cluster at --url
     Running,
     /// An HTTP server that responds immediately, to measure the load generator's ceiling.
     #[value(skip)]
@@ -39,6 +45,9 @@ impl TargetName {
             Self::TroupeGrpc => "troupe-grpc",
             Self::TroupeBatch => "troupe-batch",
             Self::Etcd => "etcd",
+            Self::Postgres => "postgres",
+            Self::Zookeeper => "zookeeper",
+            Self::Tikv => "tikv",
             Self::Running => "running",
             Self::EchoHttp => "echo-http",
             Self::EchoGrpc => "echo-grpc",
@@ -67,6 +76,20 @@ pub enum Workload {
     Get,
     /// Mix puts and gets at random, half each
     Mixed,
+    /// Read 100 consecutive rows from a random key on
+    Scan,
+    /// YCSB A: 50% gets and 50% puts, mostly of a few popular keys
+    YcsbA,
+    /// YCSB B: 95% gets and 5% puts
+    YcsbB,
+    /// YCSB C: only gets
+    YcsbC,
+    /// YCSB D: 95% gets, mostly of new keys, and 5% inserts
+    YcsbD,
+    /// YCSB E: 95% scans of up to 100 rows, and 5% inserts
+    YcsbE,
+    /// YCSB F: 50% gets, and 50% gets followed by a put
+    YcsbF,
     /// Overwrite random keys in the transactional space
     KvPut,
     /// Read random keys in the transactional space, linearizably
@@ -114,6 +137,13 @@ impl Workload {
             Self::Put => "put",
             Self::Get => "get",
             Self::Mixed => "mixed",
+            Self::Scan => "scan",
+            Self::YcsbA => "ycsb-a",
+            Self::YcsbB => "ycsb-b",
+            Self::YcsbC => "ycsb-c",
+            Self::YcsbD => "ycsb-d",
+            Self::YcsbE => "ycsb-e",
+            Self::YcsbF => "ycsb-f",
             Self::KvPut => "kv-put",
             Self::KvGet => "kv-get",
             Self::Transfer => "transfer",
@@ -129,7 +159,16 @@ impl Workload {
     #[must_use]
     pub fn space(self) -> Space {
         match self {
-            Self::Put | Self::Get | Self::Mixed => Space::Raw,
+            Self::Put
+            | Self::Get
+            | Self::Mixed
+            | Self::Scan
+            | Self::YcsbA
+            | Self::YcsbB
+            | Self::YcsbC
+            | Self::YcsbD
+            | Self::YcsbE
+            | Self::YcsbF => Space::Raw,
             Self::KvPut | Self::KvGet => Space::Kv,
             Self::Transfer
             | Self::TransferIf
@@ -147,12 +186,12 @@ impl Workload {
             Some(TransferKind { pairing, conditional: self == Self::TransferIf, two_phase })
         };
         match self {
-            Self::Put | Self::Get | Self::Mixed | Self::KvPut | Self::KvGet => None,
             Self::Transfer | Self::TransferIf => kind(Pairing::Any, false),
             Self::OnePhase => kind(Pairing::OneRegion, false),
             Self::NearTwoPhase => kind(Pairing::OneRegion, true),
             Self::Async => kind(Pairing::TwoRegions, false),
             Self::TwoPhase => kind(Pairing::TwoRegions, true),
+            _ => None,
         }
     }
 
@@ -161,7 +200,13 @@ impl Workload {
     pub fn is_for(self, target: TargetName) -> bool {
         match target {
             TargetName::Troupe | TargetName::TroupeTls | TargetName::Running => true,
-            TargetName::TroupeGrpc | TargetName::TroupeBatch => self.space() == Space::Raw,
+            TargetName::TroupeGrpc
+            | TargetName::TroupeBatch
+            | TargetName::Tikv
+            | TargetName::Postgres => self.space() == Space::Raw,
+            TargetName::Zookeeper => {
+                self.space() == Space::Raw && !matches!(self, Self::Scan | Self::YcsbE)
+            }
             TargetName::Etcd | TargetName::EchoHttp | TargetName::EchoGrpc => {
                 let whole = self.transfers().is_some_and(|kind| kind.pairing == Pairing::Any);
                 whole || self.space() == Space::Raw
@@ -199,6 +244,8 @@ pub struct Options {
     pub duration: Duration,
 }
 
+/// TiKV is measured only if its address is given.
+const TARGETS: [TargetName; 3] = [TargetName::Troupe, TargetName::Etcd, TargetName::Tikv];
 /// The `--quick` defaults are sized to take about a minute.
 const QUICK_CLIENTS: &[usize] = &[1, 256];
 const CLIENTS: &[usize] = &[1, 64, 256];
@@ -219,7 +266,7 @@ impl Options {
             given.unwrap_or(Duration::from_secs(if quick { quickly } else { fully }))
         };
         Self {
-            targets: args.targets.clone(),
+            targets: chosen(&args.targets, &TARGETS[..2 + usize::from(args.tikv_pd.is_some())]),
             cells: cells(&clients, &workloads, &rates, args.open_only),
             value_bytes: chosen(&args.value_bytes, if quick { QUICK_VALUES } else { VALUES }),
             repetitions: args.repetitions.unwrap_or(if quick { 1 } else { 3 }),

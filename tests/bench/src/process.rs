@@ -49,7 +49,19 @@ impl Usage {
         pids.iter().try_fold(Self::default(), |sum, &pid| Ok(sum.plus(Self::of(pid)?)))
     }
 
-    fn plus(self, other: Self) -> Self {
+    /// Sums the usage of the running children of `parents`.
+    pub fn of_children(parents: &[u32]) -> Self {
+        let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let child = |process: fs::DirEntry| {
+            let pid = process.file_name().to_str()?.parse().ok()?;
+            let parent = field(&fs::read_to_string(process.path().join("status")).ok()?, "PPid:")?;
+            parents.contains(&parent.try_into().ok()?).then(|| Self::of(pid).ok())?
+        };
+        all.filter_map(child).fold(Self::default(), Self::plus)
+    }
+
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
         Self {
             user_us: self.user_us + other.user_us,
             system_us: self.system_us + other.system_us,
@@ -101,6 +113,18 @@ impl Disk {
     pub fn written_bytes(&self) -> Option<u64> {
         sectors_written(&fs::read_to_string(&self.0).ok()?).map(|sectors| sectors * SECTOR_BYTES)
     }
+}
+
+/// Returns the CPU time in ticks that a hypervisor has given to others since boot, and all CPU time.
+pub fn stolen_ticks() -> (u64, u64) {
+    parse_stolen(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or_default()
+}
+
+fn parse_stolen(stat: &str) -> Option<(u64, u64)> {
+    // Later fields are included in the first two.
+    let fields = stat.split_whitespace().skip(1).take(8).map(|it| it.parse().ok());
+    let ticks: Vec<u64> = fields.collect::<Option<_>>()?;
+    Some((*ticks.get(7)?, ticks.iter().sum()))
 }
 
 /// Parses the number of sectors written from a block device's `stat`.

@@ -90,6 +90,9 @@ pub struct Cell {
     pub servers: Option<PerOperation>,
     /// The load generator's CPU time per request.
     pub client_cpu_us: f64,
+    /// The share of this machine's CPU time that its hypervisor gave to others.
+    #[serde(default)]
+    pub steal_percent: f64,
 }
 
 /// Resource usage per request, summed over all servers.

@@ -25,18 +25,18 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct Regions(Vec<(Vec<u8>, u16)>);
 
 impl Regions {
+    fn index_of(&self, space: Space, key: &[u8]) -> usize {
+        let stored = match space {
+            Space::Raw => raw_key(0, key),
+            Space::Kv | Space::Accounts => txn_key(0, key),
+        };
+        self.0.partition_point(|(start, _)| start[..] <= stored[..]).saturating_sub(1)
+    }
+
     /// Returns the zero-based Region index of each key.
     #[must_use]
     pub fn of(&self, space: Space, keys: &Keys) -> Vec<u32> {
-        let region = |number| {
-            let stored = match space {
-                Space::Raw => raw_key(0, keys.get(number)),
-                Space::Kv | Space::Accounts => txn_key(0, keys.get(number)),
-            };
-            let behind = self.0.partition_point(|(start, _)| start[..] <= stored[..]);
-            u32::try_from(behind.saturating_sub(1)).expect("invariant: a Region index fits in u32")
-        };
-        (0..keys.count()).map(region).collect()
+        (0..keys.count()).map(|number| self.index_of(space, keys.get(number)) as u32).collect()
     }
 
     /// Returns a raw key in each Region but the first, and the server that leads it.
@@ -48,40 +48,10 @@ impl Regions {
             .filter(|(key, _)| !key.is_empty())
     }
 
-    fn servers(&self, space: Space, keys: &Keys) -> Vec<u16> {
-        let server = |region: u32| self.0.get(region as usize).map_or(0, |(_, server)| *server);
-        self.of(space, keys).into_iter().map(server).collect()
-    }
-}
-
-/// For each key, the index of the server that leads it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Routes {
-    raw: Vec<u16>,
-    kv: Vec<u16>,
-    accounts: Vec<u16>,
-}
-
-impl Routes {
-    /// Maps every key and account to its leader.
-    #[must_use]
-    pub fn new(regions: &Regions, keys: &Keys, accounts: &Keys) -> Self {
-        Self {
-            raw: regions.servers(Space::Raw, keys),
-            kv: regions.servers(Space::Kv, keys),
-            accounts: regions.servers(Space::Accounts, accounts),
-        }
-    }
-
     /// Returns the index of the server that leads `key`.
     #[must_use]
-    pub fn server(&self, space: Space, key: u32) -> usize {
-        let servers = match space {
-            Space::Raw => &self.raw,
-            Space::Kv => &self.kv,
-            Space::Accounts => &self.accounts,
-        };
-        usize::from(servers[key as usize])
+    pub fn server(&self, space: Space, key: &[u8]) -> usize {
+        self.0.get(self.index_of(space, key)).map_or(0, |(_, server)| usize::from(*server))
     }
 }
 

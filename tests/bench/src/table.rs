@@ -2,7 +2,7 @@
 use super::result::{Cell, Repetition, RunResult};
 use comfy_table::{CellAlignment, Table, presets};
 
-const HEADER: [&str; 14] = [
+const HEADER: [&str; 15] = [
     "TARGET",
     "REP",
     "BYTES",
@@ -17,6 +17,7 @@ const HEADER: [&str; 14] = [
     "SYNC/op",
     "B/op",
     "MiB",
+    "STEAL %",
 ];
 
 /// Renders all measurements, one per line.
@@ -73,5 +74,6 @@ fn row(repetition: &Repetition, cell: &Cell) -> Vec<String> {
             servers.written_bytes.map_or("-".to_owned(), |bytes| format!("{bytes:.0}"))
         }),
         servers(|servers| (servers.memory_bytes >> 20).to_string()),
+        format!("{:.0}", cell.steal_percent),
     ]
 }

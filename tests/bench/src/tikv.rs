@@ -1,4 +1,4 @@
-//! A minimal client for TiKV's raw API V2, in keyspace 0. It sends each request to its key's leader.
+//! A minimal client for TiKV's raw API, V1 or V2 in keyspace 0. It sends each request to its key's leader.
 mod batch;
 mod pdpb {
     tonic::include_proto!("pdpb");
@@ -18,10 +18,11 @@ use std::time::Duration;
 use tikvpb::batched_request::Command;
 use tikvpb::batched_response::Reply;
 use tikvpb::tikv_client::TikvClient;
-use tikvpb::{Context, RawGetRequest, RawPutRequest};
+use tikvpb::{Context, RawGetRequest, RawPutRequest, RawScanRequest};
 use tonic::transport::Channel;
 use troupe_types::key::{decode_ordered, raw_key};
 
+const API_V1: i32 = 0;
 const API_V2: i32 = 2;
 /// Attempts per request. Only Region errors are retried; the time counts towards the latency.
 const MAX_ATTEMPTS: u32 = 100;
@@ -32,6 +33,7 @@ pub struct Router {
     /// Locked while a client refreshes the routes.
     pd: tokio::sync::Mutex<PdClient<Channel>>,
     pd_request: pdpb::Request,
+    api_version: i32,
     /// By store id. The set of stores does not change during a run.
     stores: BTreeMap<u64, Transport>,
     /// Each Region's decoded start key and request context, in key order.
@@ -63,47 +65,75 @@ impl Router {
             let count = connections.div_ceil(listed.stores.len());
             stores.insert(store.id, Transport::open(protocol, &store.address, count).await?);
         }
-        let router = Self { pd: pd.into(), pd_request, stores, routes: RefCell::default() };
+        let api_version = if protocol == Protocol::TikvBatchV1 { API_V1 } else { API_V2 };
+        let router =
+            Self { pd: pd.into(), pd_request, api_version, stores, routes: RefCell::default() };
         router.refresh().await?;
         Ok(router)
     }
 
+    fn stored(&self, key: &Bytes) -> Bytes {
+        if self.api_version == API_V2 { raw_key(0, key) } else { key.clone() }
+    }
+
     /// Writes `value`. The number of the `client` selects the connection.
-    pub async fn put(&self, client: usize, key: &[u8], value: Bytes) -> Result<(), ClientError> {
+    pub async fn put(&self, client: usize, key: &Bytes, value: Bytes) -> Result<(), ClientError> {
         let put = |context, key| Command::Put(RawPutRequest { context, key, value: value.clone() });
-        match self.call(client, key, put).await? {
-            Reply::Put(_) => Ok(()),
-            Reply::Get(_) => Err(failed("RawPut received a RawGet response")),
-        }
+        let (Reply::Put(_), _) = self.call(client, self.stored(key), put).await? else {
+            return Err(mismatch());
+        };
+        Ok(())
     }
 
     /// Reads `key` linearizably. Returns `None` if it does not exist.
-    pub async fn get(&self, client: usize, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
+    pub async fn get(&self, client: usize, key: &Bytes) -> Result<Option<Bytes>, ClientError> {
         let get = |context, key| Command::Get(RawGetRequest { context, key });
-        match self.call(client, key, get).await? {
-            Reply::Get(reply) => Ok((!reply.not_found).then_some(reply.value)),
-            Reply::Put(_) => Err(failed("RawGet received a RawPut response")),
-        }
+        let (Reply::Get(reply), _) = self.call(client, self.stored(key), get).await? else {
+            return Err(mismatch());
+        };
+        Ok((!reply.not_found).then_some(reply.value))
     }
 
+    /// Reads up to `limit` rows, one Region after another, and returns their number.
+    pub async fn scan(
+        &self,
+        client: usize,
+        (start, end): (&Bytes, &Bytes),
+        limit: usize,
+    ) -> Result<usize, ClientError> {
+        let (mut next, end, mut rows) = (Some(self.stored(start)), self.stored(end), 0);
+        while let Some(start) = next.filter(|start| *start < end && rows < limit) {
+            let limit = (limit - rows) as u32;
+            let scan = |context, start_key| {
+                Command::Scan(RawScanRequest { context, start_key, limit, end_key: end.clone() })
+            };
+            let (Reply::Scan(reply), region_end) = self.call(client, start, scan).await? else {
+                return Err(mismatch());
+            };
+            (next, rows) = (region_end, rows + reply.kvs.len());
+        }
+        Ok(rows)
+    }
+
+    /// Returns the reply, and the end of the Region that has sent it.
     async fn call(
         &self,
         client: usize,
-        key: &[u8],
+        key: Bytes,
         command: impl Fn(Option<Context>, Bytes) -> Command,
-    ) -> Result<Reply, ClientError> {
-        let key = raw_key(0, key);
+    ) -> Result<(Reply, Option<Bytes>), ClientError> {
         let mut last_error = None;
         for _ in 0..MAX_ATTEMPTS {
-            if let Some((store, context)) = self.locate(&key) {
+            if let Some((store, context, end)) = self.locate(&key) {
                 let reply = store.call(client, command(Some(context), key.clone())).await?;
                 let (region_error, error) = match &reply {
-                    Reply::Get(get) => (&get.region_error, &get.error),
-                    Reply::Put(put) => (&put.region_error, &put.error),
+                    Reply::Get(get) => (&get.region_error, get.error.as_str()),
+                    Reply::Put(put) => (&put.region_error, put.error.as_str()),
+                    Reply::Scan(scan) => (&scan.region_error, ""),
                 };
                 match region_error {
                     Some(error) => last_error = Some(error.message.clone()),
-                    None if error.is_empty() => return Ok(reply),
+                    None if error.is_empty() => return Ok((reply, end)),
                     None => return Err(failed(error)),
                 }
             }
@@ -114,11 +144,12 @@ impl Router {
         Err(failed(&format!("Region error after {MAX_ATTEMPTS} attempts: {reason}")))
     }
 
-    fn locate(&self, key: &Bytes) -> Option<(&Transport, Context)> {
+    fn locate(&self, key: &Bytes) -> Option<(&Transport, Context, Option<Bytes>)> {
         let routes = self.routes.borrow();
         let index = routes.partition_point(|(start, _)| start[..] <= key[..]).checked_sub(1)?;
-        let context = routes[index].1;
-        Some((self.stores.get(&context.peer?.store_id)?, context))
+        let (context, end) =
+            (routes[index].1, routes.get(index + 1).map(|(start, _)| start.clone()));
+        Some((self.stores.get(&context.peer?.store_id)?, context, end))
     }
 
     /// Reloads the routes, unless another client is already doing so.
@@ -126,7 +157,8 @@ impl Router {
         let Ok(mut pd) = self.pd.try_lock() else { return Ok(()) };
         let scanned = pd.scan_regions(self.pd_request).await?.into_inner();
         check_header(scanned.header)?;
-        let routes: Option<Vec<_>> = scanned.regions.into_iter().map(route).collect();
+        let routes: Option<Vec<_>> =
+            scanned.regions.into_iter().map(|it| route(it, self.api_version)).collect();
         self.routes.replace(routes.ok_or_else(|| failed("PD listed a malformed Region"))?);
         Ok(())
     }
@@ -134,7 +166,7 @@ impl Router {
 
 impl Transport {
     async fn open(protocol: Protocol, address: &str, count: usize) -> Result<Self, ClientError> {
-        if protocol == Protocol::TikvBatch {
+        if protocol != Protocol::TikvUnary {
             return Ok(Self::Batch(BatchStream::open(TikvClient::new(channel(address).await?))));
         }
         let mut connections = Vec::new();
@@ -152,14 +184,19 @@ impl Transport {
         Ok(match command {
             Command::Get(get) => Reply::Get(tikv.call("/tikvpb.Tikv/RawGet", &get).await?),
             Command::Put(put) => Reply::Put(tikv.call("/tikvpb.Tikv/RawPut", &put).await?),
+            Command::Scan(scan) => Reply::Scan(tikv.call("/tikvpb.Tikv/RawScan", &scan).await?),
         })
     }
 }
 
-fn route(listed: pdpb::Region) -> Option<(Bytes, Context)> {
+fn route(listed: pdpb::Region, api_version: i32) -> Option<(Bytes, Context)> {
     let pdpb::RegionMeta { id, start_key, region_epoch } = listed.region?;
-    let start = if start_key.is_empty() { start_key } else { decode_ordered(&start_key)?.0 };
-    Some((start, Context { region_id: id, region_epoch, peer: listed.leader, api_version: API_V2 }))
+    let start = if start_key.is_empty() || api_version == API_V1 {
+        start_key
+    } else {
+        decode_ordered(&start_key)?.0
+    };
+    Some((start, Context { region_id: id, region_epoch, peer: listed.leader, api_version }))
 }
 
 /// Returns the cluster id, or the error that PD reported.
@@ -169,5 +206,9 @@ fn check_header(header: Option<pdpb::ResponseHeader>) -> Result<u64, ClientError
 }
 
 fn failed(reason: &str) -> ClientError {
-    ClientError::Tikv(reason.to_owned())
+    ClientError::Failed(reason.to_owned())
+}
+
+fn mismatch() -> ClientError {
+    failed("the response belongs to another method")
 }

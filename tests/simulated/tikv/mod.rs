@@ -3,6 +3,7 @@ mod etcd;
 mod fuzz;
 mod hostile;
 mod protocol;
+mod puts;
 mod routes;
 mod shared_locks;
 mod transactions;
@@ -102,15 +103,22 @@ impl Wire {
         if is_last {
             input.close_channel();
         }
+        Stream { input, output: self.send(node, path, frames).await }
+    }
+
+    /// Hands a request to the gateway at once.
+    fn send(
+        &self,
+        node: NodeId,
+        path: &str,
+        frames: mpsc::UnboundedReceiver<Bytes>,
+    ) -> impl Future<Output = http::Response<Body>> + use<> {
         let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Status>(Frame::data(it)))));
         let request = http::Request::post(path)
             .version(http::Version::HTTP_2)
             .header("authorization", format!("Bearer {}", self.token.get()))
             .header("content-type", "application/grpc");
-        let output = self.gateways[node.get() as usize - 1]
-            .call(request.body(body).unwrap(), Arc::default())
-            .await;
-        Stream { input, output }
+        self.gateways[node.get() as usize - 1].call(request.body(body).unwrap(), Arc::default())
     }
 
     async fn call<R: Message + Default>(

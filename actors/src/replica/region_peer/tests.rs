@@ -17,4 +17,5 @@ mod scripts;
 mod snapshots;
 mod stalls;
 mod transcript;
+mod waits;
 mod writes;

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use std::fmt::Write;
 
 const PATH: &[u8] = b"/v1/txn";
-const RAW_ONLY: &str = "the TiKV client supports only raw workloads";
+const RAW_ONLY: &str = "this client supports only raw workloads";
 
 #[derive(Deserialize)]
 struct Outcome {
@@ -44,9 +44,11 @@ impl Client {
         let keys = [accounts.keys().get(from), accounts.keys().get(to)];
         match self {
             Self::Grpc(client) => compare_and_put(client, keys, (amount, kind.conditional)).await,
-            Self::Tikv { .. } => Err(ClientError::Tikv(RAW_ONLY.to_owned())),
+            Self::Tikv { .. } | Self::Postgres(_) | Self::Zookeeper(_) => {
+                Err(ClientError::Failed(RAW_ONLY.to_owned()))
+            }
             Self::Http { servers, routes } => {
-                let key = Key { space: Space::Accounts, number: from, bytes: keys[0] };
+                let key = Key { space: Space::Accounts, bytes: keys[0] };
                 let server = chosen(servers, routes, key);
                 let body = body(keys, (amount, kind));
                 let mut open = server.take().await?;
@@ -68,7 +70,9 @@ impl Client {
                 let pairs = pairs(client.call(etcd::TXN, &request).await?);
                 pairs.iter().map(|pair| pair.as_ref().map(balance).transpose()).collect()
             }
-            Self::Tikv { .. } => Err(ClientError::Tikv(RAW_ONLY.to_owned())),
+            Self::Tikv { .. } | Self::Postgres(_) | Self::Zookeeper(_) => {
+                Err(ClientError::Failed(RAW_ONLY.to_owned()))
+            }
             Self::Http { servers, .. } => {
                 let keys: Vec<_> = keys.iter().map(|key| String::from_utf8_lossy(key)).collect();
                 let body = serde_json::json!({ "keys": keys }).to_string();

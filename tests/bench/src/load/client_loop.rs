@@ -2,7 +2,9 @@
 use super::{Arrivals, Data, Measured, Phase, Window};
 use crate::client::{Client, ClientError, Key};
 use crate::data::Random;
-use crate::options::{CellPlan, TransferKind, Workload};
+use crate::mix::{Mix, Step};
+use crate::options::{Space, TransferKind};
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +16,8 @@ const BACKOFF: Duration = Duration::from_millis(5);
 /// A client and the state its loop needs.
 pub(super) struct ClientLoop {
     pub client: Client,
-    pub plan: CellPlan,
+    pub space: Space,
+    pub mix: Rc<RefCell<Mix>>,
     pub data: Arc<Data>,
     pub window: Arc<Window>,
     pub measured: Rc<RefCell<Measured>>,
@@ -58,36 +61,45 @@ impl ClientLoop {
     }
 
     async fn operate(&mut self) -> Result<(), ClientError> {
-        match self.plan.workload {
-            Workload::Put | Workload::KvPut => self.put().await,
-            Workload::Get | Workload::KvGet => self.get().await,
-            Workload::Mixed if self.random.next() & 1 == 0 => self.put().await,
-            Workload::Mixed => self.get().await,
-            Workload::Transfer
-            | Workload::TransferIf
-            | Workload::OnePhase
-            | Workload::NearTwoPhase
-            | Workload::Async
-            | Workload::TwoPhase => {
-                let kind = self.plan.workload.transfers();
-                self.transfer(kind.expect("invariant: this is a transfer workload")).await
+        let step = self.mix.borrow().next(&self.data.keys, &mut self.random);
+        match step {
+            Step::Get(key) => self.get(&key).await,
+            Step::Put(number) => self.put(number).await,
+            Step::ReadModifyWrite(number) => {
+                self.get(&self.data.keys.get(number).clone()).await?;
+                self.put(number).await
             }
+            Step::Insert => self.insert().await,
+            Step::Scan { start, end, rows } => self.scan(&start, &end, rows).await,
+            Step::Transfer(kind) => self.transfer(kind).await,
         }
     }
 
-    fn key<'a>(&mut self, data: &'a Data) -> Key<'a> {
-        let number = self.random.below(data.keys.count());
-        Key { space: self.plan.workload.space(), number, bytes: data.keys.get(number) }
-    }
-
-    async fn put(&mut self) -> Result<(), ClientError> {
-        let (data, write) = (Arc::clone(&self.data), self.data.write_number());
-        let key = self.key(&data);
-        let Key { space, number, .. } = key;
+    async fn put(&mut self, number: u32) -> Result<(), ClientError> {
+        let (data, space, write) = (&self.data, self.space, self.data.write_number());
+        let key = Key { space, bytes: data.keys.get(number) };
         self.measured.borrow_mut().books.values(space).begin(number, write, data.now());
         self.client.put(key, (&data.values, write, &mut self.random)).await?;
         self.measured.borrow_mut().books.values(space).acknowledged(number, write, data.now());
         Ok(())
+    }
+
+    async fn insert(&mut self) -> Result<(), ClientError> {
+        let write = self.data.write_number();
+        let bytes = self.data.keys.fresh(write);
+        let key = Key { space: self.space, bytes: &bytes };
+        self.client.insert(key, (&self.data.values, write, &mut self.random)).await?;
+        self.mix.borrow_mut().inserted.push(bytes);
+        Ok(())
+    }
+
+    async fn scan(&mut self, start: &Bytes, end: &Bytes, rows: usize) -> Result<(), ClientError> {
+        match self.client.scan(Key { space: self.space, bytes: start }, end, rows).await? {
+            found if found == rows => Ok(()),
+            found => {
+                Err(ClientError::Failed(format!("a scan returned {found} rows instead of {rows}")))
+            }
+        }
     }
 
     async fn transfer(&mut self, kind: TransferKind) -> Result<(), ClientError> {
@@ -99,10 +111,8 @@ impl ClientLoop {
         Ok(())
     }
 
-    async fn get(&mut self) -> Result<(), ClientError> {
-        let data = Arc::clone(&self.data);
-        let key = self.key(&data);
-        match self.client.get(key).await? {
+    async fn get(&mut self, bytes: &Bytes) -> Result<(), ClientError> {
+        match self.client.get(Key { space: self.space, bytes }).await? {
             Some(value) if value.len() == self.data.values.length() => Ok(()),
             Some(_) | None => Err(ClientError::Status {
                 status: 200,

@@ -1,5 +1,5 @@
 //! Tests for parsing kernel statistics and sampling the current process.
-use super::{Usage, cpu_ticks, field, sectors_written};
+use super::{Usage, cpu_ticks, field, parse_stolen, sectors_written};
 
 #[test]
 fn cpu_time_is_parsed_after_a_name_with_spaces_and_parentheses() {
@@ -31,4 +31,10 @@ fn sectors_written_is_the_seventh_field_of_disk_stat() {
     let stat = "  100  1  2000  30    400  5  60007  80  0  90  110  0  0  0  0  0  0\n";
     assert_eq!(sectors_written(stat), Some(60_007));
     assert_eq!(sectors_written("1 2 3"), None);
+}
+
+#[test]
+fn stolen_time_is_the_eighth_field_and_guest_time_is_not_counted_twice() {
+    assert_eq!(parse_stolen("cpu  10 0 20 50 0 0 0 20 5 0\ncpu0 1 2"), Some((20, 100)));
+    assert_eq!(parse_stolen("cpu  10 0 20 50"), None);
 }

@@ -29,6 +29,8 @@ fn facts(page: &mut String, result: &RunResult) {
     let versions = result.versions.iter().map(|(name, version)| format!("{name} {version}"));
     let syncs = result.repetitions.iter().map(|repetition| repetition.disk_sync_us).collect();
     let loads = result.repetitions.iter().map(|repetition| repetition.load_average).collect();
+    let cells = result.repetitions.iter().flat_map(|repetition| &repetition.cells);
+    let stolen = cells.map(|cell| cell.steal_percent).collect();
     let text = |spread: Option<Spread>| spread.map_or("-".to_owned(), |spread| spread.text());
     let memory = machine.memory_bytes >> 30;
     let rows = [
@@ -42,6 +44,7 @@ fn facts(page: &mut String, result: &RunResult) {
         ("clients connect to", asked(result.route).to_owned()),
         ("disk sync before each cluster, µs", text(Spread::new(syncs))),
         ("load average before each cluster", text(Spread::new(loads))),
+        ("CPU time taken by the hypervisor, %", text(Spread::new(stolen))),
     ];
     page.push_str("| run | |\n|---|---|\n");
     for (name, value) in rows {
@@ -153,14 +156,7 @@ fn ceilings(page: &mut String, result: &RunResult) {
          | server CPU, µs |\n|---|---|---|---|---|---|\n",
     );
     for repetition in &result.ceilings {
-        let protocol = match repetition.target {
-            TargetName::EchoGrpc | TargetName::TroupeGrpc | TargetName::TroupeBatch => "gRPC",
-            TargetName::EchoHttp
-            | TargetName::Troupe
-            | TargetName::TroupeTls
-            | TargetName::Etcd
-            | TargetName::Running => "HTTP",
-        };
+        let protocol = if repetition.target == TargetName::EchoGrpc { "gRPC" } else { "HTTP" };
         for cell in &repetition.cells {
             let servers = cell.servers.map_or("-".to_owned(), |servers| number(servers.cpu_us));
             let _ = writeln!(

@@ -20,6 +20,7 @@ const STYLE: &str = "<style>
   .title { font-size: 15px; font-weight: 600 }
   .etcd { fill: #8b949e } .troupe, .running { fill: #0b6bcb }
   .troupe-grpc { fill: #2da44e } .troupe-batch { fill: #bf8700 }
+  .tikv { fill: #cf222e } .postgres { fill: #8250df } .zookeeper { fill: #1b7c83 }
   .spread { stroke: #1f2328; stroke-width: 1.5 }
   @media (prefers-color-scheme: dark) {
     text { fill: #e6edf3 } .spread { stroke: #e6edf3 }

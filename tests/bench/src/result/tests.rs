@@ -16,6 +16,7 @@ fn cell(operations: u64, errors: u64) -> Cell {
         latency_us: Latency::default(),
         servers: Some(PerOperation::default()),
         client_cpu_us: 1.0,
+        steal_percent: 0.0,
     }
 }
 

@@ -19,13 +19,7 @@ pub(super) async fn start(
 ) -> Result<Servers, CliError> {
     let failed = |source| CliError::io("cannot start the echo server", source);
     let program = std::env::current_exe().map_err(failed)?;
-    let spoken = match protocol {
-        Protocol::Http => "http",
-        Protocol::Grpc => "grpc",
-        Protocol::TikvUnary | Protocol::TikvBatch => {
-            return Err(CliError::Failed("no echo server speaks TiKV's protocol".to_owned()));
-        }
-    };
+    let spoken = if protocol == Protocol::Http { "http" } else { "grpc" };
     let mut child = Command::new(program)
         .args(["echo", "--protocol", spoken, "--value-bytes", &value_bytes.to_string()])
         .stdin(Stdio::null())

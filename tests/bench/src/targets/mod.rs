@@ -3,15 +3,15 @@
 //! | file | servers |
 //! |---|---|
 //! | `troupe.rs` | three Troupe nodes, as started by `troupe demo --processes` |
-//! | `etcd.rs` | three etcd nodes, started by `tests/peers/etcd.sh` |
-//! | `running.rs` | a Troupe cluster that is already running |
+//! | `peer.rs` | three nodes of etcd, PostgreSQL or ZooKeeper, started by `tests/peers/cluster.sh` |
+//! | `running.rs` | a Troupe or TiKV cluster that is already running |
 //! | `echo.rs` | an echo server in a separate process |
 mod echo;
-mod etcd;
+mod peer;
 mod running;
 mod troupe;
 
-pub use etcd::is_installed as etcd_is_installed;
+pub use peer::check_installed;
 
 use super::client::Protocol;
 use super::options::TargetName;
@@ -44,7 +44,7 @@ pub struct Servers {
 
 enum Guard {
     Cluster(Box<troupe_server::scenario::Cluster>),
-    Etcd(etcd::Nodes),
+    Peer(peer::Nodes),
     Echo(echo::Echo),
     NotOurs,
 }
@@ -83,7 +83,10 @@ impl Servers {
                     [&["actors.record-data=true".to_owned()], &start.args.set[..]].concat();
                 troupe::start(name, None, (3, start.args.regions), &settings, start.folder).await
             }
-            TargetName::Etcd => etcd::start(start.folder).await,
+            TargetName::Etcd => peer::start(name, Protocol::Grpc, start.folder).await,
+            TargetName::Postgres => peer::start(name, Protocol::Postgres, start.folder).await,
+            TargetName::Zookeeper => peer::start(name, Protocol::Zookeeper, start.folder).await,
+            TargetName::Tikv => return Ok(running::tikv(start)),
             TargetName::Running => return running::find(start).await,
             TargetName::EchoHttp => echo::start(name, Protocol::Http, start.value_bytes).await,
             TargetName::EchoGrpc => echo::start(name, Protocol::Grpc, start.value_bytes).await,
@@ -140,7 +143,14 @@ impl Servers {
         if self.pids.is_empty() {
             return Ok(None);
         }
+        // PostgreSQL has a process for each connection.
+        let forked = if self.name == TargetName::Postgres {
+            Usage::of_children(&self.pids)
+        } else {
+            Usage::default()
+        };
         let usage = Usage::of_all(&self.pids)
+            .map(|usage| usage.plus(forked))
             .map_err(|source| CliError::io("cannot read a server's resource usage", source))?;
         let written_bytes = self.disk.as_ref().and_then(Disk::written_bytes);
         Ok(Some(Sample { usage, syncs: self.count_syncs().await, written_bytes }))
@@ -164,7 +174,7 @@ impl Servers {
     pub async fn stop(self) {
         match self.guard {
             Guard::Cluster(cluster) => cluster.stop().await,
-            Guard::Etcd(nodes) => drop(nodes),
+            Guard::Peer(nodes) => drop(nodes),
             Guard::Echo(echo) => drop(echo),
             Guard::NotOurs => {}
         }

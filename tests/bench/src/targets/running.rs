@@ -1,4 +1,4 @@
-//! An already running Troupe cluster. Nothing is started or stopped, and the written keys remain.
+//! An already running cluster. Nothing is started or stopped, and the written keys remain.
 use super::troupe::{SYNCS, address};
 use super::{Guard, Servers, Start};
 use crate::client::Protocol;
@@ -37,4 +37,17 @@ pub(super) async fn find(start: &Start<'_>) -> Result<Servers, CliError> {
         disk: None,
         guard: Guard::NotOurs,
     })
+}
+
+pub(super) fn tikv(start: &Start<'_>) -> Servers {
+    Servers {
+        name: TargetName::Tikv,
+        protocol: Protocol::TikvBatchV1,
+        addresses: start.args.tikv_pd.iter().map(|url| address(url)).collect(),
+        pids: start.args.tikv_pids.clone(),
+        version: "(version unknown)".to_owned(),
+        syncs: &[],
+        disk: None,
+        guard: Guard::NotOurs,
+    }
 }

@@ -29,6 +29,15 @@ struct Proposal<W> {
     waiters: Vec<W>,
 }
 
+/// The newest entry of writes that this replica has proposed.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct LastEntry {
+    term: Term,
+    index: LogIndex,
+    sent: Moment,
+    writes: usize,
+}
+
 /// A write that has not been proposed yet.
 #[derive(Serialize, Deserialize)]
 struct Pending<W> {
@@ -48,14 +57,15 @@ pub(super) struct Proposals<W> {
     outstanding: VecDeque<Proposal<W>>,
     /// Number of waiters in `pending` and `outstanding`.
     in_flight: usize,
-    /// How long the last entry took to commit.
+    last: Option<LastEntry>,
+    /// How long the newest committed proposal took to commit.
     pub(super) commit_time: Duration,
 }
 
 impl<W> Default for Proposals<W> {
     fn default() -> Self {
         let (pending, outstanding) = (Vec::new(), VecDeque::new());
-        Self { pending, outstanding, in_flight: 0, commit_time: Duration::ZERO }
+        Self { pending, outstanding, in_flight: 0, last: None, commit_time: Duration::ZERO }
     }
 }
 
@@ -170,19 +180,17 @@ impl<W> RegionCore<W> {
         (is_full || self.backlog.is_behind() || self.is_out_of_memory()).then_some(busy())
     }
 
-    /// Returns whether the pending writes should wait until the last entry commits, so that later
+    /// Returns whether the pending writes should wait until the last entry is applied, so that later
     /// writes can share their entry. An entry costs far more than a write in it. Slow commits, as
     /// between distant zones, are not worth the wait.
-    pub(super) fn waits_for_commit(&self) -> bool {
+    pub(super) fn waits_for_last_entry(&self) -> bool {
         let (proposals, options) = (&self.proposals, &self.options);
-        let is_committing = |last: &Proposal<W>| {
-            last.term == self.term()
-                && last.index.get() > self.node.raft.raft_log.committed
-                && self.now.since(last.sent).max(proposals.commit_time) < options.batch_wait
-        };
+        let Some(last) = proposals.last.filter(|it| it.term == self.term()) else { return false };
+        let pending = proposals.pending.iter().map(|it| writes_in(&it.command));
         self.is_leader()
-            && proposals.in_flight > FEW_WRITES
-            && proposals.outstanding.back().is_some_and(is_committing)
+            && last.index > self.applied
+            && self.now.since(last.sent).max(proposals.commit_time) < options.batch_wait
+            && last.writes + pending.sum::<usize>() > FEW_WRITES
             && proposals.pending.len() < options.batch_commands
             && proposals.pending_bytes() < options.batch_bytes as u64
     }
@@ -248,13 +256,14 @@ impl<W> RegionCore<W> {
             self.node.mut_store().note_value(LogIndex(before + 1));
             self.throttle_full_disks();
         }
+        let writes = commands.iter().map(writes_in).sum();
         let payload = EntryPayload::Writes { epoch: self.region().epoch, commands };
         let proposed = self.node.propose(entry_context(stores_values), codec::encode(&payload));
         let index = self.node.raft.raft_log.last_index();
         if proposed.is_ok() && index == before + 1 {
-            let proposal =
-                Proposal { term: self.term(), index: LogIndex(index), sent: self.now, waiters };
-            self.proposals.outstanding.push_back(proposal);
+            let (term, index, sent) = (self.term(), LogIndex(index), self.now);
+            self.proposals.outstanding.push_back(Proposal { term, index, sent, waiters });
+            self.proposals.last = Some(LastEntry { term, index, sent, writes });
             return;
         }
         assert!(index == before, "a rejected proposal leaves no entry");
@@ -289,6 +298,11 @@ impl<W> RegionCore<W> {
         let waiters = self.proposals.take_all();
         out.extend(waiters.into_iter().map(|w| Output::Reply(w, Err(error.clone()))));
     }
+}
+
+/// A gateway may have combined the puts of many clients.
+fn writes_in(command: &WriteCommand) -> usize {
+    if let WriteCommand::RawWrite { changes } = command { changes.len() } else { 1 }
 }
 
 fn busy() -> RegionError {

@@ -51,7 +51,7 @@ impl<W> RegionCore<W> {
         }
         self.throttle_full_disks();
         self.seal_or_cancel(out);
-        if !self.waits_for_commit() {
+        if !self.waits_for_last_entry() {
             self.submit_proposals(out);
         }
         self.submit_reads();

@@ -39,7 +39,7 @@ pub(super) fn options() -> CoreOptions {
         max_uncommitted_bytes: 8 << 10,
         batch_commands: 4,
         batch_bytes: 2000,
-        batch_wait: Duration::from_millis(20),
+        batch_wait: Duration::ZERO,
         proposals: 12,
         log_keep_entries: 10,
         log_keep_bytes: 4096,
@@ -382,7 +382,7 @@ impl Cluster {
         let now = self.now;
         let node = self.node(store);
         let region = node.region.clone();
-        node.core = build(node.me, &region, node.applied, &node.log, now);
+        node.core = build(node.me, &region, node.applied, &node.log, (options(), now));
         node.persists.clear();
         node.applies.clear();
         node.delegate = None;

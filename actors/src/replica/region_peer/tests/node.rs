@@ -4,7 +4,7 @@ use crate::replica::ranges::change;
 use crate::replica::region_peer::core::members::after_entry;
 use crate::replica::region_peer::core::storage::DurableState;
 use crate::replica::region_peer::core::{
-    AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Output, RegionCore,
+    AppliedConfChange, ApplyOutcome, CommittedEntry, CoreOptions, Delegate, Output, RegionCore,
 };
 use crate::replica::snapshot::Receivers;
 use protobuf::Message as _;
@@ -95,7 +95,7 @@ impl Node {
             };
             log.append(LogBatch { regions: vec![(region.id, write)] }).unwrap();
         }
-        let core = build(me, &region, (index, term), &log, now);
+        let core = build(me, &region, (index, term), &log, (options(), now));
         Self {
             me,
             core,
@@ -249,7 +249,7 @@ pub(super) fn build(
     region: &Region,
     (applied, applied_term): (LogIndex, Term),
     log: &Arc<MemoryRaftLog>,
-    now: Moment,
+    (options, now): (CoreOptions, Moment),
 ) -> RegionCore<u64> {
     let found = log.state(region.id).unwrap().unwrap_or_default();
     let mut hard_state = found.hard_state;
@@ -263,5 +263,5 @@ pub(super) fn build(
         applied_term,
         pledge: None,
     };
-    RegionCore::new(options(), me, &state, log.clone(), (now, me.id.get())).unwrap()
+    RegionCore::new(options, me, &state, log.clone(), (now, me.id.get())).unwrap()
 }

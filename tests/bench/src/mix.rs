@@ -1,0 +1,114 @@
+//! Chooses the operations of a workload, and their keys. Pure.
+use super::data::{Keys, Random};
+use super::options::{TransferKind, Workload};
+use bytes::Bytes;
+
+/// The skew of YCSB's popular keys.
+const THETA: f64 = 0.99;
+const MAX_SCAN_ROWS: u32 = 100;
+
+/// One operation. A number stands for one of the preloaded keys.
+#[derive(Debug, PartialEq)]
+pub enum Step {
+    Get(Bytes),
+    Put(u32),
+    /// A get and then a put, which are not atomic.
+    ReadModifyWrite(u32),
+    Insert,
+    /// There are at least `rows` rows from `start` to before `end`.
+    Scan {
+        start: Bytes,
+        end: Bytes,
+        rows: usize,
+    },
+    Transfer(TransferKind),
+}
+
+/// The state that the clients of one thread share.
+pub struct Mix {
+    workload: Workload,
+    popular: Zipfian,
+    /// The preloaded keys in order, if the workload scans.
+    sorted: Vec<Bytes>,
+    /// The keys of acknowledged inserts, oldest first.
+    pub inserted: Vec<Bytes>,
+}
+
+impl Mix {
+    #[must_use]
+    pub fn new(workload: Workload, keys: &Keys) -> Self {
+        let scans = matches!(workload, Workload::Scan | Workload::YcsbE);
+        let sorted = if scans { keys.sorted() } else { Vec::new() };
+        Self { workload, popular: Zipfian::new(keys.count()), sorted, inserted: Vec::new() }
+    }
+
+    pub fn next(&self, keys: &Keys, random: &mut Random) -> Step {
+        use Workload::*;
+        if let Some(kind) = self.workload.transfers() {
+            return Step::Transfer(kind);
+        }
+        // Keys are hashes of their numbers, so the popular ones are spread over all Regions.
+        let number = match self.workload {
+            YcsbA | YcsbB | YcsbC | YcsbD | YcsbE | YcsbF => self.popular.next(random),
+            _ => random.below(keys.count()),
+        };
+        match (self.workload, random.below(100)) {
+            (Put | KvPut, _) | (Mixed | YcsbA, ..50) | (YcsbB, ..5) => Step::Put(number),
+            (YcsbD | YcsbE, ..5) => Step::Insert,
+            (YcsbF, ..50) => Step::ReadModifyWrite(number),
+            (YcsbD, _) => Step::Get(self.recent(keys, number).clone()),
+            (YcsbE, _) => self.scan(keys.get(number), 1 + random.below(MAX_SCAN_ROWS)),
+            (Scan, _) => self.scan(keys.get(number), MAX_SCAN_ROWS),
+            _ => Step::Get(keys.get(number).clone()),
+        }
+    }
+
+    /// Returns the key that was written `age` keys before the newest.
+    fn recent<'a>(&'a self, keys: &'a Keys, age: u32) -> &'a Bytes {
+        let inserted = self.inserted.iter().rev().nth(age as usize);
+        inserted.unwrap_or_else(|| keys.get(keys.count() - 1 - (age - self.inserted.len() as u32)))
+    }
+
+    /// A scan has an end as well as a limit, because etcd would count all keys after its start.
+    fn scan(&self, start: &Bytes, rows: u32) -> Step {
+        let rest = &self.sorted[self.sorted.partition_point(|key| key < start)..];
+        let rows = rest.len().min(rows as usize);
+        // All keys have the same length, so no other one sorts between the last and its extension.
+        Step::Scan { start: start.clone(), end: [&rest[rows - 1][..], b"-"].concat().into(), rows }
+    }
+}
+
+/// Draws numbers below `count`, of which 0 is the most frequent. From Gray et al., "Quickly generating
+/// billion-record synthetic databases".
+struct Zipfian {
+    count: u32,
+    zeta: f64,
+    eta: f64,
+}
+
+fn zeta(count: u32) -> f64 {
+    (1..=count).map(|rank| f64::from(rank).powf(-THETA)).sum()
+}
+
+impl Zipfian {
+    fn new(count: u32) -> Self {
+        let all = zeta(count);
+        let eta = (1.0 - (2.0 / f64::from(count)).powf(1.0 - THETA)) / (1.0 - zeta(2) / all);
+        Self { count, zeta: all, eta }
+    }
+
+    fn next(&self, random: &mut Random) -> u32 {
+        let uniform = (random.next() >> 11) as f64 / (1_u64 << 53) as f64;
+        let number = match uniform * self.zeta {
+            ..1.0 => 0.0,
+            scaled if scaled < zeta(2) => 1.0,
+            _ => {
+                f64::from(self.count) * (self.eta * (uniform - 1.0) + 1.0).powf(1.0 / (1.0 - THETA))
+            }
+        };
+        (number as u32).min(self.count - 1)
+    }
+}
+
+#[cfg(test)]
+mod tests;
