@@ -131,10 +131,17 @@ impl Client {
             && match (self.caller(), other.caller()) {
                 (Ok(Caller::Trusted), Ok(Caller::Trusted)) => true,
                 (Ok(Caller::User(ours)), Ok(Caller::User(theirs))) => {
-                    Arc::ptr_eq(&ours, &theirs) && !ours.is_limited()
+                    Arc::ptr_eq(&ours, &theirs)
+                        && !ours.is_limited()
+                        && self.origin() == other.origin()
                 }
                 _ => false,
             }
+    }
+
+    /// Returns the credential and the address, as the audit log shows them.
+    fn origin(&self) -> impl PartialEq {
+        (self.credential.describe(), self.remote.address.map(|it| it.ip()))
     }
 
     pub(crate) fn check_admin(&self) -> Result<(), ServiceError> {

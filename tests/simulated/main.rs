@@ -5,6 +5,7 @@ mod cluster;
 mod ranges;
 mod transactions;
 
+mod batching;
 mod consistency;
 mod containment;
 mod indexes;

@@ -92,6 +92,7 @@ fn only_harmless_durations_may_be_tiny() {
     let accepts = |key: &String| Layers::new().check_settings(&settings(&[(key, "1ms")])).is_ok();
     let unbounded: Vec<String> = durations.map(|it| it.key).filter(accepts).collect();
     let harmless = [
+        "raft.batch-wait",
         "regions.merge-after",
         "schedule.snapshot-interval",
         "schedule.cooldown",

@@ -157,7 +157,8 @@ fn rule_range(call: &Call, space: Option<&str>, bounds: &Bounds) -> Result<KeyRa
         }
         "system" => Ok(KeyRange::system()),
         "all" => Ok(KeyRange::default()),
-        "raw" => bounds.stored(call, Space::Raw),
+        "raw" if has_keys => bounds.stored(call, Space::Raw),
+        "raw" => Ok(KeyRange::raw_space()),
         "kv" if has_keys => bounds.stored(call, Space::Txn),
         // Transactions need the database's own rows, which follow the last key.
         "kv" => Ok(KeyRange::txn_space()),

@@ -179,6 +179,9 @@ pub struct KeyRangeArgs {
     /// Interpret keys as hexadecimal
     #[arg(long)]
     pub hex: bool,
+    /// Use this keyspace of TiKV's clients [default: 0]
+    #[arg(long, value_name = "ID")]
+    pub keyspace: Option<u32>,
     /// Only transactions that began by this time: a timestamp, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub began_by: Option<String>,

@@ -18,6 +18,9 @@ pub struct QueryArgs {
     /// The range to read.
     #[command(flatten)]
     pub range: RangeArgs,
+    /// Use this keyspace of TiKV's clients [default: 0]
+    #[arg(long, value_name = "ID")]
+    pub keyspace: Option<u32>,
     /// Keep the rows for which this expression is true
     #[arg(long = "where", value_name = "EXPR", allow_hyphen_values = true)]
     pub filter: Option<String>,

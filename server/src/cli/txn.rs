@@ -74,6 +74,9 @@ pub struct TxnRunArgs {
     /// Transaction settings.
     #[command(flatten)]
     pub settings: TxnSettingsArgs,
+    /// Use this keyspace of TiKV's clients [default: 0]
+    #[arg(long, value_name = "ID")]
+    pub keyspace: Option<u32>,
     /// Take effect only once, even if the command is repeated with the same idempotency key
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,

@@ -81,8 +81,10 @@ fn operators(args: &OperatorsArgs) -> ApiRequest {
 }
 
 fn locks(list: &LockListArgs) -> ApiRequest {
-    let KeyRangeArgs { keys: RangeArgs { prefix, start, end }, hex, began_by } = &list.range;
+    let KeyRangeArgs { keys: RangeArgs { prefix, start, end }, hex, keyspace, began_by } =
+        &list.range;
     ApiRequest::get("/v1/locks")
+        .with_optional("keyspace", *keyspace)
         .with_optional("prefix", prefix.as_deref())
         .with_optional("start", start.as_deref())
         .with_optional("end", end.as_deref())
@@ -111,7 +113,7 @@ pub(super) fn given(fields: impl IntoIterator<Item = Field>) -> Value {
 fn resolve(range: &KeyRangeArgs) -> ApiRequest {
     let began_by = ("began_by", range.began_by.as_deref().map(Value::from));
     let fields = range_json(&range.keys, range.hex).into_iter().chain([began_by]);
-    ApiRequest::post("/v1/locks/resolve", given(fields))
+    ApiRequest::post("/v1/locks/resolve", given(fields)).with_optional("keyspace", range.keyspace)
 }
 
 fn gc(command: &GcCommand) -> ApiRequest {

@@ -53,6 +53,7 @@ fn request(args: &QueryArgs) -> ApiRequest {
         ("explain", json!(args.explain.then_some(true))),
     ]);
     ApiRequest::post("/v1/query", body)
+        .with_optional("keyspace", args.keyspace)
         .with_optional("consistency", args.consistency.as_deref())
         .with_optional("max_staleness", args.max_staleness.as_deref())
 }

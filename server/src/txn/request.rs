@@ -88,6 +88,7 @@ fn one_shot(
     let request = ApiRequest::new(Method::POST, "/v1/txn")
         .with_header("Content-Type", "application/json")
         .with_body(body)
+        .with_optional("keyspace", args.keyspace)
         .with_optional("enc", args.enc.as_deref());
     Ok(once(request, args.idempotency_key.as_deref()))
 }

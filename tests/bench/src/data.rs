@@ -75,6 +75,7 @@ impl Keys {
         key(&first[..first.len() - KEY_BYTES], (2 << 32) + id)
     }
 
+    /// Returns all keys in byte order.
     #[must_use]
     pub fn sorted(&self) -> Vec<Bytes> {
         let mut keys = self.0.clone();

@@ -1,6 +1,6 @@
 //! gRPC connections, with the same settings for every system.
 //!
-//! Unary calls use `h2` directly. Through tonic they cost twice as much, which on a small machine is
+//! Unary calls use `h2` directly. Through tonic they cost half as much again, which on a small machine is
 //! taken from the servers.
 use crate::client::ClientError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -35,6 +35,7 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Connects to `address`.
     pub async fn open(address: &str) -> Result<Self, ClientError> {
         let authority = address.parse().map_err(std::io::Error::other)?;
         let socket = TcpStream::connect(address).await?;

@@ -55,11 +55,13 @@ async fn window(
     let (started, ticks_before) = (now(), stolen_ticks());
     load.window.open(data.now());
     tokio::time::sleep(duration).await;
+    // Sampled first, because clients then disconnect, and PostgreSQL's processes exit with them.
+    let after = servers.sample().await?;
     load.window.close(data.now());
     let (seconds, ticks) = (started.elapsed().as_secs_f64(), stolen_ticks());
     let stolen =
         ratio(ticks.0.saturating_sub(ticks_before.0), ticks.1.saturating_sub(ticks_before.1));
-    let (client, after) = (own()?.since(own_before), servers.sample().await?);
+    let client = own()?.since(own_before);
     let unanswered = unanswered(load, duration).await;
     Ok(Seen { seconds, servers: before.zip(after), client, unanswered, stolen })
 }

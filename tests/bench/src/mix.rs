@@ -35,6 +35,7 @@ pub struct Mix {
 }
 
 impl Mix {
+    /// Prepares `workload`, in time that grows with the number of keys.
     #[must_use]
     pub fn new(workload: Workload, keys: &Keys) -> Self {
         let scans = matches!(workload, Workload::Scan | Workload::YcsbE);
@@ -42,6 +43,7 @@ impl Mix {
         Self { workload, popular: Zipfian::new(keys.count()), sorted, inserted: Vec::new() }
     }
 
+    /// Draws the next operation.
     pub fn next(&self, keys: &Keys, random: &mut Random) -> Step {
         use Workload::*;
         if let Some(kind) = self.workload.transfers() {

@@ -16,12 +16,14 @@ const STATEMENTS: [(&str, &str); 3] = [
     ("scan", "SELECT key, value FROM kv WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3"),
 ];
 
+/// A connection, and the messages that have not been sent yet.
 pub struct Postgres {
     socket: BufReader<TcpStream>,
     out: Vec<u8>,
 }
 
 impl Postgres {
+    /// Connects to `address`, and prepares the statements.
     pub async fn open(address: &str) -> Result<Self, ClientError> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
@@ -43,6 +45,7 @@ impl Postgres {
         self.commit().await.map(drop)
     }
 
+    /// Returns `None` if `key` does not exist.
     pub async fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
         /// The number of columns, and the length of the only one.
         const ROW_HEAD_BYTES: usize = 6;
@@ -50,6 +53,7 @@ impl Postgres {
         Ok(self.commit().await?.pop().map(|row| row.slice(ROW_HEAD_BYTES..)))
     }
 
+    /// Reads up to `limit` rows, and returns their number.
     pub async fn scan(
         &mut self,
         (start, end): (&[u8], &[u8]),

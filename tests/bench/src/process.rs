@@ -60,6 +60,7 @@ impl Usage {
         all.filter_map(child).fold(Self::default(), Self::plus)
     }
 
+    /// Adds the usage of other processes.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

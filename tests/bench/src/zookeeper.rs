@@ -19,6 +19,7 @@ const SESSION_TIMEOUT_MS: i32 = 40_000;
 /// The id of the request, and that of the last transaction.
 const IDS_BYTES: usize = 12;
 
+/// A session, and the requests that have not been sent yet.
 pub struct Zookeeper {
     socket: BufReader<TcpStream>,
     out: Vec<u8>,
@@ -31,6 +32,7 @@ fn put_buffer(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 impl Zookeeper {
+    /// Connects to `address`, and starts a session.
     pub async fn open(address: &str) -> Result<Self, ClientError> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
@@ -64,6 +66,7 @@ impl Zookeeper {
         result
     }
 
+    /// Replaces the value of `key`, which must exist.
     pub async fn update(&mut self, key: &[u8], value: &[u8]) -> Result<(), ClientError> {
         self.add(SET_DATA, key, |out| {
             put_buffer(out, value);

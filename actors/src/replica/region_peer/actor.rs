@@ -50,6 +50,8 @@ pub struct RegionPeer {
     /// The tenure in which this replica serves as leader, as last reported to the scheduler.
     serves: Option<Tenure>,
     hand_overs: HandOvers,
+    /// A timer will cause a flush, for the writes that wait for the last entry.
+    has_timer: bool,
     traces: EntryTraces,
     recorder: StepRecorder,
     out: Vec<Output<Waiter>>,
@@ -77,6 +79,7 @@ impl RegionPeer {
             parts,
             serves,
             hand_overs: HandOvers::default(),
+            has_timer: false,
             traces: EntryTraces::default(),
             recorder: StepRecorder::default(),
             out: Vec::new(),
@@ -348,12 +351,22 @@ impl ActorBehavior for RegionPeer {
         self.step(Input::SupportChanged, cx);
     }
 
+    fn wake(&mut self, _token: u64, _cx: &mut Cx<'_, Self>) {
+        self.has_timer = false;
+    }
+
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Flush, cx);
+        trace::with_tags(self.traces.of_flush(), || self.step(Input::Flush, cx));
+        let batch_wait = self.core.batch_wait();
+        if let Some(wait) = batch_wait
+            && !std::mem::replace(&mut self.has_timer, true)
+        {
+            cx.wake_after(wait, 0);
+        }
         let owes_entries = self.core.owes_entries();
         self.view.owes_entries.store(owes_entries, Ordering::Relaxed);
         self.reopen_lock_table();
-        self.traces.end_flush();
+        self.traces.end_flush(batch_wait.is_some());
         if self.hand_overs.is_idle()
             && let Some(slot) = self.core.slot()
             && cx.try_sleep()

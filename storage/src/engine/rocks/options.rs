@@ -116,8 +116,7 @@ impl RocksOptions {
         options.set_block_based_table_factory(&table(cache));
         options.set_write_buffer_size(usize_of(self.write_buffer_bytes));
         options.set_max_write_buffer_number(MAX_WRITE_BUFFERS.into());
-        // Level 0 is soon rewritten, and flushes compete with requests. The last entry applies to all other levels.
-        options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
+        options.set_compression_type(DBCompressionType::Lz4);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_target_file_size_base(TARGET_FILE_BYTES);
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);

@@ -20,8 +20,10 @@ const MAX_TRACKED_ENTRIES: usize = 256;
 /// Trace tags of pending requests and unapplied entries.
 #[derive(Default)]
 pub(super) struct EntryTraces {
-    /// Traces of the writes, or entries from the leader, received since the last flush.
+    /// Traces of the writes, or entries from the leader, that are not in the log yet.
     writes: TraceTags,
+    /// The part of `writes` that the last flush did not propose.
+    waiting: TraceTags,
     /// Whether `writes` were proposed by this replica.
     is_proposer: bool,
     /// Traces of the reads, or read-index heartbeats, received since the last flush.
@@ -77,9 +79,19 @@ impl EntryTraces {
         self.logged.drain(..self.logged.len().saturating_sub(MAX_TRACKED_ENTRIES));
     }
 
-    /// Clears the tags gathered for the flush that has just finished.
-    pub(super) fn end_flush(&mut self) {
-        self.writes = TraceTags::NONE;
+    /// Returns the tags of the mailbox batch, and of the writes that have waited since an earlier one.
+    pub(super) fn of_flush(&self) -> TraceTags {
+        let mut tags = trace::current().tags;
+        tags.merge(&self.waiting);
+        tags
+    }
+
+    /// Clears the tags gathered for the flush that has just finished, unless its writes `must_wait`.
+    pub(super) fn end_flush(&mut self, must_wait: bool) {
+        if !must_wait {
+            self.writes = TraceTags::NONE;
+        }
+        self.waiting = self.writes.clone();
         self.reads = TraceTags::NONE;
     }
 

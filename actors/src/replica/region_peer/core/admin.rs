@@ -151,6 +151,8 @@ impl<W> RegionCore<W> {
     }
 
     fn hand_over(&mut self, to: Peer, out: &mut Vec<Output<W>>) {
+        // Writes that arrived first go first, since the transfer would make them fail.
+        self.submit_proposals(out);
         let keeps_lease = [planted!(TransferKeepsLease), planted!(LeaseReturns)].contains(&true);
         if !keeps_lease {
             self.forfeit_lease(out);

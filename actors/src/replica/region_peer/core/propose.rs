@@ -190,9 +190,16 @@ impl<W> RegionCore<W> {
         self.is_leader()
             && last.index > self.applied
             && self.now.since(last.sent).max(proposals.commit_time) < options.batch_wait
-            && last.writes + pending.sum::<usize>() > FEW_WRITES
+            && proposals.in_flight.max(last.writes + pending.sum::<usize>()) > FEW_WRITES
             && proposals.pending.len() < options.batch_commands
             && proposals.pending_bytes() < options.batch_bytes as u64
+    }
+
+    /// Call after a flush. If writes are waiting for the last entry, returns when to flush again in
+    /// case no other input arrives.
+    pub fn batch_wait(&self) -> Option<Duration> {
+        let is_waiting = self.steps.pending.is_none() && !self.proposals.pending.is_empty();
+        is_waiting.then_some(self.options.batch_wait)
     }
 
     /// Batches the pending writes into entries and proposes them.

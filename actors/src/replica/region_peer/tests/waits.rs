@@ -3,7 +3,6 @@ use super::cluster::{Cluster, options, put, voter};
 use super::node::build;
 use crate::replica::region_peer::core::{CoreOptions, Input};
 use std::time::Duration;
-use troupe_types::RegionError;
 use troupe_types::request::AdminCommand;
 
 const WAIT: Duration = Duration::from_millis(20);
@@ -53,8 +52,9 @@ fn waiting() -> (Cluster, u64) {
 }
 
 #[test]
-fn two_writers_do_not_wait_for_each_other() {
-    assert_eq!(trickle(&mut cluster(), 2).1, 2);
+fn only_the_third_concurrent_write_waits() {
+    let mut cluster = cluster();
+    assert_eq!([2, 1].map(|count| trickle(&mut cluster, count).1), [2, 0]);
 }
 
 #[test]
@@ -75,11 +75,9 @@ fn writes_stop_waiting_while_commits_are_slow() {
 }
 
 #[test]
-fn a_waiting_write_has_no_effect_if_the_leader_changes() {
+fn a_leader_proposes_waiting_writes_before_it_hands_over() {
     let (mut cluster, waiter) = waiting();
-    cluster.node(1).hold_apply = true;
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
-    assert!(matches!(cluster.reply(1, waiter), Some(Err(RegionError::NotLeader { .. }))));
     cluster.tick(&[1, 2, 3], 4);
-    assert_eq!(cluster.node(2).commands.len(), 2);
+    assert!(cluster.node(2).leads() && cluster.reply(1, waiter).unwrap().is_ok());
 }
