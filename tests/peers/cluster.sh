@@ -88,6 +88,9 @@ start_postgres() {
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
 max_connections = 1100
+# The table has no statistics yet when a benchmark starts.
+enable_seqscan = off
+enable_bitmapscan = off
 synchronous_standby_names = 'ANY 1 (*)'
 CONF
     for i in 0 1 2; do

@@ -179,7 +179,7 @@ pub struct KeyRangeArgs {
     /// Interpret keys as hexadecimal
     #[arg(long)]
     pub hex: bool,
-    /// Use this keyspace of TiKV's clients [default: 0]
+    /// Use the keyspace with this id [default: 0]
     #[arg(long, value_name = "ID")]
     pub keyspace: Option<u32>,
     /// Only transactions that began by this time: a timestamp, an RFC 3339 time, or an age such as -5s

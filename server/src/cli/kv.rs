@@ -47,7 +47,7 @@ pub struct KvArgs {
     /// Key space to use: transactional, or raw (plain values without versions)
     #[arg(long, global = true, value_enum, default_value_t)]
     pub space: SpaceName,
-    /// Use this keyspace of TiKV's clients [default: 0]
+    /// Use the keyspace with this id [default: 0]
     #[arg(long, global = true, value_name = "ID")]
     pub keyspace: Option<u32>,
     /// Trace the request, and print the trace's URL

@@ -18,7 +18,7 @@ pub struct QueryArgs {
     /// The range to read.
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Use this keyspace of TiKV's clients [default: 0]
+    /// Use the keyspace with this id [default: 0]
     #[arg(long, value_name = "ID")]
     pub keyspace: Option<u32>,
     /// Keep the rows for which this expression is true

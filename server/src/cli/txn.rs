@@ -74,7 +74,7 @@ pub struct TxnRunArgs {
     /// Transaction settings.
     #[command(flatten)]
     pub settings: TxnSettingsArgs,
-    /// Use this keyspace of TiKV's clients [default: 0]
+    /// Use the keyspace with this id [default: 0]
     #[arg(long, value_name = "ID")]
     pub keyspace: Option<u32>,
     /// Take effect only once, even if the command is repeated with the same idempotency key

@@ -1,6 +1,6 @@
 //! gRPC connections, with the same settings for every system.
 //!
-//! Unary calls use `h2` directly. Through tonic they cost half as much again, which on a small machine is
+//! Unary calls use `h2` directly. Through tonic they take 50% more CPU time, which on a small machine is
 //! taken from the servers.
 use crate::client::ClientError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};

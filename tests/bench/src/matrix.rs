@@ -233,7 +233,8 @@ impl Run<'_> {
             keys: Keys::new(prefix, self.options.keys),
             accounts: Accounts::new(accounts, regions.unwrap_or_default()),
             values: Values::new(self.args.seed, value_bytes),
-            next_write: AtomicU64::new(1),
+            // Inserted keys derive from these ids, and an existing cluster keeps those of earlier runs.
+            next_write: AtomicU64::new((unix_seconds() * 1e6) as u64),
             origin: now(),
         })
     }

@@ -5,6 +5,9 @@ use bytes::Bytes;
 
 /// The skew of YCSB's popular keys.
 const THETA: f64 = 0.99;
+/// YCSB draws one of this many ranks, and hashes it to a key.
+const RANKS: f64 = 1e10;
+const ZETA_OF_RANKS: f64 = 26.469_028_201_783;
 const MAX_SCAN_ROWS: u32 = 100;
 
 /// One operation. A number stands for one of the preloaded keys.
@@ -40,7 +43,11 @@ impl Mix {
     pub fn new(workload: Workload, keys: &Keys) -> Self {
         let scans = matches!(workload, Workload::Scan | Workload::YcsbE);
         let sorted = if scans { keys.sorted() } else { Vec::new() };
-        Self { workload, popular: Zipfian::new(keys.count()), sorted, inserted: Vec::new() }
+        let popular = match workload {
+            Workload::YcsbD => Zipfian::new(keys.count().into(), zeta(keys.count())),
+            _ => Zipfian::new(RANKS, ZETA_OF_RANKS),
+        };
+        Self { workload, popular, sorted, inserted: Vec::new() }
     }
 
     /// Draws the next operation.
@@ -49,9 +56,11 @@ impl Mix {
         if let Some(kind) = self.workload.transfers() {
             return Step::Transfer(kind);
         }
-        // Keys are hashes of their numbers, so the popular ones are spread over all Regions.
         let number = match self.workload {
-            YcsbA | YcsbB | YcsbC | YcsbD | YcsbE | YcsbF => self.popular.next(random),
+            YcsbD => self.popular.next(random) as u32,
+            YcsbA | YcsbB | YcsbC | YcsbE | YcsbF => {
+                Random::new(self.popular.next(random)).below(keys.count())
+            }
             _ => random.below(keys.count()),
         };
         match (self.workload, random.below(100)) {
@@ -83,7 +92,7 @@ impl Mix {
 /// Draws numbers below `count`, of which 0 is the most frequent. From Gray et al., "Quickly generating
 /// billion-record synthetic databases".
 struct Zipfian {
-    count: u32,
+    count: f64,
     zeta: f64,
     eta: f64,
 }
@@ -93,22 +102,20 @@ fn zeta(count: u32) -> f64 {
 }
 
 impl Zipfian {
-    fn new(count: u32) -> Self {
-        let all = zeta(count);
-        let eta = (1.0 - (2.0 / f64::from(count)).powf(1.0 - THETA)) / (1.0 - zeta(2) / all);
-        Self { count, zeta: all, eta }
+    /// `total` is [`zeta`] of `count`.
+    fn new(count: f64, total: f64) -> Self {
+        let eta = (1.0 - (2.0 / count).powf(1.0 - THETA)) / (1.0 - zeta(2) / total);
+        Self { count, zeta: total, eta }
     }
 
-    fn next(&self, random: &mut Random) -> u32 {
+    fn next(&self, random: &mut Random) -> u64 {
         let uniform = (random.next() >> 11) as f64 / (1_u64 << 53) as f64;
         let number = match uniform * self.zeta {
             ..1.0 => 0.0,
             scaled if scaled < zeta(2) => 1.0,
-            _ => {
-                f64::from(self.count) * (self.eta * (uniform - 1.0) + 1.0).powf(1.0 / (1.0 - THETA))
-            }
+            _ => self.count * (self.eta * (uniform - 1.0) + 1.0).powf(1.0 / (1.0 - THETA)),
         };
-        (number as u32).min(self.count - 1)
+        number.min(self.count - 1.0) as u64
     }
 }
 

@@ -76,7 +76,7 @@ pub enum Workload {
     Get,
     /// Mix puts and gets at random, half each
     Mixed,
-    /// Read 100 consecutive rows from a random key on
+    /// Read 100 consecutive rows starting at a random key
     Scan,
     /// YCSB A: 50% gets and 50% puts, mostly of a few popular keys
     YcsbA,

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 /// Length of a tick in `/proc/PID/stat`. Linux always reports 100 per second to user space.
 const TICK_US: u64 = 10_000;
+/// Where the times of a process and of its exited children are, counted from after its name.
+const OWN_TICKS: usize = 11;
+const CHILD_TICKS: usize = 13;
 /// The unit of a block device's `stat`, regardless of its real sector size.
 const SECTOR_BYTES: u64 = 512;
 
@@ -31,7 +34,7 @@ impl Usage {
     pub fn of(pid: u32) -> io::Result<Self> {
         let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}"));
         let unreadable = || io::Error::other(format!("cannot parse /proc/{pid}"));
-        let (user, system) = cpu_ticks(&read("stat")?).ok_or_else(unreadable)?;
+        let (user, system) = ticks_at(&read("stat")?, OWN_TICKS).ok_or_else(unreadable)?;
         let memory = field(&read("status")?, "VmRSS:").ok_or_else(unreadable)?;
         Ok(Self {
             user_us: user * TICK_US,
@@ -49,7 +52,7 @@ impl Usage {
         pids.iter().try_fold(Self::default(), |sum, &pid| Ok(sum.plus(Self::of(pid)?)))
     }
 
-    /// Sums the usage of the running children of `parents`.
+    /// Sums the usage of the children of `parents`, including the CPU time of those that have exited.
     pub fn of_children(parents: &[u32]) -> Self {
         let all = fs::read_dir("/proc").into_iter().flatten().flatten();
         let child = |process: fs::DirEntry| {
@@ -57,7 +60,14 @@ impl Usage {
             let parent = field(&fs::read_to_string(process.path().join("status")).ok()?, "PPid:")?;
             parents.contains(&parent.try_into().ok()?).then(|| Self::of(pid).ok())?
         };
-        all.filter_map(child).fold(Self::default(), Self::plus)
+        let exited = |parent: &u32| {
+            let (user, system) =
+                ticks_at(&fs::read_to_string(format!("/proc/{parent}/stat")).ok()?, CHILD_TICKS)?;
+            Some(Self { user_us: user * TICK_US, system_us: system * TICK_US, ..Self::default() })
+        };
+        all.filter_map(child)
+            .chain(parents.iter().filter_map(exited))
+            .fold(Self::default(), Self::plus)
     }
 
     /// Adds the usage of other processes.
@@ -135,9 +145,9 @@ fn sectors_written(stat: &str) -> Option<u64> {
 
 /// Parses user and system ticks from `/proc/PID/stat`. The parenthesised program name may contain
 /// any character.
-fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
+fn ticks_at(stat: &str, position: usize) -> Option<(u64, u64)> {
     let (_, after_name) = stat.rsplit_once(')')?;
-    let mut fields = after_name.split_whitespace().skip(11);
+    let mut fields = after_name.split_whitespace().skip(position);
     Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 

@@ -58,12 +58,21 @@ impl Router {
             |cluster_id| pdpb::Request { header: Some(pdpb::RequestHeader { cluster_id }) };
         let members = pd.get_members(request(0)).await?.into_inner();
         let pd_request = request(check_header(members.header)?);
+        // In TiKV, only PD's leader lists stores and Regions.
+        if let Some(url) = members.leader.and_then(|leader| leader.client_urls.into_iter().next()) {
+            pd = PdClient::new(channel(url.trim_start_matches("http://")).await?);
+        }
         let listed = pd.get_all_stores(pd_request).await?.into_inner();
         check_header(listed.header)?;
         let mut stores = BTreeMap::new();
         for store in &listed.stores {
             let count = connections.div_ceil(listed.stores.len());
-            stores.insert(store.id, Transport::open(protocol, &store.address, count).await?);
+            match Transport::open(protocol, &store.address, count).await {
+                Ok(transport) => drop(stores.insert(store.id, transport)),
+                // TiKV also lists the stores that have been removed.
+                Err(_) if protocol == Protocol::TikvBatchV1 => {}
+                Err(error) => return Err(error),
+            }
         }
         let api_version = if protocol == Protocol::TikvBatchV1 { API_V1 } else { API_V2 };
         let router =
@@ -140,7 +149,7 @@ impl Router {
             self.refresh().await?;
             tokio::time::sleep(BACKOFF).await;
         }
-        let reason = last_error.as_deref().unwrap_or("PD lists no leader for the key");
+        let reason = last_error.as_deref().unwrap_or("the key has no reachable leader");
         Err(failed(&format!("Region error after {MAX_ATTEMPTS} attempts: {reason}")))
     }
 

@@ -40,15 +40,18 @@ fn each_ycsb_workload_has_its_proportions() {
 
 #[test]
 fn popular_keys_follow_zipfs_law() {
-    let (zipfian, mut random) = (Zipfian::new(100_000), Random::new(1));
+    let (zipfian, mut random) = (Zipfian::new(1e5, zeta(100_000)), Random::new(1));
     let numbers = Vec::from_iter((0..DRAWS).map(|_| zipfian.next(&mut random)));
     for top in [1, 100, 10_000] {
         let wanted = (100.0 * zeta(top) / zeta(100_000)).round() as usize;
-        let found = percent(&numbers, |number| *number < top);
+        let found = percent(&numbers, |number| *number < top.into());
         assert!(found.abs_diff(wanted) <= 2, "the top {top} get {found}%, not {wanted}%");
     }
     for count in 1..4 {
-        assert!((0..100).all(|_| Zipfian::new(count).next(&mut random) < count));
+        assert!(
+            (0..100)
+                .all(|_| Zipfian::new(count.into(), zeta(count)).next(&mut random) < count.into())
+        );
     }
 }
 

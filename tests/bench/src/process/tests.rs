@@ -1,11 +1,11 @@
 //! Tests for parsing kernel statistics and sampling the current process.
-use super::{Usage, cpu_ticks, field, parse_stolen, sectors_written};
+use super::{OWN_TICKS, Usage, field, parse_stolen, sectors_written, ticks_at};
 
 #[test]
 fn cpu_time_is_parsed_after_a_name_with_spaces_and_parentheses() {
     let stat = "17 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 250 75 0 0 20 0 9 0 1 2 3";
-    assert_eq!(cpu_ticks(stat), Some((250, 75)));
-    assert_eq!(cpu_ticks("17 no name"), None);
+    assert_eq!(ticks_at(stat, OWN_TICKS), Some((250, 75)));
+    assert_eq!(ticks_at("17 no name", OWN_TICKS), None);
 }
 
 #[test]

@@ -181,7 +181,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns whether the pending writes should wait until the last entry is applied, so that later
-    /// writes can share their entry. An entry costs far more than a write in it. Slow commits, as
+    /// writes can share their entry. Most of an entry's cost is fixed. Slow commits, as
     /// between distant zones, are not worth the wait.
     pub(super) fn waits_for_last_entry(&self) -> bool {
         let (proposals, options) = (&self.proposals, &self.options);
