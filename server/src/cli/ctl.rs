@@ -137,7 +137,7 @@ pub struct OperatorsArgs {
 pub struct LocksArgs {
     /// Options for the default `list` subcommand.
     #[command(flatten)]
-    pub list: LockListArgs,
+    pub list: Box<LockListArgs>,
     /// The subcommand to run [default: list]
     #[command(subcommand)]
     pub command: Option<LocksCommand>,
@@ -147,7 +147,7 @@ pub struct LocksArgs {
 #[derive(Debug, Subcommand)]
 pub enum LocksCommand {
     /// List locks in key order
-    List(LockListArgs),
+    List(Box<LockListArgs>),
     /// Commit or roll back locks left by finished or expired transactions
     Resolve {
         /// The locks to resolve.
