@@ -85,7 +85,7 @@ impl RaftLogOptions {
             purge_threshold: ReadableSize(self.purge_threshold_bytes),
             batch_compression_threshold: ReadableSize(self.compression_threshold_bytes),
             compression_level: Some(LZ4_ACCELERATION),
-            // Files are not prefilled: when the kernel wrote them back, syncs stalled for 350 ms.
+            // Files are not prefilled: their write-back is the likely cause of 350 ms sync stalls.
             enable_log_recycle: true,
             ..Config::default()
         })
