@@ -156,8 +156,9 @@ impl EngineRaftLog {
             return Err(StorageError::Inconsistent { detail });
         }
         let files = Arc::new(files);
-        let engine = Engine::open_with_file_system(options.to_config(dir)?, files)
+        let engine = Engine::open_with_file_system(options.to_config(dir)?, files.clone())
             .map_err(StorageError::Log)?;
+        files.end_recovery();
         Ok(Self {
             engine,
             watch,

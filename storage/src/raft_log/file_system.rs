@@ -11,8 +11,10 @@
 //! last one and report the old file's trailing zeros, which are normal in a last file, as
 //! corruption. A file without a header is therefore removed immediately.
 //!
-//! This layer also prevents recovery from truncating synced data; see [`super::synced`].
-use super::synced::SyncedEnds;
+//! This layer also prevents recovery from truncating synced data (see [`super::synced`]), and from
+//! keeping a torn write (see [`super::torn`]).
+use super::synced::{HEADER_BYTES, SyncedEnds};
+use super::torn::first_torn_block;
 use crate::error::is_disk_full;
 use crate::failure::abort_process;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
@@ -86,6 +88,8 @@ pub struct AbortingFileSystem {
     inner: DefaultFileSystem,
     watch: Arc<DiskWatch>,
     synced: Arc<SyncedEnds>,
+    /// Afterwards, raft-engine opens a file only to recycle it.
+    is_recovering: AtomicBool,
 }
 
 impl AbortingFileSystem {
@@ -95,7 +99,12 @@ impl AbortingFileSystem {
     /// Fails if the `SYNCED` file cannot be opened.
     pub fn new(dir: &Path, watch: Arc<DiskWatch>) -> Result<Self> {
         let synced = Arc::new(SyncedEnds::open(dir)?);
-        Ok(Self { inner: DefaultFileSystem, watch, synced })
+        Ok(Self { inner: DefaultFileSystem, watch, synced, is_recovering: true.into() })
+    }
+
+    /// Call once raft-engine has opened the log.
+    pub(super) fn end_recovery(&self) {
+        self.is_recovering.store(false, Ordering::SeqCst);
     }
 
     pub(super) fn synced(&self) -> Arc<SyncedEnds> {
@@ -125,6 +134,9 @@ impl FileSystem for AbortingFileSystem {
         let handle = self.wrap(inner, path.as_ref(), permission);
         handle.file.check_end(handle.file_size()?)?;
         if permission == Permission::ReadWrite {
+            if self.is_recovering.load(Ordering::SeqCst) {
+                handle.drop_torn_write()?;
+            }
             // This is the log's newest file. Its contents are treated as durable, but a killed
             // process may have left unsynced writes in it. Older files were synced when closed.
             handle.sync()?;
@@ -196,6 +208,19 @@ pub struct WatchedHandle {
     inner: Arc<InnerHandle>,
     file: WatchedFile,
     permission: Permission,
+}
+
+impl WatchedHandle {
+    /// Truncates the file at the first block with damaged entries that is not known to be synced.
+    fn drop_torn_write(&self) -> Result<()> {
+        let WatchedFile { path, synced, .. } = &self.file;
+        let unsynced = synced.end_of(path).max(HEADER_BYTES);
+        let Some(offset) = first_torn_block(&std::fs::File::open(path)?, unsynced)? else {
+            return Ok(());
+        };
+        tracing::warn!(path = %path.display(), offset, "dropping a torn write from the Raft log");
+        self.truncate(offset as usize)
+    }
 }
 
 impl Handle for WatchedHandle {

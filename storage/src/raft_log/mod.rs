@@ -11,6 +11,7 @@ pub mod engine;
 pub mod file_system;
 pub mod memory;
 mod synced;
+mod torn;
 
 #[cfg(test)]
 pub(crate) mod contract;

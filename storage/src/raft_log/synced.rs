@@ -24,7 +24,7 @@ pub const SYNCED: &str = "SYNCED";
 
 const SLOT_BYTES: usize = 20;
 /// Length of the header that raft-engine writes to each file.
-const HEADER_BYTES: u64 = 69;
+pub(super) const HEADER_BYTES: u64 = 69;
 const QUEUES: [&str; 2] = ["raftlog", "rewrite"];
 
 /// A handle to the `SYNCED` file.

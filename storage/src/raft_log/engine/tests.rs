@@ -219,6 +219,32 @@ fn a_torn_tail_loses_only_the_torn_batch() {
     assert_eq!(read(&log, 6, 10).unwrap(), [entries(6..=8, 5), entries(9..=9, 7)].concat());
 }
 
+/// Regression test: the log opened with unreadable entries if a later block of the write was intact.
+#[test]
+fn a_write_is_dropped_from_its_first_torn_block() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = RaftLogOptions { compression_threshold_bytes: 0, ..RaftLogOptions::default() };
+    let log = EngineRaftLog::open(dir.path(), &options).unwrap();
+    append(&log, 6..=8, 5);
+    let synced = std::fs::read(dir.path().join(SYNCED)).unwrap();
+    log.save_promises(b"a block without entries").unwrap();
+    append(&log, 9..=11, 5);
+    let start = log.watch.bytes_written() as usize;
+    let write = |range| RegionLogWrite { entries: entries(range, 5), ..Default::default() };
+    let regions = vec![(REGION, write(12..=400)), (RegionId(99), write(1..=3))];
+    log.append(LogBatch { regions }).unwrap();
+    drop(log);
+
+    let last = files(&dir).pop().unwrap();
+    let mut content = std::fs::read(&last).unwrap();
+    content[start + 4096..][..4096].fill(0);
+    std::fs::write(&last, content).unwrap();
+    std::fs::write(dir.path().join(SYNCED), synced).unwrap();
+    let log = open_again(&dir);
+    assert_eq!(state(&log).last_index, LogIndex(11));
+    assert_eq!(read(&log, 6, 12).unwrap(), entries(6..=11, 5));
+}
+
 /// Regression test: a flipped bit in the newest file was mistaken for a torn tail, and opening the
 /// log silently dropped all synced entries and votes after it.
 #[test]

@@ -1,0 +1,39 @@
+//! Finds the torn writes that raft-engine's recovery misses.
+//!
+//! It verifies the entries of only the last block. But several blocks share a sync, and a disk may
+//! store their pages in any order. After a power failure, an earlier block can therefore have an
+//! intact header and index, and a hole in its entries. A block has this format:
+//!
+//! ```text
+//! length << 8 | compression u64 | offset of the index u64      big endian
+//! entries | their CRC-32 u32                                   little endian; absent without entries
+//! index, with a checksum of its own
+//! ```
+use std::fs::File;
+use std::io::Result;
+use std::os::unix::fs::FileExt;
+
+const BLOCK_HEADER_BYTES: u64 = 16;
+
+/// Returns the offset of the first block whose entries are damaged, starting with the block at
+/// `offset`. Stops at anything that is not a block, as raft-engine does.
+pub(super) fn first_torn_block(file: &File, mut offset: u64) -> Result<Option<u64>> {
+    let size = file.metadata()?.len();
+    while offset + BLOCK_HEADER_BYTES <= size {
+        let mut header = [[0; 8]; 2];
+        file.read_exact_at(header.as_flattened_mut(), offset)?;
+        let (length, index) = (u64::from_be_bytes(header[0]) >> 8, u64::from_be_bytes(header[1]));
+        if !(BLOCK_HEADER_BYTES..=length).contains(&index) || length > size - offset {
+            break;
+        }
+        let mut entries = vec![0; (index - BLOCK_HEADER_BYTES) as usize];
+        file.read_exact_at(&mut entries, offset + BLOCK_HEADER_BYTES)?;
+        if let Some((entries, checksum)) = entries.split_last_chunk()
+            && crc32fast::hash(entries) != u32::from_le_bytes(*checksum)
+        {
+            return Ok(Some(offset));
+        }
+        offset += length;
+    }
+    Ok(None)
+}
