@@ -27,6 +27,11 @@ const STRANGERS_PER_SECOND: u64 = 20;
 /// How much a client may send on one TLS connection before the gateway has read it.
 const CLIENT_WINDOW_BYTES: u32 = 256 << 10;
 
+/// Senders make a system call for each HTTP/2 frame, and the default of 16 KiB splits most batches.
+const FRAME_BYTES: u32 = 64 << 10;
+/// A small frame that waits to be read can keep a buffer of the maximum frame size alive.
+const CLIENT_FRAME_BYTES: u32 = 16 << 10;
+
 /// The server's request handlers and settings.
 pub struct ServerParts {
     pub env: Env,
@@ -131,6 +136,7 @@ pub fn serve(
     let server = tonic::transport::Server::builder()
         .accept_http1(true)
         .tcp_nodelay(true)
+        .max_frame_size(FRAME_BYTES)
         .max_concurrent_streams(options.concurrent_streams)
         .http2_max_header_list_size(options.header_list_bytes)
         .initial_stream_window_size(transport.window_bytes)
@@ -145,6 +151,7 @@ pub fn serve(
         let streams = UnboundedReceiverStream::new(streams).map(std::io::Result::Ok).boxed();
         let server = server
             .clone()
+            .max_frame_size(CLIENT_FRAME_BYTES)
             .initial_stream_window_size(CLIENT_WINDOW_BYTES / 2)
             .initial_connection_window_size(CLIENT_WINDOW_BYTES);
         runtime.handle().spawn(server.serve_with_incoming_shutdown(

@@ -89,6 +89,14 @@ impl WriteBatch {
         self.changes.iter().any(|change| matches!(change, Modify::ReplaceRecord(..)))
     }
 
+    /// Sorts the changes by key without altering their effect. Consecutive inserts into a memtable
+    /// then follow much the same path, which is still in the CPU's cache.
+    fn sort(&mut self) {
+        for rows in self.changes.split_mut(|change| change.row().is_none()) {
+            rows.sort_by(|one, other| one.row().cmp(&other.row()));
+        }
+    }
+
     /// Resolves each [`Modify::ReplaceRecord`] into a put, or drops it. `is_stored` reports whether
     /// a record existed before the batch.
     fn resolve_conditions(
@@ -111,6 +119,15 @@ impl WriteBatch {
 }
 
 impl Modify {
+    /// Returns the row that this changes, or `None` for a range.
+    fn row(&self) -> Option<(Cf, &[u8])> {
+        match self {
+            Self::Put(cf, key, _) | Self::Delete(cf, key) => Some((*cf, key)),
+            Self::ReplaceRecord(key, _) => Some((Cf::Write, key)),
+            Self::DeleteRange(..) => None,
+        }
+    }
+
     /// Returns whether the record `key` exists after this change, or `None` if it is unaffected.
     fn leaves_record(&self, key: &[u8]) -> Option<bool> {
         match self {

@@ -110,7 +110,8 @@ impl RocksEngine {
         self.write_buffered(batch)
     }
 
-    fn write_buffered(&self, batch: WriteBatch) -> Result<(), StorageError> {
+    fn write_buffered(&self, mut batch: WriteBatch) -> Result<(), StorageError> {
+        batch.sort();
         let is_record = |change: &&Modify| matches!(change, Modify::Put(Cf::Write, ..));
         self.garbage.written(batch.changes.iter().filter(is_record).count() as u64);
         retry_while_disk_full(|| self.write_once(&batch))

@@ -8,18 +8,23 @@
 //! and raft-rs does not read entries that would only be held back. A follower whose Apply lags too
 //! far stops accepting entries.
 //!
+//! A busy follower also collects pages and sends them together, as long as nobody waits for them.
+//! That saves rounds of Apply, and RocksDB inserts many keys of one Region with fewer cache misses.
+//!
 //! Invariants: Apply receives entries in order and without gaps. Entries are held back only while
-//! Apply still has earlier ones, so the next `Applied` resumes the flow. A halted replica passes
-//! nothing on.
+//! Apply still has earlier ones, so the next `Applied` resumes the flow. Pages are collected only
+//! while the log has an uncommitted entry, so the replica stays awake and its ticks end the wait.
+//! A halted replica passes nothing on.
 use super::memory::{EntryMemory, Held};
-use super::storage::entry_bytes;
-use super::{Output, RegionCore};
-use raft::eraftpb::{Entry, Message, MessageType};
-use raft::{GetEntriesContext, Progress, ProgressState, Storage};
+use super::storage::{entry_bytes, is_check, is_range_step};
+use super::{Output, RegionCore, serde_raft};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::{GetEntriesContext, Progress, ProgressState, StateRole, Storage};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use troupe_types::{LogIndex, PeerId};
+use std::time::Duration;
+use troupe_types::{LogIndex, Moment, PeerId};
 
 /// Maximum page size in bytes under memory pressure, unless a single entry is larger.
 const SMALL_PAGE: u64 = 64 * 1024;
@@ -31,6 +36,11 @@ const MESSAGES_AHEAD: u64 = 4;
 /// With a much lower limit, a brief RocksDB stall would cost it a snapshot.
 const MAX_BACKLOG_FACTOR: u64 = 16;
 
+/// A follower collects pages up to this size, and for this long. Stale reads do not end the wait,
+/// so it must not exceed the shortest `raft.resolve-interval`.
+const MAX_COLLECTED_BYTES: u64 = 256 * 1024;
+const COLLECTION_TIME: Duration = Duration::from_millis(100);
+
 /// Tracks committed entries from their release by raft-rs until they are applied.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
@@ -41,17 +51,36 @@ pub(super) struct Backlog {
     /// Last index and bytes of each page that Apply has not applied yet.
     pages: VecDeque<(u64, u64)>,
     held: Held,
+    /// The newest pages. They count as handed to Apply, but have not been sent yet.
+    #[serde(with = "serde_raft")]
+    collected: Vec<Entry>,
+    /// When the newest page was added.
+    last_added: Moment,
+    /// When `collected` must be sent.
+    due: Moment,
 }
 
 impl Backlog {
     pub(super) fn new(applied: LogIndex, memory: &Arc<EntryMemory>) -> Self {
         let (released, handed) = (applied.get(), applied.get());
-        Self { released, handed, pages: VecDeque::new(), held: Held::empty(memory) }
+        Self {
+            released,
+            handed,
+            pages: VecDeque::new(),
+            held: Held::empty(memory),
+            collected: Vec::new(),
+            last_added: Moment(0),
+            due: Moment(0),
+        }
     }
 
     /// Returns whether committed entries are being held back because Apply lags.
     pub(super) fn is_behind(&self) -> bool {
         self.handed < self.released
+    }
+
+    pub(super) fn collected_bytes(&self) -> u64 {
+        self.collected.iter().map(entry_bytes).sum()
     }
 
     fn add_page(&mut self, entries: &[Entry]) {
@@ -79,6 +108,7 @@ impl Backlog {
 
     fn clear(&mut self) {
         self.pages.clear();
+        self.collected.clear();
         self.held.clear();
     }
 }
@@ -96,11 +126,44 @@ impl<W> RegionCore<W> {
         let was_behind = self.backlog.is_behind();
         self.backlog.released = last.index;
         if !was_behind && !self.is_apply_saturated() && !self.halted {
-            self.backlog.add_page(&entries);
-            self.apply(entries, out);
+            self.hand_to_apply(entries, out);
         } else {
             self.feed_apply(out);
         }
+    }
+
+    fn hand_to_apply(&mut self, page: Vec<Entry>, out: &mut Vec<Output<W>>) {
+        let backlog = &mut self.backlog;
+        backlog.add_page(&page);
+        let is_busy = self.now.since(backlog.last_added) < self.options.batch_wait;
+        backlog.last_added = self.now;
+        if !page.iter().all(is_write) {
+            backlog.due = self.now;
+        } else if backlog.collected.is_empty() {
+            backlog.due = if is_busy { self.now.after(COLLECTION_TIME) } else { self.now };
+        }
+        backlog.collected.extend(page);
+        self.send_collected_if_due(out);
+    }
+
+    /// Sends the collected pages to Apply, unless they can wait for more.
+    pub(super) fn send_collected_if_due(&mut self, out: &mut Vec<Output<W>>) {
+        let (backlog, raft) = (&self.backlog, &self.node.raft);
+        let is_awaited = !self.proposals.is_empty() || !self.reads.is_empty();
+        let may_wait = self.now < backlog.due
+            && raft.state == StateRole::Follower
+            && raft.raft_log.committed < raft.raft_log.last_index()
+            && !is_awaited
+            && backlog.held.bytes() < MAX_COLLECTED_BYTES
+            && !backlog.held.memory().is_short();
+        if !may_wait {
+            self.send_collected(out);
+        }
+    }
+
+    pub(super) fn send_collected(&mut self, out: &mut Vec<Output<W>>) {
+        let entries = std::mem::take(&mut self.backlog.collected);
+        self.apply(entries, out);
     }
 
     /// Returns whether committed entries must wait in the log. A leader rejects writes while they
@@ -122,8 +185,7 @@ impl<W> RegionCore<W> {
         let (low, high) = (self.backlog.handed + 1, self.backlog.released + 1);
         let entries = self.node.store().entries(low, high, page, GetEntriesContext::empty(false));
         let entries = entries.expect("invariant: unapplied entries stay in the log");
-        self.backlog.add_page(&entries);
-        self.apply(entries, out);
+        self.hand_to_apply(entries, out);
     }
 
     /// Returns whether raft-rs can skip reading committed entries because they would only be held
@@ -188,4 +250,9 @@ impl<W> RegionCore<W> {
             && !message.entries.is_empty()
             && self.is_out_of_memory()
     }
+}
+
+/// Other entries change the Region, or have someone waiting for their result.
+fn is_write(entry: &Entry) -> bool {
+    entry.get_entry_type() == EntryType::EntryNormal && !is_range_step(entry) && !is_check(entry)
 }

@@ -59,6 +59,7 @@ impl<W> RegionCore<W> {
         // If the term's first commit happened in this batch, waiting readers can now proceed.
         self.submit_reads();
         self.drain_ready(out);
+        self.send_collected_if_due(out);
         self.maybe_generate_snapshot(out);
         self.drop_refused_snapshots(out);
         self.publish(out);
@@ -96,6 +97,7 @@ impl<W> RegionCore<W> {
         }
         let mut write = RegionLogWrite::default();
         if has_snapshot {
+            self.send_collected(out);
             let metadata = ready.snapshot().get_metadata().clone();
             write.reset_to = self.accept_snapshot(&metadata, out);
         }

@@ -11,9 +11,10 @@ impl<W> RegionCore<W> {
     /// Returns whether the core can be saved now, with at most about `bytes` of entries and writes.
     /// Call before the first step or after a flush.
     pub fn can_be_saved(&self, bytes: u64) -> bool {
+        let entries = self.node.store().held().bytes() + self.backlog.collected_bytes();
         self.snapshots.installing.is_none()
             && !self.node.has_unpersisted_snapshot()
-            && self.node.store().held().bytes() + self.proposals.pending_bytes() <= bytes
+            && entries + self.proposals.pending_bytes() <= bytes
     }
 
     /// Replaces the list of reads from the log. A live core adds to it, and a restored one reads from it.

@@ -1,18 +1,26 @@
-//! Tests of when writes wait for the previous entry.
-use super::cluster::{Cluster, options, put, voter};
+//! Tests of when writes wait for the previous entry, and when a follower collects entries for Apply.
+use super::cluster::{Cluster, FOREVER, options, put, voter};
 use super::node::build;
 use crate::replica::region_peer::core::{CoreOptions, Input};
 use std::time::Duration;
+use troupe_types::WriteCommand;
+use troupe_types::command::RawChange;
 use troupe_types::request::AdminCommand;
 
 const WAIT: Duration = Duration::from_millis(20);
 
-/// Returns a cluster whose leader, on Store 1, lets writes wait.
+/// Returns a cluster whose leader is on Store 1, and whose replicas may wait.
 fn cluster() -> Cluster {
+    cluster_with(options())
+}
+
+fn cluster_with(options: CoreOptions) -> Cluster {
     let mut cluster = Cluster::of(3);
-    let start = (CoreOptions { batch_wait: WAIT, ..options() }, cluster.now);
-    let node = cluster.node(1);
-    node.core = build(node.me, &node.region, node.applied, &node.log, start);
+    let start = (CoreOptions { batch_wait: WAIT, ..options }, cluster.now);
+    for store in 1..=3 {
+        let node = cluster.node(store);
+        node.core = build(node.me, &node.region, node.applied, &node.log, start);
+    }
     cluster.elect(1);
     cluster
 }
@@ -63,6 +71,24 @@ fn a_full_entry_does_not_wait() {
 }
 
 #[test]
+fn enough_bytes_for_an_entry_do_not_wait() {
+    let mut cluster = cluster_with(CoreOptions { batch_bytes: 500, ..options() });
+    assert_eq!(trickle(&mut cluster, 3).1, 2);
+    cluster.propose(1, put("b", &"1".repeat(500)));
+    cluster.step(1, Input::Flush);
+    assert_eq!(cluster.node(1).persists.len(), 3);
+}
+
+#[test]
+fn combined_puts_count_as_several_writes() {
+    let mut cluster = cluster();
+    let changes = vec![("b".into(), RawChange::Delete); 2];
+    cluster.propose(1, WriteCommand::RawWrite { changes });
+    cluster.step(1, Input::Flush);
+    assert_eq!(trickle(&mut cluster, 1).1, 0);
+}
+
+#[test]
 fn writes_stop_waiting_while_commits_are_slow() {
     let (mut cluster, _) = waiting();
     cluster.now = cluster.now.after(WAIT);
@@ -80,4 +106,58 @@ fn a_leader_proposes_waiting_writes_before_it_hands_over() {
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
     cluster.tick(&[1, 2, 3], 4);
     assert!(cluster.node(2).leads() && cluster.reply(1, waiter).unwrap().is_ok());
+}
+
+/// Makes `count` writes, `gap` apart. Returns how many of them the follower on Store 2 has not applied.
+fn lag_after(cluster: &mut Cluster, count: usize, gap: Duration) -> usize {
+    for _ in 0..count {
+        cluster.now = cluster.now.after(gap);
+        cluster.write(1, put("b", "1"));
+    }
+    lag(cluster)
+}
+
+fn lag(cluster: &mut Cluster) -> usize {
+    cluster.node(1).commands.len() - cluster.node(2).commands.len()
+}
+
+/// Returns a cluster whose followers have collected entries.
+fn collecting() -> Cluster {
+    let mut cluster = cluster();
+    assert!(lag_after(&mut cluster, 5, WAIT / 2) > 2);
+    cluster
+}
+
+#[test]
+fn only_a_busy_follower_collects_entries_and_not_for_long() {
+    // A follower learns of a commit with the next entry.
+    assert_eq!(lag_after(&mut cluster(), 5, WAIT), 1);
+    let mut cluster = collecting();
+    assert_eq!((0..30).map(|_| lag_after(&mut cluster, 1, WAIT / 2)).max(), Some(11));
+}
+
+#[test]
+fn a_read_ends_the_collecting_of_entries() {
+    let mut cluster = collecting();
+    let (index, waiter) = (cluster.node(2).applied.0.next(), cluster.waiter());
+    cluster.give(2, Input::AppliedQuery { index, deadline: FOREVER, waiter });
+    cluster.settle();
+    assert!(cluster.node(2).permits.contains_key(&waiter));
+}
+
+#[test]
+fn a_follower_applies_what_it_has_collected_without_its_leader() {
+    let mut cluster = collecting();
+    cluster.isolate(2);
+    cluster.tick(&[2], 1);
+    assert_eq!(lag(&mut cluster), 1);
+}
+
+#[test]
+fn a_new_leader_applies_what_it_has_collected_at_once() {
+    let mut cluster = collecting();
+    cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
+    cluster.settle();
+    assert!(cluster.node(2).leads());
+    assert_eq!(lag(&mut cluster), 0);
 }
