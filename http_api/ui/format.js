@@ -45,7 +45,10 @@ export const encodeKey = (key) =>
     ? encodeURIComponent(key)
     : atob(key.b64).replace(/[^]/g, (c) => `%${c.charCodeAt(0).toString(16).padStart(2, "0")}`);
 
-export function range({ space, start, end }) {
+export const spaceName = ({ space, keyspace }) => (keyspace ? `${space}@${keyspace}` : space);
+
+export function range(it) {
+  const [space, { start, end }] = [spaceName(it), it];
   if (space === "system") return "PD's own data";
   if (start == null) return end == null ? `all ${space} keys` : `${space} keys before ${bytes(end)}`;
   return `${space} keys from ${bytes(start)}${end == null ? "" : ` to ${bytes(end)}`}`;

@@ -1,6 +1,6 @@
 //! The heat map: the load on ranges of keys over time.
 use super::bytes::{BytesOut, Enc};
-use super::ranges::{key_out, space_of};
+use super::ranges::{key_out, keyspace_out, space_of};
 use super::txn::when::WallTime;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -16,6 +16,9 @@ const MAX_ROWS: usize = 256;
 pub struct HeatRow {
     /// `kv`, `raw` or `internal`.
     pub space: &'static str,
+    /// Id of the keyspace; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     /// The first key, truncated if it is long.
     pub start: BytesOut,
     /// For each of `times`, the load per second on the busiest Region that overlaps the row.
@@ -42,6 +45,7 @@ impl HeatOut {
         let starts: Vec<&Key> = starts.into_iter().step_by(step).collect();
         let row = |start: &&Key| HeatRow {
             space: space_of(start),
+            keyspace: keyspace_out(start),
             start: key_out(start, enc),
             load: vec![0; columns.len()],
         };

@@ -1,6 +1,6 @@
 //! Bodies that describe operators and the schedulers that create them.
 use crate::json::bytes::{BytesOut, Enc};
-use crate::json::ranges::{explain_split, key_out};
+use crate::json::ranges::{explain_split, key_out, keyspace_out};
 use crate::json::txn::when::WallTime;
 use serde::{Deserialize, Serialize};
 use troupe_types::StoreId;
@@ -61,6 +61,9 @@ pub struct OperatorAsked {
     /// `split` only: the first key of each new Region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<BytesOut>>,
+    /// Id of the keyspace of the first key; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     /// `split` only: `requested`, `size`, `keys`, `load` or `rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<&'static str>,
@@ -84,6 +87,7 @@ impl From<&OperatorRequest> for OperatorAsked {
             OperatorRequest::TransferLeader { store } => one("transfer-leader", store),
             OperatorRequest::Split { keys, cause } => Self {
                 keys: Some(keys.iter().map(|key| key_out(key, Enc::Auto)).collect()),
+                keyspace: keys.first().and_then(|key| keyspace_out(key)),
                 cause: Some(explain_split(*cause).0),
                 ..of("split")
             },

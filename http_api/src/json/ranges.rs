@@ -2,8 +2,11 @@
 use crate::json::bytes::{BytesIn, BytesOut, Enc};
 use crate::json::reply::Hex64;
 use crate::json::txn::when::WallTime;
+use crate::space::Space;
 use serde::{Deserialize, Serialize};
-use troupe_types::key::{PREFIX_LEN, raw_key, txn_key, user_key};
+use troupe_types::key::{
+    COORDINATOR_KEYSPACE, PREFIX_LEN, RAW_PREFIX, TXN_PREFIX, keyspace_of, user_key,
+};
 use troupe_types::pd::{KeepTogether, MergeCause, RangeEvent, RangeEventKind};
 use troupe_types::range_change::{RegionLoad, SplitCause};
 use troupe_types::trace::{merge_trace, split_trace};
@@ -13,15 +16,18 @@ use utoipa::ToSchema;
 /// Returns the API's name for the key space of a stored key.
 #[must_use]
 pub fn space_of(stored: &[u8]) -> &'static str {
-    if stored.starts_with(&txn_key(0, b"")) {
-        "kv"
-    } else if stored.starts_with(&raw_key(0, b"")) {
-        "raw"
-    } else if KeyRange::system().contains(stored) {
-        "system"
-    } else {
-        "internal"
+    match (stored.first(), keyspace_of(stored)) {
+        (Some(&TXN_PREFIX), Some(..COORDINATOR_KEYSPACE)) => "kv",
+        (Some(&RAW_PREFIX), Some(_)) => "raw",
+        _ if KeyRange::system().contains(stored) => "system",
+        _ => "internal",
     }
+}
+
+/// Returns the keyspace of a user's stored key, unless it is the default one.
+#[must_use]
+pub fn keyspace_out(stored: &[u8]) -> Option<u32> {
+    keyspace_of(stored).filter(|id| *id > 0 && Space::from_name(space_of(stored)).is_some())
 }
 
 /// Shows a stored key without its key space.
@@ -37,9 +43,12 @@ pub struct RangeOut {
     /// `internal` (leases and idempotency keys). Internal rows share the last Region of `kv` until it
     /// splits among them.
     pub space: &'static str,
-    /// First key of the range; null if it starts at the beginning of the key space.
+    /// Id of the keyspace in which the range starts; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
+    /// First key of the range; null if it starts at the beginning of the keyspace.
     pub start: Option<BytesOut>,
-    /// First key after the range; null if it extends to the end of the key space.
+    /// First key after the range; null if it extends to the end of the keyspace or beyond.
     pub end: Option<BytesOut>,
 }
 
@@ -47,11 +56,12 @@ impl RangeOut {
     /// Converts a range of stored keys.
     #[must_use]
     pub fn new(range: &KeyRange, enc: Enc) -> Self {
-        let space = space_of(&range.start);
+        let (space, keyspace) = (space_of(&range.start), keyspace_out(&range.start));
         let bound = |stored: &Key| {
-            (stored.len() > PREFIX_LEN && space_of(stored) == space).then(|| key_out(stored, enc))
+            let is_inside = (space_of(stored), keyspace_out(stored)) == (space, keyspace);
+            (stored.len() > PREFIX_LEN && is_inside).then(|| key_out(stored, enc))
         };
-        Self { space, start: bound(&range.start), end: bound(&range.end) }
+        Self { space, keyspace, start: bound(&range.start), end: bound(&range.end) }
     }
 }
 
@@ -98,7 +108,7 @@ impl MergeOut {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitBody {
-    /// Keys in the Region's key space, in any order. Each becomes the first key of a new Region.
+    /// Keys in the Region's key space and the request's keyspace, in any order. Each becomes the first key of a new Region.
     /// Default: the key that divides its data roughly in half.
     #[schema(min_items = 1, max_items = 64)]
     pub keys: Option<Vec<BytesIn>>,
@@ -128,6 +138,9 @@ pub struct RangeEventOut {
     pub others: Vec<u64>,
     /// Key space of the Regions.
     pub space: &'static str,
+    /// Id of the keyspace of the first key; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     /// The first key of each Region in `others`. Long keys are truncated.
     pub keys: Vec<BytesOut>,
     /// `requested`, `size`, `keys`, `load`, `rule`, `small` or `unknown`.
@@ -162,6 +175,7 @@ impl RangeEventOut {
             region: event.region.get(),
             others: others.iter().map(|(id, _)| id.get()).collect(),
             space: others.first().map_or("internal", |(_, key)| space_of(key)),
+            keyspace: others.first().and_then(|(_, key)| keyspace_out(key)),
             keys: others.iter().map(|(_, key)| key_out(key, enc)).collect(),
             cause,
             reason,
@@ -226,6 +240,9 @@ pub struct RangeHistoryOut {
 pub struct BoundaryOut {
     /// `kv` or `raw`.
     pub space: &'static str,
+    /// Id of the keyspace; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     /// The first key after the boundary.
     pub key: BytesOut,
     /// Whether automatic merges leave it in place.
@@ -239,7 +256,8 @@ impl BoundaryOut {
     /// Describes the boundary at a stored key.
     #[must_use]
     pub fn new(stored: &Key, pinned: bool, enc: Enc) -> Self {
-        Self { space: space_of(stored), key: key_out(stored, enc), pinned, was_pinned: None }
+        let (space, keyspace) = (space_of(stored), keyspace_out(stored));
+        Self { space, keyspace, key: key_out(stored, enc), pinned, was_pinned: None }
     }
 }
 
@@ -272,6 +290,9 @@ pub struct KeepTogetherBody {
 pub struct RuleOut {
     /// `kv` or `raw`.
     pub space: &'static str,
+    /// Id of the keyspace; absent for keyspace 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
     pub prefix: BytesOut,
     /// Null if all keys with the prefix stay together.
     pub delimiter: Option<BytesOut>,
@@ -290,6 +311,7 @@ impl RulesOut {
     pub fn new(rules: Vec<KeepTogether>, enc: Enc) -> Self {
         let show = |KeepTogether { prefix, delimiter }| RuleOut {
             space: space_of(&prefix),
+            keyspace: keyspace_out(&prefix),
             prefix: key_out(&prefix, enc),
             delimiter: (!delimiter.is_empty()).then(|| BytesOut::key(delimiter, enc)),
         };

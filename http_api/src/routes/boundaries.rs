@@ -1,6 +1,6 @@
 //! `/v1/boundaries` and `/v1/keep-together`: where Regions must end, and where they must not.
 use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+    Audience, Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
 };
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{ENC, QUERY_KENC};
@@ -54,6 +54,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             query("key", ParamType::Text, "The first key after the boundary. Required."),
             SPACE,
+            KEYSPACE,
             QUERY_KENC,
             ENC,
         ],
@@ -87,7 +88,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "With the prefix `user/` and the delimiter `/`, automatic splits never separate the keys that \
                 start with `user/42/`. Replaces any rule with the same prefix. Existing boundaries stay, and \
                 splits at named keys ignore the rules.",
-        params: &[ENC],
+        params: &[KEYSPACE, ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KeepTogetherBody>),
         replies: RULES,
@@ -108,6 +109,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             query("prefix", ParamType::Text, "Prefix of the rule. Required."),
             SPACE,
+            KEYSPACE,
             QUERY_KENC,
             ENC,
         ],
@@ -134,7 +136,11 @@ fn stored_key(call: &Call, name: &str) -> Result<Key, Problem> {
 
 async fn list(call: Call) -> HandlerResult {
     let enc = call.enc()?.or_auto();
-    let range = space(&call)?.map_or_else(KeyRange::default, |space| space.range(&call, b"", b""));
+    let range = match space(&call)? {
+        Some(Space::Raw) => KeyRange::raw_space(),
+        Some(Space::Txn) => KeyRange::txn_space(),
+        None => KeyRange::default(),
+    };
     let page = Page::requested(&call, ListingParams { range, flags: flags::BOUNDARIES })?;
     let pins = pd::pins(&call, page.range(), page.limit).await?;
     let last = pins.last().filter(|_| pins.len() == page.limit as usize);

@@ -192,7 +192,7 @@ pub struct Operation {
     pub summary: &'static str,
     /// The description shown in the documentation.
     pub about: &'static str,
-    /// Parameters other than `timeout`, `trace`, `keyspace` and (with `data`) `consistency`.
+    /// Parameters other than `timeout`, `trace` and (with `data`) `keyspace` and `consistency`.
     pub params: &'static [Param],
     pub body: BodyKind,
     /// Schema of the request body.
@@ -220,8 +220,8 @@ impl Operation {
         self.writes && !self.params.iter().any(takes)
     }
 
-    /// Returns the parameter that selects a keyspace, if this operation has it. Leases, interactive
-    /// transactions and indexes exist only in keyspace 0.
+    /// Returns the parameter that selects a keyspace, if this is an operation on data that has it. Leases,
+    /// interactive transactions and indexes exist only in keyspace 0.
     #[must_use]
     pub fn keyspace_param(&self) -> Option<Param> {
         let is_below = |base| {

@@ -1,5 +1,7 @@
 //! `/v1/placement`: placement rules, what they would move, and scattering.
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
+use super::operation::{
+    Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
 use super::pages::{CURSOR, Page};
 use super::params::ENC;
 use super::{HandlerResult, json, json_offloaded, ok};
@@ -124,7 +126,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Scatter a range",
         about: "Spreads the replicas and leaders of the range's Regions evenly over the Stores, e.g. before a \
                 bulk load. The scheduler `scatter-range` shows the progress.",
-        params: &[ENC],
+        params: &[KEYSPACE, ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<ScatterBody>),
         replies: &[Reply::json::<RangeOut>(202, "The range is being scattered.")],

@@ -1,14 +1,16 @@
 //! `/v1/regions/{id}/{split,merge}` and `/v1/regions/history`: changing the ranges of Regions.
-use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema};
+use super::operation::{Content, KEYSPACE, Operation, ParamType, READ, Reply, query, schema};
 use super::operators::{added, wait_of};
 use super::params::ENC;
-use super::regions::{CHANGE, region_id};
+use super::regions::{CHANGE, REGION, WAIT, region_id};
 use super::{HandlerResult, json_offloaded};
 use crate::error::Problem;
 use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesIn, display_key};
-use crate::json::ranges::{MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, space_of};
+use crate::json::ranges::{
+    MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, keyspace_out, space_of,
+};
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, web};
@@ -50,6 +52,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Each key becomes the first key of a new Region, and the Region keeps the keys before them. The \
                 body `{}` splits it in the middle, at the edge of a keep-together group. The new boundaries are pinned, so automatic merges leave them \
                 in place; see `/v1/boundaries`.",
+        params: &[REGION, WAIT, KEYSPACE],
         takes: Content::Json(schema::<SplitBody>),
         errors: &[
             Code::BadJson,
@@ -115,7 +118,11 @@ fn user_keys(call: &Call, keys: Vec<BytesIn>) -> Result<BTreeSet<Key>, Problem> 
     if keys.len() > MAX_SPLIT_KEYS {
         return Err(Problem::too_large("split_keys", MAX_SPLIT_KEYS as u64, keys.len() as u64));
     }
-    let checked = |key: BytesIn| key.key().and_then(|key| call.check_key(&key).map(|()| key));
+    let checked = |key: BytesIn| match key.key()? {
+        // The start of a keyspace.
+        key if key.is_empty() && call.keyspace > 0 => Ok(key),
+        key => call.check_key(&key).map(|()| key),
+    };
     keys.into_iter().map(checked).collect()
 }
 
@@ -127,7 +134,10 @@ fn split_key(call: &Call, region: &Region, space: Space, key: &Key) -> Result<Ke
     } else if region.range.contains(&stored) {
         return Ok(stored);
     } else {
-        let key = display_key(key);
+        let key = match (call.keyspace, keyspace_out(&region.range.start)) {
+            (0, None) => display_key(key),
+            (keyspace, _) => format!("{} of keyspace {keyspace}", display_key(key)),
+        };
         format!("key {key} is not in Region {id}; list Regions by key to find the right one")
     };
     Err(Problem::bad_parameter("keys", detail).with("region", id.get()))

@@ -1,6 +1,6 @@
 //! `/v1/regions`: inspecting Regions and changing their replicas.
 use super::operation::{
-    Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
+    Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
 use super::operators::{added, planned, wait_of};
 use super::pages::{CURSOR, LIMIT, Page, limit};
@@ -24,8 +24,8 @@ use troupe_types::{Code, KeyRange, RegionId, StoreId};
 /// Maximum number of pages fetched from PD to fill one response.
 const MAX_PD_PAGES: usize = 10;
 
-const REGION: Param = path("id", ParamType::Number, "Id of the Region.");
-const WAIT: Param = query(
+pub(super) const REGION: Param = path("id", ParamType::Number, "Id of the Region.");
+pub(super) const WAIT: Param = query(
     "wait",
     ParamType::Duration,
     "How long to wait for the change to finish, e.g. `10s`. The status is 200 if it does, otherwise 202.",
@@ -101,6 +101,7 @@ pub const OPERATIONS: &[Operation] = &[
                 ParamType::Choice(Space::NAMES),
                 "Key space of `key` and `start`. Default: kv.",
             ),
+            KEYSPACE,
         ],
         replies: &[Reply::json::<RegionsOut>(200, "A page.")],
         errors: &[Code::PdUnavailable, Code::BadCursor, Code::BadEncoding],

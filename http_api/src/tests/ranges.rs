@@ -16,7 +16,7 @@ fn with_body(method: &str, path: &str, body: &Value) -> actix_web::test::TestReq
 #[test]
 fn ranges_are_shown_as_a_key_space_and_user_keys() {
     let shown = |range: KeyRange| {
-        let RangeOut { space, start, end } = RangeOut::new(&range, Enc::Auto);
+        let RangeOut { space, start, end, .. } = RangeOut::new(&range, Enc::Auto);
         json!([space, start, end])
     };
     assert_eq!(shown(KeyRange::raw_space()), json!(["raw", null, null]));
@@ -46,6 +46,38 @@ async fn a_split_takes_user_keys_in_any_order_and_encoding() {
     assert_eq!((awaited.status.as_u16(), &awaited.json()["state"]), (200, &json!("succeeded")));
 }
 
+#[test]
+fn a_range_is_shown_in_the_keyspace_of_its_start() {
+    let shown = |start, end| json!(RangeOut::new(&KeyRange::new(start, end), Enc::Auto));
+    assert_eq!(
+        shown(txn_key(7, b"a"), txn_key(7, b"b")),
+        json!({"space": "kv", "keyspace": 7, "start": "a", "end": "b"})
+    );
+    assert_eq!(
+        shown(raw_key(0, b"z"), raw_key(7, b"b")),
+        json!({"space": "raw", "start": "z", "end": null})
+    );
+}
+
+#[actix_web::test]
+async fn regions_are_found_split_and_kept_together_in_any_keyspace() {
+    let (state, fake) = gateway(Config::default());
+    let app = app!(state);
+    let found = send!(app, request("GET", "/v1/regions?key=a&keyspace=7")).json();
+    assert_eq!(found["items"][0]["id"], 5);
+
+    let split = with_body("POST", "/v1/regions/5/split?keyspace=7", &json!({"keys": ["", "a"]}));
+    assert_eq!(send!(app, split).json()["request"]["keyspace"], 7);
+    let (keys, cause) = (vec![txn_key(7, b""), txn_key(7, b"a")], SplitCause::Requested);
+    assert_eq!(fake.operators.lock().unwrap()[0].request, OperatorRequest::Split { keys, cause });
+
+    let rule = json!({"prefix": "user/"});
+    let rules = send!(app, with_body("PUT", "/v1/keep-together?keyspace=7", &rule)).json();
+    assert_eq!(rules["items"][0]["keyspace"], 7);
+    let rules = send!(app, request("DELETE", "/v1/keep-together?prefix=user/&keyspace=7")).json();
+    assert_eq!(rules["items"], json!([]));
+}
+
 #[actix_web::test]
 async fn a_split_without_keys_is_near_the_middle() {
     let long = "t".repeat(2000);
@@ -53,6 +85,7 @@ async fn a_split_without_keys_is_near_the_middle() {
         (txn_key(0, b"t"), json!(["t"])),
         (txn_key(0, b"user/7/name"), json!(["user/7/"])),
         (txn_key(0, long.as_bytes()), json!([long[..1024]])),
+        (txn_key(7, b"many"), json!(["many"])),
         (txn_key(0, b"many"), json!("OPERATOR_CONFLICT")),
         (txn_key(COORDINATOR_KEYSPACE, b"lease/7"), json!("OPERATOR_CONFLICT")),
     ];

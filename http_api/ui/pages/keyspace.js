@@ -1,6 +1,6 @@
 // Which keys are busy, and since when?
 import { useMemo } from "../vendor/hooks.js";
-import { bytes, capital, count, encodeKey, most, plural, range, ranked, size, sum, time } from "../format.js";
+import { bytes, capital, count, encodeKey, most, plural, range, ranked, size, spaceName, sum, time } from "../format.js";
 import { useTopic } from "../live.js";
 import { Card, Choice, Heading, Legend, Pending, Table, html, percent, regionLink } from "../parts.js";
 import { change } from "../route.js";
@@ -29,8 +29,8 @@ function HeatMap({ heat: { times, rows }, metric }) {
   if (!top) return html`<p class="body soft">No Region has had such requests in this period.</p>`;
   const format = metric === "bytes" ? size : count;
   const every = Math.ceil(rows.length / LABELS);
-  const name = (row, max) => `${row.space === "kv" ? "" : `${row.space}: `}${bytes(row.start, max) || "(start)"}`;
-  const regionsAt = (row) => `#/regions?space=${row.space === "raw" ? "raw" : "kv"}&start=${row.start.b64 ? `${encodeKey(row.start).replaceAll("%", "")}&kenc=hex` : encodeKey(row.start)}`;
+  const name = (row, max) => `${spaceName(row) === "kv" ? "" : `${spaceName(row)}: `}${bytes(row.start, max) || "(start)"}`;
+  const regionsAt = (row) => `#/regions?space=${row.space === "raw" ? "raw" : "kv"}${row.keyspace ? `&keyspace=${row.keyspace}` : ""}&start=${row.start.b64 ? `${encodeKey(row.start).replaceAll("%", "")}&kenc=hex` : encodeKey(row.start)}`;
   return html`<div class="body stack tight">
     <svg class="wide" height=${HEIGHT + 20} role="group" aria-label="Load over time, by range of keys">
       <svg x="14%" width="86%" height=${HEIGHT} viewBox="0 0 ${times.length} ${rows.length}" preserveAspectRatio="none" shape-rendering="crispEdges">

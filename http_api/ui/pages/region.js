@@ -1,5 +1,5 @@
 // The list of Regions, and one Region: do its replicas agree, and who holds it up?
-import { bytes, capital, count, most, plural, range, size, words } from "../format.js";
+import { bytes, capital, count, most, plural, range, size, spaceName, words } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
 import { Action, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html, percent, regionLink } from "../parts.js";
 import { change, changed, link, query } from "../route.js";
@@ -13,9 +13,9 @@ const FAR_BEHIND = 500;
 
 const isTroubled = (region) => region.down.length > 0 || region.pending.length > 0;
 
-export function Regions({ params: { start, kenc, store, cursor, space } }) {
+export function Regions({ params: { start, kenc, store, cursor, space, keyspace } }) {
   space = space === "raw" ? "raw" : "kv";
-  const list = `regions${query({ limit: PAGE, space, start, kenc, store, cursor })}`;
+  const list = `regions${query({ limit: PAGE, space, keyspace, start, kenc, store, cursor })}`;
   // Filtering by Store makes PD list thousands of Regions, which should not be repeated.
   const [live, filtered] = [useTopic(!store && list), useFetch(store && `/v1/${list}`)];
   const topic = store ? filtered : live;
@@ -29,7 +29,7 @@ export function Regions({ params: { start, kenc, store, cursor, space } }) {
     <${Card} footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>
       <${Table} source=${topic} rows=${topic.data?.items} empty="No Region on this page matches." mark=${(it) => isTroubled(it) && "troubled"} columns=${[
         ["Region", (it) => regionLink(it.id)],
-        ["Space", (it) => it.range.space],
+        ["Space", (it) => spaceName(it.range)],
         ["Starts at", (it) => (it.range.start == null ? html`<span class="soft">the first key</span>` : html`<code>${bytes(it.range.start, 40)}</code>`)],
         ["Leader", (it) => (it.leader ? `Store ${it.leader.store}` : "–")],
         ["Replicas on", (it) => html`${it.peers.map((peer) => peer.store).sort((a, b) => a - b).join(", ")}${isTroubled(it) && html` <b class="trouble">▲ ${it.down.length ? `${it.down.length} down` : `${it.pending.length} behind`}</b>`}`],

@@ -28,7 +28,7 @@ pub(super) fn advice(code: Code) -> &'static str {
         }
         Code::RateLimited => "Retry later. `troupe auth whoami` lists your limits.",
         Code::KeyNotFound => {
-            "Check --hex and --space: the kv and raw spaces share no keys. A stale read misses recent writes."
+            "Check --hex, --space and --keyspace: spaces share no keys. A stale read misses recent writes."
         }
         Code::RegionNotFound => "List Regions with `troupe ctl regions`.",
         Code::StoreNotFound => "List Stores with `troupe ctl stores`.",

@@ -277,6 +277,9 @@ pub struct RegionsArgs {
     /// Key space of --key [default: kv]
     #[arg(long, value_enum, requires = "key")]
     pub space: Option<SpaceName>,
+    /// Keyspace of --key [default: 0]
+    #[arg(long, value_name = "ID", requires = "key")]
+    pub keyspace: Option<u32>,
     /// Interpret --key as hexadecimal
     #[arg(long, requires = "key")]
     pub hex: bool,
@@ -325,6 +328,9 @@ pub enum RegionCommand {
         /// First key of each new Region; without keys, split in the middle
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
+        /// Use the keyspace with this id [default: 0]
+        #[arg(long, value_name = "ID", requires = "keys")]
+        keyspace: Option<u32>,
         /// Interpret keys as hexadecimal
         #[arg(long)]
         hex: bool,
@@ -412,6 +418,9 @@ pub struct SpaceArgs {
     /// Key space
     #[arg(long, value_enum, default_value_t)]
     pub space: SpaceName,
+    /// Use the keyspace with this id [default: 0]
+    #[arg(long, value_name = "ID")]
+    pub keyspace: Option<u32>,
     /// Interpret keys as hexadecimal
     #[arg(long)]
     pub hex: bool,

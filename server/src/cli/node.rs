@@ -82,7 +82,7 @@ pub struct DemoArgs {
     #[arg(long, default_value_t = 20160)]
     pub grpc_port: u16,
     /// Write a JSON description of the nodes to this file, for scripts
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "processes")]
     pub control_file: Option<PathBuf>,
     /// Log level or filter, e.g. debug
     #[arg(long, value_name = "FILTER", default_value = "warn")]

@@ -22,6 +22,7 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
             .with_optional("key", args.key.as_deref())
             .with_optional("kenc", args.hex.then_some("hex"))
             .with_optional("space", args.space.map(SpaceName::as_str))
+            .with_optional("keyspace", args.keyspace)
             .with_optional("limit", args.limit)
             .with_optional("cursor", args.cursor.as_deref()),
         CtlCommand::Region(command) => region(command),
@@ -54,6 +55,7 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
                 "/v1/placement/scatter",
                 given(range_json(range, keys.hex).into_iter().chain([space])),
             )
+            .with_optional("keyspace", keys.keyspace)
         }
         CtlCommand::Locks(LocksArgs { command: None, list })
         | CtlCommand::Locks(LocksArgs { command: Some(LocksCommand::List(list)), .. }) => {
@@ -162,9 +164,9 @@ fn region(command: &RegionCommand) -> ApiRequest {
         RegionCommand::Split { target, keys, .. } if keys.is_empty() => {
             change(target, "split", json!({}))
         }
-        RegionCommand::Split { target, keys, hex } => {
+        RegionCommand::Split { target, keys, keyspace, hex } => {
             let keys: Vec<Value> = keys.iter().map(|key| key_json(key, *hex)).collect();
-            change(target, "split", json!({ "keys": keys }))
+            change(target, "split", json!({ "keys": keys })).with_optional("keyspace", *keyspace)
         }
         RegionCommand::Merge { target, with } => {
             change(target, "merge", with.map_or_else(|| json!({}), |id| json!({ "with": id })))
@@ -225,7 +227,9 @@ fn keep_together(command: &KeepTogetherCommand) -> ApiRequest {
             if let Some(delimiter) = delimiter {
                 body["delimiter"] = key_json(delimiter, keys.hex);
             }
-            ApiRequest::new(Method::PUT, PATH).with_body(Body::Json(body))
+            ApiRequest::new(Method::PUT, PATH)
+                .with_optional("keyspace", keys.keyspace)
+                .with_body(Body::Json(body))
         }
         KeepTogetherCommand::Remove { prefix, keys } => {
             delete(PATH, keys).with_query("prefix", prefix)
@@ -236,5 +240,6 @@ fn keep_together(command: &KeepTogetherCommand) -> ApiRequest {
 fn delete(path: &str, keys: &SpaceArgs) -> ApiRequest {
     ApiRequest::new(Method::DELETE, path)
         .with_query("space", keys.space.as_str())
+        .with_optional("keyspace", keys.keyspace)
         .with_optional("kenc", keys.hex.then_some("hex"))
 }

@@ -28,7 +28,7 @@ const STORES: &[Column] = &[
 
 const REGIONS: &[Column] = &[
     column("ID", "/id", Cell::Plain),
-    column("SPACE", "/range/space", Cell::Plain),
+    column("SPACE", "/range", Cell::Space),
     column("START", "/range/start", Cell::Plain),
     column("END", "/range/end", Cell::Plain),
     column("LEADER", "/leader", Cell::Peers),
@@ -47,17 +47,17 @@ const RANGE_HISTORY: &[Column] = &[
     column("KIND", "/kind", Cell::Plain),
     column("REGION", "/region", Cell::Plain),
     column("NEW OR ABSORBED", "/others", Cell::Plain),
-    column("SPACE", "/space", Cell::Plain),
+    column("SPACE", "", Cell::Space),
     column("BOUNDARIES", "/keys", Cell::Plain),
     column("TRACE", "/trace", Cell::Plain),
     column("REASON", "/reason", Cell::Plain),
 ];
 
 const BOUNDARIES: &[Column] =
-    &[column("SPACE", "/space", Cell::Plain), column("KEY", "/key", Cell::Plain)];
+    &[column("SPACE", "", Cell::Space), column("KEY", "/key", Cell::Plain)];
 
 const RULES: &[Column] = &[
-    column("SPACE", "/space", Cell::Plain),
+    column("SPACE", "", Cell::Space),
     column("PREFIX", "/prefix", Cell::Plain),
     column("DELIMITER", "/delimiter", Cell::Plain),
 ];
@@ -126,7 +126,7 @@ const SCHEDULERS: &[Column] = &[
 
 const PLACEMENT_RULES: &[Column] = &[
     column("NAME", "/name", Cell::Plain),
-    column("SPACE", "/range/space", Cell::Plain),
+    column("SPACE", "/range", Cell::Space),
     column("START", "/range/start", Cell::Plain),
     column("END", "/range/end", Cell::Plain),
     column("PRIORITY", "/priority", Cell::Plain),

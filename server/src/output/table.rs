@@ -22,6 +22,8 @@ pub enum Cell {
     Pairs,
     /// The replicas of a placement rule, as in `2 voters (zone=a), 1 learner`.
     Replicas,
+    /// An object's key space and keyspace, as in `kv` or `raw@7`.
+    Space,
     /// The grants of a role, as in `write kv:shop/, read raw:`.
     Grants,
 }
@@ -141,16 +143,14 @@ fn text(value: &Value, cell: Cell) -> String {
         (Cell::Replicas, Value::Array(sets)) => {
             sets.iter().map(replicas).collect::<Vec<_>>().join(", ")
         }
+        (Cell::Space, Value::Object(object)) => {
+            let keyspace = object.get("keyspace").map(|id| format!("@{id}"));
+            self::cell(&value["space"]) + &keyspace.unwrap_or_default()
+        }
         (Cell::Grants, Value::Array(grants)) if !grants.is_empty() => {
-            let part = |grant: &Value, name: &str| self::cell(&grant[name]);
             let one = |it: &Value| {
-                let keyspace = it.get("keyspace").map(|id| format!("@{id}")).unwrap_or_default();
-                format!(
-                    "{} {}{keyspace}:{}",
-                    part(it, "allow"),
-                    part(it, "space"),
-                    part(it, "prefix")
-                )
+                let (allow, prefix) = (self::cell(&it["allow"]), self::cell(&it["prefix"]));
+                format!("{allow} {}:{prefix}", text(it, Cell::Space))
             };
             grants.iter().map(one).collect::<Vec<_>>().join(", ")
         }
