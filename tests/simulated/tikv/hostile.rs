@@ -110,7 +110,7 @@ fn a_web_page_cannot_use_the_port() {
         ] {
             let request = http::Request::get(path).header(name, value).body(Body::empty()).unwrap();
             assert_eq!(
-                wire.gateways[0].call(request, Arc::default()).await.status(),
+                wire.gateway(N1).call(request, Arc::default()).await.status(),
                 status,
                 "{value}"
             );

@@ -17,10 +17,11 @@ use futures::channel::mpsc;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Code, Status};
@@ -37,9 +38,12 @@ const N1: NodeId = NodeId(1);
 /// A cluster with a gateway on each node.
 struct Wire {
     cluster: Rc<Cluster>,
-    gateways: Vec<Arc<Gateway>>,
+    gateways: RefCell<Vec<Arc<Gateway>>>,
+    config: Arc<Config>,
     access: SharedAccess,
     token: Cell<&'static str>,
+    /// The `grpc-timeout` of requests.
+    timeout: Cell<Option<Duration>>,
 }
 
 impl Deref for Wire {
@@ -73,27 +77,42 @@ impl Wire {
     fn new(cluster: &Rc<Cluster>, api: TikvApi) -> Self {
         let mut config = Config::default();
         config.cluster.tikv_api = api;
-        let access = SharedAccess::default();
-        let start = |node| {
-            let (service, config) = (cluster.service(node), config.clone().into());
-            Gateway::start(
-                GatewayParts {
-                    service,
-                    config,
-                    access: access.clone(),
-                    cluster: ClusterId(7),
-                    node,
-                    has_tls: false,
-                },
-                0,
-            )
-        };
-        Self {
-            gateways: cluster.world.ids().into_iter().map(start).collect(),
+        let wire = Self {
             cluster: cluster.clone(),
-            access,
+            gateways: RefCell::default(),
+            config: config.into(),
+            access: SharedAccess::default(),
             token: Cell::new(""),
-        }
+            timeout: Cell::new(None),
+        };
+        wire.gateways.replace(wire.world.ids().into_iter().map(|it| wire.start(it)).collect());
+        wire
+    }
+
+    fn start(&self, node: NodeId) -> Arc<Gateway> {
+        let parts = GatewayParts {
+            service: self.service(node),
+            config: self.config.clone(),
+            access: self.access.clone(),
+            cluster: ClusterId(7),
+            node,
+            has_tls: false,
+        };
+        Gateway::start(parts, 0)
+    }
+
+    fn gateway(&self, node: NodeId) -> Arc<Gateway> {
+        self.gateways.borrow()[node.get() as usize - 1].clone()
+    }
+
+    /// Crashes `node` with its gateway, and starts both again after `downtime`.
+    async fn restart(&self, node: NodeId, downtime: Duration) {
+        self.world.crash(node, 0);
+        self.gateway(node).stop().await;
+        sleep(downtime).await;
+        self.world.start(node);
+        self.until("the node starts", 10 * SECOND, || self.world.service(node).is_some()).await;
+        self.gateways.borrow_mut()[node.get() as usize - 1] = self.start(node);
     }
 
     /// Starts a request with `first`, and returns once its response has begun.
@@ -114,11 +133,14 @@ impl Wire {
         frames: mpsc::UnboundedReceiver<Bytes>,
     ) -> impl Future<Output = http::Response<Body>> + use<> {
         let body = Body::new(StreamBody::new(frames.map(|it| Ok::<_, Status>(Frame::data(it)))));
-        let request = http::Request::post(path)
+        let mut request = http::Request::post(path)
             .version(http::Version::HTTP_2)
             .header("authorization", format!("Bearer {}", self.token.get()))
             .header("content-type", "application/grpc");
-        self.gateways[node.get() as usize - 1].call(request.body(body).unwrap(), Arc::default())
+        if let Some(timeout) = self.timeout.get() {
+            request = request.header("grpc-timeout", format!("{}m", timeout.as_millis()));
+        }
+        self.gateway(node).call(request.body(body).unwrap(), Arc::default())
     }
 
     async fn call<R: Message + Default>(

@@ -154,7 +154,7 @@ fn the_http_paths_describe_the_cluster() {
     with_wire(async |wire| {
         let get = async |path: &str| -> serde_json::Value {
             let request = http::Request::get(format!("/pd/api/v1/{path}")).body(Body::empty());
-            let response = wire.gateways[0].call(request.unwrap(), Arc::default()).await;
+            let response = wire.gateway(N1).call(request.unwrap(), Arc::default()).await;
             assert_eq!(response.status(), 200, "{path}");
             serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap()
         };
