@@ -6,6 +6,7 @@ use crate::client::ClientError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use prost::Message;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::uri::{Authority, PathAndQuery, Scheme};
@@ -15,6 +16,9 @@ use tonic::{Code, Status};
 
 /// HTTP/2 flow-control window in bytes; far more than a benchmark needs.
 const WINDOW: u32 = 4 << 20;
+/// As in grpc-go, requests that are ready together share a system call, up to this size. By itself,
+/// `h2` makes one for each message of over 256 bytes.
+const WRITE_BYTES: usize = 32 << 10;
 /// A flag for compression, and the length of a message.
 const HEADER_BYTES: usize = 5;
 
@@ -40,10 +44,16 @@ impl Connection {
         let authority = address.parse().map_err(std::io::Error::other)?;
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
+        let (input, mut output) = socket.into_split();
+        let (queued, queue) = tokio::io::duplex(WRITE_BYTES);
+        tokio::spawn(async move {
+            tokio::io::copy_buf(&mut BufReader::with_capacity(WRITE_BYTES, queued), &mut output)
+                .await
+        });
         let (requests, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
-            .handshake(socket)
+            .handshake(tokio::io::join(input, queue))
             .await?;
         tokio::spawn(connection);
         Ok(Self { requests, authority })

@@ -144,6 +144,10 @@ impl Run<'_> {
         done: &mut Repetition,
         (cells, steps): (&[CellPlan], &mut Steps),
     ) -> Result<(), CliError> {
+        // A new cluster may elect most leaders on one node, where their writes share more syncs.
+        if servers.is_own_troupe() {
+            routes::spread_leaders(servers, done.number as usize).await?;
+        }
         let regions = self.regions(servers, cells).await?;
         let data = self.data(servers.name, (done.value_bytes, regions.as_ref()));
         check_pairings(&data.accounts, cells)?;

@@ -146,7 +146,7 @@ async fn load(args: &QueryArgs, servers: &Servers, api: &Api) -> Result<(), CliE
         Ok::<_, CliError>(())
     };
     try_join_all((0..WRITERS).map(write)).await?;
-    routes::spread_leaders(servers).await
+    routes::spread_leaders(servers, 0).await
 }
 
 /// Waits for followers to catch up and for compactions to finish.

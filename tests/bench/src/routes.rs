@@ -3,7 +3,7 @@
 use super::data::Keys;
 use super::options::{Space, TargetName};
 use super::targets::{Servers, counter};
-use futures::future::try_join_all;
+use futures::{TryStreamExt, stream};
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +16,8 @@ use troupe_types::key::{raw_key, txn_key};
 
 /// Page size for listing Regions.
 const PAGE: u32 = 1000;
+/// Maximum number of leader transfers at once.
+const TRANSFERS: usize = 32;
 /// How many times to poll while some Region has no known leader.
 const TRIES: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
@@ -71,6 +73,7 @@ struct Region {
 #[derive(Deserialize)]
 struct Range {
     space: String,
+    keyspace: Option<u32>,
     start: Option<Start>,
 }
 
@@ -149,23 +152,30 @@ async fn region_starts(
     servers: &Servers,
     by_store: &BTreeMap<u64, u16>,
 ) -> Result<Option<Vec<(Vec<u8>, u16)>>, CliError> {
-    let (mut starts, mut cursor) = (Vec::new(), String::new());
+    let mut starts = Vec::new();
+    for region in list(servers).await? {
+        let server = region.leader.and_then(|leader| by_store.get(&leader.store).copied());
+        let Some(server) = server else { return Ok(None) };
+        let start = region.range.start.as_ref().map(start_bytes).transpose()?;
+        match region.range.space.as_str() {
+            "raw" => starts.push((raw_key(0, &start.unwrap_or_default()).to_vec(), server)),
+            "kv" => starts.push((txn_key(0, &start.unwrap_or_default()).to_vec(), server)),
+            _ => {}
+        }
+    }
+    Ok(Some(starts))
+}
+
+/// Lists the Regions that start in keyspace 0.
+async fn list(servers: &Servers) -> Result<Vec<Region>, CliError> {
+    let (mut regions, mut cursor) = (Vec::new(), String::new());
     loop {
         let page: RegionList =
             get(servers, &format!("/v1/regions?enc=hex&limit={PAGE}{cursor}")).await?;
-        for region in page.items {
-            let server = region.leader.and_then(|leader| by_store.get(&leader.store).copied());
-            let Some(server) = server else { return Ok(None) };
-            let start = region.range.start.as_ref().map(start_bytes).transpose()?;
-            match region.range.space.as_str() {
-                "raw" => starts.push((raw_key(0, &start.unwrap_or_default()).to_vec(), server)),
-                "kv" => starts.push((txn_key(0, &start.unwrap_or_default()).to_vec(), server)),
-                _ => {}
-            }
-        }
+        regions.extend(page.items.into_iter().filter(|region| region.range.keyspace.is_none()));
         match page.next_cursor {
             Some(next) => cursor = format!("&cursor={next}"),
-            None => return Ok(Some(starts)),
+            None => return Ok(regions),
         }
     }
 }
@@ -196,25 +206,26 @@ pub async fn split(servers: &Servers, space: Space, key: &[u8]) -> Result<(), Cl
     run_operator(servers, (id, "split"), json!({ "keys": [key] })).await
 }
 
-/// Assigns the leaders of a small cluster to its servers in turn, so that clusters can be compared.
+/// Assigns the leaders to the servers in turn, starting with server `first`, so that clusters can be compared.
 ///
 /// # Errors
 /// Fails if a Region stays without a leader, or a transfer does not succeed.
-pub async fn spread_leaders(servers: &Servers) -> Result<(), CliError> {
+pub async fn spread_leaders(servers: &Servers, first: usize) -> Result<(), CliError> {
     of_troupe(servers).await?;
     let mut stores: Vec<_> = servers_by_store(servers).await?.into_iter().collect();
     stores.sort_by_key(|&(_, server)| server);
-    let regions: RegionList = get(servers, &format!("/v1/regions?enc=hex&limit={PAGE}")).await?;
-    let mut transfers = Vec::new();
     // Moving PD's leader would interrupt the other transfers.
-    let of_users = regions.items.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
-    for (region, &(store, _)) in of_users.zip(stores.iter().cycle()) {
-        if region.leader.is_none_or(|leader| leader.store != store) {
-            let body = json!({ "store": store });
-            transfers.push(run_operator(servers, (region.id, "transfer-leader"), body));
-        }
-    }
-    try_join_all(transfers).await.map(drop)
+    let of_users =
+        list(servers).await?.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
+    let misplaced =
+        of_users.zip(stores.into_iter().cycle().skip(first)).filter(|(region, (store, _))| {
+            region.leader.as_ref().is_none_or(|leader| leader.store != *store)
+        });
+    stream::iter(misplaced.map(Ok))
+        .try_for_each_concurrent(TRANSFERS, |(region, (store, _))| {
+            run_operator(servers, (region.id, "transfer-leader"), json!({ "store": store }))
+        })
+        .await
 }
 
 async fn run_operator(

@@ -93,7 +93,7 @@ async fn measure_together(args: &TraceArgs, cases: &[Case]) -> Result<Vec<Cell>,
             .map_err(|source| CliError::io("cannot create a directory", source))?;
         clusters.push((case, start(case, &args.untraced, &own).await?));
     }
-    try_join_all(clusters.iter().map(|(_, servers)| routes::spread_leaders(servers))).await?;
+    try_join_all(clusters.iter().map(|(_, servers)| routes::spread_leaders(servers, 0))).await?;
     let cells = try_join_all(clusters.iter().map(|(case, servers)| put(*case, servers))).await;
     join_all(clusters.into_iter().map(|(_, servers)| servers.stop())).await;
     cells

@@ -113,6 +113,11 @@ impl Servers {
         troupe::start(TargetName::Troupe, binary, size, settings, folder).await
     }
 
+    /// Returns whether this is a Troupe cluster that the benchmark has started.
+    pub fn is_own_troupe(&self) -> bool {
+        matches!(self.guard, Guard::Cluster(_))
+    }
+
     fn certs(&self) -> Option<&Path> {
         if let Guard::Cluster(cluster) = &self.guard { cluster.certs.as_deref() } else { None }
     }
