@@ -52,7 +52,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -75,6 +75,7 @@ test: setup fmt-check ## check formatting, then run clippy, all tests and all sc
 test-foreground:
 	"$(TROUPE)" scenario run all
 	TROUPE_BIN="$(TROUPE)" tests/clients/run rust
+	tests/instructions/count.py "$(TROUPE)"
 	$(MAKE) test-unit
 	$(INTEGRATION) --doc
 	$(INTEGRATION) $(REAL_TIME_TESTS)
@@ -107,6 +108,10 @@ test-simulated:
 test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn): make test-clients [ARGS=go]
 	$(BUILD)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
+
+instructions: ## count the instructions for each kind of request, and compare with the expected counts
+	$(INTEGRATION) --test command_line --no-run
+	tests/instructions/count.py "$(TROUPE)"
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
