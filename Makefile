@@ -109,7 +109,7 @@ test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn)
 	$(BUILD)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
 
-instructions: ## count the instructions for each kind of request, and compare with the expected counts
+instructions: setup ## count the instructions for each kind of request, and compare with the expected counts
 	$(INTEGRATION) --test command_line --no-run
 	tests/instructions/count.py "$(TROUPE)"
 

@@ -1,8 +1,8 @@
 """Just enough HTTP/2 and protobuf for one BatchCommands stream, so that no packages are needed."""
 import socket
 
-DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
-ACK, END_HEADERS = 1, 4
+DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
+ACK, END_STREAM, END_HEADERS = 1, 1, 4
 INITIAL_WINDOW_SIZE = b"\0\4"
 WINDOW = (1 << 30).to_bytes(4, "big")
 RAW_GET, RAW_PUT = 13, 15
@@ -47,6 +47,10 @@ class Stream:
         pairs = (b"\0" + name + value for name, value in zip(texts[::2], texts[1::2]))
         self.send(HEADERS, END_HEADERS, 1, b"".join(pairs))
 
+    def close(self):
+        self.input.close()
+        self.socket.close()
+
     def send(self, kind, flags, stream, payload):
         head = len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big")
         self.socket.sendall(head + payload)
@@ -56,6 +60,8 @@ class Stream:
             head = self.input.read(9)
             assert head, "the server closed the connection"
             kind, flags, payload = head[3], head[4], self.input.read(int.from_bytes(head[:3], "big"))
+            has_ended = kind in (RST_STREAM, GOAWAY) or kind == HEADERS and flags & END_STREAM
+            assert not has_ended, f"the server ended the stream: {payload}"
             if kind == DATA:
                 self.data += payload
             elif kind in (SETTINGS, PING) and not flags & ACK:

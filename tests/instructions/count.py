@@ -14,8 +14,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
-from itertools import pairwise, takewhile
+from contextlib import ExitStack, closing
+from itertools import pairwise
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -23,24 +23,24 @@ from batch_commands import Stream
 
 EXPECTED = Path(__file__).with_name("expected.json")
 TOLERANCE = 0.15
+TIME_LIMIT_SECONDS = 900
 # Timers and other background work only add instructions, so the cheapest round counts.
 ROUNDS = 5
 KEYS = 10
-BATCH = 32
+BATCHES, BATCH = 10, 32
 VALUE = b"v" * 256
 # Under valgrind, the demo's fast timers would cost more than the requests, and start elections.
+# With `raft.batch-wait`, the counts would depend on the time between requests.
 SETTINGS = """
     raft.tick=1s raft.lease=9s raft.support=9s raft.sleep-after=1h raft.resolve-interval=10s
     pd.store-heartbeat=10s pd.store-silent-after=1m pd.region-heartbeat=20s gc.interval=1m gc.safe-point-trust=2m
     storage.flush-interval=1h storage.log-purge-interval=1m actors.threads=1 actors.network-threads=0
-    http.workers=1 http.slow-request=1m http.keep-alive=10m limits.deadline-default=1m
+    http.workers=1 http.slow-request=1m http.keep-alive=10m limits.deadline-default=1m raft.batch-wait=0s
 """.split()
 
 
-def wait_for(what, find):
-    deadline = time.monotonic() + 120
+def wait_for(find):
     while not (found := find()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
         time.sleep(0.2)
     return found
 
@@ -48,18 +48,17 @@ def wait_for(what, find):
 class Node:
     """The first node of a demo, restarted under valgrind."""
 
-    def __init__(self, description, folder):
+    def __init__(self, description, folder, log):
         self.grpc = description["grpc"]
         self.connection = http.client.HTTPConnection(description["http"].removeprefix("http://"), timeout=90)
         os.kill(description["pid"], signal.SIGKILL)
-        wait_for("the node to stop", lambda: not Path(f"/proc/{description['pid']}").exists())
-        valgrind = ["valgrind", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/profile"]
-        self.log = Path(folder, "log")
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(valgrind + description["command"], stdout=log, stderr=log)
+        wait_for(lambda: not Path(f"/proc/{description['pid']}").exists())
+        self.pipes = f"--vgdb-prefix={folder}/vgdb"
+        valgrind = ["valgrind", "--tool=callgrind", "--fair-sched=yes", self.pipes, "--callgrind-out-file=/dev/null"]
+        self.process = subprocess.Popen(valgrind + description["command"], stdout=log, stderr=log)
 
     def attempt(self, method, path, body=None):
-        assert self.process.poll() is None, self.log.read_text()
+        assert self.process.poll() is None, "the node has exited"
         try:
             self.connection.request(method, path, body)
             response = self.connection.getresponse()
@@ -85,71 +84,89 @@ class Node:
                     return None
             return regions if len(regions) == 3 else None
 
-        return wait_for(f"the leaders to move to Store {store}", move_one)
+        return wait_for(move_one)
 
     def executed(self):
         """Returns the number of instructions so far, in all threads."""
-        command = ["vgdb", f"--pid={self.process.pid}", "--max-invoke-ms=0", "status", "internal"]
-        status = subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
+        command = ["vgdb", self.pipes, f"--pid={self.process.pid}", "--max-invoke-ms=0", "status", "internal"]
+        status = subprocess.run(command, check=True, capture_output=True, text=True).stdout
         return sum(map(int, re.findall(r"^events-\d+: (\d+)", status, re.MULTILINE)))
 
-    def cost(self, requests, send):
-        """Returns the instructions for one call of `send`, which gets the number of a key."""
+    def cost(self, operations, run):
+        """Returns the instructions for each of the `operations` in one call of `run`."""
         totals = [self.executed()]
         for _ in range(ROUNDS):
-            for number in range(requests):
-                send(number % KEYS)
+            run()
             totals.append(self.executed())
-        return min(after - before for before, after in pairwise(totals)) // requests
+        return min(after - before for before, after in pairwise(totals)) // operations
 
 
 def measure(node):
+    def repeat(requests, method, path, body=None):
+        return node.cost(requests, lambda: [node.call(method, path.format(i % KEYS), body) for i in range(requests)])
+
     def put(space):
-        return node.cost(2 * KEYS, lambda i: node.call("PUT", f"/v1/{space}/keys/{i}", VALUE))
+        return repeat(2 * KEYS, "PUT", f"/v1/{space}/keys/{{}}", VALUE)
 
     def get(space):
-        return node.cost(10 * KEYS, lambda i: node.call("GET", f"/v1/{space}/keys/{i}?raw"))
+        return repeat(10 * KEYS, "GET", f"/v1/{space}/keys/{{}}?raw")
 
-    def batched(call):
-        return node.cost(KEYS, lambda i: call([f"batch/{i}/{j}".encode() for j in range(BATCH)], VALUE)) // BATCH
+    def batches(call):
+        # Between rounds, nobody would answer the server's pings.
+        with closing(Stream(node.grpc, raw_region)) as stream:
+            for batch in range(BATCHES):
+                call(stream, [f"batch/{batch}/{i}".encode() for i in range(BATCH)], VALUE)
 
     transfer = json.dumps({"then": [{"add": {"key": "from", "by": -1}}, {"add": {"key": "to", "by": 1}}]})
     raw_region, _, _ = node.move_leaders(1)
-    stream = Stream(node.grpc, raw_region)
     counts = {
-        "batched put": batched(stream.put),
-        "batched get": batched(stream.get),
-        "raw scan of 100 rows": node.cost(KEYS, lambda _: node.call("GET", "/v1/raw/scan?limit=100")),
+        "batched put": node.cost(BATCHES * BATCH, lambda: batches(Stream.put)),
+        "batched get": node.cost(BATCHES * BATCH, lambda: batches(Stream.get)),
+        "raw scan of 100 rows": repeat(KEYS, "GET", "/v1/raw/scan?prefix=batch/&limit=100"),
         "raw put": put("raw"),
         "raw get": get("raw"),
         "kv put": put("kv"),
         "kv get": get("kv"),
-        "transfer": node.cost(KEYS, lambda _: node.call("POST", "/v1/txn", transfer)),
+        "transfer": repeat(KEYS, "POST", "/v1/txn", transfer),
     }
     node.move_leaders(2)
-    return counts | {"raw put on a follower": put("raw"), "raw get on a follower": get("raw")}
+    return counts | {"forwarded raw put": put("raw"), "forwarded raw get": get("raw")}
 
 
-def count(troupe):
+def count(troupe, folder, log):
+    control = Path(folder, "control.json")
+    command = [troupe, "demo", "--processes", "--fixed-regions", f"--keep={folder}", f"--control-file={control}"]
+    command += [f"--set={setting}" for setting in SETTINGS]
     with ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory())
-        control = Path(folder, "control.json")
-        command = [troupe, "demo", "--processes", "--fixed-regions", f"--keep={folder}", f"--control-file={control}"]
-        command += [f"--set={setting}" for setting in SETTINGS]
-        demo = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT))
+        demo = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
         stack.callback(demo.terminate)
-        banner = b"".join(takewhile(lambda line: line != b"Kill a node:\n", demo.stdout))
-        assert b"curl" in banner, banner.decode()
-        node = Node(json.loads(control.read_text())["nodes"][0], folder)
+
+        # The demo prints commands to try once it has seen that all nodes are ready.
+        wait_for(lambda: demo.poll() is not None or "curl " in Path(log.name).read_text())
+        assert demo.poll() is None, "the demo has exited"
+        first, _, _ = json.loads(control.read_text())["nodes"]
+        node = Node(first, folder, log)
         stack.enter_context(node.process)
         stack.callback(node.process.kill)
         return measure(node)
 
 
+def stop(number, _):
+    raise TimeoutError("took too long") if number == signal.SIGALRM else SystemExit(1)
+
+
 def main(troupe):
     if platform.machine() != "x86_64":
         return print("skipped: the expected instruction counts are for x86-64")
-    counts = count(troupe)
+    signal.signal(signal.SIGTERM, stop)
+    signal.signal(signal.SIGALRM, stop)
+    signal.alarm(TIME_LIMIT_SECONDS)
+    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("a") as log:
+        try:
+            counts = count(troupe, folder, log)
+        except Exception:
+            print(Path(log.name).read_text()[-5000:], file=sys.stderr)
+            raise
     if os.environ.get("UPDATE_GOLDEN"):
         EXPECTED.write_text(json.dumps(counts, indent=2) + "\n")
     expected = json.loads(EXPECTED.read_text())

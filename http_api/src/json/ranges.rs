@@ -108,8 +108,8 @@ impl MergeOut {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitBody {
-    /// Keys in the Region's key space and the request's keyspace, in any order. Each becomes the first key of a new Region.
-    /// Default: the key that divides its data roughly in half.
+    /// Keys in the Region, in any order. Each becomes the first key of a new Region. Except in keyspace 0,
+    /// a key may be empty. Default: the key that divides its data roughly in half.
     #[schema(min_items = 1, max_items = 64)]
     pub keys: Option<Vec<BytesIn>>,
 }

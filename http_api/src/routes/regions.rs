@@ -19,7 +19,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use futures::future::join_all;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{OperatorRequest, RegionRoute};
-use troupe_types::{Code, KeyRange, RegionId, StoreId};
+use troupe_types::{Code, Key, KeyRange, RegionId, StoreId};
 
 /// Maximum number of pages fetched from PD to fill one response.
 const MAX_PD_PAGES: usize = 10;
@@ -201,7 +201,8 @@ pub(super) async fn list(call: Call) -> HandlerResult {
         return ok(&RegionsOut { items, next_cursor: None });
     }
     let store = call.query.number("store", 0, u64::MAX)?.map(StoreId);
-    let start = call.query_key("start")?.map(|key| space.key(&call, &key)).unwrap_or_default();
+    let start = call.query_key("start")?.or_else(|| (call.keyspace > 0).then(Key::new));
+    let start = start.map(|key| space.key(&call, &key)).unwrap_or_default();
     let list = ListingParams { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
     let page = Page::requested(&call, list)?;
     let (found, rest) = find(&call, (page.range(), store), page.limit).await?;

@@ -63,8 +63,9 @@ fn a_range_is_shown_in_the_keyspace_of_its_start() {
 async fn regions_are_found_split_and_kept_together_in_any_keyspace() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
-    let found = send!(app, request("GET", "/v1/regions?key=a&keyspace=7")).json();
-    assert_eq!(found["items"][0]["id"], 5);
+    for path in ["/v1/regions?key=a&keyspace=7", "/v1/regions?keyspace=7"] {
+        assert_eq!(send!(app, request("GET", path)).json()["items"][0]["id"], 5, "{path}");
+    }
 
     let split = with_body("POST", "/v1/regions/5/split?keyspace=7", &json!({"keys": ["", "a"]}));
     assert_eq!(send!(app, split).json()["request"]["keyspace"], 7);

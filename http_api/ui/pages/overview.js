@@ -1,7 +1,7 @@
 // Is everything served? If not: why, what is being done, and what can you do?
 import { useEffect, useState } from "../vendor/hooks.js";
 import { disksOf, findings, isSlow, storeFinding } from "../findings.js";
-import { bytes, capital, count, most, ms, plural, ranked, rate, size, sum } from "../format.js";
+import { bytes, capital, count, most, ms, plural, ranked, rate, size, spaceName, sum } from "../format.js";
 import { useHistory, useTopic } from "../live.js";
 import { Bar, Card, Facts, Heading, Legend, Pending, Spark, Table, html } from "../parts.js";
 import { link } from "../route.js";
@@ -43,7 +43,7 @@ function Primer({ total }) {
         ${stores.map((store) => html`<text y=${y(store) + 4}>Store ${store}</text><line class="stroke faint" x1="16%" x2="100%" y1=${y(store)} y2=${y(store)} />`)}
         ${regions.map(({ id, range, peers, leader }, i) => html`<a href="#/region/${id}" aria-label="Region ${id}, led by Store ${leader?.store}">
           <text class="strong" x=${x(i)} y="12" text-anchor="middle">${id}</text>
-          <text x=${x(i)} y="30" text-anchor="middle">${range.start == null ? `(${range.space})` : bytes(range.start, Math.floor((innerWidth < 1250 ? 32 : 44) / regions.length))}</text>
+          <text x=${x(i)} y="30" text-anchor="middle">${range.start == null ? `(${spaceName(range)})` : bytes(range.start, Math.floor((innerWidth < 1250 ? 32 : 44) / regions.length))}</text>
           ${peers.filter((peer) => stores.includes(peer.store)).map((peer) => html`<circle class=${peer.id === leader?.id ? "fill-ink" : "fill-empty"} cx=${x(i)} cy=${y(peer.store)} r="6" />`)}
         </a>`)}
       </svg>

@@ -274,10 +274,10 @@ pub struct RegionsArgs {
     /// Only the Region that holds this key
     #[arg(long)]
     pub key: Option<String>,
-    /// Key space of --key [default: kv]
+    /// Space of --key [default: kv]
     #[arg(long, value_enum, requires = "key")]
     pub space: Option<SpaceName>,
-    /// Keyspace of --key [default: 0]
+    /// Id of the keyspace of --key [default: 0]
     #[arg(long, value_name = "ID", requires = "key")]
     pub keyspace: Option<u32>,
     /// Interpret --key as hexadecimal

@@ -22,7 +22,7 @@ pub enum Cell {
     Pairs,
     /// The replicas of a placement rule, as in `2 voters (zone=a), 1 learner`.
     Replicas,
-    /// An object's key space and keyspace, as in `kv` or `raw@7`.
+    /// An object's `space` and `keyspace`, as in `kv` or `raw@7`.
     Space,
     /// The grants of a role, as in `write kv:shop/, read raw:`.
     Grants,

@@ -13,7 +13,7 @@
 //!
 //! This layer also prevents recovery from truncating synced data (see [`super::synced`]), and from
 //! keeping a torn write (see [`super::torn`]).
-use super::synced::{HEADER_BYTES, SyncedEnds};
+use super::synced::SyncedEnds;
 use super::torn::first_torn_block;
 use crate::error::is_disk_full;
 use crate::failure::abort_process;
@@ -88,7 +88,7 @@ pub struct AbortingFileSystem {
     inner: DefaultFileSystem,
     watch: Arc<DiskWatch>,
     synced: Arc<SyncedEnds>,
-    /// Afterwards, raft-engine opens a file only to recycle it.
+    /// True until the log is open. After that, raft-engine opens a file only to recycle it.
     is_recovering: AtomicBool,
 }
 
@@ -214,10 +214,8 @@ impl WatchedHandle {
     /// Truncates the file at the first block with damaged entries that is not known to be synced.
     fn drop_torn_write(&self) -> Result<()> {
         let WatchedFile { path, synced, .. } = &self.file;
-        let unsynced = synced.end_of(path).max(HEADER_BYTES);
-        let Some(offset) = first_torn_block(&std::fs::File::open(path)?, unsynced)? else {
-            return Ok(());
-        };
+        let torn = first_torn_block(&std::fs::File::open(path)?, synced.end_of(path))?;
+        let Some(offset) = torn else { return Ok(()) };
         tracing::warn!(path = %path.display(), offset, "dropping a torn write from the Raft log");
         self.truncate(offset as usize)
     }

@@ -7,7 +7,8 @@
 //!
 //! To avoid a second sync, `SYNCED` itself is not synced on every write. After a power failure it
 //! may understate the length, but never overstates it. Corruption in the last few seconds of data
-//! can be mistaken for a torn write, but a torn write is never mistaken for corruption.
+//! can be mistaken for a torn write, but a torn write is never mistaken for corruption. If `SYNCED`
+//! itself is lost, the same goes for all of the newest file.
 //!
 //! The file has one slot per raft-engine queue (`raftlog`, `rewrite`):
 //!

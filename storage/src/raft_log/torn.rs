@@ -1,6 +1,6 @@
 //! Finds the torn writes that raft-engine's recovery misses.
 //!
-//! It verifies the entries of only the last block. But several blocks share a sync, and a disk may
+//! raft-engine verifies the entries of only the last block. But several blocks share a sync, and a disk may
 //! store their pages in any order. After a power failure, an earlier block can therefore have an
 //! intact header and index, and a hole in its entries. A block has this format:
 //!
@@ -9,16 +9,30 @@
 //! entries | their CRC-32 u32                                   little endian; absent without entries
 //! index, with a checksum of its own
 //! ```
+use super::synced::HEADER_BYTES;
 use std::fs::File;
 use std::io::Result;
 use std::os::unix::fs::FileExt;
 
 const BLOCK_HEADER_BYTES: u64 = 16;
+/// A file's header has this length in version 1, and ends with the version. raft-engine uses
+/// that version for a file whose header was lost in a crash.
+const V1_HEADER_BYTES: u64 = 61;
 
-/// Returns the offset of the first block whose entries are damaged, starting with the block at
-/// `offset`. Stops at anything that is not a block, as raft-engine does.
-pub(super) fn first_torn_block(file: &File, mut offset: u64) -> Result<Option<u64>> {
+fn first_block(file: &File) -> Result<u64> {
+    let mut version = [0; 8];
+    file.read_exact_at(&mut version, V1_HEADER_BYTES - 8)?;
+    Ok(if u64::from_be_bytes(version) == 1 { V1_HEADER_BYTES } else { HEADER_BYTES })
+}
+
+/// Returns the offset of the first block after the `synced` length whose entries are damaged.
+/// Stops at anything that is not a block, as raft-engine does.
+pub(super) fn first_torn_block(file: &File, synced: u64) -> Result<Option<u64>> {
     let size = file.metadata()?.len();
+    if size < HEADER_BYTES {
+        return Ok(None);
+    }
+    let mut offset = synced.max(first_block(file)?);
     while offset + BLOCK_HEADER_BYTES <= size {
         let mut header = [[0; 8]; 2];
         file.read_exact_at(header.as_flattened_mut(), offset)?;

@@ -68,6 +68,7 @@ struct Region {
     id: u64,
     range: Range,
     leader: Option<Peer>,
+    peers: Vec<Peer>,
 }
 
 #[derive(Deserialize)]
@@ -219,13 +220,26 @@ pub async fn spread_leaders(servers: &Servers, first: usize) -> Result<(), CliEr
         list(servers).await?.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
     let misplaced =
         of_users.zip(stores.into_iter().cycle().skip(first)).filter(|(region, (store, _))| {
-            region.leader.as_ref().is_none_or(|leader| leader.store != *store)
+            let is_there = |peer: &Peer| peer.store == *store;
+            region.peers.iter().any(is_there) && !region.leader.as_ref().is_some_and(is_there)
         });
     stream::iter(misplaced.map(Ok))
         .try_for_each_concurrent(TRANSFERS, |(region, (store, _))| {
-            run_operator(servers, (region.id, "transfer-leader"), json!({ "store": store }))
+            transfer_leader(servers, region.id, store)
         })
         .await
+}
+
+/// Retries, because PD refuses a transfer until the new leader has reported that its followers are up to date.
+async fn transfer_leader(servers: &Servers, region: u64, store: u64) -> Result<(), CliError> {
+    let attempt = || run_operator(servers, (region, "transfer-leader"), json!({ "store": store }));
+    for _ in 1..TRIES {
+        if attempt().await.is_ok() {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    attempt().await
 }
 
 async fn run_operator(

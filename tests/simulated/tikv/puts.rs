@@ -39,8 +39,8 @@ impl Wire {
         }
     }
 
-    /// Sends 20 puts at once, calling `prepare` before each. Returns whether they shared an entry,
-    /// which holds at most eight commands.
+    /// Sends 20 puts at once, calling `prepare` before each. Returns whether they shared an entry.
+    /// It holds eight commands, so they fit only if they were combined.
     async fn combines(&self, prepare: impl Fn(u32)) -> bool {
         let (route, region) = (self.route(&name("k")).await, self.shape(&name("k")).id);
         let before = self.status(route.0, region).await.last_index;

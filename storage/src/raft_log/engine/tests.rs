@@ -222,11 +222,21 @@ fn a_torn_tail_loses_only_the_torn_batch() {
 /// Regression test: the log opened with unreadable entries if a later block of the write was intact.
 #[test]
 fn a_write_is_dropped_from_its_first_torn_block() {
+    tear_a_block(tempfile::tempdir().unwrap());
+}
+
+#[test]
+fn a_torn_block_is_found_in_a_file_whose_header_was_lost() {
     let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("0000000000000001.raftlog"), []).unwrap();
+    tear_a_block(dir);
+}
+
+fn tear_a_block(dir: TempDir) {
     let options = RaftLogOptions { compression_threshold_bytes: 0, ..RaftLogOptions::default() };
     let log = EngineRaftLog::open(dir.path(), &options).unwrap();
-    append(&log, 6..=8, 5);
     let synced = std::fs::read(dir.path().join(SYNCED)).unwrap();
+    append(&log, 6..=8, 5);
     log.save_promises(b"a block without entries").unwrap();
     append(&log, 9..=11, 5);
     let start = log.watch.bytes_written() as usize;

@@ -36,8 +36,8 @@ const MESSAGES_AHEAD: u64 = 4;
 /// With a much lower limit, a brief RocksDB stall would cost it a snapshot.
 const MAX_BACKLOG_FACTOR: u64 = 16;
 
-/// A follower collects pages up to this size, and for this long. Stale reads do not end the wait,
-/// so it must not exceed the shortest `raft.resolve-interval`.
+/// A follower collects pages up to this size, and until its first input after this time. Stale reads
+/// do not end the wait, so the time is no longer than the shortest `raft.resolve-interval`.
 const MAX_COLLECTED_BYTES: u64 = 256 * 1024;
 const COLLECTION_TIME: Duration = Duration::from_millis(100);
 
@@ -126,18 +126,18 @@ impl<W> RegionCore<W> {
         let was_behind = self.backlog.is_behind();
         self.backlog.released = last.index;
         if !was_behind && !self.is_apply_saturated() && !self.halted {
-            self.hand_to_apply(entries, out);
+            self.queue_page(entries, out);
         } else {
             self.feed_apply(out);
         }
     }
 
-    fn hand_to_apply(&mut self, page: Vec<Entry>, out: &mut Vec<Output<W>>) {
+    fn queue_page(&mut self, page: Vec<Entry>, out: &mut Vec<Output<W>>) {
         let backlog = &mut self.backlog;
         backlog.add_page(&page);
         let is_busy = self.now.since(backlog.last_added) < self.options.batch_wait;
         backlog.last_added = self.now;
-        if !page.iter().all(is_write) {
+        if !page.iter().all(can_be_collected) {
             backlog.due = self.now;
         } else if backlog.collected.is_empty() {
             backlog.due = if is_busy { self.now.after(COLLECTION_TIME) } else { self.now };
@@ -185,7 +185,7 @@ impl<W> RegionCore<W> {
         let (low, high) = (self.backlog.handed + 1, self.backlog.released + 1);
         let entries = self.node.store().entries(low, high, page, GetEntriesContext::empty(false));
         let entries = entries.expect("invariant: unapplied entries stay in the log");
-        self.hand_to_apply(entries, out);
+        self.queue_page(entries, out);
     }
 
     /// Returns whether raft-rs can skip reading committed entries because they would only be held
@@ -252,7 +252,7 @@ impl<W> RegionCore<W> {
     }
 }
 
-/// Other entries change the Region, or have someone waiting for their result.
-fn is_write(entry: &Entry) -> bool {
+/// Returns false for changes to the Region and for consistency checks, which others wait for.
+fn can_be_collected(entry: &Entry) -> bool {
     entry.get_entry_type() == EntryType::EntryNormal && !is_range_step(entry) && !is_check(entry)
 }
