@@ -42,11 +42,13 @@ UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 # The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
 CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
-INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(SMALL) $(CLIENTS)
+# An incremental build inlines less, which would change the instruction counts.
+TEST_BUILD := $(SMALL) $(CLIENTS) --config build.incremental=false
+INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(TEST_BUILD)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
 # Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
-unit_of = cargo test --locked $(NO_RUN) $(SMALL) $(CLIENTS) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
+unit_of = cargo test --locked $(NO_RUN) $(TEST_BUILD) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
 	$(foreach setting,opt-level=0 codegen-units=256 debug=false,--config profile.dev.package.troupe-$(crate).$(setting)))
 UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
