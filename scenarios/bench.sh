@@ -68,4 +68,10 @@ step "YCSB's inserts can be read, and its scans return the expected rows"
     --quick --no-ceiling --warm-up 0s --duration 400ms --verify 100 --out "$result" >/dev/null
 BODY=$(<"$result")
 expect '[.repetitions[0].cells[] | .operations > 0 and .errors == 0] | length == 3 and all'
+
+step "unary calls and BatchCommands can be measured, each on a cluster of its own"
+"$BENCH" run --targets troupe-grpc,troupe-batch --dir "$TROUPE_SCRATCH" --keys 200 --regions 2 --clients 8 --workloads mixed \
+    --quick --no-ceiling --warm-up 0s --duration 800ms --verify 100 --out "$result" >/dev/null
+BODY=$(<"$result")
+expect '[.repetitions[] | .verified == 100 and .wrong == 0 and .cells[0].operations > 0] | length == 2 and all'
 step "done"

@@ -14,7 +14,7 @@ use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind};
 use troupe_actors::transport::clients::Remote;
-use troupe_types::access::{ClusterLevel, Need};
+use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::Consistency;
 use troupe_types::{Code, TraceTags};
 
@@ -260,6 +260,12 @@ impl Call {
 
     pub(crate) fn time_left(&self) -> Duration {
         self.options.deadline.since(self.shared().env().now())
+    }
+
+    /// Refuses a user who may not read any key.
+    pub(crate) fn check_reader(&self) -> Result<(), ServiceError> {
+        let allowed = self.options.caller.check(Need::AnyKey(Level::Read));
+        allowed.inspect_err(|error| self.client.audit_refusal(error))
     }
 
     /// Checks that the client may change the cluster, and records the attempt.

@@ -17,8 +17,13 @@ const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// The id in a response that concerns no single watcher.
 const NO_WATCHER: i64 = -1;
 
-/// Its `start_revision` advances as it reads.
-pub(crate) struct Watcher(WatchCreateRequest);
+pub(crate) struct Watcher {
+    /// Its `start_revision` advances as the watcher reads.
+    request: WatchCreateRequest,
+    /// Whether it asked for a revision that was already compacted. A later `Compact` does not cancel
+    /// it, because that leaves the log as it is.
+    is_too_late: bool,
+}
 
 impl Watcher {
     pub(crate) async fn start(
@@ -26,17 +31,20 @@ impl Watcher {
         mut request: WatchCreateRequest,
     ) -> Result<Self, Status> {
         client.check_admin()?;
-        let revision = client.begin(None)?.with_meta(|draft| Ok(draft.revision())).await?;
+        let (revision, compacted) = client
+            .begin(None)?
+            .with_meta(|draft| Ok((draft.revision(), draft.change.compacted)))
+            .await?;
         if request.start_revision <= 0 {
             request.start_revision = revision + 1;
         }
-        Ok(Self(request))
+        Ok(Self { is_too_late: request.start_revision < compacted, request })
     }
 
     fn response(&self, client: &Client) -> WatchResponse {
         WatchResponse {
-            header: Some(client.etcd_header(self.0.start_revision - 1)),
-            watch_id: self.0.watch_id,
+            header: Some(client.etcd_header(self.request.start_revision - 1)),
+            watch_id: self.request.watch_id,
             ..Default::default()
         }
     }
@@ -45,18 +53,17 @@ impl Watcher {
     pub(crate) fn next(&mut self, client: &Client) -> Option<WatchResponse> {
         let state = client.shared.meta.state.read();
         let last = state.log.back()?;
-        let compact_revision = last.compacted.max(last.dropped_revision + 1);
-        if self.0.start_revision < compact_revision {
+        if self.is_too_late || self.request.start_revision <= last.dropped_revision {
             return Some(WatchResponse {
                 canceled: true,
-                compact_revision,
+                compact_revision: last.compacted.max(last.dropped_revision + 1),
                 cancel_reason: COMPACTED.to_owned(),
                 ..self.response(client)
             });
         }
-        state.since(self.0.start_revision).find_map(|change| {
-            self.0.start_revision = change.revision + 1;
-            let WatchCreateRequest { key, range_end, filters, prev_kv, .. } = &self.0;
+        state.since(self.request.start_revision).find_map(|change| {
+            self.request.start_revision = change.revision + 1;
+            let WatchCreateRequest { key, range_end, filters, prev_kv, .. } = &self.request;
             // A filter has the number of the kind of event that it excludes.
             let wanted = change
                 .events

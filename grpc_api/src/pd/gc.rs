@@ -4,7 +4,7 @@
 //! collector at the client's safe point. That collector still resolves all locks before it removes
 //! anything, because no client can see them all. The cluster has one safe point, so a call for a
 //! single keyspace can hold it back but never advances it.
-use super::refusal;
+use super::{records, refusal};
 use crate::call::Call;
 use crate::proto::pdpb::*;
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use troupe_types::txn::gc::{self, GcBarrier};
 use troupe_types::{Code, Timestamp, UnixMillis};
 
 const DRIVER: &str = "gc_worker";
+/// The prefix of the barriers that stop the driver of every keyspace.
+const GLOBAL: &str = "global.";
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -30,8 +32,12 @@ impl From<Option<KeyspaceScope>> for Scope {
 }
 
 impl Scope {
+    fn prefix(self) -> String {
+        if self == CLUSTER { String::new() } else { format!("keyspace-{}.", self.0) }
+    }
+
     fn service(self, name: &str) -> String {
-        if self == CLUSTER { name.to_owned() } else { format!("keyspace-{}.{name}", self.0) }
+        self.prefix() + name
     }
 
     fn safe_point(self, state: &gc::GcState) -> u64 {
@@ -44,22 +50,31 @@ impl Scope {
             .get()
     }
 
-    /// Returns the barriers other than drivers, with the names that clients know.
-    fn barriers(self, call: &Call, state: &gc::GcState) -> Vec<GcBarrierInfo> {
-        let (prefix, now) = (self.service(""), call.service().cluster_time().get());
-        let info = |it: &GcBarrier| {
-            let name = it.service.strip_prefix(&prefix).filter(|name| *name != DRIVER)?;
-            let ttl_seconds = it
-                .expires_at
-                .map_or(i64::MAX, |end| end.get().saturating_sub(now).div_ceil(1000).cast_signed());
-            Some(GcBarrierInfo {
-                barrier_id: name.to_owned(),
-                barrier_ts: it.ts.get(),
-                ttl_seconds,
-            })
-        };
-        state.barriers.iter().filter_map(info).collect()
+    fn describe(self, call: &Call, state: &gc::GcState, with_barriers: bool) -> GcState {
+        GcState {
+            keyspace_scope: Some(KeyspaceScope { keyspace_id: Some(self.0) }),
+            txn_safe_point: self.safe_point(state),
+            gc_safe_point: state.gc_safe_point.get(),
+            gc_barriers: if with_barriers {
+                barriers(call, state, &self.prefix())
+            } else {
+                Vec::new()
+            },
+        }
     }
+}
+
+/// Returns the barriers under `prefix` other than its driver, with the names that clients know.
+fn barriers(call: &Call, state: &gc::GcState, prefix: &str) -> Vec<GcBarrierInfo> {
+    let now = call.service().cluster_time().get();
+    let info = |it: &GcBarrier| {
+        let name = it.service.strip_prefix(prefix).filter(|name| *name != DRIVER)?;
+        let ttl_seconds = it
+            .expires_at
+            .map_or(i64::MAX, |end| end.get().saturating_sub(now).div_ceil(1000).cast_signed());
+        Some(GcBarrierInfo { barrier_id: name.to_owned(), barrier_ts: it.ts.get(), ttl_seconds })
+    };
+    state.barriers.iter().filter_map(info).collect()
 }
 
 async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState> {
@@ -84,12 +99,15 @@ async fn put_barrier(
 }
 
 /// Moves the driver of `scope` towards `target`, but not past any barrier.
+///
+/// The driver takes over even if `target` is below the safe point. Otherwise one that keeps more
+/// history than `gc.life-time` would never catch up with the cluster's collector.
 async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse> {
     call.administer()?;
     let state = ask(call, PdRequest::GcState).await?;
-    let blocker = scope
-        .barriers(call, &state)
+    let blocker = barriers(call, &state, GLOBAL)
         .into_iter()
+        .chain(barriers(call, &state, &scope.prefix()))
         .filter(|it| it.barrier_ts < target)
         .min_by_key(|it| it.barrier_ts);
     let old_safe_point = scope.safe_point(&state);
@@ -125,22 +143,23 @@ pub(super) async fn update(
     call: &Call,
     request: UpdateGcSafePointRequest,
 ) -> Result<SafePointResponse> {
-    Ok(SafePointResponse {
-        header: None,
-        safe_point: drive(call, CLUSTER, request.safe_point).await?.new_safe_point,
-    })
+    let UpdateGcSafePointRequest { header, safe_point } = request;
+    update_keyspace(call, UpdateGcSafePointV2Request { header, keyspace_id: CLUSTER.0, safe_point })
+        .await
 }
 
 pub(super) async fn update_keyspace(
     call: &Call,
     request: UpdateGcSafePointV2Request,
 ) -> Result<SafePointResponse> {
-    Ok(SafePointResponse {
-        header: None,
-        safe_point: drive(call, Scope(request.keyspace_id), request.safe_point)
-            .await?
-            .new_safe_point,
-    })
+    let UpdateGcSafePointV2Request { header, keyspace_id, safe_point } = request;
+    // Backup tools read the safe point this way, and never advance it.
+    if safe_point == 0 {
+        call.client.check_admin()?;
+        return keyspace_safe_point(call, SafePointRequest { header, keyspace_id }).await;
+    }
+    let safe_point = drive(call, Scope(keyspace_id), safe_point).await?.new_safe_point;
+    Ok(SafePointResponse { header: None, safe_point })
 }
 
 pub(super) async fn update_service(
@@ -188,14 +207,18 @@ pub(super) async fn update_keyspace_service(
 }
 
 pub(super) async fn advance_txn(call: &Call, request: AdvanceRequest) -> Result<AdvanceResponse> {
-    let mut response = drive(call, request.keyspace_scope.into(), request.target).await?;
+    let scope = Scope::from(request.keyspace_scope);
+    let mut response = drive(call, scope, request.target).await?;
     if request.target < response.old_safe_point {
         // Clients match the text in brackets.
         response.header = refusal(
             ErrorType::Unknown,
             format!(
-                "[PD:gc:ErrDecreasingTxnSafePoint] the safe point is already {}",
-                response.old_safe_point
+                "[PD:gc:ErrDecreasingTxnSafePoint] the safe point is already {}, and collection \
+                 now waits for a client to advance it; to make collection automatic again, run \
+                 `troupe ctl gc barrier remove {}`",
+                response.old_safe_point,
+                scope.service(DRIVER)
             ),
         );
     }
@@ -220,49 +243,80 @@ pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<A
     })
 }
 
+async fn set(call: &Call, prefix: &str, barrier: GcBarrierInfo) -> Result<BarrierResponse> {
+    call.administer()?;
+    if barrier.barrier_id == DRIVER {
+        return Err(ServiceError::new(Code::BadParameter, format!("the id {DRIVER} is reserved")));
+    }
+    let service = format!("{prefix}{}", barrier.barrier_id);
+    put_barrier(call, service, barrier.barrier_ts, barrier.ttl_seconds).await?;
+    Ok(BarrierResponse { header: None, barrier: Some(barrier) })
+}
+
 pub(super) async fn set_barrier(
     call: &Call,
     request: SetGcBarrierRequest,
 ) -> Result<BarrierResponse> {
-    call.administer()?;
     let SetGcBarrierRequest { keyspace_scope, barrier_id, barrier_ts, ttl_seconds, .. } = request;
-    put_barrier(call, Scope::from(keyspace_scope).service(&barrier_id), barrier_ts, ttl_seconds)
-        .await?;
-    Ok(BarrierResponse {
-        header: None,
-        barrier: Some(GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }),
-    })
+    let prefix = Scope::from(keyspace_scope).prefix();
+    set(call, &prefix, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
+}
+
+pub(super) async fn set_global_barrier(
+    call: &Call,
+    request: SetGlobalGcBarrierRequest,
+) -> Result<BarrierResponse> {
+    let SetGlobalGcBarrierRequest { barrier_id, barrier_ts, ttl_seconds, .. } = request;
+    set(call, GLOBAL, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
+}
+
+async fn delete(call: &Call, prefix: &str, id: &str) -> Result<BarrierResponse> {
+    call.administer()?;
+    let before = barriers(call, &ask(call, PdRequest::GcState).await?, prefix);
+    ask(call, PdRequest::RemoveGcBarrier { service: format!("{prefix}{id}") }).await?;
+    Ok(BarrierResponse { header: None, barrier: before.into_iter().find(|it| it.barrier_id == id) })
 }
 
 pub(super) async fn delete_barrier(
     call: &Call,
     request: DeleteGcBarrierRequest,
 ) -> Result<BarrierResponse> {
-    call.administer()?;
-    let (scope, before) =
-        (Scope::from(request.keyspace_scope), ask(call, PdRequest::GcState).await?);
-    ask(call, PdRequest::RemoveGcBarrier { service: scope.service(&request.barrier_id) }).await?;
-    Ok(BarrierResponse {
+    delete(call, &Scope::from(request.keyspace_scope).prefix(), &request.barrier_id).await
+}
+
+pub(super) async fn delete_global_barrier(
+    call: &Call,
+    request: DeleteGlobalGcBarrierRequest,
+) -> Result<BarrierResponse> {
+    delete(call, GLOBAL, &request.barrier_id).await
+}
+
+/// Only administrators see barriers.
+pub(super) async fn state(call: &Call, request: GetGcStateRequest) -> Result<GetGcStateResponse> {
+    let (scope, is_admin) = (Scope::from(request.keyspace_scope), call.options.caller.is_admin());
+    let state = ask(call, PdRequest::GcState).await?;
+    Ok(GetGcStateResponse {
         header: None,
-        barrier: scope
-            .barriers(call, &before)
-            .into_iter()
-            .find(|it| it.barrier_id == request.barrier_id),
+        gc_state: Some(scope.describe(call, &state, is_admin && !request.exclude_gc_barriers)),
+        global_gc_barriers: (is_admin && request.include_global_gc_barriers)
+            .then(|| GlobalGcBarriersInfo { barriers: barriers(call, &state, GLOBAL) }),
     })
 }
 
-pub(super) async fn state(call: &Call, request: GetGcStateRequest) -> Result<GetGcStateResponse> {
-    let (scope, state) =
-        (Scope::from(request.keyspace_scope), ask(call, PdRequest::GcState).await?);
-    let state = GcState {
-        keyspace_scope: Some(KeyspaceScope { keyspace_id: Some(scope.0) }),
-        txn_safe_point: scope.safe_point(&state),
-        gc_safe_point: state.gc_safe_point.get(),
-        gc_barriers: if call.options.caller.is_admin() {
-            scope.barriers(call, &state)
-        } else {
-            Vec::new()
-        },
-    };
-    Ok(GetGcStateResponse { header: None, gc_state: Some(state) })
+pub(super) async fn all_states(
+    call: &Call,
+    request: AllGcStatesRequest,
+) -> std::result::Result<AllGcStatesResponse, tonic::Status> {
+    call.client.check_admin()?;
+    let keyspaces = records::all_keyspaces(call, Default::default()).await?.keyspaces;
+    let scopes = keyspaces.iter().filter_map(|it| it.id.map(Scope)).chain([CLUSTER]);
+    let state = ask(call, PdRequest::GcState).await?;
+    let global = (!request.exclude_global_gc_barriers).then(|| barriers(call, &state, GLOBAL));
+    Ok(AllGcStatesResponse {
+        header: None,
+        gc_states: scopes
+            .map(|it| it.describe(call, &state, !request.exclude_gc_barriers))
+            .collect(),
+        global_gc_barriers: global.unwrap_or_default(),
+    })
 }

@@ -27,7 +27,6 @@ use crate::proto::pdpb::*;
 use futures::future::LocalBoxFuture;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::access::{Level, Need};
 use troupe_types::pd::{PdReply, PdRequest};
 
 /// The release of TiKV and PD whose protocol this is. Clients enable features by it.
@@ -88,6 +87,9 @@ methods! {
     "AdvanceGCSafePoint" (AdvanceRequest) => gc::advance_gc,
     "SetGCBarrier" (SetGcBarrierRequest) => gc::set_barrier,
     "DeleteGCBarrier" (DeleteGcBarrierRequest) => gc::delete_barrier,
+    "SetGlobalGCBarrier" (SetGlobalGcBarrierRequest) => gc::set_global_barrier,
+    "DeleteGlobalGCBarrier" (DeleteGlobalGcBarrierRequest) => gc::delete_global_barrier,
+    "GetAllKeyspacesGCStates" (AllGcStatesRequest) => gc::all_states,
     "GetGCState" (GetGcStateRequest) => gc::state,
     "GetExternalTimestamp" (PlainRequest) => records::external_timestamp,
     "SetExternalTimestamp" (SetExternalTimestampRequest) => records::set_external_timestamp,
@@ -99,7 +101,7 @@ impl Call {
     fn check_header(&self, header: Option<&RequestHeader>) -> Result<(), Status> {
         self.check_cluster(header.map_or(0, |it| it.cluster_id))
             .map_err(Status::failed_precondition)?;
-        Ok(self.options.caller.check(Need::AnyKey(Level::Read))?)
+        Ok(self.check_reader()?)
     }
 
     async fn pd(&self, request: PdRequest) -> Result<PdReply, ServiceError> {

@@ -163,12 +163,32 @@ pub(super) async fn schedulers(call: &Call) -> Report {
 }
 
 /// PD has one rule for each set of replicas.
-pub(super) async fn rules(call: &Call) -> Report {
+pub(super) async fn rules(call: &Call) -> Result<Vec<Value>, Status> {
     let reply = schedule(call, ScheduleRequest::Rules).await?;
     let ScheduleReply::Rules(all) = reply else {
         return Err(ServiceError::unexpected(&reply).into());
     };
     Ok(all.iter().flat_map(|it| rule_parts(it, call.view())).collect())
+}
+
+/// Returns the part of `rules` that a `path` below `config/` names. A group exists while it has rules.
+pub(super) fn select_rules(rules: &[Value], path: &[&str]) -> Option<Value> {
+    let mut groups = BTreeMap::<&str, Vec<&Value>>::new();
+    for rule in rules {
+        groups.entry(rule["group_id"].as_str()?).or_default().push(rule);
+    }
+    let rules_of = |group: &str| groups.get(group).cloned().unwrap_or_default();
+    let bundle = |id: &str| json!({ "group_id": id, "group_index": 0, "group_override": false, "rules": rules_of(id) });
+    match *path {
+        ["rules"] => Some(json!(rules)),
+        ["rules", "group", group] => Some(json!(rules_of(group))),
+        ["rule", group, id] => rules_of(group).into_iter().find(|it| it["id"] == id).cloned(),
+        ["rule_groups"] => Some(groups.keys().map(|id| json!({ "id": id })).collect()),
+        ["rule_group", id] => groups.contains_key(id).then(|| json!({ "id": id })),
+        ["placement-rule"] => Some(groups.keys().copied().map(bundle).collect()),
+        ["placement-rule", group] => Some(bundle(group)),
+        _ => None,
+    }
 }
 
 fn rule_parts(rule: &PlacementRule, view: view::View) -> impl Iterator<Item = Value> {

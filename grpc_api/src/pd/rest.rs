@@ -96,7 +96,12 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
     match (request.method.as_str(), &path[..]) {
         ("GET", ["v1", "status" | "version"]) => Ok(json!({ "version": format!("v{VERSION}") })),
         ("GET", ["v1", "config"]) => reports::config(call).await,
-        ("GET", ["v1", "config", "rules"]) => reports::rules(call).await,
+        // Regions have no labels.
+        ("GET", ["v1", "config", "region-label", "rules"])
+        | ("GET", ["v1", "config", "region-label", "rules", "ids"]) => Ok(json!([])),
+        ("GET", ["v1", "config", rest @ ..]) => {
+            reports::select_rules(&reports::rules(call).await?, rest).ok_or_else(missing)
+        }
         ("GET", ["v1", "members"]) => reports::all_members(call).await,
         ("GET", ["v1", "health"]) => reports::health(call).await,
         ("GET", ["v1", "stores"]) => reports::stores(call).await,

@@ -8,15 +8,14 @@ use crate::view::{self, Space};
 use bytes::Bytes;
 use std::ops::Deref;
 use std::time::Duration;
-use troupe_actors::client::kv_service::{Location, ServiceError};
+use troupe_actors::client::kv_service::{Location, RowLimits, ServiceError};
 use troupe_config::TikvApi;
-use troupe_types::access::{Level, Need};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::request::{Consistency, RegionTarget};
 use troupe_types::{Code, Key, KeyRange, RegionEpoch};
 
-/// Maximum number of items in a list. Clients choose their batches by size, so `limits.batch-keys` is too low.
-const MAX_ITEMS: usize = 16_384;
+/// Maximum number of transactions whose locks a read may bypass.
+const MAX_RESOLVED_LOCKS: usize = 16_384;
 
 /// A call whose client has the current route.
 pub(super) struct RegionCall {
@@ -50,8 +49,9 @@ fn at_most(actual: usize, limit: usize, what: &str) -> Result<(), ServiceError> 
     }
 }
 
+/// Refuses a long list before its conversion takes memory.
 pub(super) fn check_count(items: usize) -> Result<(), ServiceError> {
-    at_most(items, MAX_ITEMS, "the number of items in the request")
+    at_most(items, RowLimits::BATCH_KEYS, "the number of items in the request")
 }
 
 /// Returns the keys of `space`, if the client uses the cluster's API version.
@@ -96,9 +96,9 @@ impl RegionCall {
         context: Context,
         (space, access): (Space, Access),
     ) -> Result<Self, Failure> {
-        call.options.caller.check(Need::AnyKey(Level::Read))?;
+        call.check_reader()?;
         call.check_cluster(context.cluster_id).map_err(invalid)?;
-        check_count(context.resolved_locks.len())?;
+        at_most(context.resolved_locks.len(), MAX_RESOLVED_LOCKS, "the number of resolved locks")?;
         if context.max_execution_duration_ms > 0 {
             let end = call
                 .shared()

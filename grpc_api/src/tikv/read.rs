@@ -38,14 +38,18 @@ impl RegionCall {
         Ok(values.into_iter().filter_map(|value| pair(value, self.view())).collect())
     }
 
-    /// With `RCCheckTS`, a read fails unless it would return the same now.
+    /// With `RCCheckTS`, a read fails if a lock blocks it, or if it would now return something else.
     async fn pairs(&self, wanted: Wanted, version: u64) -> Result<Vec<KvPair>> {
         let pairs = self.pairs_at(&wanted, Timestamp(version)).await?;
         if self.context.isolation_level() != IsolationLevel::RcCheckTs {
             return Ok(pairs);
         }
         let latest = self.pairs_at(&wanted, self.service().timestamp(&self.options).await?).await?;
-        let same = pairs.iter().zip(&latest).take_while(|(then, now)| then == now).count();
+        let same = pairs
+            .iter()
+            .zip(&latest)
+            .take_while(|(then, now)| then == now && now.error.is_none())
+            .count();
         let Some(changed) = latest.get(same).or(pairs.get(same)) else { return Ok(pairs) };
         let key = self.view().stored(changed.key.clone());
         Err(ServiceError::from(TxnError::WriteConflict {

@@ -104,6 +104,7 @@ async fn safe_ts(call: &Call, _: Ignored) -> Result<StoreSafeTsResponse, Status>
 
 /// Clients ask every Store, so each node reports only its own waits.
 async fn lock_waits(call: &Call, _: Ignored) -> Result<GetLockWaitInfoResponse, Status> {
+    call.client.check_admin()?;
     let (mut waits, _) = call.service().lock_waits(&call.options).await?;
     let (stores, keys) = (pd::cluster(call).await?.stores, call.view().keys(Space::Txn));
     let own = Vec::from_iter(

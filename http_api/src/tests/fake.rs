@@ -384,6 +384,7 @@ pub fn service(
         row_limits: troupe_actors::client::kv_service::RowLimits {
             key_bytes: config.limits.key.as_usize(),
             value_bytes: config.limits.value.as_usize(),
+            batch_keys: config.limits.batch_keys,
         },
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
     })

@@ -52,7 +52,7 @@ pub(super) fn put_of(key: &Key, start_ts: Timestamp) -> Prewrite {
         txn_size: 1,
         for_update_ts: Timestamp::ZERO,
         for_update_ts_checks: Vec::new(),
-        min_commit_ts: Timestamp::ZERO,
+        min_commit_ts: start_ts.next(),
         max_commit_ts: Timestamp::ZERO,
         async_commit: None,
         try_one_pc: true,

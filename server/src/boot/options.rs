@@ -49,6 +49,7 @@ pub(super) fn node(config: &Config) -> NodeOptions {
         row_limits: RowLimits {
             key_bytes: config.limits.key.as_usize(),
             value_bytes: config.limits.value.as_usize(),
+            batch_keys: config.limits.batch_keys,
         },
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
         register_retry: Duration::from_millis(100),

@@ -173,6 +173,12 @@ fn write(
     let mut lock = key.lock(request);
     match mode {
         CommitMode::OnePhase(ts) | CommitMode::Async(ts) => lock.min_commit_ts = ts,
+        // The sender cannot retry its commit. Readers push only the primary.
+        CommitMode::TwoPhase
+            if request.min_commit_ts == Timestamp::ZERO && *key.place.key == request.primary =>
+        {
+            lock.readers_wait_until = Timestamp::MAX;
+        }
         CommitMode::TwoPhase => {}
     }
     if let CommitMode::Async(_) = mode {

@@ -144,6 +144,24 @@ class Txn(unittest.TestCase):
         retry(lambda: self.write({b"abandoned": b"next"}))
         self.assertEqual(self.snapshot().get(b"abandoned"), b"next")
 
+    def test_readers_do_not_fail_commits(self):
+        """This client cannot retry a commit at a later timestamp, so readers must not push it."""
+        read = f"""if True:
+            import contextlib, tikv_client
+            client = tikv_client.TransactionClient.connect({ENDPOINTS})
+            print(flush=True)
+            while True:
+                with contextlib.suppress(Exception):
+                    client.snapshot(client.current_timestamp(), False).get(b"busy")"""
+        for _ in range(3):
+            reader = subprocess.Popen([sys.executable, "-c", read], stdout=subprocess.PIPE)
+            self.addCleanup(reader.communicate)
+            self.addCleanup(reader.kill)
+            self.assertTrue(reader.stdout.readline())
+        for number in range(200):
+            self.write({b"busy": b"%d" % number}, pessimistic=number % 2 == 1)
+        self.assertEqual(self.snapshot().get(b"busy"), b"199")
+
     def test_transfers_survive_faults(self):
         def balances(number):
             return {b"bank/0": b"%d" % -number, b"bank/4": b"%d" % (2 * number), b"bank/8": b"%d" % -number}

@@ -116,3 +116,47 @@ fn a_node_that_has_missed_part_of_the_log_loads_everything() {
         assert_eq!(count(3).await, 1);
     });
 }
+
+#[test]
+fn compaction_refuses_new_readers_but_cancels_no_watcher() {
+    with_wire(async |wire| {
+        let mut watch = wire.watch_from(3, 0).await;
+        // The partition makes node 3 learn of all three changes in one poll.
+        wire.world.set_isolated(NodeId(3), true);
+        sleep(5 * SECOND).await;
+        for value in ["a", "b"] {
+            wire.etcd::<()>(1, "KV/Put", put(value)).await.unwrap();
+        }
+        let compact = |revision| wire.etcd::<()>(1, "KV/Compact", CompactionRequest { revision });
+        compact(3).await.unwrap();
+        wire.world.set_isolated(NodeId(3), false);
+        for value in ["a", "b"] {
+            let seen: WatchResponse = watch.next().await.unwrap();
+            assert!(!seen.canceled, "{seen:?}");
+            assert_eq!(seen.events[0].kv.as_ref().unwrap().value, value);
+        }
+        let late: WatchResponse = wire.watch_from(2, 2).await.next().await.unwrap();
+        assert_eq!((late.canceled, late.compact_revision), (true, 3));
+        assert_eq!(
+            wire.watch_from(2, 3).await.next::<WatchResponse>().await.unwrap().events.len(),
+            1
+        );
+        for refused in [wire.etcd(2, "KV/Range", get(2)).await, compact(2).await, compact(4).await]
+        {
+            assert_eq!(refused.unwrap_err().code(), Code::OutOfRange);
+        }
+    });
+}
+
+#[test]
+fn only_live_leases_are_listed() {
+    with_wire(async |wire| {
+        for (id, ttl) in [(1, 2), (2, 60), (3, 60)] {
+            wire.etcd::<()>(1, "Lease/LeaseGrant", LeaseGrantRequest { id, ttl }).await.unwrap();
+        }
+        wire.etcd::<()>(1, "Lease/LeaseRevoke", LeaseRevokeRequest { id: 2 }).await.unwrap();
+        sleep(3 * SECOND).await;
+        let listed: LeaseLeasesResponse = wire.etcd(2, "Lease/LeaseLeases", ()).await.unwrap();
+        assert_eq!(listed.leases, [LeaseStatus { id: 3 }]);
+    });
+}

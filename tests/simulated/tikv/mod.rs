@@ -1,9 +1,16 @@
 //! TiKV's protocol, message by message, in situations that the real clients in `tests/clients` cannot arrange.
+mod calls;
 mod etcd;
 mod fuzz;
+mod gc;
 mod hostile;
+mod limits;
+mod pd;
+mod permissions;
 mod protocol;
 mod puts;
+mod reads;
+mod rest;
 mod routes;
 mod shared_locks;
 mod transactions;
@@ -28,6 +35,7 @@ use tonic::{Code, Status};
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::transport::clients::ClientApi;
 use troupe_config::{Config, TikvApi};
+use troupe_grpc_api::proto::pdpb::UpdateGcSafePointRequest;
 use troupe_grpc_api::proto::{kvrpcpb, metapb};
 use troupe_grpc_api::{Gateway, GatewayParts};
 use troupe_types::key::{raw_key, txn_key};
@@ -168,6 +176,12 @@ impl Wire {
                 ..Default::default()
             }),
         )
+    }
+
+    /// Keeps the simulator's eager garbage collector from resolving locks.
+    async fn hold_gc(&self) {
+        let request = UpdateGcSafePointRequest { header: None, safe_point: 1 };
+        self.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &request).await.unwrap();
     }
 
     async fn now(&self) -> u64 {

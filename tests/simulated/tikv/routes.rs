@@ -118,67 +118,6 @@ fn a_write_that_may_still_commit_is_not_a_region_error() {
 }
 
 #[test]
-fn a_client_that_drives_collection_holds_the_safe_point() {
-    with_wire(async |wire| {
-        let advance = async |keyspace_id: Option<u32>, target| {
-            let request = AdvanceRequest {
-                header: None,
-                keyspace_scope: keyspace_id.map(|_| KeyspaceScope { keyspace_id }),
-                target,
-            };
-            wire.call::<AdvanceResponse>(N1, "/pdpb.PD/AdvanceTxnSafePoint", &request)
-                .await
-                .unwrap()
-        };
-        let (early, late) = (wire.now().await, wire.now().await);
-        assert_eq!(advance(Some(5), early).await.new_safe_point, early);
-        assert_eq!(
-            advance(None, late).await.new_safe_point,
-            early,
-            "the keyspace holds the cluster back"
-        );
-        assert!(advance(None, 1).await.header.unwrap().error.is_some());
-        sleep(120 * SECOND).await;
-        let state = wire
-            .call::<GetGcStateResponse>(N1, "/pdpb.PD/GetGCState", &())
-            .await
-            .unwrap()
-            .gc_state
-            .unwrap();
-        assert_eq!((state.txn_safe_point, state.gc_safe_point), (early, early));
-    });
-}
-
-#[test]
-fn the_http_paths_describe_the_cluster() {
-    with_wire(async |wire| {
-        let get = async |path: &str| -> serde_json::Value {
-            let request = http::Request::get(format!("/pd/api/v1/{path}")).body(Body::empty());
-            let response = wire.gateway(N1).call(request.unwrap(), Arc::default()).await;
-            assert_eq!(response.status(), 200, "{path}");
-            serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap()
-        };
-        let (all, totals) = (get("regions").await, get("stats/region").await);
-        assert_eq!(totals["count"], all["count"]);
-        assert_eq!(get("regions/store/1").await["count"], totals["store_peer_count"]["1"]);
-        assert_eq!(get("regions/store/99").await["count"], 0);
-        assert_eq!(get("stats/region?end_key=r").await["count"], 1);
-        assert!(get("schedulers").await.as_array().unwrap().contains(&"missing-replicas".into()));
-        let rules = get("config/rules").await;
-        assert_eq!(
-            (&rules[0]["role"], &rules[0]["count"]),
-            (&"voter".into(), &3.into()),
-            "{rules}"
-        );
-        assert!(rules.as_array().unwrap().iter().all(|it| it["id"] != "pd"), "{rules}");
-        assert_eq!(get("health").await[1]["health"], true);
-        wire.world.set_isolated(NodeId(2), true);
-        sleep(45 * SECOND).await;
-        assert_eq!(get("health").await[1]["health"], false);
-    });
-}
-
-#[test]
 fn a_large_batch_of_timestamps_overlaps_no_other() {
     with_wire(async |wire| {
         let (before, request) =

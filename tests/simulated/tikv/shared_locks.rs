@@ -83,7 +83,7 @@ fn a_deadlock_through_a_shared_lock_is_found_once_the_other_holders_have_left() 
 #[test]
 fn the_locks_of_dead_sharers_survive_a_leader_change_and_are_resolved() {
     with_wire(async |wire| {
-        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        wire.hold_gc().await;
         for _ in 0..3 {
             assert_eq!(wire.share(0, wire.now().await).await, None);
         }

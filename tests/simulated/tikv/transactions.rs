@@ -9,12 +9,12 @@ use troupe_types::request::RegionBody;
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
 use troupe_types::txn::{TxnCommand, TxnReply};
 
-fn put(key: &Key) -> Vec<Mutation> {
+pub(super) fn put(key: &Key) -> Vec<Mutation> {
     vec![Mutation { key: key.clone(), value: "new".into(), ..Default::default() }]
 }
 
 impl Wire {
-    async fn store(&self, keys: &[Key], bytes: usize, ttl_ms: Option<u64>) {
+    pub(super) async fn store(&self, keys: &[Key], bytes: usize, ttl_ms: Option<u64>) {
         let then = keys
             .iter()
             .map(|key| TxnOp::Put { key: key.clone(), value: vec![b'v'; bytes].into(), ttl_ms })
@@ -22,7 +22,7 @@ impl Wire {
         self.once(N1, OneShot { then, ..OneShot::default() }, 5 * SECOND).await.unwrap();
     }
 
-    async fn prewrite_async(
+    pub(super) async fn prewrite_async(
         &self,
         key: &Key,
         start_version: u64,
@@ -33,14 +33,14 @@ impl Wire {
         } -> PrewriteResponse)
     }
 
-    async fn prewrite_key(&self, key: &Key, primary: &Key, start_version: u64) {
+    pub(super) async fn prewrite_key(&self, key: &Key, primary: &Key, start_version: u64) {
         let response = tikv!(self, key, "KvPrewrite", PrewriteRequest {
-            mutations: put(key), primary_lock: primary.clone(), start_version, lock_ttl: 60_000
+            mutations: put(key), primary_lock: primary.clone(), start_version, lock_ttl: 60_000, min_commit_ts: start_version + 1
         } -> PrewriteResponse);
         assert_eq!(response, Default::default());
     }
 
-    async fn commit_key(&self, key: &Key, start_version: u64) {
+    pub(super) async fn commit_key(&self, key: &Key, start_version: u64) {
         let (keys, commit_version) = (vec![key.clone()], self.now().await);
         let response = tikv!(self, key, "KvCommit", CommitRequest { keys, start_version, commit_version } -> CommitResponse);
         assert_eq!(response.commit_version, commit_version, "{response:?}");
@@ -50,7 +50,12 @@ impl Wire {
         self.values(N1, &[key], None).await.0[0].is_some()
     }
 
-    async fn lock(&self, key: &Key, ts: u64, wait_timeout: i64) -> PessimisticLockResponse {
+    pub(super) async fn lock(
+        &self,
+        key: &Key,
+        ts: u64,
+        wait_timeout: i64,
+    ) -> PessimisticLockResponse {
         tikv!(self, key, "KvPessimisticLock", PessimisticLockRequest {
             mutations: put(key), primary_lock: key.clone(), start_version: ts, for_update_ts: ts, lock_ttl: 20_000, wait_timeout
         } -> PessimisticLockResponse)
@@ -191,8 +196,7 @@ fn a_waiting_lock_does_not_hold_up_its_batch() {
 fn a_client_may_not_bypass_an_index() {
     with_wire(async |wire| {
         let (early, start_version) = (txn_key(0, b"q0"), wire.now().await);
-        // Keeps the simulator's eager garbage collector from rolling the transaction back.
-        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        wire.hold_gc().await;
         wire.prewrite_key(&early, &early, start_version).await;
         assert!(
             wire.service(N1).env().timeout(14 * SECOND, wire.build_index("n")).await.is_none(),
@@ -209,7 +213,7 @@ fn a_client_may_not_bypass_an_index() {
 #[test]
 fn a_prewrite_that_arrives_after_an_index_was_built_does_not_commit() {
     with_wire(async |wire| {
-        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        wire.hold_gc().await;
         let (document, holder) = (txn_key(0, b"q0"), wire.now().await);
         wire.lock(&document, holder, 0).await;
         // The request itself meets the lock, and its copy arrives much later.

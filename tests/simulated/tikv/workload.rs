@@ -71,6 +71,8 @@ fn prewrite_of(
         for_update_ts,
         pessimistic_actions: vec![check; if for_update_ts > 0 { rows.len() } else { 0 }],
         lock_ttl: LOCK_TTL,
+        // Readers push some transactions, and wait for the others.
+        min_commit_ts: if start_version.is_multiple_of(3) { 0 } else { start_version + 1 },
         ..Default::default()
     }
 }
@@ -129,7 +131,9 @@ impl Bank<'_> {
 
     async fn transfer(&self) -> Option<()> {
         let from = self.below(ACCOUNTS.into()) as u8;
-        let to = (from + 1 + self.below(u64::from(ACCOUNTS) - 1) as u8) % ACCOUNTS;
+        // Accounts that are four apart start in the same Region, which a one-phase commit needs.
+        let distance = if self.below(2) == 0 { 4 } else { 1 + self.below(u64::from(ACCOUNTS) - 1) };
+        let to = (from + distance as u8) % ACCOUNTS;
         let start = self.now().await?;
         let receipt = txn_key(0, format!("receipt/{start}").as_bytes());
         let (keys, is_pessimistic) = ([key(from), key(to), receipt.clone()], self.below(2) == 0);
@@ -291,7 +295,7 @@ fn run_seed(seed: u64) -> BTreeSet<Kind> {
     let kinds = &mut committed;
     in_cluster(plan(seed), |cluster| async move {
         let wire = &Wire::new(&cluster, TikvApi::V2);
-        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &()).await.unwrap();
+        wire.hold_gc().await;
         let dice = wire.service(N1).env().rngs.rng("bank").into();
         let bank = Bank { wire, dice, transfers: RefCell::default(), is_open: true.into() };
         futures::join!(join_all((0..3).map(|_| bank.work())), bank.disturb());

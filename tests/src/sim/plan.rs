@@ -109,6 +109,8 @@ pub struct Plan {
     pub drift_ppm: u64,
     /// How long superseded versions are retained.
     pub gc_life_time: Duration,
+    /// The value of `limits.read-bytes`.
+    pub read_bytes: u64,
     /// How often the replicas of each Region compare checksums; zero means never.
     pub check_interval: Duration,
     /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
@@ -174,6 +176,7 @@ impl Plan {
             max_concurrent_snapshots: 2,
             drift_ppm: DRIFT_PPM,
             gc_life_time: Duration::from_secs(5),
+            read_bytes: READ_BYTES,
             check_interval: Duration::ZERO,
             crowd: 0,
             pause_factor: 1,
@@ -301,8 +304,8 @@ impl Plan {
             },
             gc: self.gc(),
             resolve_interval: self.balances.then_some(millis(400)),
-            read_bytes: READ_BYTES,
-            row_limits: RowLimits { key_bytes: 8 << 10, value_bytes: 6 << 20 },
+            read_bytes: self.read_bytes,
+            row_limits: RowLimits { key_bytes: 8 << 10, value_bytes: 6 << 20, batch_keys: 1024 },
             in_flight_bytes: self.memory_bytes,
             register_retry: millis(500),
             labels: self

@@ -129,7 +129,8 @@ pub struct Prewrite {
     /// Indexes into `mutations`, each with the exact `for_update_ts` that its pessimistic lock must
     /// have. A mismatch means that this is not the lock under which the key was read.
     pub for_update_ts_checks: Vec<(u32, Timestamp)>,
-    /// Lower bound on the commit timestamp.
+    /// Lower bound on the commit timestamp. As in TiKV, 0 means that the sender cannot retry its
+    /// commit at a later timestamp, so readers wait for the transaction instead of pushing it.
     pub min_commit_ts: Timestamp,
     /// Upper bound on the timestamp of an async or one-phase commit, or 0 for no limit.
     pub max_commit_ts: Timestamp,

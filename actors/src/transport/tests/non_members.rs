@@ -1,5 +1,6 @@
 //! Tests of what a sender from outside the cluster can do.
 use super::*;
+use std::io::Write;
 
 #[actix::test]
 async fn traffic_from_another_cluster_is_rejected() {
@@ -52,4 +53,17 @@ async fn a_non_member_cannot_pile_up_rejections() {
     lazy.calls.send(frame).unwrap();
     let answers = lazy.answers.message().await.ok().flatten();
     assert_eq!(answers.map(|frame| frame.answers.len()), None, "the stream is closed");
+}
+
+/// A web page can send HTTP/1 to a local port.
+#[actix::test]
+async fn http_1_does_not_reach_the_node_service() {
+    let net = Net::start();
+    let mut socket = TcpStream::connect(&net.address).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let head = "POST /troupe.node.v1.Node/Pd HTTP/1.1\r\nhost: localhost\r\nconnection: close";
+    write!(socket, "{head}\r\ncontent-length: 0\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(socket).unwrap();
+    let unimplemented = format!("grpc-status: {}\r\n", tonic::Code::Unimplemented as i32);
+    assert!(response.contains(&unimplemented), "{response}");
 }

@@ -6,7 +6,7 @@
 //!
 //! | command | further arguments |
 //! |---|---|
-//! | `prewrite a=1 … [delete=b,…] [share=c,…]` | `primary=` (default: the first key), `ttl=`, `insert`, `one_phase`, `async`, `secondaries=`, `max_commit=`, `for_update=` |
+//! | `prewrite a=1 … [delete=b,…] [share=c,…]` | `primary=` (default: the first key), `ttl=`, `insert`, `one_phase`, `async`, `secondaries=`, `min_commit=`, `max_commit=`, `for_update=` |
 //! | `commit a …`, `resolve a …` | `commit=`; `resolve` without it rolls back |
 //! | `rollback a …`, `check_secondaries a …` | |
 //! | `cleanup a` | `now=` |
@@ -122,6 +122,7 @@ fn parse_prewrite(command: &mut Command, start_ts: Timestamp) -> Prewrite {
     let secondaries = command.list::<String>("secondaries").iter().map(|name| key(name)).collect();
     let lock_ttl_ms = command.option("ttl").unwrap_or(DEFAULT_TTL_MS);
     let for_update_ts = ts_or_zero(command, "for_update");
+    let min_commit_ts = ts_or_zero(command, "min_commit");
     let max_commit_ts = ts_or_zero(command, "max_commit");
     let mut mutations = mutations(command);
     if for_update_ts != Timestamp::ZERO {
@@ -132,6 +133,7 @@ fn parse_prewrite(command: &mut Command, start_ts: Timestamp) -> Prewrite {
         primary: primary.map_or(request.primary.clone(), |name| key(&name)),
         lock_ttl_ms,
         for_update_ts,
+        min_commit_ts,
         max_commit_ts,
         async_commit: command.flag("async").then_some(secondaries),
         try_one_pc: command.flag("one_phase"),

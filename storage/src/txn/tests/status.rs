@@ -27,6 +27,7 @@ fn one_locked() -> (World, Key) {
     let (mut world, a) = (World::default(), key("a"));
     let mut request = prewrite(vec![put(&a)], at(100));
     request.lock_ttl_ms = 50;
+    request.min_commit_ts = request.start_ts.next();
     world.run(&TxnCommand::Prewrite(request)).unwrap();
     (world, a)
 }

@@ -25,7 +25,8 @@ impl KvService {
         options: &CallOptions,
     ) -> WriteOutcome {
         let admit = |(key, change): &(Key, RawChange)| self.admit_change(key, change, options);
-        if let Err(error) = changes.iter().try_for_each(admit) {
+        let fits = self.limits.check_batch(changes.len());
+        if let Err(error) = fits.and_then(|()| changes.iter().try_for_each(admit)) {
             return WriteOutcome::refused(changes[0].0.clone(), error);
         }
         let options = &self.traced("raw_write", options);

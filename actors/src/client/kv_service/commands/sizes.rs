@@ -1,4 +1,4 @@
-//! The limits on keys and values, which hold for every gateway.
+//! The limits on keys, values and batches, which hold for every gateway.
 use super::KvService;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::access::Level;
@@ -7,16 +7,30 @@ use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, txn_key};
 use troupe_types::txn::session::TxnOp;
 use troupe_types::{Code, Key};
 
-/// The largest user key and value, in bytes.
+/// The largest user key and value, in bytes, and the largest batch.
 #[derive(Clone, Copy, Debug)]
 pub struct RowLimits {
     pub key_bytes: usize,
     pub value_bytes: usize,
+    /// `limits.batch-keys`. It counts here only if it is above [`Self::BATCH_KEYS`].
+    pub batch_keys: usize,
 }
 
 impl RowLimits {
     /// Leaves only the limit on a Raft entry.
-    pub const NONE: Self = Self { key_bytes: usize::MAX, value_bytes: usize::MAX };
+    pub const NONE: Self =
+        Self { key_bytes: usize::MAX, value_bytes: usize::MAX, batch_keys: usize::MAX };
+    /// The size of a batch that is always allowed. TiKV's Java client sends this many keys.
+    pub const BATCH_KEYS: usize = 32_768;
+
+    pub(super) fn check_batch(self, keys: usize) -> Result<(), ServiceError> {
+        let limit = self.batch_keys.max(Self::BATCH_KEYS);
+        if keys <= limit {
+            return Ok(());
+        }
+        let detail = format!("the request has more than {limit} keys; send fewer at a time");
+        Err(ServiceError::new(Code::TooLarge, detail))
+    }
 
     /// Checks `key` and the length of its value. The rows that Troupe keeps for itself are exempt.
     pub(super) fn check(self, key: &Key, value_bytes: usize) -> Result<(), ServiceError> {
@@ -51,7 +65,7 @@ impl RowLimits {
 }
 
 impl KvService {
-    /// Checks the size of each key, and the caller's permission for it.
+    /// Checks the number of keys, the size of each, and the caller's permission for it.
     ///
     /// # Errors
     /// `TOO_LARGE` or `PREFIX_FORBIDDEN`.
@@ -61,7 +75,8 @@ impl KvService {
         keys: impl IntoIterator<Item = &'a Key>,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
-        keys.into_iter().try_for_each(|key| {
+        keys.into_iter().zip(1..).try_for_each(|(key, count)| {
+            self.limits.check_batch(count)?;
             self.limits.check(key, 0)?;
             options.caller.check_keys(level, [key])
         })

@@ -1,4 +1,8 @@
 //! The state that a snapshot read carries from one attempt to the next.
+use super::TxnOutcome;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use troupe_types::Timestamp;
 use troupe_types::txn::{ReadIsolation, ReadView};
 
@@ -16,6 +20,9 @@ pub(crate) struct ReadContext {
     pub(crate) skipped_lock: bool,
     /// After this many waits, the read fails with any lock that the client [can resolve](super::can_resolve).
     pub(crate) max_waits: u32,
+    /// The live transactions that the read has pushed or has stopped waiting for, by start timestamp.
+    /// Clones share them. Only a read that continues after a lock has failed it needs this.
+    pub(super) live: Option<Arc<Mutex<BTreeMap<Timestamp, TxnOutcome>>>>,
 }
 
 impl ReadContext {
@@ -27,6 +34,7 @@ impl ReadContext {
             waits: 0,
             skipped_lock: false,
             max_waits: u32::MAX,
+            live: None,
         }
     }
 
@@ -49,6 +57,11 @@ impl ReadContext {
     pub(crate) fn bypassing(mut self, start_ts: Timestamp) -> Self {
         self.view.bypass.push(start_ts);
         self
+    }
+
+    /// Sets [`Self::max_waits`], and remembers live transactions from one key to the next.
+    pub(crate) fn waiting_at_most(self, max_waits: u32) -> Self {
+        Self { max_waits, live: Some(Arc::default()), ..self }
     }
 
     /// Reads only committed data and never waits for locks.

@@ -33,7 +33,7 @@ impl LockResolver {
             if handled.contains(&(lock.start_ts, &lock.primary)) {
                 continue;
             }
-            let outcome = self.lock_outcome(lock, context.ts(), options).await;
+            let outcome = self.outcome_for_read(lock, context, options).await;
             let outcome = outcome.map_err(|error| or_locked(error, lock))?;
             handled.extend(
                 covers_other_locks(lock, outcome).then_some((lock.start_ts, &lock.primary)),
@@ -53,7 +53,7 @@ impl LockResolver {
             }
         }
         let Some(lock) = waits_for else { return Ok(()) };
-        if context.waits >= context.max_waits && can_resolve(&options.caller, lock) {
+        if gives_up(context, lock, options) {
             return Err(locked(lock));
         }
         self.client.back_off(lock_backoff(context.waits), options.deadline).await;
@@ -62,6 +62,30 @@ impl LockResolver {
             return Err(locked(lock));
         }
         Ok(())
+    }
+
+    /// Like [`Self::lock_outcome`], but asks about a live transaction again only to wait for it.
+    async fn outcome_for_read(
+        self: &Arc<Self>,
+        lock: &LockInfo,
+        context: &ReadContext,
+        options: &CallOptions,
+    ) -> Result<TxnOutcome, ServiceError> {
+        let is_enough = |outcome: &TxnOutcome| {
+            *outcome == TxnOutcome::Pushed
+                || (*outcome == TxnOutcome::Alive && gives_up(context, lock, options))
+        };
+        let known = context.live.as_ref().and_then(|live| live.lock().get(&lock.start_ts).copied());
+        if let Some(outcome) = known.filter(is_enough) {
+            return Ok(outcome);
+        }
+        let outcome = self.lock_outcome(lock, context.ts(), options).await?;
+        if let Some(live) = &context.live
+            && is_enough(&outcome)
+        {
+            live.lock().insert(lock.start_ts, outcome);
+        }
+        Ok(outcome)
     }
 
     /// Resolves the `locks` that blocked a write. If any belong to live transactions, returns one
@@ -255,6 +279,11 @@ pub(crate) fn can_resolve(caller: &Caller, lock: &LockInfo) -> bool {
     [&lock.key, &lock.primary].into_iter().chain(&lock.secondaries).all(|key| {
         keyspace_of(key) == keyspace_of(&lock.key) && caller.allows(Need::Key(Level::Write, key))
     })
+}
+
+/// Returns whether a read leaves `lock` to its client instead of waiting any longer.
+fn gives_up(context: &ReadContext, lock: &LockInfo, options: &CallOptions) -> bool {
+    context.waits >= context.max_waits && can_resolve(&options.caller, lock)
 }
 
 /// Returns an exponential backoff: 1, 2, 4 … 64 milliseconds.

@@ -4,11 +4,12 @@ use super::{KvService, moved};
 use crate::client::kv_service::region_client::{Causes, Read};
 use crate::client::kv_service::resolver::{LockFilter, ReadContext, can_resolve};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
+use std::collections::BTreeSet;
 use std::slice::from_ref;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
-use troupe_types::txn::{LockInfo, MvccHistory, ReadIsolation, ReadView, TxnValue};
+use troupe_types::txn::{LockInfo, LockKind, MvccHistory, ReadIsolation, ReadView, TxnValue};
 use troupe_types::{Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp};
 
 /// Together about an eighth of a second.
@@ -60,9 +61,8 @@ fn value_bytes(value: &TxnValue) -> u64 {
 
 impl KvService {
     fn external_context(&self, view: &ReadView, ts: Timestamp) -> ReadContext {
-        let mut context =
-            view.bypass.iter().copied().fold(self.reader.context(ts), ReadContext::bypassing);
-        context.max_waits = MAX_WAITS;
+        let context = self.reader.context(ts).waiting_at_most(MAX_WAITS);
+        let context = view.bypass.iter().copied().fold(context, ReadContext::bypassing);
         if view.isolation == ReadIsolation::ReadCommitted {
             context.read_committed()
         } else {
@@ -133,8 +133,8 @@ impl KvService {
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("external_scan", options);
         self.check_issued(view.ts, options).await?;
-        let (mut context, mut pending) =
-            (self.external_context(view, view.ts), vec![Pending::Range(range)]);
+        let mut context = self.external_context(view, view.ts);
+        let (mut pending, met) = (vec![Pending::Range(range)], &mut BTreeSet::new());
         let (mut values, mut bytes, mut seen, mut max_bytes) = (Vec::new(), 0, 0_u64, SMALL_READ);
         while values.len() < limit as usize {
             let range = match pending.pop() {
@@ -180,7 +180,7 @@ impl KvService {
             let Some(rest) = part.rest else { continue };
             if let Some(lock) = part.lock
                 && let Err(error) =
-                    self.resolver.unblock_read(&[*lock], &mut context, options).await
+                    self.unblock_scan(*lock, &rest, met, &mut context, options).await
             {
                 pending.extend(around(rest, lock_for_client(error, options)?, reverse));
             } else {
@@ -188,6 +188,30 @@ impl KvService {
             }
         }
         Ok(values)
+    }
+
+    /// Handles the `lock` that has stopped a scan of `rest`. `met` holds the transactions that have
+    /// stopped it before. If one of them has finished, a page of its locks is resolved in one write.
+    async fn unblock_scan(
+        &self,
+        lock: LockInfo,
+        rest: &KeyRange,
+        met: &mut BTreeSet<Timestamp>,
+        context: &mut ReadContext,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let mut locks = Vec::new();
+        if !met.insert(lock.start_ts) && self.resolver.outcomes().get(&lock).is_some() {
+            let filter = LockFilter { max_ts: Some(lock.start_ts), except: None };
+            (locks, _) = self.resolver.list_locks(rest.clone(), filter, PAGE_ROWS, options).await?;
+            locks.retain(|it| {
+                (it.start_ts, &it.primary) == (lock.start_ts, &lock.primary)
+                    && it.key != lock.key
+                    && matches!(it.kind, LockKind::Put | LockKind::Delete)
+            });
+        }
+        locks.push(lock);
+        self.resolver.unblock_read(&locks, context, options).await
     }
 
     /// Returns what a transaction has flushed, as [`ReadCommand::TxnBufferGet`] does.

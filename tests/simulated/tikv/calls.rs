@@ -1,0 +1,193 @@
+//! The responses to calls and options that clients rarely use.
+use super::transactions::put;
+use super::*;
+use kvrpcpb::*;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use troupe_types::txn::session::{OneShot, TxnOp};
+
+#[test]
+fn the_mvcc_calls_show_the_lock_and_the_versions_of_a_key() {
+    with_wire(async |wire| {
+        let first = wire.now().await;
+        wire.prewrite_key(&key(0), &key(0), first).await;
+        wire.commit_key(&key(0), first).await;
+        let second = wire.now().await;
+        wire.prewrite_key(&key(0), &key(1), second).await;
+        let info = tikv!(wire, key(0), "MvccGetByKey", MvccGetByKeyRequest { key: key(0) } -> MvccGetByKeyResponse).info;
+        let MvccInfo { lock: Some(lock), writes } = info.clone().unwrap() else {
+            panic!("{info:?}")
+        };
+        assert_eq!((lock.start_ts, lock.primary, lock.ttl), (second, key(1), 60_000));
+        let [write] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!((write.r#type(), write.start_ts), (Op::Put, first));
+        assert!(write.short_value == "new" && (first + 1..second).contains(&write.commit_ts));
+        let by_start = async |start_ts| tikv!(wire, key(0), "MvccGetByStartTs", MvccGetByStartTsRequest { start_ts } -> MvccGetByStartTsResponse);
+        for found in [by_start(first).await, by_start(second).await] {
+            assert_eq!((found.key, &found.info), (key(0), &info));
+        }
+        assert_eq!(by_start(wire.now().await).await, Default::default());
+    });
+}
+
+#[test]
+fn exactly_one_node_reports_a_lock_wait() {
+    with_wire(async |wire| {
+        let (holder, waiter, key) = (wire.now().await, wire.now().await, key(0));
+        wire.lock(&key, holder, 0).await;
+        let list = async {
+            sleep(millis(300)).await;
+            let mut waits = Vec::new();
+            for node in wire.world.ids() {
+                let info: GetLockWaitInfoResponse =
+                    wire.call(node, "/tikvpb.Tikv/GetLockWaitInfo", &()).await.unwrap();
+                waits.extend(info.entries.into_iter().map(|it| (it.txn, it.wait_for_txn, it.key)));
+            }
+            waits
+        };
+        let (waits, _) = futures::join!(list, wire.lock(&key, waiter, 0));
+        assert_eq!(waits, [(waiter, holder, key)]);
+    });
+}
+
+#[test]
+fn a_check_of_a_secondary_finds_its_lock_or_its_commit_or_rolls_it_back() {
+    with_wire(async |wire| {
+        let check = async |key: Key, start_version| {
+            tikv!(wire, key, "KvCheckSecondaryLocks", CheckSecondaryLocksRequest {
+                keys: vec![key], start_version
+            } -> CheckSecondaryLocksResponse)
+        };
+        let start = wire.now().await;
+        let least = wire.prewrite_async(&key(0), start, Vec::new()).await.min_commit_ts;
+        let locked = check(key(0), start).await;
+        let locks =
+            locked.locks.into_iter().map(|it| (it.key, it.min_commit_ts, it.use_async_commit));
+        assert_eq!((Vec::from_iter(locks), locked.commit_ts), (vec![(key(0), least, true)], 0));
+        tikv!(wire, key(0), "KvCommit", CommitRequest { keys: vec![key(0)], start_version: start, commit_version: least } -> ());
+        let committed = check(key(0), start).await;
+        assert_eq!((committed.locks.len(), committed.commit_ts), (0, least));
+        let late = wire.now().await;
+        assert_eq!(check(key(1), late).await, Default::default());
+        assert!(wire.prewrite_async(&key(1), late, Vec::new()).await.errors[0].conflict.is_some());
+    });
+}
+
+#[test]
+fn only_strict_assertions_cover_a_key_with_a_pessimistic_lock() {
+    use prewrite_request::PessimisticAction::{DoConstraintCheck, DoPessimisticCheck};
+    with_wire(async |wire| {
+        for (key, level, action, fails) in [
+            (key(0), AssertionLevel::Strict, DoPessimisticCheck, true),
+            (key(1), AssertionLevel::Fast, DoPessimisticCheck, false),
+            (key(2), AssertionLevel::Fast, DoConstraintCheck, true),
+            (key(3), AssertionLevel::Off, DoConstraintCheck, false),
+        ] {
+            let (ts, mut mutations) = (wire.now().await, put(&key));
+            mutations[0].set_assertion(Assertion::Exist);
+            if action == DoPessimisticCheck {
+                wire.lock(&key, ts, 0).await;
+            }
+            let mut response = tikv!(wire, key, "KvPrewrite", PrewriteRequest {
+                mutations, primary_lock: key, start_version: ts, for_update_ts: ts,
+                pessimistic_actions: vec![action.into()], assertion_level: level.into()
+            } -> PrewriteResponse);
+            let failed = response.errors.pop().map(|it| it.assertion_failed.unwrap().assertion());
+            assert_eq!(failed, fails.then_some(Assertion::Exist), "{level:?}, {action:?}");
+        }
+    });
+}
+
+#[test]
+fn a_negative_wait_timeout_does_not_wait_and_zero_waits_a_second() {
+    with_wire(async |wire| {
+        wire.lock(&key(0), wire.now().await, 0).await;
+        for (wait_timeout, expected_ms) in [(-1, 0..50), (300, 290..500), (0, 990..1200)] {
+            let (ts, began) = (wire.now().await, tokio::time::Instant::now());
+            assert!(wire.lock(&key(0), ts, wait_timeout).await.errors[0].locked.is_some());
+            let ms = began.elapsed().as_millis();
+            assert!(expected_ms.contains(&ms), "a timeout of {wait_timeout} took {ms} ms");
+        }
+    });
+}
+
+#[test]
+fn a_lock_with_a_conflict_returns_the_newest_value_and_whether_it_exists() {
+    with_wire(async |wire| {
+        wire.store(&[key(1)], 1, None).await;
+        let ts = wire.now().await;
+        wire.store(&[key(0)], 1, None).await;
+        let then = vec![TxnOp::Delete { key: key(1) }];
+        wire.once(N1, OneShot { then, ..OneShot::default() }, SECOND).await.unwrap();
+        for (key, value, exists) in [(key(0), "v", true), (key(1), "", false)] {
+            let result = tikv!(wire, key, "KvPessimisticLock", PessimisticLockRequest {
+                mutations: put(&key), primary_lock: key, start_version: ts, for_update_ts: ts,
+                wake_up_mode: PessimisticLockWakeUpMode::WakeUpModeForceLock.into()
+            } -> PessimisticLockResponse)
+            .results
+            .remove(0);
+            assert_eq!(result.r#type(), PessimisticLockKeyResultType::LockResultLockedWithConflict);
+            assert!(result.locked_with_conflict_ts > ts);
+            assert_eq!((result.value, result.existence), (Bytes::from(value), exists));
+        }
+    });
+}
+
+#[test]
+fn a_repeated_one_phase_commit_gets_the_first_response_and_writes_nothing() {
+    with_wire(async |wire| {
+        let start_version = wire.now().await;
+        let commit = async || {
+            tikv!(wire, key(0), "KvPrewrite", PrewriteRequest {
+                mutations: put(&key(0)), primary_lock: key(0), start_version, try_one_pc: true
+            } -> PrewriteResponse)
+        };
+        let first = commit().await;
+        assert!(first.one_pc_commit_ts > start_version);
+        wire.store(&[key(0)], 1, None).await;
+        assert_eq!(commit().await, first);
+        assert_eq!(wire.values(N1, &[key(0)], None).await.0.remove(0).unwrap().0, "v");
+    });
+}
+
+#[test]
+fn a_key_written_with_api_v1_ttl_expires() {
+    in_cluster(plan(1), |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V1Raw);
+        let (node, mut context) = wire.route(&raw_key(0, b"k")).await;
+        context.as_mut().unwrap().set_api_version(ApiVersion::V1ttl);
+        let put = RawPutRequest { context, key: "k".into(), ttl: 2, ..Default::default() };
+        let stored: RawPutResponse = wire.call(node, "/tikvpb.Tikv/RawPut", &put).await.unwrap();
+        assert_eq!(stored, Default::default());
+        let get = RawGetKeyTtlRequest { context: put.context, key: put.key, ..Default::default() };
+        for (pause, expected) in [(Duration::ZERO, (2, false)), (3 * SECOND, (0, true))] {
+            sleep(pause).await;
+            let found: RawGetKeyTtlResponse =
+                wire.call(node, "/tikvpb.Tikv/RawGetKeyTTL", &get).await.unwrap();
+            assert_eq!((found.ttl, found.not_found), expected);
+        }
+    });
+}
+
+#[test]
+fn an_unserved_call_is_unimplemented_but_does_not_end_a_batch_stream() {
+    with_wire(async |wire| {
+        for path in ["/tikvpb.Tikv/KvGC", "/tikvpb.Tikv/Coprocessor", "/pdpb.PD/Bootstrap"] {
+            let status = wire.call::<()>(N1, path, &()).await.unwrap_err();
+            assert_eq!(status.code(), Code::Unimplemented, "{path}");
+        }
+        let mut stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", Bytes::new(), false).await;
+        let mut send = async |cmd| {
+            let requests = vec![Request { cmd: Some(cmd) }];
+            let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
+            stream.input.unbounded_send(frame(&batch.encode_to_vec())).unwrap();
+            stream.next::<BatchCommandsResponse>().await.unwrap().responses.remove(0).cmd.unwrap()
+        };
+        for cmd in [Cmd::Gc, Cmd::Import, Cmd::Coprocessor, Cmd::RawCoprocessor] {
+            let reply = format!("{:?}", send(cmd(Ignored {})).await);
+            assert!(reply.contains("NOT_SUPPORTED"), "{reply}");
+        }
+        assert!(matches!(send(Cmd::Empty(Default::default())).await, Reply::Empty(_)));
+    });
+}

@@ -1,0 +1,134 @@
+//! PD's calls that the tested clients rarely make, and health checks.
+use super::*;
+use std::collections::BTreeSet;
+use troupe_grpc_api::proto::grpc::health::v1::HealthCheckResponse;
+use troupe_grpc_api::proto::pdpb::*;
+use troupe_types::key::encode_ordered;
+
+impl Wire {
+    pub(super) async fn pd<R: Message + Default>(&self, method: &str, request: impl Message) -> R {
+        self.call(N1, &format!("/pdpb.PD/{method}"), &request).await.expect(method)
+    }
+
+    pub(super) async fn pd_error(&self, method: &str, request: impl Message) -> String {
+        let result = self.call::<()>(N1, &format!("/pdpb.PD/{method}"), &request).await;
+        result.expect_err(method).message().to_owned()
+    }
+}
+
+fn bound(i: u8) -> Bytes {
+    encode_ordered(&raw_key(1, &[i]))
+}
+
+#[test]
+fn new_regions_are_found_by_id_and_by_range() {
+    with_wire(async |wire| {
+        let starts = [10, 20, 30].map(bound);
+        let request = SplitRegionsRequest { header: None, split_keys: starts.to_vec() };
+        let split: SplitRegionsResponse = wire.pd("SplitRegions", request.clone()).await;
+        assert_eq!(wire.pd::<SplitRegionsResponse>("SplitRegions", request).await, split);
+        let ids: [u64; 3] = split.regions_id.try_into().unwrap();
+        let by_id = async |region_id| -> GetRegionResponse {
+            wire.pd("GetRegionByID", GetRegionByIdRequest { header: None, region_id }).await
+        };
+        for (id, start) in ids.into_iter().zip(starts) {
+            let found = by_id(id).await;
+            let region = found.region.unwrap();
+            assert!(region.peers.contains(&found.leader.unwrap()));
+            assert_eq!((region.id, region.start_key), (id, start));
+        }
+        assert_eq!(by_id(9999).await.region, None);
+        assert_eq!(by_id(troupe_types::SYSTEM_REGION.get()).await.region, None);
+
+        let ranges = [(11, 12), (13, 20), (31, 32)]
+            .map(|(start, end)| KeyRange { start_key: bound(start), end_key: bound(end) });
+        for (limit, expected) in [(0, vec![ids[0], ids[2]]), (1, vec![ids[0]])] {
+            let request = BatchScanRegionsRequest { header: None, ranges: ranges.to_vec(), limit };
+            let found: BatchScanRegionsResponse = wire.pd("BatchScanRegions", request).await;
+            let found = found.regions.into_iter().map(|it| it.region.unwrap().id);
+            assert_eq!(Vec::from_iter(found), expected);
+        }
+    });
+}
+
+#[test]
+fn only_scattering_spreads_the_leaders_of_new_regions() {
+    with_wire(async |wire| {
+        let request = |keys: [u8; 3]| SplitRegionsRequest {
+            header: None,
+            split_keys: keys.map(bound).into(),
+        };
+        let plain: SplitRegionsResponse = wire.pd("SplitRegions", request([1, 2, 3])).await;
+        let scattered: SplitAndScatterRegionsResponse =
+            wire.pd("SplitAndScatterRegions", request([4, 5, 6])).await;
+        sleep(15 * SECOND).await;
+        let leader = |id| wire.newest_leader(troupe_types::RegionId(id)).unwrap();
+        let nodes = |ids: Vec<u64>| BTreeSet::from_iter(ids.into_iter().map(leader)).len();
+        assert_eq!((nodes(plain.regions_id), nodes(scattered.regions_id)), (1, 3));
+    });
+}
+
+#[test]
+fn pd_issues_ids_and_timestamps() {
+    with_wire(async |wire| {
+        let one: AllocIdResponse = wire.pd("AllocID", ()).await;
+        let five: AllocIdResponse =
+            wire.pd("AllocID", AllocIdRequest { header: None, count: 5 }).await;
+        assert_eq!((one.count, five.count, five.id), (1, 5, one.id + 5));
+        let config: GetClusterConfigResponse = wire.pd("GetClusterConfig", ()).await;
+        assert_eq!(config.cluster.unwrap().max_peer_count, 3);
+
+        let before = wire.now().await;
+        let min = wire.pd::<GetMinTsResponse>("GetMinTS", ()).await.timestamp.unwrap();
+        let min = ((min.physical << 18) + min.logical) as u64;
+        assert!(before < min && min < wire.now().await);
+
+        let set = |timestamp| SetExternalTimestampRequest { header: None, timestamp };
+        wire.pd::<()>("SetExternalTimestamp", set(min)).await;
+        for wrong in [before, u64::MAX] {
+            assert!(wire.pd_error("SetExternalTimestamp", set(wrong)).await.contains("neither"));
+        }
+        let external: GetExternalTimestampResponse = wire.pd("GetExternalTimestamp", ()).await;
+        assert_eq!(external.timestamp, min);
+    });
+}
+
+#[test]
+fn a_watcher_on_another_node_sees_changes_to_the_global_configuration() {
+    with_wire(async |wire| {
+        let mut watch = wire.open(NodeId(2), "/pdpb.PD/WatchGlobalConfig", frame(b""), true).await;
+        let item = |name: &str, kind: EventType| GlobalConfigItem {
+            name: name.into(),
+            kind: kind.into(),
+            payload: "1".into(),
+            ..Default::default()
+        };
+        for (kind, revision) in [(EventType::Put, 3), (EventType::Delete, 5)] {
+            for path in ["/elsewhere", ""] {
+                let request = StoreGlobalConfigRequest {
+                    changes: vec![item("a", kind)],
+                    config_path: path.into(),
+                };
+                wire.pd::<()>("StoreGlobalConfig", request).await;
+            }
+            let seen: WatchGlobalConfigResponse = watch.next().await.unwrap();
+            assert_eq!(
+                (seen.changes, seen.revision),
+                (vec![item("/global/config/a", kind)], revision)
+            );
+        }
+    });
+}
+
+#[test]
+fn a_node_reports_that_it_serves_until_it_stops() {
+    with_wire(async |wire| {
+        let checked: HealthCheckResponse =
+            wire.call(N1, "/grpc.health.v1.Health/Check", &()).await.unwrap();
+        assert_eq!(checked.status().as_str_name(), "SERVING");
+        let mut watch = wire.open(N1, "/grpc.health.v1.Health/Watch", frame(b""), true).await;
+        assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap(), checked);
+        wire.gateway(N1).stop().await;
+        assert_eq!(watch.next::<()>().await.unwrap_err().code(), Code::Unavailable);
+    });
+}

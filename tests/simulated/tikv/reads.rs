@@ -1,0 +1,131 @@
+//! Reads that meet locks.
+use super::transactions::put;
+use super::*;
+use kvrpcpb::*;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use troupe_actors::client::kv_service::ExternalScan;
+use troupe_tests::sim::net::CallVerdict;
+use troupe_types::request::RegionBody;
+use troupe_types::txn::{ReadView, TxnCommand, TxnValue};
+
+/// Returns keys in one Region, in order.
+pub(super) fn many_keys(count: usize) -> Vec<Key> {
+    (0..count).map(|i| txn_key(0, format!("k{i:05}").as_bytes())).collect()
+}
+
+impl Wire {
+    /// Prewrites `keys`, of which the first is the primary, for 3 seconds. Returns the start timestamp.
+    async fn prewrite_all(&self, keys: &[Key], is_pushable: bool) -> u64 {
+        self.hold_gc().await;
+        let (start_version, mutations) = (self.now().await, keys.iter().flat_map(put).collect());
+        let min_commit_ts = if is_pushable { start_version + 1 } else { 0 };
+        let response = tikv!(self, keys[0], "KvPrewrite", PrewriteRequest {
+            mutations, primary_lock: keys[0].clone(), start_version, min_commit_ts, lock_ttl: 3000
+        } -> PrewriteResponse);
+        assert_eq!(response, Default::default());
+        start_version
+    }
+
+    async fn get_at(&self, key: &Key, version: u64) -> GetResponse {
+        tikv!(self, key, "KvGet", GetRequest { key: key.clone(), version } -> GetResponse)
+    }
+}
+
+#[test]
+fn readers_push_only_a_client_that_has_sent_a_min_commit_ts() {
+    with_wire(async |wire| {
+        for (keys, is_pushable) in [([key(0), key(4)], true), ([key(1), key(5)], false)] {
+            // The lock gets a `min_commit_ts` from this commit, even if the client sends none.
+            wire.store(&keys, 1, None).await;
+            let start_version = wire.prewrite_all(&keys, is_pushable).await;
+            let commit_version = wire.now().await;
+            let read = wire.get_at(&keys[1], wire.now().await).await;
+            assert_eq!(wire.get_at(&keys[1], u64::MAX).await.value, "v");
+            let commit = async {
+                sleep(millis(200)).await;
+                tikv!(wire, keys[0], "KvCommit", CommitRequest {
+                    keys: keys.to_vec(), start_version, commit_version
+                } -> CommitResponse)
+            };
+            let (commit, (json, _)) = futures::join!(commit, wire.values(N1, &keys, None));
+            let is_expired = commit.error.map(|it| it.commit_ts_expired.is_some());
+            assert_eq!(is_expired, is_pushable.then_some(true));
+            assert_eq!(read.error.is_some_and(|it| it.locked.is_some()), !is_pushable);
+            assert_eq!(json[1].as_ref().unwrap().0, if is_pushable { "v" } else { "new" });
+        }
+    });
+}
+
+#[test]
+fn a_lock_that_readers_cannot_push_still_expires() {
+    with_wire(async |wire| {
+        wire.prewrite_all(&[key(0)], false).await;
+        sleep(4 * SECOND).await;
+        assert!(wire.get_at(&key(0), wire.now().await).await.not_found);
+        assert_eq!(wire.locks().await, 0);
+    });
+}
+
+#[test]
+fn a_scan_resolves_the_locks_of_a_committed_transaction_in_pages() {
+    with_wire(async |wire| {
+        let keys = many_keys(2000);
+        let (region, leader) = wire.locate(&keys[0]).await;
+        let entries = async || wire.status(leader, region).await.last_index.get();
+        for reverse in [false, true] {
+            let start_version = wire.prewrite_all(&keys, true).await;
+            wire.commit_key(&keys[0], start_version).await;
+            let (before, version) = (entries().await, wire.now().await);
+            let pairs = tikv!(wire, keys[0], "KvScan", ScanRequest { limit: 9999, version, reverse } -> ScanResponse).pairs;
+            let written = entries().await - before;
+            assert!(written < 10, "{written} Raft entries");
+            assert_eq!(pairs.iter().filter(|it| it.commit_ts > start_version).count(), keys.len());
+        }
+    });
+}
+
+#[test]
+fn a_read_does_not_ask_about_a_live_transaction_for_each_key() {
+    with_wire(async |wire| {
+        let keys = many_keys(100);
+        wire.prewrite_all(&keys[..50], false).await;
+        wire.prewrite_all(&keys[50..], true).await;
+        let checks = Arc::new(AtomicUsize::new(0));
+        let counter = checks.clone();
+        wire.world.net.judge_calls(move |request| {
+            if let RegionBody::Txn(command) = &request.body
+                && let TxnCommand::CheckTxnStatus(_) = **command
+            {
+                counter.fetch_add(1, Relaxed);
+            }
+            CallVerdict::Deliver
+        });
+        let count = |values: Vec<TxnValue>| {
+            let locks = values.iter().filter(|it| matches!(it, TxnValue::Locked(_)));
+            (locks.count(), checks.swap(0, Relaxed))
+        };
+        // The network sees only the requests that go to another node.
+        let node = wire.others(wire.locate(&keys[0]).await.1)[0];
+        let (service, options) = (wire.service(node), wire.options(node, 10 * SECOND));
+        let (view, range) = (ReadView::at(wire.timestamp().await), wire.shape(&keys[0]).range);
+        let scan = ExternalScan { range, limit: 999, reverse: false, keys_only: false, step: 1 };
+        let counts = [
+            count(service.external_get(&keys, &view, &options).await.unwrap()),
+            count(service.external_scan(scan, &view, &options).await.unwrap()),
+        ];
+        assert!(matches!(counts, [(50, 1..=10), (50, 1..=10)]), "locks and checks: {counts:?}");
+    });
+}
+
+#[test]
+fn rc_check_ts_reports_a_blocking_lock_as_a_write_conflict() {
+    with_wire(async |wire| {
+        wire.prewrite_async(&key(0), wire.now().await, vec![key(1)]).await;
+        let (node, mut context) = wire.route(&key(0)).await;
+        context.as_mut().unwrap().set_isolation_level(IsolationLevel::RcCheckTs);
+        let request = GetRequest { context, key: key(0), version: wire.now().await };
+        let response: GetResponse = wire.call(node, "/tikvpb.Tikv/KvGet", &request).await.unwrap();
+        let reason = response.error.unwrap().conflict.map(|it| it.reason());
+        assert_eq!(reason, Some(write_conflict::Reason::RcCheckTs));
+    });
+}

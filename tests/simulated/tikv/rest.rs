@@ -1,0 +1,157 @@
+//! PD's HTTP paths.
+use super::*;
+use serde_json::{Value, json};
+use troupe_grpc_api::proto::keyspacepb::*;
+use troupe_grpc_api::proto::pdpb::GetMembersResponse;
+use troupe_tests::sim::node::Plan;
+use troupe_tests::sim::world::World;
+use troupe_types::request::Consistency;
+
+impl Wire {
+    /// Returns the status and the body.
+    pub(super) async fn pd_http(&self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
+        let request = http::Request::builder()
+            .method(method)
+            .uri(format!("/pd/api/{path}"))
+            .header("authorization", format!("Bearer {}", self.token.get()))
+            .body(Body::new(http_body_util::Full::new(Bytes::copy_from_slice(body))));
+        let response = self.gateway(N1).call(request.unwrap(), Arc::default()).await;
+        let (status, body) = (response.status(), response.collect().await.unwrap().to_bytes());
+        (status.as_u16(), serde_json::from_slice(&body).expect(path))
+    }
+
+    async fn pd_report(&self, path: &str) -> Value {
+        let (status, body) = self.pd_http("GET", &format!("v1/{path}"), b"").await;
+        assert_eq!(status, 200, "{path}: {body}");
+        body
+    }
+}
+
+#[test]
+fn the_http_paths_describe_the_cluster() {
+    with_wire(async |wire| {
+        let get = async |path: &str| wire.pd_report(path).await;
+        let (all, totals) = (get("regions").await, get("stats/region").await);
+        assert_eq!(totals["count"], all["count"]);
+        assert_eq!(get("regions/store/1").await["count"], totals["store_peer_count"]["1"]);
+        assert_eq!(get("regions/store/99").await["count"], 0);
+        assert_eq!(get("stats/region?end_key=r").await["count"], 1);
+        assert!(get("schedulers").await.as_array().unwrap().contains(&"missing-replicas".into()));
+        let rules = get("config/rules").await;
+        assert_eq!(
+            (&rules[0]["role"], &rules[0]["count"]),
+            (&"voter".into(), &3.into()),
+            "{rules}"
+        );
+        assert!(rules.as_array().unwrap().iter().all(|it| it["id"] != "pd"), "{rules}");
+        assert_eq!(get("health").await[1]["health"], true);
+        wire.world.set_isolated(NodeId(2), true);
+        sleep(45 * SECOND).await;
+        assert_eq!(get("health").await[1]["health"], false);
+    });
+}
+
+#[test]
+fn the_http_paths_find_members_stores_and_regions() {
+    with_wire(async |wire| {
+        let get = async |path: &str| wire.pd_report(path).await;
+        let leader = wire.pd::<GetMembersResponse>("GetMembers", ()).await.leader.unwrap();
+        for (path, field, expected) in [
+            ("status", "/version", json!("v8.5.5")),
+            ("version", "/version", json!("v8.5.5")),
+            ("config", "/replication/max-replicas", json!(3)),
+            ("replication_mode/status", "/mode", json!("majority")),
+            ("members", "/header/cluster_id", json!(7)),
+            ("members", "/leader/client_urls", json!(leader.client_urls)),
+            ("stores", "/count", json!(3)),
+            ("stores", "/stores/2/store/state_name", json!("Up")),
+            ("store/2", "/store/id", json!(2)),
+        ] {
+            assert_eq!(get(path).await.pointer(field), Some(&expected), "{path}");
+        }
+        let (id, node) = wire.locate(&key(3)).await;
+        let region = get(&format!("region/id/{}", id.get())).await;
+        assert_eq!(region["id"], id.get());
+        assert_eq!(region["leader"]["store_id"], node.get());
+        let bound = troupe_types::key::encode_ordered(&key(3));
+        let escaped = String::from_iter(bound.iter().map(|byte| format!("%{byte:02x}")));
+        assert_eq!(get(&format!("regions/key?key={escaped}")).await["regions"][0], region);
+        assert_eq!(get("regions/key?limit=2").await["count"], 2);
+        for path in ["v1/store/99", "v1/store/x", "v1/region/id/9999"] {
+            assert_eq!(wire.pd_http("GET", path, b"").await.0, 404, "{path}");
+        }
+    });
+}
+
+#[test]
+fn rules_are_listed_by_group_and_cannot_be_changed() {
+    with_wire(async |wire| {
+        let get = async |path: &str| wire.pd_report(&format!("config/{path}")).await;
+        let rules = get("rules").await;
+        let bundle = json!({ "group_id": "default", "group_index": 0, "group_override": false, "rules": rules });
+        assert_eq!(get("placement-rule").await, json!([bundle]));
+        assert_eq!(get("placement-rule/default").await, bundle);
+        assert_eq!(get("placement-rule/other").await["rules"], json!([]));
+        assert_eq!(get("rules/group/default").await, rules);
+        assert_eq!(
+            get(&format!("rule/default/{}", rules[0]["id"].as_str().unwrap())).await,
+            rules[0]
+        );
+        assert_eq!(get("rule_groups").await, json!([{ "id": "default" }]));
+        assert_eq!(get("rule_group/default").await["id"], "default");
+        assert_eq!(get("region-label/rules").await, json!([]));
+        assert_eq!(get("region-label/rules/ids").await, json!([]));
+        for (method, path) in [
+            ("GET", "v1/config/rule/default/other"),
+            ("GET", "v1/config/rule_group/other"),
+            ("POST", "v1/config/placement-rule"),
+            ("PATCH", "v1/config/region-label/rules"),
+        ] {
+            assert_eq!(wire.pd_http(method, path, b"[]").await.0, 404, "{path}");
+        }
+    });
+}
+
+#[test]
+fn hot_regions_and_the_resolved_timestamp_follow_the_load() {
+    in_cluster(Plan { balances: true, ..plan(1) }, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
+        let region = |key| wire.shape(&World::key(key)).id.get();
+        let (written, read) = (0, (1..99).find(|key| region(*key) != region(0)).unwrap());
+        let before = wire.now().await;
+        // A Region sleeps through reads, and then reports only a rise of over 60 requests a second.
+        for i in 0..150 {
+            let client = |_| async {
+                wire.get(N1, read, (Consistency::Leader, 5 * SECOND)).await.unwrap();
+                wire.put(N1, written, i).await;
+            };
+            futures::join!(futures::future::join_all((0..6).map(client)), sleep(millis(50)));
+        }
+        for (kind, key) in [("read", read), ("write", written)] {
+            let report = wire.pd_report(&format!("hotspot/regions/{kind}")).await;
+            let stores = report["as_leader"].as_object().unwrap().values();
+            let hot = Vec::from_iter(stores.flat_map(|it| it["statistics"].as_array().unwrap()));
+            assert!(hot.len() == 1 && hot[0]["region_id"] == region(key), "{kind}: {report}");
+            assert!((10..150).contains(&hot[0]["flow_query"].as_u64().unwrap()), "{report}");
+        }
+        let resolved = wire.pd_report("min-resolved-ts").await["min_resolved_ts"].as_u64().unwrap();
+        assert!(before < resolved && resolved < wire.now().await);
+    });
+}
+
+#[test]
+fn keyspaces_are_listed_in_the_order_of_their_creation() {
+    with_wire(async |wire| {
+        for (name, status) in [("shop", 200), ("bank", 200), ("shop", 409), ("a b", 400)] {
+            let body = json!({ "name": name }).to_string();
+            assert_eq!(wire.pd_http("POST", "v2/keyspaces", body.as_bytes()).await.0, status);
+        }
+        let expected = [(0, "DEFAULT"), (1, "shop"), (2, "bank")]
+            .map(|(id, name)| json!({ "id": id, "name": name, "state": "ENABLED" }));
+        assert_eq!(wire.pd_http("GET", "v2/keyspaces", b"").await.1["keyspaces"], json!(expected));
+        let request = GetAllKeyspacesRequest { header: None, start_id: 1, limit: 1 };
+        let page: GetAllKeyspacesResponse =
+            wire.call(N1, "/keyspacepb.Keyspace/GetAllKeyspaces", &request).await.unwrap();
+        assert_eq!(page.keyspaces, [KeyspaceMeta { id: Some(1), name: "shop".into() }]);
+    });
+}
