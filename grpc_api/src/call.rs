@@ -1,6 +1,7 @@
 //! The sender of a gRPC request, and the calls that it makes. A stream carries many calls, and each
 //! is authenticated and counted on its own.
 use crate::connection::{Connection, rate_limited};
+use crate::exchange::busy;
 use crate::gateway::Shared;
 use crate::view::View;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
-use troupe_actors::client::memory::MemoryShare;
+use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind};
 use troupe_actors::transport::clients::Remote;
 use troupe_types::access::{ClusterLevel, Level, Need};
@@ -24,14 +25,8 @@ const MAX_USER_EXCHANGES: usize = 1024;
 /// What a user with limits has open on this node. Each [`Client`] holds a clone of it.
 #[derive(Default)]
 pub(crate) struct Usage {
-    /// Each [`Slot`] holds a clone.
+    /// Each [`Call`] holds a clone.
     calls: Arc<()>,
-}
-
-/// Counts a call as in progress.
-pub(crate) struct Slot {
-    pub(crate) memory: Arc<MemoryShare>,
-    _user: Option<Arc<()>>,
 }
 
 pub(crate) struct Client {
@@ -180,7 +175,7 @@ impl Client {
                 .inspect_err(|error| self.audit_refusal(error))?;
             account.charge_memory(&memory);
         }
-        // One stalled stream can hold thousands of calls, so a quarter is left for the JSON API.
+        // One stream can start thousands of calls, so a quarter is left for the JSON API.
         let (quarter, user) =
             (limits.in_flight_requests / 4, self.usage.as_ref().map(|it| &it.calls));
         if parts.service.memory().requests() > (limits.in_flight_requests - quarter) as u64
@@ -191,7 +186,16 @@ impl Client {
                 "too many requests are in progress (limits.in-flight-requests)",
             ));
         }
-        let slot = Rc::new(Slot { memory: memory.clone(), _user: user.cloned() });
+        // Small responses always fit in the budget, and unread ones outlive their calls.
+        let max_bytes = SMALL
+            .saturating_mul(limits.in_flight_requests as u64)
+            .saturating_add(limits.in_flight_bytes.bytes());
+        if parts.service.memory().bytes() > max_bytes {
+            return Err(ServiceError::new(
+                Code::ServerBusy,
+                "clients have left too many responses unread (limits.in-flight-bytes)",
+            ));
+        }
         // The reply should arrive before the client gives up.
         let timeout = self
             .timeout
@@ -203,7 +207,7 @@ impl Client {
             memory,
             caller,
         };
-        Ok(Call { client: self.clone(), options, slot, message })
+        Ok(Call { client: self.clone(), options, user_slot: user.cloned(), message })
     }
 
     pub(crate) fn audit_refusal(&self, error: &ServiceError) {
@@ -240,7 +244,8 @@ impl Client {
 pub(crate) struct Call {
     pub(crate) client: Rc<Client>,
     pub(crate) options: CallOptions,
-    pub(crate) slot: Rc<Slot>,
+    /// Counts the call towards the limit of its user.
+    pub(crate) user_slot: Option<Arc<()>>,
     /// The memory of the message that the call has arrived in.
     pub(crate) message: Option<Arc<MemoryShare>>,
 }
@@ -260,6 +265,11 @@ impl Call {
 
     pub(crate) fn time_left(&self) -> Duration {
         self.options.deadline.since(self.shared().env().now())
+    }
+
+    /// Reserves memory for a response, which its client may be slow to read.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Status> {
+        self.options.memory.grow(bytes as u64).map_err(busy)
     }
 
     /// Refuses a user who may not read any key.

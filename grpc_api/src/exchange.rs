@@ -38,7 +38,7 @@ pub(crate) struct Exchange {
     _permit: OwnedSemaphorePermit,
 }
 
-fn busy(full: String) -> Status {
+pub(crate) fn busy(full: String) -> Status {
     Status::unavailable(format!("SERVER_BUSY: {full}"))
 }
 
@@ -132,13 +132,17 @@ impl Exchange {
         self.receive().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))
     }
 
-    /// Serves a method with one request and one response.
+    /// Serves a method with one request and one response. If a method changes something and its
+    /// response can be large, it must call [`Call::reserve`] before the change.
     pub(crate) async fn unary<Q: Message + Default, R: Message>(
         &mut self,
         serve: impl AsyncFnOnce(&Call, Q) -> Result<R, Status>,
     ) -> Result<(), Status> {
         let (request, memory) = self.request().await?;
-        let response = serve(&self.client.begin(Some(memory))?, request).await?;
+        let call = self.client.begin(Some(memory))?;
+        let response = serve(&call, request).await?;
+        call.reserve(response.encoded_len())?;
+        drop(call);
         self.send(&response).await
     }
 
@@ -153,6 +157,11 @@ impl Exchange {
             self.send(&response).await?;
         }
         Ok(())
+    }
+
+    /// Discards any further input, which HTTP/2 would otherwise buffer.
+    pub(crate) fn close_input(&mut self) {
+        (self.body, self.buffer) = Default::default();
     }
 
     /// Sends the headers now, and from then on each message as it is ready.
@@ -170,6 +179,12 @@ impl Exchange {
         message: &M,
     ) -> impl Future<Output = Result<(), Status>> + use<'_, M> {
         self.send_frame(self.client.outgoing(framing::encode(message)))
+    }
+
+    /// Like [`Self::send`], but fails if memory is short. A watcher then resumes on a new stream.
+    pub(crate) async fn send_event(&mut self, message: &impl Message) -> Result<(), Status> {
+        self.client.charge(0).grow(message.encoded_len() as u64).map_err(busy)?;
+        self.send(message).await
     }
 
     async fn send_frame(&mut self, frame: Bytes) -> Result<(), Status> {

@@ -235,6 +235,7 @@ async fn report_health(exchange: &mut Exchange, keeps_watching: bool) -> Result<
     let HealthCheckRequest {} = exchange.request().await?.0;
     exchange.send(&HealthCheckResponse { status: ServingStatus::Serving.into() }).await?;
     if keeps_watching {
+        exchange.close_input();
         exchange.start_stream();
         exchange.closed().await;
     }

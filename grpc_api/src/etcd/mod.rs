@@ -23,6 +23,7 @@ use crate::exchange::Exchange;
 use crate::gateway::unimplemented;
 use crate::pd;
 use crate::proto::etcdserverpb::*;
+use prost::Message;
 use tonic::Status;
 
 /// The release of etcd whose protocol this is.
@@ -51,12 +52,16 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
     }
 }
 
-fn as_admin<Q, R>(
+fn as_admin<Q, R: Message>(
     work: fn(&mut Draft<'_>, &Q) -> Result<R, Status>,
 ) -> impl AsyncFn(&Call, Q) -> Result<R, Status> {
     async move |call, request| {
         call.client.check_admin()?;
-        call.with_meta(|draft| work(draft, &request)).await
+        call.with_meta(|draft| {
+            let response = work(draft, &request)?;
+            call.reserve(response.encoded_len()).map(|()| response)
+        })
+        .await
     }
 }
 

@@ -116,7 +116,7 @@ impl Watchers {
             (exchange.client.shared.meta.state.read().next_change().revision, Vec::new());
         for (id, watcher) in &mut self.by_id {
             while let Some(response) = watcher.next(&exchange.client) {
-                exchange.send(&response).await?;
+                exchange.send_event(&response).await?;
                 if response.canceled {
                     cancelled.push(*id);
                     break;

@@ -243,12 +243,16 @@ pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<A
     })
 }
 
-async fn set(call: &Call, prefix: &str, barrier: GcBarrierInfo) -> Result<BarrierResponse> {
-    call.administer()?;
-    if barrier.barrier_id == DRIVER {
+fn barrier_service(prefix: &str, id: &str) -> Result<String> {
+    if id == DRIVER {
         return Err(ServiceError::new(Code::BadParameter, format!("the id {DRIVER} is reserved")));
     }
-    let service = format!("{prefix}{}", barrier.barrier_id);
+    Ok(format!("{prefix}{id}"))
+}
+
+async fn set(call: &Call, prefix: &str, barrier: GcBarrierInfo) -> Result<BarrierResponse> {
+    call.administer()?;
+    let service = barrier_service(prefix, &barrier.barrier_id)?;
     put_barrier(call, service, barrier.barrier_ts, barrier.ttl_seconds).await?;
     Ok(BarrierResponse { header: None, barrier: Some(barrier) })
 }
@@ -273,7 +277,7 @@ pub(super) async fn set_global_barrier(
 async fn delete(call: &Call, prefix: &str, id: &str) -> Result<BarrierResponse> {
     call.administer()?;
     let before = barriers(call, &ask(call, PdRequest::GcState).await?, prefix);
-    ask(call, PdRequest::RemoveGcBarrier { service: format!("{prefix}{id}") }).await?;
+    ask(call, PdRequest::RemoveGcBarrier { service: barrier_service(prefix, id)? }).await?;
     Ok(BarrierResponse { header: None, barrier: before.into_iter().find(|it| it.barrier_id == id) })
 }
 

@@ -222,6 +222,7 @@ pub(super) async fn store_config(
 
 pub(super) async fn watch_config(exchange: &mut Exchange) -> Result<()> {
     let (WatchGlobalConfigRequest { config_path, revision }, _memory) = exchange.request().await?;
+    exchange.close_input();
     let (client, key) =
         (exchange.client.clone(), Bytes::from(config_prefix(&config_path).to_owned()));
     let wanted = WatchCreateRequest {
@@ -253,7 +254,7 @@ pub(super) async fn watch_config(exchange: &mut Exchange) -> Result<()> {
             });
             let revision = update.header.unwrap_or_default().revision;
             exchange
-                .send(&WatchGlobalConfigResponse {
+                .send_event(&WatchGlobalConfigResponse {
                     changes: changes.collect(),
                     revision,
                     header: None,

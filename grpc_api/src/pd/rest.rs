@@ -20,7 +20,8 @@ pub(crate) async fn serve_http(
         let call = client?.begin(None)?;
         call.client.check_admin()?;
         check_origin(&call, &request)?;
-        Ok::<_, Status>(call.client.outgoing(format!("{}\n", answer(&call, request).await?).into()))
+        let body = format!("{}\n", answer(&call, request).await?);
+        call.reserve(body.len()).map(|()| call.client.outgoing(body.into()))
     };
     let (status, body) = match served.await {
         Ok(body) => (StatusCode::OK, body),

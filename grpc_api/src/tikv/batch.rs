@@ -3,7 +3,7 @@
 //! report it to every client.
 use super::puts::{self, Put};
 use super::{Request, Response, start};
-use crate::call::{Call, Client, Slot};
+use crate::call::{Call, Client};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
 use futures::FutureExt;
@@ -18,13 +18,22 @@ use troupe_actors::client::memory::MemoryShare;
 const MAX_REQUESTS: usize = 4096;
 /// No more responses are added to a message of this size.
 const MESSAGE_BYTES: usize = 256 << 10;
+/// The memory of a finished request, apart from the data in its response.
+const ANSWER_BYTES: usize = 512;
 /// How long other requests get to finish before an unknown outcome ends the stream.
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The id of a request, and its response.
 type Answer = (u64, Result<Response, Status>);
-/// A call counts as in progress until its responses have been encoded.
-type Running = JoinSet<(Vec<Answer>, Rc<Slot>)>;
+type Running = JoinSet<Finished>;
+
+/// Responses that have not been encoded yet. They count towards their user's requests but not the
+/// node's, so that a client that stops reading holds up no others.
+struct Finished {
+    answers: Vec<Answer>,
+    _memory: Arc<MemoryShare>,
+    _user_slot: Option<Arc<()>>,
+}
 
 impl BatchCommandsResponse {
     /// Returns the size of the response.
@@ -47,8 +56,8 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             Some(first) = running.join_next() => {
                 let mut bytes = 0;
                 for ended in [first].into_iter().chain(std::iter::from_fn(|| running.try_join_next())) {
-                    let (answers, _slot) = ended.map_err(|_| Status::unknown("a request crashed"))?;
-                    for (id, response) in answers {
+                    let finished = ended.map_err(|_| Status::unknown("a request crashed"))?;
+                    for (id, response) in finished.answers {
                         match response {
                             Ok(response) => bytes += ready.add(id, response),
                             Err(status) => (result, is_open, end) = (Err(status), false, end.or(Some(env.now().after(DRAIN)))),
@@ -115,11 +124,11 @@ fn spawn<F: Future<Output = Vec<Answer>> + 'static>(
     call: Call,
     work: impl FnOnce(Call) -> F,
 ) {
-    let slot = call.slot.clone();
+    let (memory, _user_slot) = (call.options.memory.sibling(), call.user_slot.clone());
     running.spawn_local(work(call).map(|answers| {
         let responses = answers.iter().filter_map(|(_, response)| response.as_ref().ok());
-        slot.memory.hold(responses.map(Response::encoded_len).sum::<usize>() as u64);
-        (answers, slot)
+        memory.hold(responses.map(|it| it.encoded_len() + ANSWER_BYTES).sum::<usize>() as u64);
+        Finished { answers, _memory: memory, _user_slot }
     }));
 }
 

@@ -160,3 +160,23 @@ fn only_live_leases_are_listed() {
         assert_eq!(listed.leases, [LeaseStatus { id: 3 }]);
     });
 }
+
+#[test]
+fn a_large_response_is_refused_without_effect_if_memory_is_short() {
+    with_wire(async |wire| {
+        let large = Bytes::from(vec![0; 100 << 10]);
+        let written: PutResponse = wire.etcd(1, "KV/Put", put(large.clone())).await.unwrap();
+        let unread = wire.service(N1).memory().share();
+        unread.hold(300 << 20);
+        for result in [
+            wire.etcd::<()>(1, "KV/Range", get(0)).await,
+            wire.etcd(1, "KV/Put", PutRequest { prev_kv: true, ..put("small") }).await,
+            wire.watch_from(1, written.header.unwrap().revision).await.next().await,
+        ] {
+            assert!(result.unwrap_err().message().starts_with("SERVER_BUSY"));
+        }
+        drop(unread);
+        let found: RangeResponse = wire.etcd(1, "KV/Range", get(0)).await.unwrap();
+        assert_eq!(found.kvs[0].value, large);
+    });
+}

@@ -180,18 +180,43 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
 }
 
 #[test]
-fn a_stalled_stream_leaves_room_for_the_json_api() {
-    use troupe_grpc_api::proto::tikvpb::BatchCommandsRequest;
+fn a_stalled_stream_leaves_room_for_other_clients() {
     use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+    use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
     with_wire(async |wire| {
         let batch = |count| {
-            let requests = vec![Request { cmd: Some(Cmd::Empty(Default::default())) }; count];
+            let requests = vec![Request { cmd: Some(Cmd::RawGet(Default::default())) }; count];
             frame(&BatchCommandsRequest { requests, request_ids: vec![1; count] }.encode_to_vec())
         };
-        let stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", batch(1), false).await;
+        let mut stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", batch(1), false).await;
         sleep(SECOND).await;
         stream.input.unbounded_send(batch(4096)).unwrap();
         sleep(SECOND).await;
-        assert_eq!(wire.service(N1).memory().requests(), 3072);
+        wire.call::<()>(N1, "/pdpb.PD/GetMembers", &()).await.unwrap();
+        assert!(wire.service(N1).memory().bytes() > 1 << 20, "the responses are counted");
+        stream.next::<()>().await.unwrap();
+        let refused: BatchCommandsResponse = stream.next().await.unwrap();
+        assert_eq!(refused.responses.len(), 1024, "a quarter is left for the JSON API");
+    });
+}
+
+#[test]
+fn even_small_calls_are_refused_far_beyond_the_memory_limit() {
+    with_wire(async |wire| {
+        let unread = wire.service(N1).memory().share();
+        for (mib, expected) in [(300, Ok(())), (600, Err(Code::Unavailable))] {
+            unread.hold(mib << 20);
+            let result = wire.call::<()>(N1, "/pdpb.PD/GetClusterInfo", &()).await;
+            assert_eq!(result.map_err(|it| it.code()), expected);
+        }
+    });
+}
+
+#[test]
+fn a_stream_with_one_request_buffers_no_more_input() {
+    with_wire(async |wire| {
+        for path in ["/grpc.health.v1.Health/Watch", "/pdpb.PD/WatchGlobalConfig"] {
+            assert!(wire.open(N1, path, frame(b""), false).await.input.is_closed(), "{path}");
+        }
     });
 }
