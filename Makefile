@@ -228,7 +228,7 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 mutants: ## plant bugs one at a time and check that the simulator finds each
 	$(INTEGRATION) --test simulated -- --nocapture mutants:: leases::planted::
 
-fuzz: ## send damaged input to both listeners: make fuzz CASES=100000
+fuzz: ## send damaged input to both listeners and to the gateway for TiKV's clients: make fuzz CASES=100000
 	PROPTEST_CASES="$(CASES)" $(UNIT) $(UNIT_TESTS) -- fuzz_the_
 	PROPTEST_CASES="$(CASES)" $(INTEGRATION) --test simulated -- fuzz_the_
 

@@ -22,7 +22,7 @@ use troupe_types::{Code, TraceTags};
 /// Maximum number of open gRPC requests of a user with limits, including streams.
 const MAX_USER_EXCHANGES: usize = 1024;
 
-/// What a user with limits has open on this node. Each [`Client`] holds a clone of it.
+/// What a user with limits has open on this node. Each [`Client`] and unsent response holds a clone.
 #[derive(Default)]
 pub(crate) struct Usage {
     /// Each [`Call`] holds a clone.
@@ -62,7 +62,9 @@ fn usage_of(shared: &Shared, user: &str) -> Result<Arc<Usage>, ServiceError> {
     if Arc::strong_count(usage) > MAX_USER_EXCHANGES {
         return Err(ServiceError::new(
             Code::RateLimited,
-            format!("user {user} has {MAX_USER_EXCHANGES} requests and streams open"),
+            format!(
+                "user {user} has {MAX_USER_EXCHANGES} open requests, streams and unread responses"
+            ),
         ));
     }
     Ok(usage.clone())
@@ -157,7 +159,29 @@ impl Client {
 
     pub(crate) fn outgoing(&self, data: Vec<u8>) -> bytes::Bytes {
         let (connection, memory) = (Connection::of(&self.remote), self.charge(data.len()));
-        connection.expect("invariant: the client has been admitted").track(data, memory)
+        connection.expect("invariant: the client has been admitted").track(
+            data,
+            memory,
+            self.usage.clone(),
+        )
+    }
+
+    /// Limits the total of small responses, which always fit in the budget and can outlive their calls.
+    pub(crate) fn check_memory(&self) -> Result<(), ServiceError> {
+        // `Shared::users` holds one clone.
+        if self.usage.as_ref().is_some_and(|it| Arc::strong_count(it) - 1 > MAX_USER_EXCHANGES) {
+            let detail =
+                format!("this user has over {MAX_USER_EXCHANGES} streams and unread responses");
+            return Err(ServiceError::new(Code::RateLimited, detail));
+        }
+        let (limits, memory) =
+            (&self.shared.parts.config.limits, self.shared.parts.service.memory());
+        let excess = memory.bytes().saturating_sub(limits.in_flight_bytes.bytes());
+        if excess / SMALL <= limits.in_flight_requests as u64 {
+            return Ok(());
+        }
+        let detail = "requests and unread responses exceed limits.in-flight-bytes; try again later";
+        Err(ServiceError::new(Code::ServerBusy, detail))
     }
 
     /// Admits one call, which keeps the memory of the `message` that it has arrived in.
@@ -186,16 +210,7 @@ impl Client {
                 "too many requests are in progress (limits.in-flight-requests)",
             ));
         }
-        // Small responses always fit in the budget, and unread ones outlive their calls.
-        let max_bytes = SMALL
-            .saturating_mul(limits.in_flight_requests as u64)
-            .saturating_add(limits.in_flight_bytes.bytes());
-        if parts.service.memory().bytes() > max_bytes {
-            return Err(ServiceError::new(
-                Code::ServerBusy,
-                "clients have left too many responses unread (limits.in-flight-bytes)",
-            ));
-        }
+        self.check_memory()?;
         // The reply should arrive before the client gives up.
         let timeout = self
             .timeout

@@ -1,5 +1,6 @@
 //! Counts a client's connection against the limits, and closes it if the client stops reading or
 //! loses its credentials.
+use crate::call::Usage;
 use crate::gateway::Shared;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -56,16 +57,27 @@ impl Connection {
         Ok(Self::of(remote).expect("invariant: the state has just been set"))
     }
 
-    /// Returns `data`, which holds `memory` until it has been sent.
-    pub(crate) fn track(&self, data: Vec<u8>, memory: Arc<MemoryShare>) -> Bytes {
+    /// Returns `data`, which holds `memory` and counts towards `usage` until it has been sent.
+    pub(crate) fn track(
+        &self,
+        data: Vec<u8>,
+        memory: Arc<MemoryShare>,
+        usage: Option<Arc<Usage>>,
+    ) -> Bytes {
         memory.hold(data.len() as u64);
-        Bytes::from_owner(Unsent { data, _memory: memory, _period: self.unsent.lock().clone() })
+        Bytes::from_owner(Unsent {
+            data,
+            _memory: memory,
+            _usage: usage,
+            _period: self.unsent.lock().clone(),
+        })
     }
 }
 
 struct Unsent {
     data: Vec<u8>,
     _memory: Arc<MemoryShare>,
+    _usage: Option<Arc<Usage>>,
     _period: Arc<()>,
 }
 

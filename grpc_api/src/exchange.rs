@@ -181,7 +181,7 @@ impl Exchange {
         self.send_frame(self.client.outgoing(framing::encode(message)))
     }
 
-    /// Like [`Self::send`], but fails if memory is short. A watcher then resumes on a new stream.
+    /// Like [`Self::send`], but fails if memory is short. The watcher must then open a new stream.
     pub(crate) async fn send_event(&mut self, message: &impl Message) -> Result<(), Status> {
         self.client.charge(0).grow(message.encoded_len() as u64).map_err(busy)?;
         self.send(message).await

@@ -18,6 +18,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::client::kv_service::KvService;
+use troupe_actors::client::memory::MemoryLimit;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::Config;
@@ -31,6 +32,8 @@ const TURN: usize = 128;
 const MAX_EXCHANGES: usize = 16_384;
 /// A list of Regions can take megabytes, and shares its connection to PD with timestamps.
 const MAX_PD_LISTS: usize = 2;
+/// Memory for all of etcd's watchers. They live too long to share the budget for requests.
+const MAX_WATCHER_BYTES: u64 = 16 << 20;
 const MAX_REFLECTION_BYTES: usize = 4 << 10;
 
 /// What the gateway needs from its node.
@@ -48,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) parts: GatewayParts,
     pub(crate) view: View,
     pub(crate) meta: MetaStore,
+    pub(crate) watchers: Arc<MemoryLimit>,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
@@ -88,6 +92,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             view: View(parts.config.cluster.tikv_api),
             meta: MetaStore::default(),
+            watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
             connections: Semaphore::new(parts.config.http.max_connections).into(),
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),

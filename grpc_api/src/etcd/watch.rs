@@ -3,13 +3,16 @@ use super::POLL_INTERVAL;
 use super::draft::COMPACTED;
 use super::state::is_in;
 use crate::call::Client;
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, busy};
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::*;
 use crate::proto::mvccpb::Event;
+use prost::Message;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use tonic::Status;
+use troupe_actors::client::memory::MemoryShare;
 
 /// Limits for one stream.
 const MAX_WATCHERS: usize = 1024;
@@ -20,9 +23,10 @@ const NO_WATCHER: i64 = -1;
 pub(crate) struct Watcher {
     /// Its `start_revision` advances as the watcher reads.
     request: WatchCreateRequest,
-    /// Whether it asked for a revision that was already compacted. A later `Compact` does not cancel
-    /// it, because that leaves the log as it is.
+    /// Whether the start revision was already compacted when the watcher was created. A later
+    /// `Compact` removes nothing from the log, so the watcher continues.
     is_too_late: bool,
+    _memory: Arc<MemoryShare>,
 }
 
 impl Watcher {
@@ -31,6 +35,9 @@ impl Watcher {
         mut request: WatchCreateRequest,
     ) -> Result<Self, Status> {
         client.check_admin()?;
+        let memory = client.shared.watchers.share();
+        let filters = request.filters.capacity() * size_of::<i32>();
+        memory.grow((size_of::<Self>() + request.encoded_len() + filters) as u64).map_err(busy)?;
         let (revision, compacted) = client
             .begin(None)?
             .with_meta(|draft| Ok((draft.revision(), draft.change.compacted)))
@@ -38,7 +45,7 @@ impl Watcher {
         if request.start_revision <= 0 {
             request.start_revision = revision + 1;
         }
-        Ok(Self { is_too_late: request.start_revision < compacted, request })
+        Ok(Self { is_too_late: request.start_revision < compacted, request, _memory: memory })
     }
 
     fn response(&self, client: &Client) -> WatchResponse {

@@ -244,7 +244,7 @@ pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<A
 }
 
 fn barrier_service(prefix: &str, id: &str) -> Result<String> {
-    if id == DRIVER {
+    if id.rsplit('.').next() == Some(DRIVER) {
         return Err(ServiceError::new(Code::BadParameter, format!("the id {DRIVER} is reserved")));
     }
     Ok(format!("{prefix}{id}"))

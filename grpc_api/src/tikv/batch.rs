@@ -4,14 +4,14 @@
 use super::puts::{self, Put};
 use super::{Request, Response, start};
 use crate::call::{Call, Client};
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, Received};
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
 use futures::FutureExt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tonic::Status;
+use tonic::{Code, Status};
 use troupe_actors::client::memory::MemoryShare;
 
 /// Maximum number of requests in one message. Clients send up to 128 by default.
@@ -20,7 +20,7 @@ const MAX_REQUESTS: usize = 4096;
 const MESSAGE_BYTES: usize = 256 << 10;
 /// The memory of a finished request, apart from the data in its response.
 const ANSWER_BYTES: usize = 512;
-/// How long other requests get to finish before an unknown outcome ends the stream.
+/// How long other requests get to finish before an error ends the stream.
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The id of a request, and its response.
@@ -68,9 +68,10 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                     }
                 }
             }
-            received = exchange.receive(), if is_open => match received? {
-                Some((batch, message)) => ready = start_all(&exchange.client, (requests(batch)?, message), &mut running).await?,
-                None => is_open = false,
+            received = receive(exchange), if is_open => match received {
+                Ok(Some(requests)) => ready = start_all(&exchange.client, requests, &mut running).await?,
+                Ok(None) => is_open = false,
+                Err(status) => (result, is_open, end) = (Err(status), false, Some(env.now().after(DRAIN))),
             },
             _ = async { env.within(end?, std::future::pending::<()>()).await }, if end.is_some() => break,
         }
@@ -80,13 +81,26 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             sent.await?;
         }
     }
-    result
+    result.map_err(|status| {
+        if running.is_empty() || status.code() == Code::Unknown {
+            return status;
+        }
+        Status::unknown(format!("earlier requests may still take effect: {}", status.message()))
+    })
+}
+
+/// Returns the requests of the next message. Safe to cancel.
+async fn receive(exchange: &mut Exchange) -> Result<Option<Received<Vec<(u64, Request)>>>, Status> {
+    let Some((batch, memory)) = exchange.receive().await? else { return Ok(None) };
+    // Refusing each request would take more memory.
+    exchange.client.check_memory()?;
+    Ok(Some((requests(batch)?, memory)))
 }
 
 /// Starts the requests of one message. Returns the responses to those that are refused.
 async fn start_all(
     client: &Rc<Client>,
-    (requests, message): (Vec<(u64, Request)>, Arc<MemoryShare>),
+    (requests, message): Received<Vec<(u64, Request)>>,
     running: &mut Running,
 ) -> Result<BatchCommandsResponse, Status> {
     let (mut puts, mut others) = (Vec::new(), Vec::new());

@@ -100,8 +100,10 @@ fn a_barrier_blocks_until_it_expires_or_is_deleted() {
         {
             assert!(wire.pd_error("SetGCBarrier", barrier(id, ts, 9)).await.contains(expected));
         }
-        let driver =
-            DeleteGcBarrierRequest { barrier_id: "gc_worker".into(), ..Default::default() };
+        let driver = DeleteGcBarrierRequest {
+            barrier_id: "keyspace-1.gc_worker".into(),
+            ..Default::default()
+        };
         assert!(wire.pd_error("DeleteGCBarrier", driver).await.contains("reserved"));
         let release = AdvanceRequest { target: late, ..Default::default() };
         assert!(wire.pd_error("AdvanceGCSafePoint", release).await.contains("cannot pass"));

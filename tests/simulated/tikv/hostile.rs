@@ -3,6 +3,8 @@ use super::*;
 use kvrpcpb::*;
 use troupe_actors::transport::tls::secrets::digest;
 use troupe_grpc_api::proto::pdpb::{PlainRequest, RequestHeader};
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use troupe_types::access::{Access, Grant, Level, Limits, Role, Token, User};
 use troupe_types::txn::session::{OneShot, TxnOp};
 
@@ -170,19 +172,22 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
             refused.error.unwrap().abort.starts_with("PREFIX_FORBIDDEN"),
             "a grant covers one keyspace"
         );
+        let _unread = wire.open(N1, "/pdpb.PD/GetClusterInfo", frame(b""), true).await;
         let open = |_| wire.open(N1, "/pdpb.PD/Tso", Bytes::new(), false);
-        let streams = futures::future::join_all((0..1100).map(open)).await;
-        assert_eq!(
-            streams.iter().filter(|it| !it.output.headers().contains_key("grpc-status")).count(),
-            1024
-        );
+        let mut streams = futures::future::join_all((0..1100).map(open)).await;
+        assert_eq!(count_admitted(&streams), 1023, "an unread response counts too");
+        let tso = troupe_grpc_api::proto::pdpb::TsoRequest { count: 1, ..Default::default() };
+        for stream in &streams[..2] {
+            stream.input.unbounded_send(frame(&tso.encode_to_vec())).unwrap();
+            sleep(SECOND).await;
+        }
+        assert_eq!(streams[1].next::<()>().await.unwrap_err().code(), Code::ResourceExhausted);
+        streams[0].next::<()>().await.unwrap();
     });
 }
 
 #[test]
 fn a_stalled_stream_leaves_room_for_other_clients() {
-    use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
-    use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
     with_wire(async |wire| {
         let batch = |count| {
             let requests = vec![Request { cmd: Some(Cmd::RawGet(Default::default())) }; count];
@@ -209,6 +214,8 @@ fn even_small_calls_are_refused_far_beyond_the_memory_limit() {
             let result = wire.call::<()>(N1, "/pdpb.PD/GetClusterInfo", &()).await;
             assert_eq!(result.map_err(|it| it.code()), expected);
         }
+        let batch = wire.call::<()>(N1, "/tikvpb.Tikv/BatchCommands", &()).await;
+        assert_eq!(batch.unwrap_err().code(), Code::Unavailable);
     });
 }
 
@@ -219,4 +226,37 @@ fn a_stream_with_one_request_buffers_no_more_input() {
             assert!(wire.open(N1, path, frame(b""), false).await.input.is_closed(), "{path}");
         }
     });
+}
+
+#[test]
+fn a_bad_message_does_not_hide_the_outcome_of_earlier_writes() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        let (node, context) = wire.route(&key).await;
+        let cmd = Some(Cmd::RawPut(RawPutRequest { context, key, ..Default::default() }));
+        let put = BatchCommandsRequest { requests: vec![Request { cmd }], request_ids: vec![7] };
+        let input = Bytes::from([frame(&put.encode_to_vec()), frame(b"\xff")].concat());
+        let open = || wire.open(node, "/tikvpb.Tikv/BatchCommands", input.clone(), false);
+        let mut stream = open().await;
+        assert_eq!(stream.next::<BatchCommandsResponse>().await.unwrap().request_ids, [7]);
+        assert_eq!(stream.next::<()>().await.unwrap_err().code(), Code::InvalidArgument);
+        wire.world.set_isolated(node, true);
+        assert_eq!(open().await.next::<()>().await.unwrap_err().code(), Code::Unknown);
+    });
+}
+
+#[test]
+fn watchers_have_a_memory_limit() {
+    use troupe_grpc_api::proto::pdpb::WatchGlobalConfigRequest;
+    with_wire(async |wire| {
+        let request = WatchGlobalConfigRequest { config_path: "a".repeat(1_000_000), revision: 0 };
+        let open =
+            |_| wire.open(N1, "/pdpb.PD/WatchGlobalConfig", frame(&request.encode_to_vec()), true);
+        let streams = futures::future::join_all((0..10).map(open)).await;
+        assert_eq!(count_admitted(&streams), 8, "each keeps both ends of its range");
+    });
+}
+
+fn count_admitted(streams: &[Stream]) -> usize {
+    streams.iter().filter(|it| !it.output.headers().contains_key("grpc-status")).count()
 }
