@@ -222,7 +222,7 @@ async fn check(what: &str, patience: Duration, response: impl Future<Output = St
 
 #[test]
 fn fuzz_the_tikv_protocol() {
-    fuzz(10_000, async |wire, generator, case| {
+    fuzz(36_000, async |wire, generator, case| {
         let (node, path, request) = generator.request(wire, case).await;
         check(&format!("{path} {request:?}"), 12 * SECOND, wire.open(node, &path, request, true))
             .await;
@@ -287,7 +287,7 @@ fn fuzz_the_http_paths_of_pd() {
     const KEYS: &str = "k r s x % %f %00 + r%00%00%00k x%00%00%00k%00%00%00%fc x%ff%ff%ff
         k%00%00%00%00%00%00%00%f8 %ff%ff%ff%ff%ff%ff%ff%ff%ff%ff";
     const NAMES: &str = r#""shop" "DEFAULT" "" "a/b" "\ud800" null 1e999 [ {"name":"#;
-    fuzz(1500, async |wire, generator, _| {
+    fuzz(4500, async |wire, generator, _| {
         let (method, mut path) = match generator.below(5) {
             0 => ("POST", generator.word("v2/keyspaces")),
             1 => ("GET", generator.word("v1/regions/key v1/stats/region")),
