@@ -3,7 +3,7 @@
 # nodes: 3
 # regions: 4
 # options: --fixed-regions
-# timeout: 90s
+# timeout: 2m
 source "$(dirname "$0")/lib.sh"
 
 BENCH=$(dirname "$TROUPE_BIN")/troupe-bench

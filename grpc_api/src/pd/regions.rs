@@ -143,6 +143,8 @@ pub(super) async fn walk(
     mut limit: usize,
     visit: &mut dyn FnMut(metapb::Region, &RegionRoute) -> Result<()>,
 ) -> Result<bool> {
+    // A key that is not encoded can sort before the encoded start of its own Region.
+    start = call.view().shown_bound(call.view().anchor(&start, false)).max(start);
     loop {
         let before = limit;
         // Two more, for the system Region and one that ends before `start`.

@@ -90,7 +90,9 @@ fn check_held_back(mut one: TestReplica, out: &[Output<u64>]) {
     let indexes: Vec<u64> = written.into_iter().flat_map(|(_, indexes)| indexes).collect();
     assert_eq!(indexes, (51..=60).collect::<Vec<_>>());
     assert!(applies(&out).is_empty(), "not durable yet");
-    let then = one.persist(out);
+    let mut then = one.persist(out);
+    // A busy follower collects committed entries until its next tick.
+    then.extend(one.ticks(1));
     assert_eq!(applies(&then), (51..=58).collect::<Vec<_>>());
     let answers = sends(&then, MessageType::MsgAppendResponse);
     assert_eq!(answers.last().map(|answer| answer.index), Some(60));

@@ -36,6 +36,7 @@ fn the_http_paths_describe_the_cluster() {
         assert_eq!(get("regions/store/1").await["count"], totals["store_peer_count"]["1"]);
         assert_eq!(get("regions/store/99").await["count"], 0);
         assert_eq!(get("stats/region?end_key=r").await["count"], 1);
+        assert_ne!(get("stats/region?start_key=x%00%00%00").await["count"], 0, "not encoded");
         assert!(get("schedulers").await.as_array().unwrap().contains(&"missing-replicas".into()));
         let rules = get("config/rules").await;
         assert_eq!(
