@@ -1,6 +1,6 @@
 //! gRPC's message framing, with limits that tonic's decoder lacks: it would allocate whatever a
 //! client announces, and two bytes of protobuf can decode to hundreds.
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tonic::Status;
 
@@ -62,6 +62,12 @@ impl Buf for Metered<'_> {
 
     fn chunk(&self) -> &[u8] {
         self.rest
+    }
+
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        let bytes = Bytes::copy_from_slice(&self.rest[..length]);
+        self.advance(length);
+        bytes
     }
 
     fn advance(&mut self, count: usize) {

@@ -2,6 +2,10 @@
 //!
 //! For compatibility, enum variants may only be appended and struct fields must never change. Any
 //! other change needs a new variant, or a new format byte that [`decode`] recognises.
+pub(crate) mod slices;
+
+pub use slices::decode_sliced;
+
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -34,11 +38,13 @@ struct Output(Vec<u8>);
 impl Flavor for Output {
     type Output = Vec<u8>;
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.0.push(byte);
         Ok(())
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         self.0.extend_from_slice(bytes);
         Ok(())

@@ -3,6 +3,7 @@
 //! Commands are protocol-independent: the JSON gateway and TiKV's protocol build the same
 //! ones. Keys are stored keys (see [`crate::key`]). Applying a command is total and deterministic:
 //! every replica must compute the same reply, so the wall-clock time is part of the command.
+use crate::codec::slices;
 use crate::ids::{Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
 use crate::range_change::RangeChange;
@@ -32,6 +33,7 @@ pub enum EntryPayload {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RawChange {
     Put {
+        #[serde(deserialize_with = "slices::bytes")]
         value: Bytes,
         expires_at: Option<UnixMillis>,
     },
@@ -91,6 +93,7 @@ pub enum WriteCommand {
     /// Blind writes, applied atomically.
     RawWrite {
         /// If a key appears more than once, the last change wins.
+        #[serde(deserialize_with = "slices::keyed")]
         changes: Vec<(Key, RawChange)>,
     },
     /// Changes one key if its current value matches `expect`.
@@ -143,8 +146,10 @@ pub struct TxnChange {
     pub cf: TxnCf,
     /// The [encoded](crate::key::encode_ordered) key, followed by a timestamp except in
     /// [`TxnCf::Lock`].
+    #[serde(deserialize_with = "slices::bytes")]
     pub key: Key,
     /// `None` deletes the row.
+    #[serde(deserialize_with = "slices::optional")]
     pub value: Option<Bytes>,
     /// Write only if the row exists. Used to mark a commit record without resurrecting it on a
     /// lagging replica that has already garbage-collected it. [`TxnCf::Write`] only.

@@ -103,7 +103,7 @@ async fn start_all(
     (requests, message): Received<Vec<(u64, Request)>>,
     running: &mut Running,
 ) -> Result<BatchCommandsResponse, Status> {
-    let (mut puts, mut others) = (Vec::new(), Vec::new());
+    let (mut puts, mut others) = (Vec::with_capacity(requests.len()), Vec::new());
     for (id, request) in requests {
         match request {
             Request::RawPut(request) => puts.push(Put { id, client: client.clone(), request }),

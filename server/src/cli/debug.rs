@@ -21,7 +21,7 @@ pub enum DebugCommand {
     Replay {
         /// Path of the recording
         file: PathBuf,
-        /// Print inputs and outputs in full, including keys and values
+        /// Print inputs and outputs with their keys and values; Raft entries over 1 KiB appear as zeros
         #[arg(long)]
         show_data: bool,
     },

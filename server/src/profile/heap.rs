@@ -23,8 +23,9 @@ const MAX_DEPTH: usize = 47;
 const COLLECT_INTERVAL: usize = 16 << 20;
 const LARGE_BLOCK: usize = 256 << 10;
 
+// Parts of mimalloc that its crate does not export.
 unsafe extern "C" {
-    /// Part of mimalloc, whose crate does not export it.
+    safe fn mi_malloc(size: usize) -> *mut u8;
     safe fn mi_collect(force: bool);
 }
 
@@ -53,11 +54,16 @@ thread_local! {
 /// on another, which is slow with libc's allocator.
 pub struct SampledAllocator;
 
-// SAFETY: every call is passed on unchanged. The sampling neither allocates nor unwinds.
+// SAFETY: mimalloc serves every call with the requested layout. The sampling neither allocates nor unwinds.
 unsafe impl GlobalAlloc for SampledAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        allocated(unsafe { MiMalloc.alloc(layout) }, layout.size())
+        // Every block is aligned to a word, and asking for an alignment takes a slower path.
+        let block = match layout.align() <= align_of::<usize>() {
+            true => mi_malloc(layout.size()),
+            false => unsafe { MiMalloc.alloc(layout) },
+        };
+        allocated(block, layout.size())
     }
 
     #[inline]

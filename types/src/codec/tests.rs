@@ -31,3 +31,19 @@ fn leased_steps_cannot_be_nested() {
     }
     assert_eq!(decode::<TxnOp>(&bytes).unwrap(), leased);
 }
+
+#[test]
+fn only_sliced_decoding_shares_its_input() {
+    use crate::command::{RawChange, WriteCommand};
+    let change = RawChange::Put { value: "value".into(), expires_at: None };
+    let changes = vec![("key".into(), change), ("".into(), RawChange::Delete)];
+    let command = WriteCommand::RawWrite { changes };
+    let input = bytes::Bytes::from(encode(&command));
+    let sliced: WriteCommand = decode_sliced(&input).unwrap();
+    let copied: WriteCommand = decode(&input).unwrap();
+    assert_eq!([&sliced, &copied], [&command; 2]);
+    assert!(!input.is_unique());
+    drop(sliced);
+    assert!(input.is_unique());
+    assert!(decode_sliced::<WriteCommand>(&input.slice(..10)).is_err());
+}

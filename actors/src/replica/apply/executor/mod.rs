@@ -493,7 +493,7 @@ fn apply_normal(
     if data.is_empty() {
         return;
     }
-    let (epoch, commands) = match codec::decode(data) {
+    let (epoch, commands) = match codec::decode_sliced(data) {
         Ok(EntryPayload::Writes { epoch, commands }) => (epoch, commands),
         Ok(EntryPayload::Check) => {
             let (index, peers) = (state.applied.next(), state.region.peers.clone());

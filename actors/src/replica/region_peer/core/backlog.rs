@@ -16,9 +16,9 @@
 //! while the log has an uncommitted entry, so the replica stays awake and its ticks end the wait.
 //! A halted replica passes nothing on.
 use super::memory::{EntryMemory, Held};
-use super::storage::{entry_bytes, is_check, is_range_step};
+use super::storage::{entry_bytes, is_ordinary};
 use super::{Output, RegionCore, serde_raft};
-use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{GetEntriesContext, Progress, ProgressState, StateRole, Storage};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -137,7 +137,8 @@ impl<W> RegionCore<W> {
         backlog.add_page(&page);
         let is_busy = self.now.since(backlog.last_added) < self.options.batch_wait;
         backlog.last_added = self.now;
-        if !page.iter().all(can_be_collected) {
+        // Others wait for changes to the Region, and for consistency checks.
+        if !page.iter().all(is_ordinary) {
             backlog.due = self.now;
         } else if backlog.collected.is_empty() {
             backlog.due = if is_busy { self.now.after(COLLECTION_TIME) } else { self.now };
@@ -250,9 +251,4 @@ impl<W> RegionCore<W> {
             && !message.entries.is_empty()
             && self.is_out_of_memory()
     }
-}
-
-/// Returns false for changes to the Region and for consistency checks, which others wait for.
-fn can_be_collected(entry: &Entry) -> bool {
-    entry.get_entry_type() == EntryType::EntryNormal && !is_range_step(entry) && !is_check(entry)
 }

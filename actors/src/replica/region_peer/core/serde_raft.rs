@@ -1,4 +1,5 @@
 //! Lets serde encode raft-rs's types, for recordings: `#[serde(with = "serde_raft")]`.
+use super::storage::is_ordinary;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, HardState, Message};
@@ -22,12 +23,20 @@ pub(super) fn deserialize<'de, T: Convert, D: Deserializer<'de>>(from: D) -> Res
     T::from_plain(Deserialize::deserialize(from)?).ok_or_else(|| Error::custom("invalid Raft data"))
 }
 
+/// Recordings omit the data of larger ordinary entries, and a replay gets zeros. A core never reads
+/// that data, and copying it would slow every replica.
+const MAX_RECORDED_DATA_BYTES: usize = 1024;
+
+fn encode(value: &impl protobuf::Message) -> Bytes {
+    value.write_to_bytes().expect("invariant: a Raft message encodes").into()
+}
+
 macro_rules! as_protobuf {
     ($($name:ty),*) => {$(
         impl Convert for $name {
             type Plain = Bytes;
             fn to_plain(&self) -> Bytes {
-                self.write_to_bytes().expect("invariant: a Raft message encodes").into()
+                encode(self)
             }
             fn from_plain(plain: Bytes) -> Option<Self> {
                 Self::parse_from_carllerche_bytes(&plain).ok()
@@ -35,7 +44,36 @@ macro_rules! as_protobuf {
         }
     )*};
 }
-as_protobuf!(ConfChangeV2, Entry, HardState, Message);
+as_protobuf!(ConfChangeV2, HardState);
+
+impl Convert for Entry {
+    /// The number is the length of the data, if that is left out.
+    type Plain = (Bytes, Option<u32>);
+    fn to_plain(&self) -> Self::Plain {
+        if self.data.len() <= MAX_RECORDED_DATA_BYTES || !is_ordinary(self) {
+            return (encode(self), None);
+        }
+        (encode(&Self { data: Bytes::new(), ..self.clone() }), Some(self.data.len() as u32))
+    }
+    fn from_plain((plain, omitted): Self::Plain) -> Option<Self> {
+        let entry = Self::parse_from_carllerche_bytes(&plain).ok()?;
+        let data = omitted.map_or(entry.data, |length| vec![0; length as usize].into());
+        Some(Self { data, ..entry })
+    }
+}
+
+impl Convert for Message {
+    type Plain = (Bytes, Vec<<Entry as Convert>::Plain>);
+    fn to_plain(&self) -> Self::Plain {
+        let mut head = self.clone();
+        let entries = head.take_entries().into_vec();
+        (encode(&head), entries.to_plain())
+    }
+    fn from_plain((head, entries): Self::Plain) -> Option<Self> {
+        let entries = Vec::<Entry>::from_plain(entries)?.into();
+        Some(Self { entries, ..Self::parse_from_carllerche_bytes(&head).ok()? })
+    }
+}
 
 macro_rules! as_number {
     ($name:ty: $($variant:ident),*) => {
@@ -97,3 +135,6 @@ impl<T: Convert> Convert for (u64, T) {
         Some((number, T::from_plain(plain)?))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -89,6 +89,11 @@ pub fn is_check(entry: &Entry) -> bool {
     entry.context[..] == [CHECK]
 }
 
+/// Returns whether `entry` holds only writes, or nothing.
+pub(super) fn is_ordinary(entry: &Entry) -> bool {
+    entry.get_entry_type() == EntryType::EntryNormal && !is_range_step(entry) && !is_check(entry)
+}
+
 /// Returns the context for an entry that contains writes.
 pub(super) fn entry_context(stores_values: bool) -> Vec<u8> {
     if stores_values { Vec::new() } else { vec![NO_VALUES] }
