@@ -55,7 +55,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -202,6 +202,14 @@ bench-quick: ## benchmark for a minute and print the results (ARGS="--targets tr
 bench-split: ## measure a load before, while and after its Region splits into eight (a minute)
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" split --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-tails: ## measure latency during compactions, leader changes and splits, against etcd (four minutes)
+	$(BUILD_WITH_BENCH)
+	"$(TROUPE_BENCH)" tails --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-growth: ## measure how costs grow with clients, values, keys, Regions, nodes and cores: [ARGS=clients=1,64]
+	$(BUILD_WITH_BENCH)
+	tests/bench/growth.sh "$(TROUPE_BENCH)" "$(BENCH_DIR)" $(ARGS)
 
 bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (three minutes)
 	$(BUILD_WITH_BENCH)

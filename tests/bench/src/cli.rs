@@ -23,6 +23,8 @@ pub enum Command {
     Run(Box<RunArgs>),
     /// Measure a load before, while and after its only Region splits into eight
     Split(SplitArgs),
+    /// Measure latency during compactions, leader changes and splits, and compare it with etcd's
+    Tails(TailsArgs),
     /// Measure what idle Regions cost, and how fast they wake, fail over and restart
     Idle(IdleArgs),
     /// Measure an aggregate over JSON documents against scans, SQLite and DuckDB
@@ -104,6 +106,9 @@ pub struct RunArgs {
     /// Number of Regions in each of Troupe's two key spaces
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub regions: u32,
+    /// Number of Troupe's nodes; a Region has at most three replicas
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub nodes: u32,
     /// Set a configuration key on every Troupe node; may be repeated
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub set: Vec<String>,
@@ -160,6 +165,26 @@ pub struct SplitArgs {
     /// Duration of each measurement
     #[arg(long, default_value = "8s", value_parser = humantime::parse_duration)]
     pub duration: Duration,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// Measure latency during compactions, leader changes and splits, and compare it with etcd's.
+#[derive(Clone, Debug, Args)]
+pub struct TailsArgs {
+    /// Send this many gets per second, and as many puts
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: u32,
+    /// Number of keys, all written before the first measurement
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(8..))]
+    pub keys: u32,
+    /// Duration of each phase; RocksDB needs about 20s of bulk writes before it compacts
+    #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
+    pub duration: Duration,
+    /// Measure only Troupe
+    #[arg(long)]
+    pub no_etcd: bool,
     /// Parent directory for the servers' temporary data
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

@@ -63,10 +63,15 @@ impl LoadSetup {
 impl Data {
     /// Returns this many keys and accounts, with values of 256 bytes.
     pub fn plain(keys: u32) -> Arc<Self> {
+        Self::of(Keys::new("", keys), Values::new(1, 256))
+    }
+
+    /// Returns `keys` with `values`, and as many accounts.
+    pub fn of(keys: Keys, values: Values) -> Arc<Self> {
         Arc::new(Self {
-            keys: Keys::new("", keys),
-            accounts: Accounts::new(Keys::others("", keys), Vec::new()),
-            values: Values::new(1, 256),
+            accounts: Accounts::new(Keys::others("", keys.count()), Vec::new()),
+            keys,
+            values,
             next_write: AtomicU64::new(1),
             origin: troupe_server::clock::now(),
         })

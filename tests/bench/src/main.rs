@@ -16,6 +16,8 @@
 //! | `machine.rs`, `result.rs` | the result file, and details of the machine |
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
+//! | `tails.rs` | latency during compactions, leader changes and splits |
+//! | `phases.rs` | prints and verifies benchmarks that have phases |
 //! | `idle.rs` | the cost of many idle Regions, and how fast they wake |
 //! | `query.rs` | an aggregate over JSON documents, against scans, SQLite and DuckDB |
 //! | `trace.rs` | the cost of tracing and of a dashboard |
@@ -45,6 +47,7 @@ mod matrix;
 mod measure;
 mod mix;
 mod options;
+mod phases;
 mod postgres;
 mod process;
 mod progress;
@@ -56,6 +59,7 @@ mod routes;
 mod schedule;
 mod split;
 mod table;
+mod tails;
 mod targets;
 mod tikv;
 mod trace;
@@ -66,6 +70,7 @@ use cli::{Cli, Command, RunArgs};
 use matrix::Run;
 use options::{Options, TargetName};
 use result::RunResult;
+use std::path::Path;
 use std::process::ExitCode;
 use troupe_server::CliError;
 use troupe_server::cli::OutputFormat;
@@ -88,6 +93,9 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Run(args) => in_runtime(run_matrix(&args, cli.output)),
         Command::Split(args) => {
             in_runtime(until_stopped(split::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Tails(args) => {
+            in_runtime(until_stopped(tails::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
         }
         Command::Idle(args) => {
             in_runtime(until_stopped(idle::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
@@ -124,7 +132,12 @@ async fn until_stopped<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
     let run = Run { args, options: Options::new(args) };
     check(args, &run.options)?;
-    warn(args);
+    warn_about_machine(&args.dir.clone().unwrap_or_else(std::env::temp_dir));
+    if args.targets.is_empty() && args.tikv_pd.is_none() {
+        eprintln!(
+            "troupe-bench: TiKV is not measured; to include a running cluster, set TIKV_PD=host:port"
+        );
+    }
     let result = until_stopped(run.all()).await?;
     result.write(&args.out)?;
     print(&result, format)?;
@@ -143,9 +156,12 @@ fn check(args: &RunArgs, options: &Options) -> Result<(), CliError> {
     }
     for &target in &options.targets {
         targets::check_installed(target)?;
+        let name = target.as_str();
+        if args.nodes != 3 && !name.starts_with("troupe") {
+            return Err(CliError::Usage(format!("--nodes does not apply to the target {name}")));
+        }
         let is_useful = options.cells.iter().any(|plan| plan.workload.is_for(target));
         if !is_useful && args.targets.contains(&target) {
-            let name = target.as_str();
             return Err(CliError::Usage(format!("{name} supports none of these workloads")));
         }
     }
@@ -156,18 +172,12 @@ fn check(args: &RunArgs, options: &Options) -> Result<(), CliError> {
 }
 
 /// Warns about conditions that would distort the results.
-fn warn(args: &RunArgs) {
-    let folder = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let machine = machine::Machine::this(&folder);
+fn warn_about_machine(folder: &Path) {
+    let machine = machine::Machine::this(folder);
     if machine.file_system == "tmpfs" {
         let folder = folder.display();
         eprintln!(
             "troupe-bench: {folder} is in memory, where syncs are free; choose a disk with --dir"
-        );
-    }
-    if args.targets.is_empty() && args.tikv_pd.is_none() {
-        eprintln!(
-            "troupe-bench: TiKV is not measured; to include a running cluster, set TIKV_PD=host:port"
         );
     }
     let load = machine::load_average();

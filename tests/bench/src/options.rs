@@ -9,7 +9,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetName {
-    /// A fresh three-process Troupe cluster
+    /// A fresh Troupe cluster with a process for each node
     Troupe,
     /// The same with TLS on every connection, and a client certificate
     TroupeTls,

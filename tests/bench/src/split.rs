@@ -5,49 +5,25 @@
 use crate::books::Books;
 use crate::cli::SplitArgs;
 use crate::data::Keys;
-use crate::groups::number;
 use crate::load::{Data, LoadSetup};
 use crate::measure::measure;
 use crate::options::{CellPlan, Space, Workload};
+use crate::phases::{self, Row};
 use crate::progress::Steps;
-use crate::result::Cell;
 use crate::targets::Servers;
 use crate::{fill, matrix, routes};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use serde::Serialize;
-use serde_json::{Value, json};
 use std::time::Duration;
 use troupe_server::CliError;
 use troupe_server::cli::OutputFormat;
-use troupe_server::output::{self, Column, column, print_list};
 
 const ROUNDS: u32 = 3;
 const WARM_UP: Duration = Duration::from_secs(1);
-/// Number of keys read back after each workload.
-const VERIFIED: u32 = 2000;
 /// One workload for each key space, because a key space has one Region only once.
 const WORKLOADS: [Workload; 2] = [Workload::Mixed, Workload::Transfer];
 const PHASES: [(&str, bool); 3] =
     [("one Region", false), ("splitting", true), ("eight Regions", false)];
-
-const COLUMNS: &[Column] = &[
-    column("LOAD", "/load", output::Cell::Plain),
-    column("PHASE", "/phase", output::Cell::Plain),
-    column("OPS/S", "/ops", output::Cell::Plain),
-    column("P50 ms", "/p50", output::Cell::Plain),
-    column("P99 ms", "/p99", output::Cell::Plain),
-    column("P99.9 ms", "/p999", output::Cell::Plain),
-    column("MAX ms", "/max", output::Cell::Plain),
-    column("ERRORS", "/errors", output::Cell::Plain),
-];
-
-#[derive(Serialize)]
-struct Row {
-    phase: &'static str,
-    #[serde(flatten)]
-    cell: Cell,
-}
 
 /// Runs the measurements on a fresh cluster and prints them.
 ///
@@ -59,21 +35,11 @@ pub async fn run(args: &SplitArgs, format: OutputFormat) -> Result<(), CliError>
     let measured = measure_all(args, &servers).await;
     servers.stop().await;
     let rows = measured?;
-    let show = |row| if format == OutputFormat::Table { summary(row) } else { json!(row) };
-    print_list(format, &json!({ "items": rows.iter().map(show).collect::<Vec<_>>() }), COLUMNS)?;
+    phases::print(&rows, format)?;
     match rows.iter().find_map(|row| row.cell.first_error.as_ref()) {
         Some(error) => Err(CliError::Failed(format!("a request failed: {error}"))),
         None => Ok(()),
     }
-}
-
-fn summary(Row { phase, cell }: &Row) -> Value {
-    let (latency, ms) = (cell.latency_us, |us: f64| number(us / 1000.0));
-    json!({
-        "load": cell.workload.as_str(), "phase": phase, "ops": number(cell.ops_per_second),
-        "p50": ms(latency.p50), "p99": ms(latency.p99), "p999": ms(latency.p999),
-        "max": ms(latency.max), "errors": cell.errors,
-    })
 }
 
 async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, CliError> {
@@ -95,13 +61,9 @@ async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, Cl
                 split_all(servers, (space, rounds), args.duration),
             )?;
             steps.done(&format!("{name}: {:.0}/s", cell.ops_per_second));
-            rows.push(Row { phase, cell });
+            rows.push(Row { phase: phase.to_owned(), cell });
         }
-        let sample = (&mut books, VERIFIED.min(args.keys));
-        let (verified, wrong) = fill::verify(&setup, (&data, space), sample).await?;
-        if wrong > 0 {
-            return Err(CliError::Failed(format!("{wrong} of {verified} keys read back wrong")));
-        }
+        phases::verify(&setup, (&data, space), &mut books).await?;
     }
     steps.finish();
     Ok(rows)

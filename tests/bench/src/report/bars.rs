@@ -19,11 +19,11 @@ pub struct Goal {
 /// The goals for the JSON API. They apply to closed loops with 256-byte values.
 pub const GOALS: [Goal; 6] = [
     goal("put, 256 clients", Workload::Put, 256, (Metric::Throughput, 3.0)),
-    goal("put, 256 clients", Workload::Put, 256, (Metric::P99, 0.5)),
+    goal("put, 256 clients", Workload::Put, 256, (Metric::P99, 0.25)),
     goal("get, 256 clients", Workload::Get, 256, (Metric::Throughput, 4.0)),
-    goal("put, 1 client", Workload::Put, 1, (Metric::P50, 0.8)),
+    goal("put, 1 client", Workload::Put, 1, (Metric::P50, 0.6)),
     goal("put, 256 clients", Workload::Put, 256, (Metric::ServerCpu, 1.0 / 3.0)),
-    goal("transfer, 64 clients", Workload::Transfer, 64, (Metric::Throughput, 2.0)),
+    goal("transfer, 64 clients", Workload::Transfer, 64, (Metric::Throughput, 3.0)),
 ];
 
 /// The goals for TiKV's protocol, under the same conditions.

@@ -2,7 +2,7 @@
 //!
 //! | file | servers |
 //! |---|---|
-//! | `troupe.rs` | three Troupe nodes, as started by `troupe demo --processes` |
+//! | `troupe.rs` | Troupe nodes, as started by `troupe demo --processes` |
 //! | `peer.rs` | three nodes of etcd, PostgreSQL or ZooKeeper, started by `tests/peers/cluster.sh` |
 //! | `running.rs` | a Troupe or TiKV cluster that is already running |
 //! | `echo.rs` | an echo server in a separate process |
@@ -72,18 +72,18 @@ pub struct Start<'a> {
 impl Servers {
     /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
+        let size = (start.args.nodes, start.args.regions);
         let servers = match name {
             TargetName::Troupe | TargetName::TroupeGrpc | TargetName::TroupeBatch => {
-                troupe::start(name, None, (3, start.args.regions), &start.args.set, start.folder)
-                    .await
+                troupe::start(name, None, size, &start.args.set, start.folder).await
             }
             TargetName::TroupeTls => {
                 // Recording stays on as without TLS, so that only the cost of TLS is compared.
                 let settings =
                     [&["actors.record-data=true".to_owned()], &start.args.set[..]].concat();
-                troupe::start(name, None, (3, start.args.regions), &settings, start.folder).await
+                troupe::start(name, None, size, &settings, start.folder).await
             }
-            TargetName::Etcd => peer::start(name, Protocol::Grpc, start.folder).await,
+            TargetName::Etcd => Self::etcd(start.folder).await,
             TargetName::Postgres => peer::start(name, Protocol::Postgres, start.folder).await,
             TargetName::Zookeeper => peer::start(name, Protocol::Zookeeper, start.folder).await,
             TargetName::Tikv => return Ok(running::tikv(start)),
@@ -92,6 +92,11 @@ impl Servers {
             TargetName::EchoGrpc => echo::start(name, Protocol::Grpc, start.value_bytes).await,
         }?;
         Ok(Self { disk: Disk::under(start.folder), ..servers })
+    }
+
+    /// Starts three nodes of etcd.
+    pub async fn etcd(folder: &Path) -> Result<Self, CliError> {
+        peer::start(TargetName::Etcd, Protocol::Grpc, folder).await
     }
 
     /// Starts a Troupe cluster. `size` is the number of nodes, and of Regions in each key space.

@@ -29,7 +29,7 @@ fn met(run: &RunResult) -> Vec<bool> {
 fn each_goal_is_met_at_its_threshold() {
     // In these results latency and CPU are the inverse of throughput.
     assert_eq!(met(&run(400.0, 100.0)), [true; 6]);
-    assert_eq!(met(&run(310.0, 100.0)), [true, true, false, true, true, true]);
+    assert_eq!(met(&run(310.0, 100.0)), [true, false, false, true, true, true]);
     assert_eq!(met(&run(190.0, 100.0)), [false, false, false, true, false, false]);
     assert_eq!(met(&run(100.0, 100.0)), [false; 6]);
 }

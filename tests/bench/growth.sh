@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Measures how the cost of a put and a get grows along one axis at a time, and prints Markdown tables.
+#
+#   growth.sh BENCH DIR [AXIS=VALUE,VALUE…]…
+#
+# BENCH is the troupe-bench binary, and DIR takes the servers' data. The axes are clients, value-bytes,
+# keys, regions, nodes and cores. Each point is one short run through BatchCommands on a fresh cluster.
+set -euo pipefail
+
+[ $# -ge 2 ] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+bench=$1 dir=$2
+shift 2
+[ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 keys=100000,1000000,10000000 \
+    regions=1,10,100,1000,5000 nodes=1,3,5 cores=1,2
+
+# AXIS VALUE: prints the point as JSON.
+measure() {
+    local -A point=([clients]=256 [keys]=100000)
+    local name options=() confined=()
+    # 100,000 of the largest values would take 20 GB.
+    [ "$1" != value-bytes ] || point[keys]=5000
+    [ "$1" != cores ] || [ "$2" -le "$(nproc)" ] || { echo "growth.sh: there are only $(nproc) cores" >&2; exit 2; }
+    # The load generator shares these cores.
+    if [ "$1" = cores ]; then confined=(taskset --cpu-list "0-$(($2 - 1))"); else point[$1]=$2; fi
+    for name in "${!point[@]}"; do options+=("--$name" "${point[$name]}"); done
+    # Gets come first, so that the compactions of the puts do not count for them. Those of the preload may.
+    "${confined[@]}" "$bench" run --quick --no-ceiling --targets troupe-batch --workloads get,put --verify 200 \
+        --dir "$dir" --out "$dir/growth.json" --output json "${options[@]}" |
+        jq --argjson x "$2" '.repetitions[0] | select(.void == null) | .cells | INDEX(.workload) + {$x}'
+}
+
+# AXIS: turns points into a table. A slope of 1 means that CPU time grows in proportion, and 0 that it is flat.
+tabulate() {
+    jq --slurp --raw-output --arg axis "$1" '
+        def row: "| " + join(" | ") + " |";
+        def figures: (.ops_per_second | round), (.latency_us.p99 / 100 | round / 10), (.servers.cpu_us | round);
+        def slope(cell): ((last | cell.servers.cpu_us) / (first | cell.servers.cpu_us) | log)
+            / (last.x / first.x | log) * 100 | round / 100;
+        ([$axis, "puts/s", "p99 ms", "CPU µs", "gets/s", "p99 ms", "CPU µs", "MiB", "steal %"] | row, (map("---") | row)),
+        (.[] | [.x, (.put, .get | figures), (.put.servers.memory_bytes / 1048576 | round),
+            ([.put, .get | .steal_percent] | max | round)] | row),
+        (select(length > 1) | ["slope", "", "", slope(.put), "", "", slope(.get), "", ""] | row), ""'
+}
+
+for curve in "$@"; do
+    IFS=, read -r -a values <<<"${curve#*=}"
+    for value in "${values[@]}"; do measure "${curve%%=*}" "$value"; done | tabulate "${curve%%=*}"
+done
