@@ -4,17 +4,25 @@ use crate::call::Usage;
 use crate::gateway::Shared;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use troupe_actors::client::access::{Caller, Credential, Exceeded, Seat};
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_actors::client::memory::MemoryShare;
+use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_actors::transport::clients::Remote;
+use troupe_config::LimitsConfig;
 use troupe_types::Code;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A socket drains in bursts, so it takes this long to tell that a client is slow.
+const MIN_PATIENCE: Duration = Duration::from_secs(3);
+
 pub(crate) struct Connection {
-    /// Each response holds a clone until it has been written to the socket.
-    unsent: Mutex<Arc<()>>,
+    /// The size of the responses since the last check that have not been written to the socket.
+    unsent: Mutex<Arc<AtomicU64>>,
     _place: OwnedSemaphorePermit,
     _seat: Option<Seat>,
 }
@@ -65,12 +73,9 @@ impl Connection {
         usage: Option<Arc<Usage>>,
     ) -> Bytes {
         memory.hold(data.len() as u64);
-        Bytes::from_owner(Unsent {
-            data,
-            _memory: memory,
-            _usage: usage,
-            _period: self.unsent.lock().clone(),
-        })
+        let total = self.unsent.lock().clone();
+        total.fetch_add(data.len() as u64, Ordering::Relaxed);
+        Bytes::from_owner(Unsent { data, _memory: memory, _usage: usage, total })
     }
 }
 
@@ -78,7 +83,13 @@ struct Unsent {
     data: Vec<u8>,
     _memory: Arc<MemoryShare>,
     _usage: Option<Arc<Usage>>,
-    _period: Arc<()>,
+    total: Arc<AtomicU64>,
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.data.len() as u64, Ordering::Relaxed);
+    }
 }
 
 impl AsRef<[u8]> for Unsent {
@@ -87,20 +98,54 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// Closes the connection if a response stays unsent for a full period, or its credentials become invalid.
+/// The time between two checks of a connection.
+struct Interval {
+    /// The size of its responses that are still unsent.
+    unsent: Arc<AtomicU64>,
+    /// The bytes that the connection had written by its end.
+    written: u64,
+}
+
+/// The intervals since the oldest unsent response.
+#[derive(Default)]
+struct Backlog(VecDeque<Interval>);
+
+impl Backlog {
+    /// Returns whether a response has stayed unsent for too long. A slow client gets `limits.body-base`,
+    /// and any other twice that. A slow one with a large backlog gets less once half of the node's
+    /// memory for requests is `in_use`.
+    fn is_stalled(&mut self, written: u64, in_use: u64, limits: &LimitsConfig) -> bool {
+        let unsent = |interval: &Interval| interval.unsent.load(Ordering::Relaxed);
+        while self.0.pop_front_if(|interval| unsent(interval) == 0).is_some() {}
+        let Some(oldest) = self.0.front() else { return false };
+        let waited = CHECK_INTERVAL * self.0.len() as u32;
+        let expected = limits.body_min_rate.bytes().saturating_mul(waited.as_secs());
+        let is_slow = written - oldest.written < expected;
+        let is_large = self.0.iter().map(unsent).sum::<u64>() > SMALL;
+        let is_memory_short = in_use > limits.in_flight_bytes.bytes() / 2;
+        let patience = match is_slow {
+            true if is_large && is_memory_short => MIN_PATIENCE.min(limits.body_base),
+            true => limits.body_base,
+            false => limits.body_base.saturating_mul(2),
+        };
+        waited >= patience
+    }
+}
+
+/// Closes the connection if its client stops reading, or its credentials become invalid.
 async fn watch(shared: Weak<Shared>, remote: Weak<Remote>, credential: Credential) -> Option<()> {
-    let (env, period) =
-        shared.upgrade().map(|it| (it.env().clone(), it.parts.config.limits.body_base))?;
-    let mut earlier = Arc::new(());
+    let (env, mut backlog) = (shared.upgrade()?.env().clone(), Backlog::default());
     loop {
-        env.spawner.sleep(period).await;
-        let remote = remote.upgrade()?;
-        if Arc::strong_count(&earlier) > 1
-            || shared.upgrade()?.parts.access.caller(&credential, || env.clock.unix()).is_err()
+        env.spawner.sleep(CHECK_INTERVAL).await;
+        let (shared, remote) = (shared.upgrade()?, remote.upgrade().filter(|it| !it.is_closed())?);
+        let (parts, written) = (&shared.parts, remote.traffic.written.load(Ordering::Relaxed));
+        if backlog.is_stalled(written, parts.service.memory().bytes(), &parts.config.limits)
+            || parts.access.caller(&credential, || env.clock.unix()).is_err()
         {
             remote.close();
             return None;
         }
-        earlier = std::mem::take(&mut *Connection::of(&remote)?.unsent.lock());
+        let unsent = std::mem::take(&mut *Connection::of(&remote)?.unsent.lock());
+        backlog.0.push_back(Interval { unsent, written });
     }
 }

@@ -30,6 +30,8 @@ const QUEUE: usize = 4096;
 const TURN: usize = 128;
 /// Maximum number of gRPC requests that are open, including streams.
 const MAX_EXCHANGES: usize = 16_384;
+/// Extra requests reserved for health checks, because clients take a failed one for a dead node.
+const MAX_EXTRA_CHECKS: usize = 1024;
 /// A list of Regions can take megabytes, and shares its connection to PD with timestamps.
 const MAX_PD_LISTS: usize = 2;
 /// Memory for all of etcd's watchers. They live too long to share the budget for requests.
@@ -60,6 +62,7 @@ pub(crate) struct Shared {
     pub(crate) next_request_id: AtomicU64,
     pub(crate) users: parking_lot::Mutex<BTreeMap<String, Arc<Usage>>>,
     exchanges: Arc<Semaphore>,
+    extra_checks: Arc<Semaphore>,
 }
 
 impl Shared {
@@ -100,6 +103,7 @@ impl Gateway {
             next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
             users: Default::default(),
             exchanges: Semaphore::new(MAX_EXCHANGES).into(),
+            extra_checks: Semaphore::new(MAX_EXTRA_CHECKS).into(),
             parts,
         });
         let start = |_| {
@@ -187,7 +191,10 @@ impl Incoming {
     /// Admits a gRPC request, or responds with the reason why not.
     fn open(self, shared: &Arc<Shared>) -> Option<Exchange> {
         let Self { request, remote, responder } = self;
-        let permit = shared.exchanges.clone().try_acquire_owned().ok()?;
+        let take = |places: &Arc<Semaphore>| places.clone().try_acquire_owned().ok();
+        let is_check = || request.uri().path() == "/grpc.health.v1.Health/Check";
+        let permit = take(&shared.exchanges)
+            .or_else(|| is_check().then(|| take(&shared.extra_checks))?)?;
         match Client::admit(shared, &request, remote) {
             Ok(client) => Some(Exchange::new(client, request.into_body(), responder, permit)),
             Err(status) => {

@@ -55,8 +55,8 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     // Libraries log only warnings and errors, unless the filter names them.
     let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
-    // actix logs an error for every malformed request, which anyone can send.
-    EnvFilter::try_new(format!("{quiet},actix_http::h1=off,{level}"))
+    // actix logs every malformed request, and h2 every unexpected pong. Any client can send those.
+    EnvFilter::try_new(format!("{quiet},actix_http::h1=off,h2::proto::ping_pong=off,{level}"))
 }
 
 /// Changes the log level of the running process.
@@ -123,3 +123,6 @@ impl Visit for IsFreeTail {
         self.0 |= field.name() == "message" && format!("{value:?}").starts_with(FREE_TAIL);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,27 +3,24 @@
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
 //! send only small messages. Connections that have never carried a member's request are limited in
 //! number, and the oldest are closed first. With TLS, the headers must also fit the certificate.
-use super::clients::{Remote, StrangerLimits};
+use super::clients::Remote;
+use super::options::ServerOptions;
 use super::sender::Sender;
 use super::server::ServerParts;
 use super::service::NodeService;
-use super::tls::Stream;
 use super::wire::proto::node_server::NodeServer;
 use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-use tokio::net::TcpStream;
+use std::sync::{Arc, Weak};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::metadata::MetadataMap;
-use tonic::transport::server::Connected;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{StoreId, codec};
 
@@ -34,47 +31,32 @@ const NODE_PATHS: &str = "/troupe.node.v1.Node/";
 const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
 const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
 
-impl Connected for Stream {
-    type ConnectInfo = Arc<Remote>;
-
-    fn connect_info(&self) -> Arc<Remote> {
-        Arc::new(Remote {
-            address: self.socket().peer_addr().ok(),
-            certificate: self.certificate().cloned(),
-            is_admitted: self.is_admitted.clone(),
-            ..Remote::default()
-        })
-    }
-}
-
-/// Connections that have not yet carried a member's request, oldest first. Each entry holds a
-/// duplicate handle to the socket.
+/// Connections that have not yet carried a member's or a known client's request, oldest first.
 #[derive(Default)]
-pub(super) struct UnverifiedConnections(Mutex<VecDeque<(SocketAddr, std::net::TcpStream)>>);
+pub(super) struct UnverifiedConnections(Mutex<VecDeque<Weak<TcpStream>>>);
 
 impl UnverifiedConnections {
-    /// Adds a new connection. If there are too many, the oldest is shut down.
+    /// Adds a new connection, which counts until the returned handle is removed or dropped. If
+    /// there are too many, the oldest is shut down.
     ///
     /// # Errors
-    /// Fails if the client has disconnected or the process is out of file descriptors.
-    pub(super) fn add(&self, socket: &TcpStream, limit: usize) -> std::io::Result<()> {
-        let handle = socket.as_fd().try_clone_to_owned()?.into();
+    /// Fails if the process is out of file descriptors.
+    pub(super) fn add(&self, socket: impl AsFd, limit: usize) -> std::io::Result<Arc<TcpStream>> {
+        let handle = Arc::new(socket.as_fd().try_clone_to_owned()?.into());
         let mut list = self.0.lock();
-        list.push_back((socket.peer_addr()?, handle));
+        list.retain(|other| other.strong_count() > 0);
+        list.push_back(Arc::downgrade(&handle));
         if list.len() > limit
-            && let Some((_, oldest)) = list.pop_front()
+            && let Some(oldest) = list.pop_front().and_then(|it| it.upgrade())
         {
             // Fails only if the connection is already closed.
             let _ = oldest.shutdown(Shutdown::Both);
         }
-        Ok(())
+        Ok(handle)
     }
 
-    pub(super) fn remove(&self, address: SocketAddr) -> Option<std::net::TcpStream> {
-        let mut list = self.0.lock();
-        // An older entry may be that of a closed connection from the same port.
-        let position = list.iter().rposition(|(other, _)| *other == address)?;
-        list.remove(position).map(|(_, socket)| socket)
+    pub(super) fn remove(&self, handle: &Arc<TcpStream>) {
+        self.0.lock().retain(|other| other.as_ptr() != Arc::as_ptr(handle));
     }
 }
 
@@ -82,19 +64,65 @@ impl UnverifiedConnections {
 #[derive(Clone)]
 pub(super) struct Admission {
     parts: Arc<ServerParts>,
-    limits: StrangerLimits,
     members: NodeServer<NodeService>,
     non_members: NodeServer<NodeService>,
 }
 
 impl Admission {
-    pub(super) fn new(service: NodeService, limits: StrangerLimits) -> Self {
+    pub(super) fn new(service: NodeService) -> Self {
         let parts = service.parts.clone();
         let members = NodeServer::new(service.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
-        Self { parts, limits, members, non_members }
+        Self { parts, members, non_members }
+    }
+
+    pub(super) fn options(&self) -> &ServerOptions {
+        &self.parts.options
+    }
+
+    /// Passes `request` to the node service, or to the gateway for TiKV's clients.
+    pub(super) fn call(
+        &self,
+        mut request: http::Request<Body>,
+        remote: &Arc<Remote>,
+    ) -> BoxFuture<'static, http::Response<Body>> {
+        let refuse = |status: Status| std::future::ready(status.into_http()).boxed();
+        // A web page can send HTTP/1 to a local port, so that must never reach the node service.
+        if request.version() != http::Version::HTTP_2
+            || !request.uri().path().starts_with(NODE_PATHS)
+        {
+            return match &self.parts.clients {
+                Some(clients) => clients.call(request, remote.clone()),
+                None => refuse(Status::unimplemented("")),
+            };
+        }
+        let sender = match self.authenticate(&request, remote) {
+            Ok(sender) => sender,
+            Err(why) => {
+                if let Some((tls, from)) = self.parts.tls.as_ref().zip(remote.address) {
+                    tls.log_refusal(from, &why);
+                }
+                return refuse(Status::permission_denied(why));
+            }
+        };
+        let is_member = self.is_member(&request) && !matches!(sender, Sender::Joining(_));
+        request.extensions_mut().insert(sender);
+        if is_member {
+            self.admit_member(&request, remote);
+        }
+        let service = if is_member { &self.members } else { &self.non_members };
+        service.clone().call(request).map(|Ok(response)| response).boxed()
+    }
+
+    fn admit_member(&self, request: &http::Request<Body>, remote: &Remote) {
+        remote.admit_member();
+        if request.uri().path() == RAFT_PATH
+            && let Some((node, stores)) = sender_of(request)
+        {
+            self.parts.directory.introduce(node, stores);
+        }
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
@@ -129,54 +157,4 @@ fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> 
     request.headers().get(SENDER_HEADER)?;
     let metadata = MetadataMap::from_headers(request.headers().clone());
     codec::decode(&metadata.get_bin(SENDER_HEADER)?.to_bytes().ok()?).ok()
-}
-
-impl Service<http::Request<Body>> for Admission {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = <NodeServer<NodeService> as Service<http::Request<Body>>>::Future;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let remote = request.extensions_mut().remove::<Arc<Remote>>();
-        let remote = remote.expect("invariant: tonic adds it to every request");
-        // A web page can send HTTP/1 to a local port, so that must never reach the node service.
-        if request.version() != http::Version::HTTP_2
-            || !request.uri().path().starts_with(NODE_PATHS)
-        {
-            remote.limits.get_or_init(|| self.limits.clone());
-            return match &self.parts.clients {
-                Some(clients) => Box::pin(clients.call(request, remote).map(Ok)),
-                None => Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http()))),
-            };
-        }
-        let sender = match self.authenticate(&request, &remote) {
-            Ok(sender) => sender,
-            Err(why) => {
-                if let Some((tls, from)) = self.parts.tls.as_ref().zip(remote.address) {
-                    tls.log_refusal(from, &why);
-                }
-                return Box::pin(std::future::ready(
-                    Ok(Status::permission_denied(why).into_http()),
-                ));
-            }
-        };
-        let is_member = self.is_member(&request) && !matches!(sender, Sender::Joining(_));
-        request.extensions_mut().insert(sender);
-        if !is_member {
-            return self.non_members.call(request);
-        }
-        if let Some(address) = remote.address {
-            self.limits.1.remove(address);
-        }
-        if request.uri().path() == RAFT_PATH
-            && let Some((node, stores)) = sender_of(&request)
-        {
-            self.parts.directory.introduce(node, stores);
-        }
-        self.members.call(request)
-    }
 }

@@ -1,6 +1,6 @@
 //! The gRPC port also serves TiKV's clients. This is what their gateway sees of it.
 use super::admission::UnverifiedConnections;
-use super::tls::Certificate;
+use super::tls::{Certificate, Stream, Traffic};
 use crate::client::access::Strangers;
 use crate::client::kv_service::ServiceError;
 use futures::future::BoxFuture;
@@ -29,30 +29,70 @@ pub struct Remote {
     pub certificate: Option<Arc<Certificate>>,
     /// Whatever the gateway keeps for the life of the connection.
     pub state: OnceLock<Arc<dyn Any + Send + Sync>>,
-    pub(super) is_admitted: Arc<AtomicBool>,
-    pub(super) limits: OnceLock<StrangerLimits>,
-    pub(super) socket: OnceLock<Option<TcpStream>>,
+    pub traffic: Arc<Traffic>,
+    is_member: AtomicBool,
+    is_admitted: Arc<AtomicBool>,
+    is_closed: AtomicBool,
+    /// A second handle to the socket, and the limits that count it. The simulator has neither.
+    socket: Option<(Arc<TcpStream>, StrangerLimits)>,
 }
 
 pub(super) type StrangerLimits = (Arc<Strangers>, Arc<UnverifiedConnections>);
 
 impl Remote {
-    /// Lifts the limits for strangers. The gateway must apply its own from now on.
-    pub fn admit(&self) {
-        self.is_admitted.store(true, Ordering::Relaxed);
-        self.socket.get_or_init(|| {
-            let ((strangers, unverified), address) = self.limits.get().zip(self.address)?;
-            strangers.forgive(address.ip());
-            unverified.remove(address)
-        });
+    pub(super) fn new(
+        stream: &Stream,
+        address: SocketAddr,
+        socket: Arc<TcpStream>,
+        limits: StrangerLimits,
+    ) -> Self {
+        Self {
+            address: Some(address),
+            certificate: stream.certificate().cloned(),
+            traffic: stream.traffic.clone(),
+            is_admitted: stream.is_admitted.clone(),
+            socket: Some((socket, limits)),
+            ..Self::default()
+        }
     }
 
-    /// Closes a connection that has been admitted.
+    /// Lifts the limits for strangers. The gateway must apply its own from now on.
+    pub fn admit(&self) {
+        if !self.is_admitted.swap(true, Ordering::Relaxed)
+            && let Some(((socket, (strangers, unverified)), address)) =
+                self.socket.as_ref().zip(self.address)
+        {
+            strangers.forgive(address.ip());
+            unverified.remove(socket);
+        }
+    }
+
+    /// Records that the connection has carried a request from a member of the cluster.
+    pub(super) fn admit_member(&self) {
+        if !self.is_member.swap(true, Ordering::Relaxed)
+            && let Some((socket, (_, unverified))) = &self.socket
+        {
+            unverified.remove(socket);
+        }
+    }
+
+    pub(super) fn is_member(&self) -> bool {
+        self.is_member.load(Ordering::Relaxed)
+    }
+
+    /// Closes the connection.
     pub fn close(&self) {
-        if let Some(Some(socket)) = self.socket.get() {
+        self.is_closed.store(true, Ordering::Relaxed);
+        if let Some((socket, _)) = &self.socket {
             // Fails only if it is already closed.
             let _ = socket.shutdown(Shutdown::Both);
         }
+    }
+
+    /// Returns whether the connection has ended.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
     }
 }
 

@@ -13,7 +13,7 @@
 //! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
-//! | [`server`], `admission`, `service`, `receive_snapshot` | the server side |
+//! | [`server`], `connection`, `bodies`, `admission`, `service`, `receive_snapshot` | the server side |
 //! | [`clients`] | hands other requests to the gateway for TiKV's clients |
 //! | [`tls`], `sender` | certificates, and whom a connection may speak for |
 //! | [`runtime`] | network threads, node identity |
@@ -23,8 +23,10 @@
 //! The receiver checks every frame's cluster id, and that any Store it addresses is local.
 //! Mismatches are dropped or rejected, and counted.
 mod admission;
+mod bodies;
 mod channels;
 pub mod clients;
+mod connection;
 pub mod counters;
 pub mod grpc;
 pub mod link;

@@ -47,7 +47,7 @@ pub struct TransportOptions {
     pub connect_timeout: Duration,
     /// Idle time before a keepalive ping, and the timeout for its response.
     pub keepalive: Duration,
-    /// HTTP/2 flow-control window per stream. The connection window is a multiple of this.
+    /// HTTP/2 flow-control window per stream between members. The connection window is a multiple of this.
     pub window_bytes: u32,
     /// Combined rate limit for all snapshots sent by this node.
     pub snapshot_bytes_per_s: u64,
@@ -78,8 +78,13 @@ pub struct ServerOptions {
     pub unverified_connections: usize,
     /// Maximum number of open streams per connection.
     pub concurrent_streams: u32,
+    /// A connection with more streams in memory is closed, and at half as many its client is asked to
+    /// reconnect. `h2` retains streams that are cancelled while they wait to send.
+    pub retained_streams: usize,
     /// Maximum size of a request's headers.
     pub header_list_bytes: u32,
+    /// An HTTP/1 connection is closed after this long without a request.
+    pub http1_idle: Duration,
     /// Maximum number of concurrent requests per forwarding stream.
     pub calls_in_flight: usize,
     /// Maximum number of snapshots received concurrently. Others wait briefly or are rejected.
@@ -95,7 +100,9 @@ impl Default for ServerOptions {
         Self {
             unverified_connections: 512,
             concurrent_streams: 256,
+            retained_streams: 8192,
             header_list_bytes: 16 << 10,
+            http1_idle: Duration::from_secs(30),
             calls_in_flight: 4096,
             snapshots_in_flight: 32,
             max_call_timeout: Duration::from_secs(300),

@@ -1,9 +1,10 @@
 //! The gRPC server of a node.
 use super::admission::{Admission, UnverifiedConnections};
-use super::clients::{ClientApi, StrangerLimits};
+use super::clients::{ClientApi, Remote, StrangerLimits};
+use super::connection::{Connection, InputLimits};
 use super::counters::NetCounters;
 use super::options::ServerOptions;
-use super::receive_snapshot::{MAX_WAITING, Slots};
+use super::receive_snapshot::Slots;
 use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
 use super::tls::{Port, Stream, Tls};
@@ -14,23 +15,14 @@ use futures::StreamExt;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// The pause after a failure to accept, usually because the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
 /// How many handshakes per second one address may fail or leave unfinished.
 const STRANGERS_PER_SECOND: u64 = 20;
-
-/// How much a client may send on one TLS connection before the gateway has read it.
-const CLIENT_WINDOW_BYTES: u32 = 256 << 10;
-
-/// Senders make a system call for each HTTP/2 frame, and the default of 16 KiB splits most batches.
-const FRAME_BYTES: u32 = 64 << 10;
-/// A small frame that waits to be read can keep a buffer of the maximum frame size alive.
-const CLIENT_FRAME_BYTES: u32 = 16 << 10;
 
 /// The server's request handlers and settings.
 pub struct ServerParts {
@@ -77,8 +69,7 @@ pub struct ServerHandle {
     /// The address the server listens on.
     pub address: SocketAddr,
     phase: watch::Sender<Phase>,
-    task: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
-    _client_runtime: Option<NetRuntime>,
+    task: tokio::task::JoinHandle<()>,
 }
 
 impl ServerHandle {
@@ -95,18 +86,9 @@ impl ServerHandle {
 
 impl Drop for ServerHandle {
     fn drop(&mut self) {
-        // Connections run as separate tasks, which exit when their streams close.
         self.phase.send_replace(Phase::Ended);
         self.task.abort();
     }
-}
-
-/// Returns the connection's flow-control window. All incoming snapshots may share one connection,
-/// and those waiting for a slot must not block the others.
-fn connection_window(options: &ServerOptions) -> u32 {
-    const LARGEST: u32 = i32::MAX.unsigned_abs();
-    let streams = u32::try_from(options.snapshots_in_flight + MAX_WAITING + 1);
-    options.transport.window_bytes.saturating_mul(streams.unwrap_or(LARGEST)).min(LARGEST)
 }
 
 /// Serves `listener` on the network runtime.
@@ -130,50 +112,31 @@ pub fn serve(
     let (phase, phases) = watch::channel(Phase::Serving);
     let draining = reached(phases.clone(), Phase::Draining);
     let slots = Arc::new(Slots::new(options.snapshots_in_flight));
-    let unverified = Arc::new(UnverifiedConnections::default());
-    let service = NodeService { parts: Arc::new(parts), slots, phases };
-    let transport = options.transport;
-    let server = tonic::transport::Server::builder()
-        .accept_http1(true)
-        .tcp_nodelay(true)
-        .max_frame_size(FRAME_BYTES)
-        .max_concurrent_streams(options.concurrent_streams)
-        .http2_max_header_list_size(options.header_list_bytes)
-        .initial_stream_window_size(transport.window_bytes)
-        .initial_connection_window_size(connection_window(&options))
-        .http2_keepalive_interval(Some(transport.keepalive))
-        .http2_keepalive_timeout(Some(transport.keepalive));
-    let admission = Admission::new(service, (strangers.clone(), unverified.clone()));
-    // With TLS, clients are not trusted. They get small windows and a thread of their own, so that they cannot hold up Raft.
+    let limits = (strangers, Arc::new(UnverifiedConnections::default()));
+    let service = NodeService { parts: Arc::new(parts), slots, phases: phases.clone() };
+    let admission = Admission::new(service);
+    // With TLS, clients are not trusted. They get a thread of their own, so that they cannot hold up Raft.
     let client_runtime = tls.as_ref().map(|_| NetRuntime::start(1)).transpose()?;
-    let clients = client_runtime.as_ref().map(|runtime| {
-        let (sender, streams) = mpsc::unbounded_channel::<Stream>();
-        let streams = UnboundedReceiverStream::new(streams).map(std::io::Result::Ok).boxed();
-        let server = server
-            .clone()
-            .max_frame_size(CLIENT_FRAME_BYTES)
-            .initial_stream_window_size(CLIENT_WINDOW_BYTES / 2)
-            .initial_connection_window_size(CLIENT_WINDOW_BYTES);
-        runtime.handle().spawn(server.serve_with_incoming_shutdown(
-            admission.clone(),
-            streams,
-            reached(phase.subscribe(), Phase::Draining),
-        ));
-        sender
-    });
-    let incoming = incoming(listener, tls, (strangers, unverified), options.unverified_connections)
-        .filter_map(move |stream| {
-            std::future::ready(match &clients {
-                Some(clients) if !stream.is_from_node() => {
-                    let _ = clients.send(stream);
-                    None
+    let incoming = incoming(listener, tls, limits, options.unverified_connections);
+    let task = handle.spawn(async move {
+        let (mut incoming, mut connections) =
+            (incoming.take_until(draining).boxed(), JoinSet::new());
+        while let Some((stream, remote)) = incoming.next().await {
+            while connections.try_join_next().is_some() {}
+            let (limits, runtime) = match &client_runtime {
+                Some(runtime) if !stream.is_from_node() => {
+                    (InputLimits::TLS_CLIENT, runtime.handle())
                 }
-                Some(_) | None => Some(std::io::Result::Ok(stream)),
-            })
-        });
-    let task =
-        handle.spawn(server.serve_with_incoming_shutdown(admission, incoming.boxed(), draining));
-    Ok(ServerHandle { address, phase, task, _client_runtime: client_runtime })
+                Some(_) | None => (InputLimits::DEFAULT, tokio::runtime::Handle::current()),
+            };
+            let (admission, phases) = (admission.clone(), phases.clone());
+            let connection = Connection { admission, remote, limits, phases };
+            connections.spawn_on(connection.serve(stream), &runtime);
+        }
+        drop(incoming);
+        while connections.join_next().await.is_some() {}
+    });
+    Ok(ServerHandle { address, phase, task })
 }
 
 /// Yields connections as their handshakes complete. `unverified` limits the handshakes in progress.
@@ -182,26 +145,23 @@ fn incoming(
     tls: Option<Tls>,
     (strangers, unverified): StrangerLimits,
     max_unverified: usize,
-) -> impl futures::Stream<Item = Stream> {
+) -> impl futures::Stream<Item = (Stream, Arc<Remote>)> {
     let open = move |socket: tokio::net::TcpStream, from: SocketAddr| {
-        let is_added = (tls.is_none() || strangers.admit(from.ip()))
-            && socket
-                .set_nodelay(true)
-                .and_then(|()| unverified.add(&socket, max_unverified))
-                .is_ok();
+        let is_welcome =
+            (tls.is_none() || strangers.admit(from.ip())) && socket.set_nodelay(true).is_ok();
+        let handle = is_welcome.then(|| unverified.add(&socket, max_unverified));
         let (tls, strangers, unverified) = (tls.clone(), strangers.clone(), unverified.clone());
         async move {
-            let socket = is_added.then_some(socket)?;
-            let Some(tls) = tls else { return Some(Stream::from(socket)) };
-            let stream = tls
-                .accept(socket, Port::Nodes)
-                .await
-                .inspect_err(|_| drop(unverified.remove(from)))
-                .ok()?;
+            let handle = handle?.ok()?;
+            let stream = match tls {
+                Some(tls) => tls.accept(socket, Port::Nodes).await.ok()?,
+                None => Stream::from(socket),
+            };
             if stream.is_from_node() {
                 strangers.forgive(from.ip());
             }
-            Some(stream)
+            let remote = Remote::new(&stream, from, handle, (strangers, unverified));
+            Some((stream, Arc::new(remote)))
         }
     };
     futures::stream::unfold((listener, JoinSet::new(), open), |mut state| async move {

@@ -38,6 +38,7 @@ use troupe_types::{
 
 mod abandoned;
 mod certificates;
+mod connections;
 mod fuzz;
 mod non_members;
 mod raft;
@@ -55,6 +56,7 @@ struct Probe {
     raft: Mutex<Vec<(StoreId, RaftEnvelope)>>,
     snapshots: Mutex<Vec<OutgoingSnapshot>>,
     unreachable: Mutex<Vec<StoreId>>,
+    unread: Mutex<Vec<(tonic::body::Body, Arc<super::clients::Remote>)>>,
     served: AtomicU64,
     serving: Arc<()>,
     folder: Option<PathBuf>,
@@ -216,7 +218,7 @@ impl Net {
             inbox: there.clone(),
             regions: there.clone(),
             pd: there.clone(),
-            clients: None,
+            clients: Some(there.clone()),
             counters: counters_there.clone(),
             options,
         };

@@ -220,6 +220,52 @@ fn even_small_calls_are_refused_far_beyond_the_memory_limit() {
 }
 
 #[test]
+fn a_client_that_does_not_read_is_disconnected_and_sooner_if_memory_is_short() {
+    with_wire(async |wire| {
+        let (large, missing) = (raw_key(0, b"k"), raw_key(0, b"k2"));
+        tikv!(wire, large, "RawPut", RawPutRequest { key: large.clone(), value: vec![0; 100 << 10].into() } -> RawPutResponse);
+        let (node, context) = wire.route(&large).await;
+        let others = wire.service(node).memory().share();
+        // The memory in use, the bytes read each second, and whether those include the response.
+        for (key, mib, bytes, is_read, expected) in [
+            (&large, 0, 0, false, 11),
+            (&large, 200, 0, false, 4),
+            (&missing, 200, 0, false, 11),
+            (&large, 200, 64 << 10, false, 21),
+            (&large, 200, 0, true, 25),
+        ] {
+            others.hold(mib << 20);
+            let remote = wire.remote.borrow().clone();
+            let get =
+                RawGetRequest { context: context.clone(), key: key.clone(), ..Default::default() };
+            let response =
+                wire.open(node, "/tikvpb.Tikv/RawGet", frame(&get.encode_to_vec()), true).await;
+            let (_unread, mut seconds) = ((!is_read).then_some(response), 0);
+            sleep(SECOND / 2).await;
+            while !remote.is_closed() && seconds < 25 {
+                remote.traffic.written.fetch_add(bytes, std::sync::atomic::Ordering::Relaxed);
+                sleep(SECOND).await;
+                seconds += 1;
+            }
+            assert_eq!(seconds, expected, "{key:?}, {mib} MiB, {bytes} bytes");
+        }
+    });
+}
+
+#[test]
+fn a_health_check_succeeds_when_all_streams_are_taken() {
+    with_wire(async |wire| {
+        let (mut streams, remote) = (Vec::new(), Arc::<Remote>::default());
+        for _ in 0..16_385 {
+            wire.remote.replace(remote.clone());
+            streams.push(wire.open(N1, "/grpc.health.v1.Health/Watch", frame(b""), true).await);
+        }
+        assert_eq!(count_admitted(&streams), 16_384);
+        wire.call::<()>(N1, "/grpc.health.v1.Health/Check", &()).await.unwrap();
+    });
+}
+
+#[test]
 fn a_stream_with_one_request_buffers_no_more_input() {
     with_wire(async |wire| {
         for path in ["/grpc.health.v1.Health/Watch", "/pdpb.PD/WatchGlobalConfig"] {

@@ -33,7 +33,7 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Code, Status};
 use troupe_actors::client::access::SharedAccess;
-use troupe_actors::transport::clients::ClientApi;
+use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::{Config, TikvApi};
 use troupe_grpc_api::proto::pdpb::UpdateGcSafePointRequest;
 use troupe_grpc_api::proto::{kvrpcpb, metapb};
@@ -52,6 +52,8 @@ struct Wire {
     token: Cell<&'static str>,
     /// The `grpc-timeout` of requests.
     timeout: Cell<Option<Duration>>,
+    /// The connection of the next request. Each request leaves a new one here.
+    remote: RefCell<Arc<Remote>>,
 }
 
 impl Deref for Wire {
@@ -92,6 +94,7 @@ impl Wire {
             access: SharedAccess::default(),
             token: Cell::new(""),
             timeout: Cell::new(None),
+            remote: RefCell::default(),
         };
         wire.gateways.replace(wire.world.ids().into_iter().map(|it| wire.start(it)).collect());
         wire
@@ -148,7 +151,7 @@ impl Wire {
         if let Some(timeout) = self.timeout.get() {
             request = request.header("grpc-timeout", format!("{}m", timeout.as_millis()));
         }
-        self.gateway(node).call(request.body(body).unwrap(), Arc::default())
+        self.gateway(node).call(request.body(body).unwrap(), self.remote.take())
     }
 
     async fn call<R: Message + Default>(

@@ -22,7 +22,7 @@ pub use errors::{TlsError, explain, is_rejection};
 pub use files::{client_config, owner_in};
 pub use pinned::pinned_config;
 pub use rustls::ClientConfig;
-pub use stream::Stream;
+pub use stream::{Stream, Traffic};
 
 use crate::runtime::env::Clock;
 use crate::runtime::real_env::SystemClock;

@@ -4,7 +4,7 @@ use rustls::ClientConfig;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,6 +15,13 @@ use tokio_rustls::{TlsConnector, TlsStream};
 /// A client's first request may exceed the allowance. The gateway has this long to admit the client.
 const ADMISSION_GRACE: Duration = Duration::from_millis(250);
 
+/// The bytes that a connection has carried so far, before encryption.
+#[derive(Default)]
+pub struct Traffic {
+    pub read: AtomicU64,
+    pub written: AtomicU64,
+}
+
 /// A TCP connection, which may be encrypted.
 pub struct Stream {
     io: Io,
@@ -23,6 +30,7 @@ pub struct Stream {
     allowance: Option<usize>,
     /// Lifts the allowance.
     pub(crate) is_admitted: Arc<AtomicBool>,
+    pub(crate) traffic: Arc<Traffic>,
     grace: Option<Pin<Box<Sleep>>>,
 }
 
@@ -41,6 +49,7 @@ impl From<TcpStream> for Stream {
             certificate: None,
             allowance: None,
             is_admitted: Arc::default(),
+            traffic: Arc::default(),
             grace: None,
         }
     }
@@ -56,6 +65,7 @@ impl Stream {
             certificate,
             allowance: None,
             is_admitted: Arc::default(),
+            traffic: Arc::default(),
             grace: None,
         }
     }
@@ -96,6 +106,11 @@ impl Stream {
         }
     }
 
+    fn count_written(&self, bytes: usize) -> usize {
+        self.traffic.written.fetch_add(bytes as u64, Ordering::Relaxed);
+        bytes
+    }
+
     fn io(self: Pin<&mut Self>) -> Pin<&mut dyn Duplex> {
         let io: &mut dyn Duplex = match &mut self.get_mut().io {
             Io::Plain(socket) => socket,
@@ -127,7 +142,9 @@ impl AsyncRead for Stream {
         }
         let room = buf.remaining();
         let result = ready!(self.as_mut().io().poll_read(cx, buf));
-        self.allowance = self.allowance.map(|bytes| bytes.saturating_sub(room - buf.remaining()));
+        let read = room - buf.remaining();
+        self.traffic.read.fetch_add(read as u64, Ordering::Relaxed);
+        self.allowance = self.allowance.map(|bytes| bytes.saturating_sub(read));
         Poll::Ready(match result {
             // Many clients close without telling TLS. HTTP detects a truncated message by itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
@@ -138,19 +155,22 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.io().poll_write(cx, bytes)
+        self.as_mut().io().poll_write(cx, bytes).map_ok(|written| self.count_written(written))
     }
 
     fn poll_write_vectored(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.io().poll_write_vectored(cx, slices)
+        self.as_mut()
+            .io()
+            .poll_write_vectored(cx, slices)
+            .map_ok(|written| self.count_written(written))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -1,0 +1,204 @@
+//! Serves one incoming connection. It uses the crate `h2` directly, because tonic's server cannot
+//! change a connection's flow-control windows, and its layers slow every request.
+//!
+//! HTTP/2 buffers up to a window of input outside the node's memory limit. So every connection
+//! starts with small windows, and gets large ones with the first request from a member.
+use super::admission::Admission;
+use super::bodies::{RequestBodies, respond};
+use super::clients::Remote;
+use super::options::ServerOptions;
+use super::receive_snapshot::MAX_WAITING;
+use super::server::{Phase, reached};
+use super::tls::Stream;
+use bytes::Bytes;
+use futures::FutureExt;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::sync::watch;
+use tonic::body::Body;
+use tonic::codegen::http;
+
+/// How every HTTP/2 connection begins.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0";
+
+/// The limits that a connection starts with.
+#[derive(Clone, Copy)]
+pub(super) struct InputLimits {
+    /// How much may arrive before the node has read it. One stream may take half.
+    window_bytes: u32,
+    frame_bytes: u32,
+    /// The memory for tracking small unread frames. A connection that needs more is closed.
+    overhead_bytes: usize,
+    /// A connection is closed after this many stream errors in all, since each queues a reset. Each
+    /// late frame of a refused request can count as one.
+    stream_errors: Option<usize>,
+}
+
+impl InputLimits {
+    /// Senders make a system call for each frame, and the default of 16 KiB splits most batches.
+    pub(super) const DEFAULT: Self = Self {
+        window_bytes: 1 << 20,
+        frame_bytes: 64 << 10,
+        overhead_bytes: 64 << 20,
+        stream_errors: None,
+    };
+    /// A small frame that waits to be read can keep a buffer of the maximum frame size alive.
+    pub(super) const TLS_CLIENT: Self = Self {
+        window_bytes: 256 << 10,
+        frame_bytes: 16 << 10,
+        overhead_bytes: 1 << 20,
+        stream_errors: Some(1024),
+    };
+}
+
+struct Http2 {
+    inner: h2::server::Connection<BufReader<Stream>, Bytes>,
+    bodies: RequestBodies,
+    /// Whether it has a member's windows.
+    is_wide: bool,
+}
+
+pub(super) struct Connection {
+    pub(super) admission: Admission,
+    pub(super) remote: Arc<Remote>,
+    pub(super) limits: InputLimits,
+    pub(super) phases: watch::Receiver<Phase>,
+}
+
+impl Connection {
+    /// Runs until either side closes the connection. Connection errors are not logged.
+    pub(super) async fn serve(self, stream: Stream) {
+        let mut stream = BufReader::with_capacity(PREFACE.len(), stream);
+        let Some(Ok(start)) = self.unless_draining(stream.fill_buf()).await else { return };
+        if PREFACE.starts_with(start) {
+            self.serve_http2(stream).await;
+        } else {
+            self.serve_http1(stream).await;
+        }
+    }
+
+    async fn unless_draining<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = reached(self.phases.clone(), Phase::Draining) => None,
+        }
+    }
+
+    /// Serves PD's HTTP paths.
+    async fn serve_http1(&self, stream: BufReader<Stream>) {
+        let service = hyper::service::service_fn(|request: http::Request<_>| {
+            self.admission.call(request.map(Body::new), &self.remote).never_error()
+        });
+        let mut builder = hyper::server::conn::http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(self.admission.options().http1_idle);
+        let mut http1 = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        if self.unless_draining(&mut http1).await.is_none() {
+            http1.as_mut().graceful_shutdown();
+            let _ = http1.await;
+        }
+    }
+
+    async fn serve_http2(&self, stream: BufReader<Stream>) {
+        let (options, read) = (self.admission.options(), &self.remote.traffic.read);
+        let handshake = h2::server::Builder::new()
+            .initial_window_size(self.limits.window_bytes / 2)
+            .initial_connection_window_size(self.limits.window_bytes)
+            .max_frame_size(self.limits.frame_bytes)
+            .max_concurrent_streams(options.concurrent_streams)
+            .max_header_list_size(options.header_list_bytes)
+            .data_frame_budget(self.limits.overhead_bytes)
+            .max_local_error_reset_streams(self.limits.stream_errors)
+            .max_concurrent_reset_streams(options.concurrent_streams as usize)
+            // After a pause, many requests arrive together with their cancellations.
+            .max_pending_accept_reset_streams(4 * options.concurrent_streams as usize)
+            .handshake(stream);
+        let Some(Ok(mut inner)) = self.unless_draining(handshake).await else { return };
+        let pings = inner.ping_pong().expect("invariant: this is the first call");
+        let mut silent = pin!(until_silent(pings, read, options.transport.keepalive));
+        let mut draining = pin!(reached(self.phases.clone(), Phase::Draining).fuse());
+        let mut http2 = Http2 { inner, bodies: RequestBodies::default(), is_wide: false };
+        loop {
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| self.poll_requests(&mut http2, cx)) => return,
+                () = &mut draining => http2.inner.graceful_shutdown(),
+                () = &mut silent => break,
+            }
+        }
+        // This tells a client that was only paused which of its requests it may repeat.
+        http2.inner.abrupt_shutdown(h2::Reason::NO_ERROR);
+        let _ = poll_fn(|cx| http2.inner.poll_closed(cx)).now_or_never();
+    }
+
+    /// Starts a task for each request, until the connection has ended or must be closed.
+    fn poll_requests(&self, http2: &mut Http2, cx: &mut Context) -> Poll<()> {
+        while let Poll::Ready(accepted) = pin!(http2.inner.accept()).poll(cx) {
+            let Some(Ok((request, mut reply))) = accepted else { return Poll::Ready(()) };
+            if reply.poll_reset(cx).is_ready() {
+                continue;
+            }
+            let request = request.map(|body| http2.bodies.add(body));
+            tokio::spawn(respond(self.admission.call(request, &self.remote), reply));
+        }
+        let options = self.admission.options();
+        match http2.inner.num_wired_streams() {
+            streams if streams > options.retained_streams => return Poll::Ready(()),
+            streams if streams > options.retained_streams / 2 => http2.inner.graceful_shutdown(),
+            _ => {}
+        }
+        if !self.remote.is_member() {
+            http2.bodies.compact_if_due(self.remote.traffic.read.load(Ordering::Relaxed));
+        } else if !http2.is_wide && widen(http2, options).is_ok() {
+            http2.is_wide = true;
+            // The next poll announces the new windows.
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // Requests that are still running share the second handle to the socket.
+        self.remote.close();
+    }
+}
+
+/// Sets the windows for a member. Fails until it has acknowledged the initial settings.
+fn widen(http2: &mut Http2, options: &ServerOptions) -> Result<(), h2::Error> {
+    const LARGEST: u32 = i32::MAX.unsigned_abs();
+    let window = options.transport.window_bytes;
+    // All incoming snapshots may share a connection, and those that wait must not block the others.
+    let streams = u32::try_from(options.snapshots_in_flight + MAX_WAITING + 1).unwrap_or(LARGEST);
+    http2.inner.set_initial_window_size(window)?;
+    http2.inner.set_target_window_size(window.saturating_mul(streams).min(LARGEST));
+    Ok(())
+}
+
+/// Completes when nothing has arrived for a `period`, nor in the period after a ping.
+async fn until_silent(mut pings: h2::PingPong, read: &AtomicU64, period: Duration) {
+    let mut seen = read.load(Ordering::Relaxed);
+    let mut has_input = || {
+        let before = std::mem::replace(&mut seen, read.load(Ordering::Relaxed));
+        seen > before
+    };
+    loop {
+        tokio::time::sleep(period).await;
+        if has_input() {
+            continue;
+        }
+        let mut pong = pin!(pings.ping(h2::Ping::opaque()));
+        while tokio::time::timeout(period, &mut pong).await.is_err() {
+            if !has_input() {
+                return;
+            }
+        }
+    }
+}
