@@ -10,7 +10,7 @@ set -euo pipefail
 [ $# -ge 2 ] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 bench=$1 dir=$2
 shift 2
-[ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 keys=100000,1000000,10000000 \
+[ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 keys=100000,1000000,3000000 \
     regions=1,10,100,1000,5000 nodes=1,3,5 cores=1,2
 
 # AXIS VALUE: prints the point as JSON.
