@@ -23,7 +23,7 @@ measure() {
     # The load generator shares these cores.
     if [ "$1" = cores ]; then confined=(taskset --cpu-list "0-$(($2 - 1))"); else point[$1]=$2; fi
     for name in "${!point[@]}"; do options+=("--$name" "${point[$name]}"); done
-    # Gets come first, so that the compactions of the puts do not count for them. Those of the preload may.
+    # Run gets first, before the puts cause compactions. The preload may still leave some running.
     "${confined[@]}" "$bench" run --quick --no-ceiling --targets troupe-batch --workloads get,put --verify 200 \
         --dir "$dir" --out "$dir/growth.json" --output json "${options[@]}" |
         jq --argjson x "$2" '.repetitions[0] | select(.void == null) | .cells | INDEX(.workload) + {$x}'
