@@ -65,7 +65,7 @@ const fn advice_on(code: Code) -> Advice {
              tokens with `troupe auth token create` and `troupe join-token`.",
         ),
         Code::Forbidden => advice(
-            "None of the user's roles allows this operation, or the lease belongs to another user.",
+            "None of the user's roles allows this operation, the lease belongs to another user, or a user with limits has used HTTP/2.",
             "GET /v1/auth/whoami lists the user's permissions. An administrator changes them with `troupe auth`.",
         ),
         Code::PrefixForbidden => advice(

@@ -1,12 +1,13 @@
 //! A node's HTTP server, which runs on its own threads and is started and stopped as a unit.
-use crate::gate::gate;
+use crate::gate::connection::Connection;
 use crate::gate::record::gather_traces;
 use crate::gate::socket::Socket;
+use crate::gate::{gate, http2};
 use crate::routes;
 use crate::state::{HttpParts, HttpState};
 use actix_http::HttpService;
 use actix_http::error::DispatchError;
-use actix_service::{IntoServiceFactory, ServiceFactoryExt, fn_service, map_config};
+use actix_service::{IntoServiceFactory, Service, ServiceFactoryExt, fn_factory, fn_service};
 use actix_web::body::MessageBody;
 use actix_web::dev::{
     AppConfig, Server, ServerHandle, ServiceFactory, ServiceRequest, ServiceResponse,
@@ -15,16 +16,19 @@ use actix_web::rt::net::TcpStream;
 use actix_web::{App, middleware, web};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use troupe_actors::transport::tls::Port;
+use tokio::time::timeout;
+use troupe_actors::transport::http2::PREFACE;
+use troupe_actors::transport::tls::{Port, Stream};
 
 /// Grace period for in-flight requests at shutdown.
 const STOP_SECONDS: u64 = 10;
 /// How long a client has to close its end of a connection that the server is closing.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Per-worker headroom above the limit, for probes and for connections that are still closing.
 const EXTRA_CONNECTIONS: usize = 64;
 
@@ -92,7 +96,7 @@ pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> 
 
 /// Assembles the server from actix's parts, because its `HttpServer` cannot wrap a socket.
 fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
-    let http = state.parts.config.http.clone();
+    let http = &state.parts.config.http;
     let server = Server::build()
         .workers(http.workers)
         .max_concurrent_connections(http.max_connections + EXTRA_CONNECTIONS)
@@ -100,33 +104,63 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
     let worker = move || {
-        let (shared, stopping) = (state.clone(), stopping.clone());
-        let accept = fn_service(move |stream: TcpStream| {
-            let state = shared.clone();
-            async move { Ok((accept(&state, stream).await.map_err(DispatchError::Io)?, None)) }
-        });
-        let app = app(state.clone()).into_factory().map_err(|error| error.error_response());
-        let serve = HttpService::build()
-            .keep_alive(http.keep_alive)
-            .client_request_timeout(http.header_timeout)
-            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
-            .graceful_shutdown_signal(move || {
+        let (state, stopping) = (state.clone(), stopping.clone());
+        fn_factory(move || {
+            let stopping = stopping.clone();
+            connection_service(state.clone(), move || {
                 let stopping = stopping.clone();
                 async move { stopping.notified().await }
             })
-            .on_connect_ext(|socket: &Socket, data| {
-                data.insert(socket.connection.clone());
-                if let Some(certificate) = socket.stream.certificate() {
-                    data.insert(certificate.clone());
-                }
-            })
-            .h1(map_config(app, |()| AppConfig::default()));
-        accept.and_then(serve)
+        })
     };
     Ok(server.listen("http", listener, worker)?.run())
 }
 
-async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<Socket> {
+/// Creates the service that runs each connection of a worker.
+async fn connection_service<F: Future<Output = ()> + 'static>(
+    state: Arc<HttpState>,
+    stopping: impl Fn() -> F + 'static,
+) -> Result<impl Service<TcpStream, Response = (), Error = DispatchError>, ()> {
+    let http = &state.parts.config.http;
+    let app = Rc::new(app(state.clone()).into_factory().new_service(AppConfig::default()).await?);
+    let shared = app.clone();
+    let shared = fn_factory(move || std::future::ready(Ok::<_, ()>(shared.clone())));
+    let http1 = HttpService::build()
+        .keep_alive(http.keep_alive)
+        .client_request_timeout(http.header_timeout)
+        .client_disconnect_timeout(DISCONNECT_TIMEOUT)
+        .graceful_shutdown_signal(stopping)
+        .on_connect_ext(|socket: &Socket, data| drop(data.insert(socket.connection.clone())))
+        .h1(shared.map_err(|error: actix_web::Error| error.error_response()));
+    let http1 = Rc::new(http1.new_service(()).await?);
+    Ok(fn_service(move |socket: TcpStream| {
+        let (state, app, http1) = (state.clone(), app.clone(), http1.clone());
+        async move {
+            let (stream, connection) = accept(&state, socket).await?;
+            if !speaks_http2(&state, &stream).await? {
+                return http1.call((Socket::new(stream, connection), None)).await;
+            }
+            Box::pin(http2::serve(&*app, &state, stream, connection)).await;
+            Ok(())
+        }
+    }))
+}
+
+/// With TLS, the handshake has chosen the protocol. Without it, the client's first bytes tell.
+async fn speaks_http2(state: &HttpState, stream: &Stream) -> io::Result<bool> {
+    if state.parts.tls.is_some() {
+        return Ok(stream.negotiated_protocol() == Some(b"h2"));
+    }
+    let (mut start, mut stopping) = ([0; 3], state.stopping.subscribe());
+    let peek = timeout(state.parts.config.http.header_timeout, stream.socket().peek(&mut start));
+    tokio::select! {
+        biased;
+        length = peek => length?.map(|_| start == PREFACE[..3]),
+        _ = stopping.wait_for(|is_stopping| *is_stopping) => Ok(false),
+    }
+}
+
+async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<(Stream, Arc<Connection>)> {
     let from = socket.peer_addr()?;
     if let Some(tls) = state.parts.tls.as_ref().filter(|_| !state.strangers.admit(from.ip())) {
         tls.log_refusal(from, "its address has exceeded http.anonymous-per-second");
@@ -140,7 +174,8 @@ async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<Socket> {
         Some(tls) => tls.accept(socket, Port::Clients).await?,
         None => socket.into(),
     };
-    Ok(Socket::new(stream, connection))
+    stream.certificate().inspect(|certificate| connection.identify(certificate));
+    Ok((stream, connection))
 }
 
 /// Builds the application: all routes, wrapped in the gate. Tests drive it without a socket.

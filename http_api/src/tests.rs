@@ -8,6 +8,7 @@ mod delete_range;
 pub mod fake;
 mod fuzz;
 mod greedy;
+mod http2;
 mod indexes;
 mod kv;
 mod large;

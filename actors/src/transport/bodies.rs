@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http;
 
 /// A connection compacts its unread input each time that this much more has arrived.
 const COMPACTION_BYTES: u64 = 256 << 10;
@@ -28,7 +27,7 @@ pub(super) struct RequestBodies {
 }
 
 impl RequestBodies {
-    pub(super) fn add(&mut self, stream: RecvStream) -> Body {
+    pub(super) fn add(&mut self, stream: RecvStream) -> RequestBody {
         let input = Input { stream, copied: VecDeque::new(), reader: Waker::noop().clone() };
         let input = Arc::new(Mutex::new(input));
         if self.open.len() == self.open.capacity() {
@@ -36,7 +35,7 @@ impl RequestBodies {
             self.open.reserve(self.open.len());
         }
         self.open.push(Arc::downgrade(&input));
-        Body::new(RequestBody(input))
+        RequestBody(input)
     }
 
     /// Copies unread frames out of the connection's buffers. Flow control counts only their data,
@@ -84,7 +83,29 @@ impl Drop for Input {
     }
 }
 
-struct RequestBody(Arc<Mutex<Input>>);
+/// The body of a request.
+pub struct RequestBody(Arc<Mutex<Input>>);
+
+impl RequestBody {
+    /// Returns the next chunk, and lets the client send as much again.
+    pub fn poll_data(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        let mut input = self.0.lock();
+        input.reader.clone_from(cx.waker());
+        let data = match input.copied.pop_front() {
+            Some(chunk) => Some(chunk.into()),
+            None => ready!(input.stream.poll_data(cx)?),
+        };
+        data.as_ref().inspect(|data| input.release(data.len()));
+        Poll::Ready(data.map(Ok))
+    }
+
+    /// Returns whether nothing is left to read.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        let input = self.0.lock();
+        input.copied.is_empty() && input.stream.is_end_stream()
+    }
+}
 
 impl http_body::Body for RequestBody {
     type Data = Bytes;
@@ -94,14 +115,7 @@ impl http_body::Body for RequestBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut input = self.0.lock();
-        input.reader.clone_from(cx.waker());
-        let data = match input.copied.pop_front() {
-            Some(chunk) => Some(chunk.into()),
-            None => ready!(input.stream.poll_data(cx)?),
-        };
-        data.as_ref().inspect(|data| input.release(data.len()));
-        Poll::Ready(data.map(|data| Ok(Frame::data(data))))
+        self.poll_data(cx).map_ok(Frame::data).map_err(Status::from)
     }
 }
 
@@ -144,7 +158,8 @@ async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()>
 }
 
 /// Waits until the client's window exceeds the queued data. `h2` would queue any amount.
-async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Option<()> {
+/// Returns `None` if the stream has ended.
+pub async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Option<()> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;

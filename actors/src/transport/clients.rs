@@ -9,7 +9,6 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tonic::body::Body;
-use tonic::codegen::http;
 use troupe_types::{Class, Code};
 
 /// Serves all requests other than those between nodes.
@@ -31,7 +30,7 @@ pub struct Remote {
     pub state: OnceLock<Arc<dyn Any + Send + Sync>>,
     pub traffic: Arc<Traffic>,
     is_member: AtomicBool,
-    is_admitted: Arc<AtomicBool>,
+    is_admitted: AtomicBool,
     is_closed: AtomicBool,
     /// A second handle to the socket, and the limits that count it. The simulator has neither.
     socket: Option<(Arc<TcpStream>, StrangerLimits)>,
@@ -50,7 +49,6 @@ impl Remote {
             address: Some(address),
             certificate: stream.certificate().cloned(),
             traffic: stream.traffic.clone(),
-            is_admitted: stream.is_admitted.clone(),
             socket: Some((socket, limits)),
             ..Self::default()
         }
@@ -62,6 +60,7 @@ impl Remote {
             && let Some(((socket, (strangers, unverified)), address)) =
                 self.socket.as_ref().zip(self.address)
         {
+            self.traffic.limit_input(None);
             strangers.forgive(address.ip());
             unverified.remove(socket);
         }

@@ -4,13 +4,13 @@
 //! HTTP/2 buffers up to a window of input outside the node's memory limit. So every connection
 //! starts with small windows, and gets large ones with the first request from a member.
 use super::admission::Admission;
-use super::bodies::{RequestBodies, respond};
+use super::bodies::respond;
 use super::clients::Remote;
+use super::http2::{Http2, Limits, PREFACE};
 use super::options::ServerOptions;
 use super::receive_snapshot::MAX_WAITING;
 use super::server::{Phase, reached};
 use super::tls::Stream;
-use bytes::Bytes;
 use futures::FutureExt;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::future::poll_fn;
@@ -22,52 +22,11 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 use tonic::body::Body;
-use tonic::codegen::http;
-
-/// How every HTTP/2 connection begins.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0";
-
-/// The limits that a connection starts with.
-#[derive(Clone, Copy)]
-pub(super) struct InputLimits {
-    /// How much may arrive before the node has read it. One stream may take half.
-    window_bytes: u32,
-    frame_bytes: u32,
-    /// The memory for tracking small unread frames. A connection that needs more is closed.
-    overhead_bytes: usize,
-    /// A connection is closed after this many stream errors in all, since each queues a reset. Each
-    /// late frame of a refused request can count as one.
-    stream_errors: Option<usize>,
-}
-
-impl InputLimits {
-    /// Senders make a system call for each frame, and the default of 16 KiB splits most batches.
-    pub(super) const DEFAULT: Self = Self {
-        window_bytes: 1 << 20,
-        frame_bytes: 64 << 10,
-        overhead_bytes: 64 << 20,
-        stream_errors: None,
-    };
-    /// A small frame that waits to be read can keep a buffer of the maximum frame size alive.
-    pub(super) const TLS_CLIENT: Self = Self {
-        window_bytes: 256 << 10,
-        frame_bytes: 16 << 10,
-        overhead_bytes: 1 << 20,
-        stream_errors: Some(1024),
-    };
-}
-
-struct Http2 {
-    inner: h2::server::Connection<BufReader<Stream>, Bytes>,
-    bodies: RequestBodies,
-    /// Whether it has a member's windows.
-    is_wide: bool,
-}
 
 pub(super) struct Connection {
     pub(super) admission: Admission,
     pub(super) remote: Arc<Remote>,
-    pub(super) limits: InputLimits,
+    pub(super) limits: Limits,
     pub(super) phases: watch::Receiver<Phase>,
 }
 
@@ -107,28 +66,16 @@ impl Connection {
 
     async fn serve_http2(&self, stream: BufReader<Stream>) {
         let (options, read) = (self.admission.options(), &self.remote.traffic.read);
-        let handshake = h2::server::Builder::new()
-            .initial_window_size(self.limits.window_bytes / 2)
-            .initial_connection_window_size(self.limits.window_bytes)
-            .max_frame_size(self.limits.frame_bytes)
-            .max_concurrent_streams(options.concurrent_streams)
-            .max_header_list_size(options.header_list_bytes)
-            .data_frame_budget(self.limits.overhead_bytes)
-            .max_local_error_reset_streams(self.limits.stream_errors)
-            .max_concurrent_reset_streams(options.concurrent_streams as usize)
-            // After a pause, many requests arrive together with their cancellations.
-            .max_pending_accept_reset_streams(4 * options.concurrent_streams as usize)
-            .handshake(stream);
-        let Some(Ok(mut inner)) = self.unless_draining(handshake).await else { return };
-        let pings = inner.ping_pong().expect("invariant: this is the first call");
+        let handshake = Http2::handshake(stream, self.limits);
+        let Some(Ok(mut http2)) = self.unless_draining(handshake).await else { return };
+        let pings = http2.inner.ping_pong().expect("invariant: this is the first call");
         let mut silent = pin!(until_silent(pings, read, options.transport.keepalive));
         let mut draining = pin!(reached(self.phases.clone(), Phase::Draining).fuse());
-        let mut http2 = Http2 { inner, bodies: RequestBodies::default(), is_wide: false };
         loop {
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| self.poll_requests(&mut http2, cx)) => return,
-                () = &mut draining => http2.inner.graceful_shutdown(),
+                () = &mut draining => http2.go_away(),
                 () = &mut silent => break,
             }
         }
@@ -139,23 +86,12 @@ impl Connection {
 
     /// Starts a task for each request, until the connection has ended or must be closed.
     fn poll_requests(&self, http2: &mut Http2, cx: &mut Context) -> Poll<()> {
-        while let Poll::Ready(accepted) = pin!(http2.inner.accept()).poll(cx) {
-            let Some(Ok((request, mut reply))) = accepted else { return Poll::Ready(()) };
-            if reply.poll_reset(cx).is_ready() {
-                continue;
-            }
-            let request = request.map(|body| http2.bodies.add(body));
-            tokio::spawn(respond(self.admission.call(request, &self.remote), reply));
+        while let Poll::Ready(accepted) = http2.poll_request(cx) {
+            let Some((request, reply)) = accepted else { return Poll::Ready(()) };
+            tokio::spawn(respond(self.admission.call(request.map(Body::new), &self.remote), reply));
         }
         let options = self.admission.options();
-        match http2.inner.num_wired_streams() {
-            streams if streams > options.retained_streams => return Poll::Ready(()),
-            streams if streams > options.retained_streams / 2 => http2.inner.graceful_shutdown(),
-            _ => {}
-        }
-        if !self.remote.is_member() {
-            http2.bodies.compact_if_due(self.remote.traffic.read.load(Ordering::Relaxed));
-        } else if !http2.is_wide && widen(http2, options).is_ok() {
+        if self.remote.is_member() && !http2.is_wide && widen(http2, options).is_ok() {
             http2.is_wide = true;
             // The next poll announces the new windows.
             cx.waker().wake_by_ref();

@@ -13,7 +13,8 @@
 //! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
-//! | [`server`], `connection`, `bodies`, `admission`, `service`, `receive_snapshot` | the server side |
+//! | [`server`], `connection`, `admission`, `service`, `receive_snapshot` | the server side |
+//! | [`http2`], `bodies` | an incoming HTTP/2 connection; the JSON API uses them too |
 //! | [`clients`] | hands other requests to the gateway for TiKV's clients |
 //! | [`tls`], `sender` | certificates, and whom a connection may speak for |
 //! | [`runtime`] | network threads, node identity |
@@ -29,6 +30,7 @@ pub mod clients;
 mod connection;
 pub mod counters;
 pub mod grpc;
+pub mod http2;
 pub mod link;
 pub mod options;
 pub mod port;

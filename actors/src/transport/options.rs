@@ -1,4 +1,5 @@
 //! Limits and timeouts for the network between nodes.
+use super::http2::Limits;
 use std::time::Duration;
 
 /// Limits for the link to one remote node, enforced by its core.
@@ -76,13 +77,7 @@ pub struct ServerOptions {
     /// Maximum number of connections that have not yet carried a member's or a known client's request.
     /// Some clients open a hundred before they use any.
     pub unverified_connections: usize,
-    /// Maximum number of open streams per connection.
-    pub concurrent_streams: u32,
-    /// A connection with more streams in memory is closed, and at half as many its client is asked to
-    /// reconnect. `h2` retains streams that are cancelled while they wait to send.
-    pub retained_streams: usize,
-    /// Maximum size of a request's headers.
-    pub header_list_bytes: u32,
+    pub http2: Limits,
     /// An HTTP/1 connection is closed after this long without a request.
     pub http1_idle: Duration,
     /// Maximum number of concurrent requests per forwarding stream.
@@ -99,9 +94,7 @@ impl Default for ServerOptions {
     fn default() -> Self {
         Self {
             unverified_connections: 512,
-            concurrent_streams: 256,
-            retained_streams: 8192,
-            header_list_bytes: 16 << 10,
+            http2: Limits::default(),
             http1_idle: Duration::from_secs(30),
             calls_in_flight: 4096,
             snapshots_in_flight: 32,

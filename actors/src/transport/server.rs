@@ -1,7 +1,7 @@
 //! The gRPC server of a node.
 use super::admission::{Admission, UnverifiedConnections};
 use super::clients::{ClientApi, Remote, StrangerLimits};
-use super::connection::{Connection, InputLimits};
+use super::connection::Connection;
 use super::counters::NetCounters;
 use super::options::ServerOptions;
 use super::receive_snapshot::Slots;
@@ -125,9 +125,9 @@ pub fn serve(
             while connections.try_join_next().is_some() {}
             let (limits, runtime) = match &client_runtime {
                 Some(runtime) if !stream.is_from_node() => {
-                    (InputLimits::TLS_CLIENT, runtime.handle())
+                    (options.http2.untrusted(), runtime.handle())
                 }
-                Some(_) | None => (InputLimits::DEFAULT, tokio::runtime::Handle::current()),
+                Some(_) | None => (options.http2, tokio::runtime::Handle::current()),
             };
             let (admission, phases) = (admission.clone(), phases.clone());
             let connection = Connection { admission, remote, limits, phases };

@@ -147,7 +147,7 @@ fn event(
         kind,
         user,
         credential: credential.describe(),
-        from: request.conn_data::<Arc<Connection>>().and_then(|connection| connection.client()),
+        from: Connection::of(request).and_then(|connection| connection.client()),
         request: matched(request).map(pattern).unwrap_or_default(),
         detail: String::new(),
         status: None,

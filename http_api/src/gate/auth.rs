@@ -5,7 +5,7 @@ use crate::error::Problem;
 use crate::routes::{Audience, Operation};
 use crate::state::HttpState;
 use actix_web::HttpRequest;
-use actix_web::http::header;
+use actix_web::http::{Version, header};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use troupe_actors::client::access::{Account, Caller, Credential, Exceeded};
@@ -19,7 +19,9 @@ const HOLD_JITTER_MS: u64 = 250;
 
 pub(super) fn credential(request: &HttpRequest, state: &HttpState) -> Credential {
     let authorization = request.headers().get(header::AUTHORIZATION).map(|it| it.as_bytes());
-    Credential::new(authorization, request.conn_data(), state.parts.tls.is_some())
+    let connection = Connection::of(request);
+    let certificate = connection.as_ref().and_then(|it| it.certificate());
+    Credential::new(authorization, certificate, state.parts.tls.is_some())
 }
 
 pub(crate) fn caller(state: &HttpState, credential: &Credential) -> Result<Caller, Problem> {
@@ -59,7 +61,8 @@ pub(super) fn throttle(
     state: &HttpState,
     (id, credential): (u64, &Credential),
 ) -> Result<Option<Arc<Account>>, Problem> {
-    let connection = request.conn_data::<Arc<Connection>>();
+    let connection = Connection::of(request);
+    let connection = connection.as_ref();
     if matches!(credential, Credential::NotRequired) {
         // A proxy may have used this connection for a request with a token.
         connection.map_or(Ok(()), |connection| connection.admit(None))?;
@@ -101,6 +104,28 @@ pub(super) fn throttle(
         (None, None) => {}
     }
     Ok(account)
+}
+
+/// Refuses HTTP/2 to strangers and to users with limits. Call after [`throttle`].
+pub(super) fn check_protocol(
+    request: &HttpRequest,
+    state: &HttpState,
+    credential: &Credential,
+) -> Result<(), Problem> {
+    let is_limited = || Connection::of(request).is_some_and(|it| it.is_limited());
+    if request.version() != Version::HTTP_2 || !is_limited() {
+        return Ok(());
+    }
+    Err(match caller(state, credential)? {
+        Caller::User(account) => Problem::new(
+            Code::Forbidden,
+            format!("user {} has limits, which HTTP/2 cannot enforce; use HTTP/1.1", account.name),
+        ),
+        Caller::Anonymous | Caller::Trusted => Problem::new(
+            Code::Unauthenticated,
+            "HTTP/2 requires a token or a client certificate; send one, or use HTTP/1.1",
+        ),
+    })
 }
 
 /// Delays the refusal of request `id`. Meanwhile, another client may take over the connection's slot.

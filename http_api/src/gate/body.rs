@@ -94,7 +94,7 @@ impl PacedBody {
     /// Wraps the body of `request` and charges it to `memory`.
     fn new(request: &HttpRequest, payload: &mut Payload, memory: Arc<MemoryShare>) -> Self {
         let state = state_of(request);
-        let connection = request.conn_data::<Arc<Connection>>().cloned();
+        let connection = Connection::of(request);
         let (payload, pace) = (payload.take(), Pace::default());
         Self { payload, state, pace, memory, connection }
     }

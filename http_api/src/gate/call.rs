@@ -93,7 +93,7 @@ impl Call {
             Some((trace, open))
         }));
         context.admitted.set(state.parts.env.now());
-        let connection = request.conn_data().map_or_else(Weak::new, Arc::downgrade);
+        let connection = Connection::of(request).as_ref().map_or_else(Weak::new, Arc::downgrade);
         Ok(Self {
             state,
             context,

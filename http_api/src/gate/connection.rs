@@ -5,19 +5,25 @@
 //! not the time for later headers or for reading a response. The gate therefore records each
 //! connection's phase, and a periodic sweep closes those that are too slow. When all slots are
 //! taken, a new connection evicts one that is idle or has stalled on a request or response body.
+//!
+//! Each HTTP/2 stream is a [`Connection`] of its own, with the same timeouts. Streams have
+//! separate slots. One that is evicted or times out takes its whole socket with it.
 use super::places::{Slot, Slots};
+use super::waiting::EVICTION_GRACE;
 use actix_web::dev::ServiceRequest;
 use actix_web::rt::net::TcpStream;
+use actix_web::{HttpMessage, HttpRequest};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, Shutdown};
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_actors::client::access::{Account, Exceeded, Seat};
 use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::tls::{Certificate, linger};
 use troupe_config::HttpConfig;
 use troupe_types::Moment;
 
@@ -25,6 +31,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long an evicted connection has to close by itself.
 const EVICTED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a client has to read the end of a response that a stream has queued.
+const UNSENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of probe-only connections that can be open before new ones evict them.
 const MAX_PROBING: usize = 32;
@@ -60,17 +69,27 @@ pub enum Phase {
     },
 }
 
-/// The gate's state for one client connection.
-pub struct Connection {
+/// What the streams of one socket share.
+struct SharedSocket {
     /// A duplicate socket handle, used to shut the connection down from outside.
     socket: std::net::TcpStream,
+    address: Option<IpAddr>,
+    certificate: OnceLock<Arc<Certificate>>,
+    /// A number for the latest valid credential that it has carried; 0 before the first.
+    credential: AtomicU64,
+}
+
+/// The gate's state for one client connection.
+pub struct Connection {
+    shared: Arc<SharedSocket>,
+    /// For a stream: its slots, and the time under which they list it.
+    stream_of: Option<(Arc<Slots>, Moment)>,
     phase: Mutex<Phase>,
     /// When the body that a handler is waiting for becomes overdue, in nanoseconds.
     body_late: AtomicU64,
     /// Woken when a handler starts waiting for its body, since it may run in a task of its own.
     pub(super) reader: AtomicWaker,
     env: Env,
-    client: Option<IpAddr>,
     /// Serves only probes, because all other connections were busy when it was accepted.
     is_extra: bool,
     /// `None` once the connection has been evicted.
@@ -88,11 +107,42 @@ pub struct Connection {
     request_bytes: AtomicU64,
     /// The lines of the latest request's body that were charged extra.
     version_lines: AtomicU64,
-    /// A number for the latest valid credential that it has carried; 0 before the first.
-    credential: AtomicU64,
 }
 
 impl Connection {
+    fn new(shared: Arc<SharedSocket>, env: &Env, phase: Phase, place: Option<Slot>) -> Self {
+        Self {
+            shared,
+            stream_of: None,
+            phase: Mutex::new(phase),
+            body_late: AtomicU64::new(Moment::NEVER.0),
+            reader: AtomicWaker::new(),
+            env: env.clone(),
+            is_extra: false,
+            place: Mutex::new(place),
+            seat: Mutex::default(),
+            uncharged: AtomicU64::new(0),
+            is_limited: AtomicBool::new(false),
+            is_throttled: AtomicBool::new(false),
+            request_bytes: AtomicU64::new(0),
+            version_lines: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the connection or stream of `request`, or `None` if there is no socket, as in tests.
+    pub(super) fn of(request: &HttpRequest) -> Option<Arc<Self>> {
+        request.conn_data().cloned().or_else(|| request.extensions().get().cloned())
+    }
+
+    /// Records the certificate that the client has presented in the TLS handshake.
+    pub(crate) fn identify(&self, certificate: &Arc<Certificate>) {
+        self.shared.certificate.get_or_init(|| certificate.clone());
+    }
+
+    pub(super) fn certificate(&self) -> Option<&Arc<Certificate>> {
+        self.shared.certificate.get()
+    }
+
     /// Makes `account` the connection's user, and counts a request against its limits.
     pub(super) fn admit(&self, account: Option<&Arc<Account>>) -> Result<(), Exceeded> {
         self.is_limited.store(account.is_some_and(|it| it.is_limited()), Ordering::Relaxed);
@@ -139,7 +189,7 @@ impl Connection {
 
     /// Remembers the number of a valid credential, and returns the previous one.
     pub(super) fn note_credential(&self, number: u64) -> u64 {
-        self.credential.swap(number, Ordering::Relaxed)
+        self.shared.credential.swap(number, Ordering::Relaxed)
     }
 
     /// Charges bytes to the connection's user.
@@ -198,7 +248,7 @@ impl Connection {
     }
 
     pub(super) fn client(&self) -> Option<IpAddr> {
-        self.client
+        self.shared.address
     }
 
     pub(super) fn is_evicted(&self) -> bool {
@@ -225,7 +275,7 @@ impl Connection {
             // A request that has just arrived is answered as busy; one with an incomplete body fails.
             Phase::Idle(_) | Phase::Working => Shutdown::Read,
         };
-        let _ = self.socket.shutdown(how);
+        let _ = self.shared.socket.shutdown(how);
     }
 
     /// Returns whether the client has timed out.
@@ -238,15 +288,25 @@ impl Connection {
         }
     }
 
+    /// Closes the socket so that its unsent data still arrives.
+    pub(super) async fn linger(&self) {
+        if let Ok(socket) = self.shared.socket.try_clone().and_then(TcpStream::from_std) {
+            linger(socket).await;
+        }
+    }
+
     pub(super) fn shut_down(&self) {
         // Fails only if the client has already closed the connection.
-        let _ = self.socket.shutdown(Shutdown::Both);
+        let _ = self.shared.socket.shutdown(Shutdown::Both);
     }
 }
 
-/// Charges the body of a refused request, which is read and discarded.
 impl Drop for Connection {
     fn drop(&mut self) {
+        if let Some((slots, since)) = &self.stream_of {
+            slots.forget(*since, self);
+        }
+        // Charges the body of a refused request, which is read and discarded.
         self.charge(usize::try_from(self.uncharged.load(Ordering::Relaxed)).unwrap_or(usize::MAX));
     }
 }
@@ -276,7 +336,7 @@ impl RequestGuard {
     /// Marks the request's connection as busy. Returns `None` if there is no socket, as in tests.
     #[must_use]
     pub fn begin(request: &ServiceRequest) -> Option<Self> {
-        request.conn_data().map(Self::of)
+        Connection::of(request.request()).as_ref().map(Self::of)
     }
 
     pub(super) fn of(connection: &Arc<Connection>) -> Self {
@@ -308,7 +368,14 @@ impl RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.enter(Phase::Idle(self.0.env.now()));
+        let now = self.0.env.now();
+        // A stream has no next request. It lasts until its response has left the node.
+        self.enter(match self.0.stream_of.is_some() {
+            true => {
+                Phase::Sending { late: now.after(EVICTION_GRACE), until: now.after(UNSENT_TIMEOUT) }
+            }
+            false => Phase::Idle(now),
+        });
     }
 }
 
@@ -322,6 +389,7 @@ pub struct Connections {
     usual: Arc<Slots>,
     spare: Arc<Slots>,
     probing: Arc<Slots>,
+    streams: Arc<Slots>,
 }
 
 impl Connections {
@@ -330,8 +398,8 @@ impl Connections {
     pub fn new(config: &HttpConfig, env: Env) -> Self {
         let max = config.max_connections * config.workers;
         let timeout = config.keep_alive + config.header_timeout;
-        let [usual, spare, probing] = [max, MAX_SPARE, MAX_PROBING].map(Slots::new);
-        Self { max, timeout, env, usual, spare, probing }
+        let [usual, spare, probing, streams] = [max, MAX_SPARE, MAX_PROBING, max].map(Slots::new);
+        Self { max, timeout, env, usual, spare, probing, streams }
     }
 
     fn place(&self, client: Option<IpAddr>, now: Moment) -> Slot {
@@ -348,30 +416,32 @@ impl Connections {
     /// # Errors
     /// Fails if the process has run out of file descriptors.
     pub fn add(&self, socket: &TcpStream) -> io::Result<Arc<Connection>> {
-        let client = socket.peer_addr().ok().map(|peer| peer.ip());
+        let address = socket.peer_addr().ok().map(|peer| peer.ip());
         let socket = socket.as_fd().try_clone_to_owned()?.into();
+        let shared =
+            SharedSocket { socket, address, certificate: OnceLock::new(), credential: 0.into() };
         let now = self.env.now();
-        let place = self.place(client, now);
+        let place = self.place(address, now);
         let places = place.0.clone();
-        let connection = Arc::new(Connection {
-            socket,
-            phase: Mutex::new(Phase::Idle(now)),
-            body_late: AtomicU64::new(Moment::NEVER.0),
-            reader: AtomicWaker::new(),
-            env: self.env.clone(),
-            client,
-            is_extra: Arc::ptr_eq(&places, &self.probing),
-            place: Mutex::new(Some(place)),
-            seat: Mutex::default(),
-            uncharged: AtomicU64::new(0),
-            is_limited: AtomicBool::new(false),
-            is_throttled: AtomicBool::new(false),
-            request_bytes: AtomicU64::new(0),
-            version_lines: AtomicU64::new(0),
-            credential: AtomicU64::new(0),
-        });
+        let mut connection =
+            Connection::new(shared.into(), &self.env, Phase::Idle(now), Some(place));
+        connection.is_extra = Arc::ptr_eq(&places, &self.probing);
+        let connection = Arc::new(connection);
         places.note(now, &connection);
         Ok(connection)
+    }
+
+    /// Adds a stream of `parent`. At the limit, evicts a stream that has stalled. If there is none,
+    /// the new stream gets no slot, and serves only a probe.
+    pub(super) fn add_stream(&self, parent: &Connection) -> Arc<Connection> {
+        let now = self.env.now();
+        let place =
+            if parent.is_extra || parent.is_evicted() { None } else { self.streams.take(now) };
+        let mut stream = Connection::new(parent.shared.clone(), &self.env, Phase::Working, place);
+        stream.stream_of = Some((self.streams.clone(), now));
+        let stream = Arc::new(stream);
+        self.streams.note(now, &stream);
+        stream
     }
 
     /// Periodically closes connections that have timed out. Runs for as long as the server does.
@@ -387,7 +457,9 @@ impl Connections {
                 }
                 is_late
             };
-            [&self.usual, &self.spare, &self.probing].iter().for_each(|it| it.sweep(end_late));
+            for slots in [&self.usual, &self.spare, &self.probing, &self.streams] {
+                slots.sweep(end_late);
+            }
         }
     }
 }

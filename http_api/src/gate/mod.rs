@@ -12,6 +12,7 @@
 //! | [`connection`] | connection timeouts |
 //! | `places` | connection slots and eviction |
 //! | `socket` | serving pipelined requests one at a time |
+//! | `http2` | serving the requests of an HTTP/2 connection concurrently |
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |
@@ -25,6 +26,7 @@ pub mod body;
 pub mod call;
 pub mod connection;
 pub mod host;
+pub(crate) mod http2;
 mod places;
 pub(crate) mod record;
 pub(crate) mod socket;
@@ -157,6 +159,7 @@ fn pass(
     lacks_slot: bool,
 ) -> Result<Arc<MemoryShare>, Problem> {
     let account = auth::throttle(request.request(), state, client)?;
+    auth::check_protocol(request.request(), state, client.1)?;
     state.hosts.check(request.head())?;
     if is_probe(request.path()) {
         return Ok(state.admission.memory.share());
@@ -178,8 +181,7 @@ fn has_read_body(response: &ServiceResponse) -> bool {
 /// Returns whether the node may stop reading a body that this request has left unread. actix itself closes
 /// the connection after an unread body, unless that is chunked.
 fn may_abandon_body(request: &HttpRequest) -> bool {
-    request.chunked().unwrap_or(false)
-        && request.conn_data::<Arc<Connection>>().is_some_and(|it| it.is_limited())
+    request.chunked().unwrap_or(false) && Connection::of(request).is_some_and(|it| it.is_limited())
 }
 
 /// Counts a request that does not reach its handler, and returns the response.

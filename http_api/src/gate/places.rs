@@ -64,6 +64,14 @@ impl Slots {
         self.open.lock().insert((now, address), Arc::downgrade(connection));
     }
 
+    /// Removes a connection that was noted at `then`, so that a sweep need not visit every finished
+    /// stream. Does nothing if the index is locked, because a sweep may be dropping this stream.
+    pub(super) fn forget(&self, then: Moment, connection: &Connection) {
+        if let Some(mut open) = self.open.try_lock() {
+            open.remove(&(then, std::ptr::from_ref(connection) as usize));
+        }
+    }
+
     /// Evicts the connection that has kept the node waiting longest. Returns `false` if none has.
     fn evict_one(&self, now: Moment) -> bool {
         let mut open = self.open.lock();

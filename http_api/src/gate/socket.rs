@@ -36,7 +36,7 @@ const MAX_HEAD_BYTES: usize = 128 << 10;
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
-    pub stream: Stream,
+    stream: Stream,
     pub connection: Arc<Connection>,
     credit: Credit,
     /// Input that was read but not passed on.

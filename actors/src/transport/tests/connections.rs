@@ -141,7 +141,7 @@ async fn a_tls_client_cannot_cause_endless_stream_errors() {
 /// Regression test: streams that were cancelled while they waited to send were never freed.
 #[actix::test]
 async fn cancelled_streams_cannot_pile_up() {
-    let net = Net::with(CLUSTER, CLUSTER, |_, it| it.retained_streams = 20);
+    let net = Net::with(CLUSTER, CLUSTER, |_, it| it.http2.retained_streams = 20);
     let client = connect(&net).await;
     let (_request, mut response) = open(&client, "/large", CLUSTER).await.unwrap();
     until("the window is full", || response.flow_control().available_capacity() == 0).await;

@@ -147,9 +147,12 @@ impl Files {
         let mut from_nodes = incoming(&[&rustls::version::TLS13], required, key.clone());
         // gRPC libraries insist on this.
         from_nodes.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let mut from_clients = incoming(rustls::ALL_VERSIONS, optional, key.clone());
+        // A client that offers both gets HTTP/1.1, because users with limits may not use HTTP/2.
+        from_clients.alpn_protocols = ["http/1.1", "h2", "http/1.0"].map(Vec::from).into();
         Ok(NodeCredentials {
             from_nodes: from_nodes.into(),
-            from_clients: incoming(rustls::ALL_VERSIONS, optional, key.clone()).into(),
+            from_clients: from_clients.into(),
             outgoing: Arc::new(outgoing(roots.clone(), Some(key))),
             files: self,
             certificate,

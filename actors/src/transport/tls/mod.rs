@@ -253,9 +253,9 @@ impl Tls {
                 let chain = stream.get_ref().1.peer_certificates();
                 let certificate = chain.and_then(|chain| credentials.certificate_of(chain));
                 let certificate = certificate.map(|it| self.track(it, port));
-                let mut stream = Stream::encrypted(stream.into(), certificate);
+                let stream = Stream::encrypted(stream.into(), certificate);
                 if matches!(port, Port::Nodes) && !stream.is_from_node() {
-                    stream.limit_input(MAX_INTRUDER_BYTES);
+                    stream.traffic.limit_input(Some(MAX_INTRUDER_BYTES as u64));
                 }
                 Ok(stream)
             }
@@ -282,8 +282,8 @@ impl Tls {
     }
 }
 
-/// Closes `socket` gently. With unread input, the system would reset it, and the client could miss the reason.
-async fn linger(mut socket: TcpStream) {
+/// Closes `socket` gently. With unread input, the system would reset it, and the client could miss the last response.
+pub async fn linger(mut socket: TcpStream) {
     const MAX_BYTES: u64 = 64 << 10;
     let _ = socket.shutdown().await;
     let _ =

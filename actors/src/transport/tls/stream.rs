@@ -4,7 +4,7 @@ use rustls::ClientConfig;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,25 +12,41 @@ use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::{TlsConnector, TlsStream};
 
-/// A client's first request may exceed the allowance. The gateway has this long to admit the client.
+/// A client's first request may exceed the limit on input. Its server has this long to raise the limit.
 const ADMISSION_GRACE: Duration = Duration::from_millis(250);
 
 /// The bytes that a connection has carried so far, before encryption.
-#[derive(Default)]
 pub struct Traffic {
     pub read: AtomicU64,
     pub written: AtomicU64,
+    /// Reads fail once `read` has reached this.
+    read_limit: AtomicU64,
+}
+
+impl Default for Traffic {
+    fn default() -> Self {
+        Self { read: 0.into(), written: 0.into(), read_limit: u64::MAX.into() }
+    }
+}
+
+impl Traffic {
+    /// Ends the connection after about `bytes` more of input. `None` lifts the limit.
+    pub fn limit_input(&self, bytes: Option<u64>) {
+        let limit = bytes.map_or(u64::MAX, |bytes| self.read.load(Ordering::Relaxed) + bytes);
+        self.read_limit.store(limit, Ordering::Relaxed);
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.read.load(Ordering::Relaxed) >= self.read_limit.load(Ordering::Relaxed)
+    }
 }
 
 /// A TCP connection, which may be encrypted.
 pub struct Stream {
     io: Io,
     certificate: Option<Arc<Certificate>>,
-    /// Reads fail once this many more bytes have arrived.
-    allowance: Option<usize>,
-    /// Lifts the allowance.
-    pub(crate) is_admitted: Arc<AtomicBool>,
-    pub(crate) traffic: Arc<Traffic>,
+    pub traffic: Arc<Traffic>,
+    /// Runs while the input is over its limit.
     grace: Option<Pin<Box<Sleep>>>,
 }
 
@@ -44,14 +60,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 impl From<TcpStream> for Stream {
     fn from(socket: TcpStream) -> Self {
-        Self {
-            io: Io::Plain(socket),
-            certificate: None,
-            allowance: None,
-            is_admitted: Arc::default(),
-            traffic: Arc::default(),
-            grace: None,
-        }
+        Self { io: Io::Plain(socket), certificate: None, traffic: Arc::default(), grace: None }
     }
 }
 
@@ -60,19 +69,8 @@ impl Stream {
         stream: TlsStream<TcpStream>,
         certificate: Option<Arc<Certificate>>,
     ) -> Self {
-        Self {
-            io: Io::Encrypted(Box::new(stream)),
-            certificate,
-            allowance: None,
-            is_admitted: Arc::default(),
-            traffic: Arc::default(),
-            grace: None,
-        }
-    }
-
-    /// Ends the connection after about `bytes` of input.
-    pub(super) fn limit_input(&mut self, bytes: usize) {
-        self.allowance = Some(bytes);
+        let io = Io::Encrypted(Box::new(stream));
+        Self { io, certificate, traffic: Arc::default(), grace: None }
     }
 
     /// Performs the handshake with the server at `address`, whose certificate must name that host.
@@ -95,6 +93,15 @@ impl Stream {
     #[must_use]
     pub fn is_from_node(&self) -> bool {
         self.certificate.as_ref().is_some_and(|it| it.is_of_node && !it.is_revoked)
+    }
+
+    /// Returns the protocol that the TLS handshake has chosen, if any.
+    #[must_use]
+    pub fn negotiated_protocol(&self) -> Option<&[u8]> {
+        match &self.io {
+            Io::Plain(_) => None,
+            Io::Encrypted(stream) => stream.get_ref().1.alpn_protocol(),
+        }
     }
 
     /// Returns the TCP connection underneath.
@@ -126,25 +133,18 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let is_withdrawn = self.certificate.as_ref().is_some_and(|it| it.is_withdrawn());
-        if self.is_admitted.load(Ordering::Relaxed) {
-            self.allowance = None;
-        } else if self.allowance == Some(0) {
-            ready!(
-                self.grace
-                    .get_or_insert_with(|| Box::pin(sleep(ADMISSION_GRACE)))
-                    .as_mut()
-                    .poll(cx)
-            );
+        if self.traffic.is_over_limit() {
+            let grace = self.grace.get_or_insert_with(|| Box::pin(sleep(ADMISSION_GRACE)));
+            return grace.as_mut().poll(cx).map(|()| Err(io::ErrorKind::PermissionDenied.into()));
         }
-        if is_withdrawn || self.allowance == Some(0) {
+        self.grace = None;
+        if self.certificate.as_ref().is_some_and(|it| it.is_withdrawn()) {
             return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
         }
         let room = buf.remaining();
         let result = ready!(self.as_mut().io().poll_read(cx, buf));
         let read = room - buf.remaining();
         self.traffic.read.fetch_add(read as u64, Ordering::Relaxed);
-        self.allowance = self.allowance.map(|bytes| bytes.saturating_sub(read));
         Poll::Ready(match result {
             // Many clients close without telling TLS. HTTP detects a truncated message by itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
