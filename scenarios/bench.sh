@@ -63,15 +63,21 @@ expect '[.items[].verdict == "noise"] | length > 9 and all'
 for file in RESULTS.md result.json throughput-256.svg p50-256.svg p99-256.svg server-cpu-256.svg; do
     [ -s "$TROUPE_SCRATCH/page/$file" ] || fail "$file was not written"
 done
-step "YCSB's inserts can be read, and its scans return the expected rows"
-"$BENCH" run --targets running --url "$BASE" --keys "$KEYS" --clients 8 --workloads ycsb-d,ycsb-e,ycsb-f \
+step "YCSB's inserts can be read, and scans and multi-gets return the expected rows"
+"$BENCH" run --targets running --url "$BASE" --keys "$KEYS" --clients 8 --workloads ycsb-d,ycsb-e,ycsb-f,multi-get \
     --quick --no-ceiling --warm-up 0s --duration 400ms --verify 100 --out "$result" >/dev/null
 BODY=$(<"$result")
-expect '[.repetitions[0].cells[] | .operations > 0 and .errors == 0] | length == 3 and all'
+expect '[.repetitions[0].cells[] | .operations > 0 and .errors == 0] | length == 4 and all'
 
-step "unary calls and BatchCommands can be measured, each on a cluster of its own"
-"$BENCH" run --targets troupe-grpc,troupe-batch --dir "$TROUPE_SCRATCH" --keys 200 --regions 2 --clients 8 --workloads mixed \
+step "unary calls, BatchCommands and HTTP/2 can be measured, each on a cluster of its own"
+"$BENCH" run --targets troupe-grpc,troupe-batch,troupe-http2 --sorted-preload --dir "$TROUPE_SCRATCH" --keys 200 --regions 2 --clients 8 --workloads mixed \
     --quick --no-ceiling --warm-up 0s --duration 800ms --verify 100 --out "$result" >/dev/null
 BODY=$(<"$result")
-expect '[.repetitions[] | .verified == 100 and .wrong == 0 and .cells[0].operations > 0] | length == 2 and all'
+expect '[.repetitions[] | .verified == 100 and .wrong == 0 and .cells[0].operations > 0] | length == 3 and all'
+
+step "the puts on one HTTP/2 connection share their syncs"
+"$BENCH" run --targets troupe-http2 --dir "$TROUPE_SCRATCH" --nodes 1 --regions 1 --keys 200 --clients 64 --grpc-connections 1 \
+    --workloads put --quick --no-ceiling --warm-up 200ms --duration 800ms --verify 100 --out "$result" >/dev/null
+BODY=$(<"$result")
+expect '.repetitions[0].cells[0] | .operations > 0 and .errors == 0 and .servers.syncs < 0.5'
 step "done"

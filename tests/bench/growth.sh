@@ -1,27 +1,38 @@
 #!/usr/bin/env bash
 # Measures how the cost of a put and a get grows along one axis at a time, and prints Markdown tables.
 #
-#   growth.sh BENCH DIR [AXIS=VALUE,VALUE…]…
+#   growth.sh BENCH DIR [AXIS=VALUE,VALUE…[/AXIS=VALUE]…]…
 #
 # BENCH is the troupe-bench binary, and DIR takes the servers' data. The axes are clients, value-bytes,
-# keys, regions, nodes and cores. Each point is one short run through BatchCommands on a fresh cluster.
+# keys, regions, nodes and cores; those after a slash are fixed for that curve. Each point is one short
+# run through BatchCommands on a fresh cluster.
 set -euo pipefail
 
-[ $# -ge 2 ] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+[ $# -ge 2 ] || { sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 bench=$1 dir=$2
 shift 2
-[ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 keys=100000,1000000,3000000 \
+[ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 \
+    keys=100000,1000000,3000000 keys=100000,1000000,10000000/nodes=1/value-bytes=64 \
     regions=1,10,100,1000,5000 nodes=1,3,5 cores=1,2
 
-# AXIS VALUE: prints the point as JSON.
+# AXIS VALUE [AXIS=VALUE]…: prints the point as JSON.
 measure() {
     local -A point=([clients]=256 [keys]=100000)
-    local name options=() confined=()
+    local name fixed options=() confined=()
+    case $1 in
     # 100,000 of the largest values would take 20 GB.
-    [ "$1" != value-bytes ] || point[keys]=5000
-    [ "$1" != cores ] || [ "$2" -le "$(nproc)" ] || { echo "growth.sh: there are only $(nproc) cores" >&2; exit 2; }
-    # The load generator shares these cores.
-    if [ "$1" = cores ]; then confined=(taskset --cpu-list "0-$(($2 - 1))"); else point[$1]=$2; fi
+    value-bytes) point[keys]=5000 ;;
+    keys) options=(--sorted-preload) ;;
+    # One Raft entry creates all initial Regions, so it must be allowed to be large.
+    regions) options=(--set raft.max-entry-bytes=32MiB) ;;
+    esac
+    for fixed in "$1=$2" "${@:3}"; do point[${fixed%%=*}]=${fixed#*=}; done
+    if [ -n "${point[cores]:-}" ]; then
+        [ "${point[cores]}" -le "$(nproc)" ] || { echo "growth.sh: there are only $(nproc) cores" >&2; exit 2; }
+        # The load generator shares these cores.
+        confined=(taskset --cpu-list "0-$((point[cores] - 1))")
+        unset 'point[cores]'
+    fi
     for name in "${!point[@]}"; do options+=("--$name" "${point[$name]}"); done
     # Run gets first, before the puts cause compactions. The preload may still leave some running.
     "${confined[@]}" "$bench" run --quick --no-ceiling --targets troupe-batch --workloads get,put --verify 200 \
@@ -43,6 +54,7 @@ tabulate() {
 }
 
 for curve in "$@"; do
-    IFS=, read -r -a values <<<"${curve#*=}"
-    for value in "${values[@]}"; do measure "${curve%%=*}" "$value"; done | tabulate "${curve%%=*}"
+    IFS=/ read -r -a parts <<<"$curve"
+    IFS=, read -r -a values <<<"${parts[0]#*=}"
+    for value in "${values[@]}"; do measure "${curve%%=*}" "$value" "${parts[@]:1}"; done | tabulate "${curve%%=*}"
 done

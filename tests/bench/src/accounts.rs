@@ -2,6 +2,7 @@
 //!
 //! Transfers are atomic, so the sum of all balances never changes, whatever their outcome.
 use super::data::{Keys, Random};
+use std::collections::HashMap;
 
 /// Initial balance of each account; more than a run can transfer.
 pub const OPENING_BALANCE: i64 = 1_000_000_000;
@@ -103,34 +104,33 @@ struct Known {
 
 /// The expected balances, given the acknowledged and in-doubt transfers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Balances(Vec<Known>);
+pub struct Balances(HashMap<u32, Known>);
 
 impl Balances {
-    /// Starts tracking `accounts` accounts at their opening balance.
-    #[must_use]
-    pub fn new(accounts: u32) -> Self {
-        Self(vec![Known::default(); accounts as usize])
+    fn of(&mut self, account: u32) -> &mut Known {
+        self.0.entry(account).or_default()
     }
 
     /// Records that a transfer is being sent.
     pub fn begin(&mut self, transfer: Transfer) {
-        self.0[transfer.from as usize].pending_debits += transfer.amount;
-        self.0[transfer.to as usize].pending_credits += transfer.amount;
+        self.of(transfer.from).pending_debits += transfer.amount;
+        self.of(transfer.to).pending_credits += transfer.amount;
     }
 
     /// Records that a transfer was acknowledged.
     pub fn acknowledged(&mut self, transfer: Transfer) {
         let Transfer { from, to, amount } = transfer;
-        let giver = &mut self.0[from as usize];
+        let giver = self.of(from);
         (giver.moved, giver.pending_debits) = (giver.moved - amount, giver.pending_debits - amount);
-        let taker = &mut self.0[to as usize];
+        let taker = self.of(to);
         (taker.moved, taker.pending_credits) =
             (taker.moved + amount, taker.pending_credits - amount);
     }
 
     /// Merges in another client's transfers.
     pub fn merge(&mut self, other: &Self) {
-        for (known, more) in self.0.iter_mut().zip(&other.0) {
+        for (account, more) in &other.0 {
+            let known = self.of(*account);
             known.moved += more.moved;
             known.pending_debits += more.pending_debits;
             known.pending_credits += more.pending_credits;
@@ -141,16 +141,15 @@ impl Balances {
     /// total has changed.
     #[must_use]
     pub fn wrong(&self, found: &[Option<i64>]) -> u32 {
-        assert_eq!(found.len(), self.0.len(), "expected one balance per account");
-        let fits = |known: &Known, found: &Option<i64>| {
+        let fits = |account: &u32, found: &Option<i64>| {
+            let known = self.0.get(account).copied().unwrap_or_default();
             let least = OPENING_BALANCE + known.moved - known.pending_debits;
             let most = OPENING_BALANCE + known.moved + known.pending_credits;
             found.is_some_and(|found| (least..=most).contains(&found))
         };
-        let unexpected =
-            self.0.iter().zip(found).filter(|(known, found)| !fits(known, found)).count();
+        let unexpected = (0..).zip(found).filter(|(account, found)| !fits(account, found)).count();
         let total: i64 = found.iter().flatten().sum();
-        let kept = total == OPENING_BALANCE * self.0.len() as i64;
+        let kept = total == OPENING_BALANCE * found.len() as i64;
         u32::try_from(unexpected).unwrap_or(u32::MAX).saturating_add(u32::from(!kept))
     }
 }

@@ -12,12 +12,6 @@ pub struct Books {
 }
 
 impl Books {
-    /// Creates empty books for `keys` keys per space and the same number of accounts.
-    #[must_use]
-    pub fn new(keys: u32) -> Self {
-        Self { raw: Ledger::new(keys), kv: Ledger::new(keys), balances: Balances::new(keys) }
-    }
-
     /// Returns the ledger for `space`. Panics for the accounts space.
     pub fn values(&mut self, space: Space) -> &mut Ledger {
         match space {

@@ -97,6 +97,9 @@ pub struct RunArgs {
     /// Number of keys, all written before the first measurement
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub keys: u32,
+    /// Write the keys in sorted order, which is much faster for millions of them
+    #[arg(long)]
+    pub sorted_preload: bool,
     /// Warm-up before each measurement [default: 2s; quick: 1s]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub warm_up: Option<Duration>,
@@ -104,7 +107,7 @@ pub struct RunArgs {
     #[arg(long, value_parser = humantime::parse_duration)]
     pub duration: Option<Duration>,
     /// Number of Regions in each of Troupe's two key spaces
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub regions: u32,
     /// Number of Troupe's nodes; a Region has at most three replicas
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
@@ -127,7 +130,7 @@ pub struct RunArgs {
     /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub threads: u32,
-    /// Maximum number of gRPC connections shared by the clients of etcd or troupe-grpc
+    /// Number of connections shared by the clients of etcd, troupe-grpc or troupe-http2, rounded up to a multiple of the nodes
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..))]
     pub grpc_connections: u32,
     /// Do not measure the load generator itself
@@ -173,7 +176,7 @@ pub struct SplitArgs {
 /// Measure latency during compactions, leader changes and splits, and compare it with etcd's.
 #[derive(Clone, Debug, Args)]
 pub struct TailsArgs {
-    /// Send this many gets per second, and as many puts
+    /// Send this many gets per second, as many puts, and a twentieth as many scans and multi-gets
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: u32,
     /// Number of keys, all written before the first measurement

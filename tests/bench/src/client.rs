@@ -1,4 +1,5 @@
 //! A benchmark client for any of the protocols, and its operations.
+mod multi_get;
 mod scan;
 mod transfer;
 
@@ -16,7 +17,6 @@ use super::zookeeper::Zookeeper;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::rc::Rc;
@@ -31,6 +31,8 @@ const RAW: &[u8] = b"?raw";
 pub enum Protocol {
     /// Troupe's JSON API.
     Http,
+    /// The same over HTTP/2, on shared connections.
+    Http2,
     /// etcd's key-value service over gRPC.
     Grpc,
     /// TiKV's raw API, with one gRPC call per request.
@@ -69,7 +71,7 @@ impl From<tonic::Status> for ClientError {
 
 /// A client, used for one operation at a time.
 pub enum Client {
-    /// HTTP/1.1, with dedicated TCP connections.
+    /// The JSON API, with a connection to each server that the client uses.
     Http {
         servers: Vec<Server>,
         /// Maps keys to servers. Without routes, the first server is used.
@@ -111,12 +113,13 @@ const fn base(space: Space) -> &'static [u8] {
 /// Connections that several clients may share.
 pub struct Channels {
     protocol: Protocol,
-    etcd: Vec<Connection>,
+    /// Connection `i` goes to server `i % servers`.
+    http2: Vec<Connection>,
     tikv: Option<Rc<Router>>,
 }
 
 impl Channels {
-    /// Opens `count` gRPC connections, spread over `addresses`, if the protocol uses gRPC.
+    /// Opens about `count` connections, spread over `addresses`, if the protocol uses HTTP/2.
     ///
     /// # Errors
     /// Fails if a server is unreachable.
@@ -125,12 +128,14 @@ impl Channels {
         addresses: &[String],
         count: usize,
     ) -> Result<Self, ClientError> {
-        let mut channels = Self { protocol, etcd: Vec::new(), tikv: None };
+        let mut channels = Self { protocol, http2: Vec::new(), tikv: None };
         match protocol {
             Protocol::Http | Protocol::Postgres | Protocol::Zookeeper => {}
-            Protocol::Grpc => {
-                for address in addresses.iter().cycle().take(count) {
-                    channels.etcd.push(Connection::open(address).await?);
+            Protocol::Grpc | Protocol::Http2 => {
+                for address in
+                    addresses.iter().cycle().take(count.next_multiple_of(addresses.len()))
+                {
+                    channels.http2.push(Connection::open(address).await?);
                 }
             }
             Protocol::TikvUnary | Protocol::TikvBatch | Protocol::TikvBatchV1 => {
@@ -155,11 +160,11 @@ impl Channels {
         if let Some(router) = &self.tikv {
             return Ok(Client::Tikv { router: Rc::clone(router), number });
         }
-        if let Some(channel) = self.etcd.get(number % self.etcd.len().max(1)) {
-            return Ok(Client::Grpc(channel.clone()));
-        }
         let own = number % addresses.len();
         match self.protocol {
+            Protocol::Grpc => {
+                return Ok(Client::Grpc(self.http2[number % self.http2.len()].clone()));
+            }
             Protocol::Postgres => {
                 return Ok(Client::Postgres(Postgres::open(&addresses[own]).await?));
             }
@@ -168,10 +173,14 @@ impl Channels {
             }
             _ => {}
         }
-        let asked = if routes.is_some() { addresses } else { &addresses[own..=own] };
+        let asked = if routes.is_some() { 0..addresses.len() } else { own..own + 1 };
         let mut servers = Vec::new();
-        for address in asked {
-            let connection = Some(HttpConnection::open(address, tls).await?);
+        for server in asked {
+            let address = &addresses[server];
+            let connection = Some(match &self.http2[..] {
+                [] => HttpConnection::open(address, tls).await?,
+                all => HttpConnection::over(all[(number - own + server) % all.len()].clone()),
+            });
             servers.push(Server { address: address.clone(), tls: tls.cloned(), connection });
         }
         Ok(Client::Http { servers, routes: routes.clone() })
@@ -249,7 +258,7 @@ impl Client {
         }
     }
 
-    /// Writes several new keys to `space` in one request, or concurrently over TiKV's protocol.
+    /// Writes several new keys to `space` in one request, or in one for each Region over TiKV's protocol.
     ///
     /// # Errors
     /// Fails unless the server acknowledges every pair.
@@ -266,11 +275,7 @@ impl Client {
                 client.call::<TxnResponse>(etcd::TXN, &request).await?;
                 Ok(())
             }
-            Self::Tikv { router, number } => {
-                let puts =
-                    pairs.iter().map(|(key, value)| router.put(*number, key, value.clone().into()));
-                join_all(puts).await.into_iter().collect()
-            }
+            Self::Tikv { router, number } => router.put_all(*number, pairs).await,
             Self::Postgres(client) => client.put(pairs).await,
             Self::Zookeeper(client) => client.create(pairs).await,
             Self::Http { servers, .. } => {
@@ -306,8 +311,12 @@ impl Server {
         answer
     }
 
-    /// Takes the connection, so that it is dropped if the operation fails or is cancelled.
+    /// Takes the connection, so that it is dropped if the operation fails or is cancelled. A shared
+    /// one is kept, because reopening it would use HTTP/1.1.
     async fn take(&mut self) -> Result<HttpConnection, ClientError> {
+        if let Some(shared) = self.connection.as_ref().and_then(HttpConnection::share) {
+            return Ok(shared);
+        }
         match self.connection.take() {
             Some(open) => Ok(open),
             None => Ok(HttpConnection::open(&self.address, self.tls.as_ref()).await?),

@@ -41,58 +41,68 @@ fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-fn key(prefix: &[u8], index: u64) -> Bytes {
-    let bits = (u128::from(mix(index)) << 64) | u128::from(mix(!index));
-    let characters = (0..KEY_BYTES).map(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63]);
-    prefix.iter().copied().chain(characters).collect()
+fn characters(id: u64) -> [u8; KEY_BYTES] {
+    let bits = (u128::from(mix(id)) << 64) | u128::from(mix(!id));
+    std::array::from_fn(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63])
 }
 
-/// All keys of a run, spread evenly over the printable key space.
+/// All keys of a run, spread evenly over the printable key space. They are computed when needed.
 #[derive(Clone, Debug)]
-pub struct Keys(Vec<Bytes>);
+pub struct Keys {
+    prefix: &'static str,
+    first: u64,
+    count: u32,
+}
 
 impl Keys {
-    /// Generates `count` distinct keys, each `prefix` followed by 16 characters.
+    /// Returns `count` distinct keys, each `prefix` followed by 16 characters.
     #[must_use]
-    pub fn new(prefix: &str, count: u32) -> Self {
-        Self::numbered(prefix, 0, count)
+    pub fn new(prefix: &'static str, count: u32) -> Self {
+        Self { prefix, first: 0, count }
     }
 
-    /// Generates `count` keys in the same format as [`Keys::new`], but disjoint from them.
+    /// Returns `count` keys in the same format as [`Keys::new`], but disjoint from them.
     #[must_use]
-    pub fn others(prefix: &str, count: u32) -> Self {
-        Self::numbered(prefix, 1 << 32, count)
+    pub fn others(prefix: &'static str, count: u32) -> Self {
+        Self { prefix, first: 1 << 32, count }
     }
 
-    fn numbered(prefix: &str, first: u64, count: u32) -> Self {
-        Self((0..count).map(|index| key(prefix.as_bytes(), first + u64::from(index))).collect())
+    fn with_id(&self, id: u64) -> Bytes {
+        [self.prefix.as_bytes(), &characters(id)].concat().into()
     }
 
     /// Returns a key in the same format that no other set contains, and that differs for each `id`.
     #[must_use]
     pub fn fresh(&self, id: u64) -> Bytes {
-        let first = &self.0[0];
-        key(&first[..first.len() - KEY_BYTES], (2 << 32) + id)
+        self.with_id((2 << 32) + id)
+    }
+
+    /// Returns all indexes, in the byte order of their keys.
+    #[must_use]
+    pub fn order(&self) -> Vec<u32> {
+        let keyed = |index| (characters(self.first + u64::from(index)), index);
+        let mut all = Vec::from_iter((0..self.count).map(keyed));
+        all.sort_unstable_by_key(|(characters, _)| u128::from_be_bytes(*characters));
+        all.iter().map(|(_, index)| *index).collect()
     }
 
     /// Returns all keys in byte order.
     #[must_use]
     pub fn sorted(&self) -> Vec<Bytes> {
-        let mut keys = self.0.clone();
-        keys.sort_unstable();
-        keys
+        self.order().into_iter().map(|index| self.get(index)).collect()
     }
 
     /// Returns the number of keys.
     #[must_use]
     pub fn count(&self) -> u32 {
-        u32::try_from(self.0.len()).expect("invariant: the count came from a u32")
+        self.count
     }
 
     /// Returns the key at `index`, which must be below [`Keys::count`].
     #[must_use]
-    pub fn get(&self, index: u32) -> &Bytes {
-        &self.0[index as usize]
+    pub fn get(&self, index: u32) -> Bytes {
+        assert!(index < self.count, "there are only {} keys", self.count);
+        self.with_id(self.first + u64::from(index))
     }
 }
 

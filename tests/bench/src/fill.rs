@@ -2,25 +2,26 @@
 //! and every account balance.
 use super::accounts::OPENING_BALANCE;
 use super::books::Books;
-use super::client::{Channels, Client, ClientError, Key};
+use super::client::{Channels, Client, ClientError, Key, Protocol};
 use super::data::{Random, Values};
 use super::load::{Data, LoadSetup};
 use super::options::Space;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use std::cell::RefCell;
+use std::slice::Chunks;
 use std::time::Duration;
 use troupe_server::CliError;
 
 /// Pairs per request.
 const BATCH: u32 = 64;
+const SORTED_BATCH_BYTES: usize = 256 << 10;
 /// Number of concurrent requests.
-const WRITERS: u32 = 16;
+const WRITERS: usize = 16;
 /// Attempts per batch. A cluster that has just started may still be electing leaders.
 const MAX_ATTEMPTS: u32 = 50;
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// Writes all keys of a space.
+/// Writes all keys of a space, in random order.
 ///
 /// # Errors
 /// Fails if every attempt to write a batch fails.
@@ -29,62 +30,57 @@ pub async fn preload(
     (data, space): (&Data, Space),
     books: &mut Books,
 ) -> Result<(), CliError> {
+    let indexes = Vec::from_iter(0..data.keys.count());
+    write_batches(setup, (data, space), books, indexes.chunks(BATCH as usize)).await
+}
+
+/// Like [`preload`], but in key order and in larger batches, which is many times faster.
+pub async fn preload_sorted(
+    setup: &LoadSetup,
+    (data, space): (&Data, Space),
+    books: &mut Books,
+) -> Result<(), CliError> {
+    let order = if space == Space::Accounts { data.accounts.keys() } else { &data.keys }.order();
+    // etcd accepts at most 128 puts in a transaction.
+    let most = if setup.protocol == Protocol::Grpc { 128 } else { 1024 };
+    let batch = (SORTED_BATCH_BYTES / data.values.length()).clamp(1, most);
+    write_batches(setup, (data, space), books, order.chunks(batch)).await
+}
+
+async fn write_batches(
+    setup: &LoadSetup,
+    (data, space): (&Data, Space),
+    books: &mut Books,
+    batches: Chunks<'_, u32>,
+) -> Result<(), CliError> {
     let channels = Channels::open(setup.protocol, &setup.addresses, setup.addresses.len());
     let channels = channels.await.map_err(failed)?;
-    let books = RefCell::new(books);
-    let writers =
-        (0..WRITERS).map(|writer| write_share(setup, (data, space), &books, (&channels, writer)));
-    try_join_all(writers).await.map_err(failed).map(drop)
+    let first_id = data.write_ids(data.keys.count());
+    let pair = |index: u32, random: &mut Random| match space {
+        Space::Raw | Space::Kv => {
+            (data.keys.get(index), data.values.make(first_id + u64::from(index), random))
+        }
+        Space::Accounts => (data.accounts.keys().get(index), OPENING_BALANCE.to_string().into()),
+    };
+    let write_share = async |writer: usize| {
+        let mut client =
+            channels.client(writer, (&setup.addresses, &None), setup.tls.as_ref()).await?;
+        let mut random = Random::new(setup.seed ^ writer as u64);
+        for batch in batches.clone().skip(writer).step_by(WRITERS) {
+            let pairs = Vec::from_iter(batch.iter().map(|index| pair(*index, &mut random)));
+            put_with_retries(&mut client, space, &pairs).await?;
+        }
+        Ok(())
+    };
+    try_join_all((0..WRITERS).map(|writer| write_share(writer))).await.map_err(failed)?;
+    if space != Space::Accounts {
+        books.values(space).preloaded(first_id);
+    }
+    Ok(())
 }
 
 fn failed(error: ClientError) -> CliError {
     CliError::Failed(format!("cannot preload the keys: {error}"))
-}
-
-async fn write_share(
-    setup: &LoadSetup,
-    (data, space): (&Data, Space),
-    books: &RefCell<&mut Books>,
-    (channels, writer): (&Channels, u32),
-) -> Result<(), ClientError> {
-    let mut client =
-        channels.client(writer as usize, (&setup.addresses, &None), setup.tls.as_ref()).await?;
-    let mut random = Random::new(setup.seed ^ u64::from(writer));
-    let count = data.keys.count();
-    for start in (writer * BATCH..count).step_by((WRITERS * BATCH) as usize) {
-        let keys = start..count.min(start + BATCH);
-        match space {
-            Space::Raw | Space::Kv => {
-                write_values(&mut client, (data, space), books, (keys, &mut random)).await?;
-            }
-            Space::Accounts => {
-                let opening = OPENING_BALANCE.to_string().into_bytes();
-                let key = |number| data.accounts.keys().get(number).clone();
-                let pairs: Vec<_> = keys.map(|number| (key(number), opening.clone())).collect();
-                put_with_retries(&mut client, space, &pairs).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn write_values(
-    client: &mut Client,
-    (data, space): (&Data, Space),
-    books: &RefCell<&mut Books>,
-    (keys, random): (std::ops::Range<u32>, &mut Random),
-) -> Result<(), ClientError> {
-    let batch: Vec<(u32, u64)> = keys.map(|key| (key, data.write_number())).collect();
-    let mut pairs: Vec<(Bytes, Vec<u8>)> = Vec::with_capacity(batch.len());
-    for &(key, write) in &batch {
-        pairs.push((data.keys.get(key).clone(), data.values.make(write, random)));
-        books.borrow_mut().values(space).begin(key, write, data.now());
-    }
-    put_with_retries(client, space, &pairs).await?;
-    for (key, write) in batch {
-        books.borrow_mut().values(space).acknowledged(key, write, data.now());
-    }
-    Ok(())
 }
 
 async fn put_with_retries(
@@ -111,15 +107,18 @@ pub async fn verify(
     let mut clients = clients(setup).await.map_err(read_failed)?;
     match space {
         Space::Raw | Space::Kv => {
-            let mut wrong = 0;
+            let ledger = books.values(space);
+            let (mut wrong, allows) = (0, ledger.checker());
             let (mut random, servers) = (Random::new(setup.seed), clients.len());
             for round in 0..count {
-                let number = random.below(data.keys.count());
-                let key = Key { space, bytes: data.keys.get(number) };
+                // Among millions of keys, a random one is unlikely to have been overwritten.
+                let written = ledger.written_key(&mut random).filter(|_| round % 2 == 0);
+                let number = written.unwrap_or_else(|| random.below(data.keys.count()));
+                let key = Key { space, bytes: &data.keys.get(number) };
                 let client = &mut clients[round as usize % servers];
                 let value = client.get(key).await.map_err(read_failed)?;
                 let stamp = value.as_deref().map(|v| Values::stamp(v).unwrap_or(u64::MAX));
-                wrong += u32::from(!books.values(space).allows(number, stamp));
+                wrong += u32::from(!allows(number, stamp));
             }
             Ok((count, wrong))
         }
@@ -149,9 +148,10 @@ async fn balances(clients: &mut [Client], data: &Data) -> Result<Vec<Option<i64>
     let mut balances = Vec::with_capacity(keys.count() as usize);
     for start in (0..keys.count()).step_by(BATCH as usize) {
         let part: Vec<Bytes> =
-            (start..keys.count().min(start + BATCH)).map(|i| keys.get(i).clone()).collect();
+            (start..keys.count().min(start + BATCH)).map(|i| keys.get(i)).collect();
         let client = (start / BATCH) as usize % clients.len();
         balances.extend(clients[client].balances(&part).await?);
     }
+    assert_eq!(balances.len(), keys.count() as usize, "expected one balance per account");
     Ok(balances)
 }

@@ -1,16 +1,18 @@
-//! gRPC connections, with the same settings for every system.
+//! HTTP/2 connections, mostly for gRPC, with the same settings for every system.
 //!
 //! Unary calls use `h2` directly. Through tonic they take 50% more CPU time, which on a small machine is
 //! taken from the servers.
 use crate::client::ClientError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use h2::RecvStream;
 use h2::client::SendRequest;
 use prost::Message;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tonic::codegen::http::header::{CONTENT_TYPE, TE};
+use tonic::codegen::http::header::{CONTENT_LENGTH, CONTENT_TYPE, TE};
+use tonic::codegen::http::request::Builder;
 use tonic::codegen::http::uri::{Authority, PathAndQuery, Scheme};
-use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -31,7 +33,7 @@ pub async fn channel(address: &str) -> Result<Channel, tonic::transport::Error> 
     endpoint.connect().await
 }
 
-/// A connection for unary calls, which its clones share. It is not reopened after a failure.
+/// A connection for unary calls and plain requests, which its clones share. It is not reopened after a failure.
 #[derive(Clone)]
 pub struct Connection {
     requests: SendRequest<Bytes>,
@@ -65,18 +67,12 @@ impl Connection {
         path: &'static str,
         request: &impl Message,
     ) -> Result<R, ClientError> {
-        let response = {
-            let mut requests = self.requests.clone().ready().await?;
-            let (response, mut body) = requests.send_request(self.head(path), false)?;
-            body.send_data(frame(request), true)?;
-            response
-        };
-        let (head, mut body) = response.await?.into_parts();
-        let mut frame = BytesMut::new();
-        while let Some(data) = body.data().await.transpose()? {
-            body.flow_control().release_capacity(data.len())?;
-            frame.put(data);
-        }
+        let head = self
+            .head(Method::POST, PathAndQuery::from_static(path))
+            .header(CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE)
+            .header(TE, HeaderValue::from_static("trailers"));
+        let (response, mut frame) = self.exchange(head, frame(request)).await?;
+        let (head, mut body) = response.into_parts();
         // An error usually comes in the headers, without a body.
         check_status(&body.trailers().await?.unwrap_or(head.headers))?;
         if frame.len() < HEADER_BYTES {
@@ -86,16 +82,49 @@ impl Connection {
         R::decode(frame.freeze()).map_err(|error| Status::internal(error.to_string()).into())
     }
 
-    fn head(&self, path: &'static str) -> Request<()> {
+    /// Sends a plain HTTP request, and returns the status and the body of the response.
+    pub async fn send(
+        &self,
+        method: &[u8],
+        path: Vec<u8>,
+        body: Vec<u8>,
+    ) -> Result<(u16, BytesMut), ClientError> {
+        let method = Method::from_bytes(method).map_err(std::io::Error::other)?;
+        let mut head = self.head(method, path.try_into().map_err(std::io::Error::other)?);
+        if !body.is_empty() {
+            head = head.header(CONTENT_LENGTH, body.len());
+        }
+        let (response, body) = self.exchange(head, body.into()).await?;
+        Ok((response.status().as_u16(), body))
+    }
+
+    fn head(&self, method: Method, path: PathAndQuery) -> Builder {
         let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone());
-        let uri = uri.path_and_query(PathAndQuery::from_static(path)).build();
-        let head = Request::builder()
-            .method(Method::POST)
-            .version(Version::HTTP_2)
-            .uri(uri.expect("invariant: all parts are valid"))
-            .header(CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE)
-            .header(TE, HeaderValue::from_static("trailers"));
-        head.body(()).expect("invariant: all parts are valid")
+        let uri = uri.path_and_query(path).build().expect("invariant: all parts are valid");
+        Request::builder().method(method).version(Version::HTTP_2).uri(uri)
+    }
+
+    /// Returns the response and its whole body. Only the trailers are left to read.
+    async fn exchange(
+        &self,
+        head: Builder,
+        body: Bytes,
+    ) -> Result<(Response<RecvStream>, BytesMut), h2::Error> {
+        let response = {
+            let head = head.body(()).expect("invariant: all parts are valid");
+            let mut requests = self.requests.clone().ready().await?;
+            let (response, mut stream) = requests.send_request(head, body.is_empty())?;
+            if !body.is_empty() {
+                stream.send_data(body, true)?;
+            }
+            response
+        };
+        let (mut response, mut whole) = (response.await?, BytesMut::new());
+        while let Some(data) = response.body_mut().data().await.transpose()? {
+            response.body_mut().flow_control().release_capacity(data.len())?;
+            whole.put(data);
+        }
+        Ok((response, whole))
     }
 }
 

@@ -83,9 +83,9 @@ impl Data {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Allocates a unique write id.
-    pub fn write_number(&self) -> u64 {
-        self.next_write.fetch_add(1, Ordering::Relaxed)
+    /// Allocates `count` unique write ids, and returns the first.
+    pub fn write_ids(&self, count: u32) -> u64 {
+        self.next_write.fetch_add(count.into(), Ordering::Relaxed)
     }
 }
 
@@ -218,10 +218,7 @@ fn cannot_connect(why: &str) -> CliError {
 type Connected = oneshot::Sender<Result<(), ClientError>>;
 
 fn run_thread(share: Share, ready_tx: Connected) -> (Recorder, Books) {
-    let measured = Rc::new(RefCell::new(Measured {
-        recorder: Recorder::default(),
-        books: Books::new(share.data.keys.count()),
-    }));
+    let measured = Rc::new(RefCell::new(Measured::default()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime {
         Ok(runtime) => {

@@ -152,13 +152,16 @@ impl Run<'_> {
         let data = self.data(servers.name, (done.value_bytes, regions.as_ref()));
         check_pairings(&data.accounts, cells)?;
         let setup = self.setup(servers, regions.as_ref()).await?;
-        let mut books = Books::new(data.keys.count());
+        let mut books = Books::default();
         let echo = matches!(servers.name, TargetName::EchoHttp | TargetName::EchoGrpc);
         let name = format!("{} {}, {} B", servers.name.as_str(), done.number, done.value_bytes);
         let spaces: BTreeSet<Space> = cells.iter().map(|plan| plan.workload.space()).collect();
         for &space in spaces.iter().filter(|_| !echo) {
             steps.say(&format!("{name}: writing {} keys", data.keys.count()));
-            fill::preload(&setup, (&data, space), &mut books).await?;
+            match self.args.sorted_preload {
+                true => fill::preload_sorted(&setup, (&data, space), &mut books).await?,
+                false => fill::preload(&setup, (&data, space), &mut books).await?,
+            }
         }
         for &plan in cells {
             steps.say(&format!("{name}: {}", describe(plan)));
@@ -187,11 +190,9 @@ impl Run<'_> {
             plan.workload.transfers().is_some_and(|kind| kind.pairing != Pairing::Any)
         };
         let wanted = self.args.route == Route::Leader || cells.iter().any(needs_regions);
-        match servers.name {
-            TargetName::Troupe | TargetName::TroupeTls | TargetName::Running if wanted => {
-                routes::of_troupe(servers).await.map(Some)
-            }
-            _ => Ok(None),
+        match wanted && servers.name.is_json() {
+            true => routes::of_troupe(servers).await.map(Some),
+            false => Ok(None),
         }
     }
 
@@ -209,9 +210,7 @@ impl Run<'_> {
             | (_, TargetName::EchoHttp | TargetName::EchoGrpc | TargetName::Tikv) => {}
             (Route::Leader, TargetName::Postgres | TargetName::Zookeeper) => addresses.truncate(1),
             (Route::Leader, TargetName::Etcd) => addresses = vec![routes::of_etcd(servers).await?],
-            (Route::Leader, TargetName::Troupe | TargetName::TroupeTls | TargetName::Running) => {
-                routes = regions.cloned().map(Arc::new);
-            }
+            (Route::Leader, _) => routes = regions.cloned().map(Arc::new),
         }
         Ok(LoadSetup {
             protocol: servers.protocol,

@@ -9,11 +9,14 @@ const THETA: f64 = 0.99;
 const RANKS: f64 = 1e10;
 const ZETA_OF_RANKS: f64 = 26.469_028_201_783;
 const MAX_SCAN_ROWS: u32 = 100;
+const MULTI_GET_KEYS: usize = 32;
 
 /// One operation. A number stands for one of the preloaded keys.
 #[derive(Debug, PartialEq)]
 pub enum Step {
     Get(Bytes),
+    /// Distinct keys, scattered over the key space.
+    MultiGet(Vec<Bytes>),
     Put(u32),
     /// A get and then a put, which are not atomic.
     ReadModifyWrite(u32),
@@ -67,16 +70,20 @@ impl Mix {
             (Put | KvPut, _) | (Mixed | YcsbA, ..50) | (YcsbB, ..5) => Step::Put(number),
             (YcsbD | YcsbE, ..5) => Step::Insert,
             (YcsbF, ..50) => Step::ReadModifyWrite(number),
-            (YcsbD, _) => Step::Get(self.recent(keys, number).clone()),
-            (YcsbE, _) => self.scan(keys.get(number), 1 + random.below(MAX_SCAN_ROWS)),
-            (Scan, _) => self.scan(keys.get(number), MAX_SCAN_ROWS),
-            _ => Step::Get(keys.get(number).clone()),
+            (YcsbD, _) => Step::Get(self.recent(keys, number)),
+            (YcsbE, _) => self.scan(&keys.get(number), 1 + random.below(MAX_SCAN_ROWS)),
+            (Scan, _) => self.scan(&keys.get(number), MAX_SCAN_ROWS),
+            (MultiGet, _) => {
+                let consecutive = (number..keys.count()).chain(0..number).take(MULTI_GET_KEYS);
+                Step::MultiGet(consecutive.map(|number| keys.get(number)).collect())
+            }
+            _ => Step::Get(keys.get(number)),
         }
     }
 
     /// Returns the key that was written `age` keys before the newest.
-    fn recent<'a>(&'a self, keys: &'a Keys, age: u32) -> &'a Bytes {
-        let inserted = self.inserted.iter().rev().nth(age as usize);
+    fn recent(&self, keys: &Keys, age: u32) -> Bytes {
+        let inserted = self.inserted.iter().rev().nth(age as usize).cloned();
         inserted.unwrap_or_else(|| keys.get(keys.count() - 1 - (age - self.inserted.len() as u32)))
     }
 

@@ -13,6 +13,8 @@ pub enum TargetName {
     Troupe,
     /// The same with TLS on every connection, and a client certificate
     TroupeTls,
+    /// A fresh Troupe cluster, through JSON over HTTP/2
+    TroupeHttp2,
     /// A fresh Troupe cluster, through TiKV's unary gRPC calls (raw workloads only)
     TroupeGrpc,
     /// The same through TiKV's BatchCommands streams
@@ -42,6 +44,7 @@ impl TargetName {
         match self {
             Self::Troupe => "troupe",
             Self::TroupeTls => "troupe-tls",
+            Self::TroupeHttp2 => "troupe-http2",
             Self::TroupeGrpc => "troupe-grpc",
             Self::TroupeBatch => "troupe-batch",
             Self::Etcd => "etcd",
@@ -52,6 +55,12 @@ impl TargetName {
             Self::EchoHttp => "echo-http",
             Self::EchoGrpc => "echo-grpc",
         }
+    }
+
+    /// Returns whether the clients use Troupe's JSON API.
+    #[must_use]
+    pub fn is_json(self) -> bool {
+        matches!(self, Self::Troupe | Self::TroupeTls | Self::TroupeHttp2 | Self::Running)
     }
 }
 
@@ -76,6 +85,8 @@ pub enum Workload {
     Get,
     /// Mix puts and gets at random, half each
     Mixed,
+    /// Read 32 scattered keys in one request (Troupe's JSON API and etcd only)
+    MultiGet,
     /// Read 100 consecutive rows starting at a random key
     Scan,
     /// YCSB A: 50% gets and 50% puts, mostly of a few popular keys
@@ -137,6 +148,7 @@ impl Workload {
             Self::Put => "put",
             Self::Get => "get",
             Self::Mixed => "mixed",
+            Self::MultiGet => "multi-get",
             Self::Scan => "scan",
             Self::YcsbA => "ycsb-a",
             Self::YcsbB => "ycsb-b",
@@ -162,6 +174,7 @@ impl Workload {
             Self::Put
             | Self::Get
             | Self::Mixed
+            | Self::MultiGet
             | Self::Scan
             | Self::YcsbA
             | Self::YcsbB
@@ -199,13 +212,17 @@ impl Workload {
     #[must_use]
     pub fn is_for(self, target: TargetName) -> bool {
         match target {
-            TargetName::Troupe | TargetName::TroupeTls | TargetName::Running => true,
+            TargetName::Troupe
+            | TargetName::TroupeTls
+            | TargetName::TroupeHttp2
+            | TargetName::Running => true,
             TargetName::TroupeGrpc
             | TargetName::TroupeBatch
             | TargetName::Tikv
-            | TargetName::Postgres => self.space() == Space::Raw,
+            | TargetName::Postgres => self.space() == Space::Raw && self != Self::MultiGet,
             TargetName::Zookeeper => {
-                self.space() == Space::Raw && !matches!(self, Self::Scan | Self::YcsbE)
+                self.space() == Space::Raw
+                    && !matches!(self, Self::MultiGet | Self::Scan | Self::YcsbE)
             }
             TargetName::Etcd | TargetName::EchoHttp | TargetName::EchoGrpc => {
                 let whole = self.transfers().is_some_and(|kind| kind.pairing == Pairing::Any);

@@ -38,7 +38,7 @@ impl Regions {
     /// Returns the zero-based Region index of each key.
     #[must_use]
     pub fn of(&self, space: Space, keys: &Keys) -> Vec<u32> {
-        (0..keys.count()).map(|number| self.index_of(space, keys.get(number)) as u32).collect()
+        (0..keys.count()).map(|number| self.index_of(space, &keys.get(number)) as u32).collect()
     }
 
     /// Returns a raw key in each Region but the first, and the server that leads it.

@@ -44,7 +44,7 @@ pub async fn run(args: &SplitArgs, format: OutputFormat) -> Result<(), CliError>
 
 async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, CliError> {
     let (setup, data) = (LoadSetup::plain(servers), Data::plain(args.keys));
-    let (mut books, mut rows) = (Books::new(args.keys), Vec::new());
+    let (mut books, mut rows) = (Books::default(), Vec::new());
     let mut steps = Steps::new(WORKLOADS.len() * PHASES.len());
     for workload in WORKLOADS {
         let space = workload.space();
@@ -71,8 +71,7 @@ async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, Cl
 
 /// Returns the keys to split at in each round: the median of every Region so far.
 fn rounds(keys: &Keys) -> Vec<Vec<Bytes>> {
-    let mut sorted: Vec<&Bytes> = (0..keys.count()).map(|index| keys.get(index)).collect();
-    sorted.sort();
+    let sorted = keys.sorted();
     let round = |round: u32| {
         let parts = 2_usize << round;
         (1..parts).step_by(2).map(|part| sorted[sorted.len() * part / parts].clone()).collect()

@@ -1,5 +1,5 @@
-//! `troupe-bench tails`: measures the latency of gets and puts during compactions, leader changes
-//! and splits. Both arrive at a fixed rate, and latency counts from when a request was due.
+//! `troupe-bench tails`: measures the latency of reads and writes during compactions, leader changes
+//! and splits. They arrive at a fixed rate, and latency counts from when a request was due.
 //! Requests that fail are not retried, and count only as errors.
 use crate::books::Books;
 use crate::cli::TailsArgs;
@@ -12,6 +12,7 @@ use crate::progress::Steps;
 use crate::result::Cell;
 use crate::targets::{Servers, check_installed};
 use crate::{fill, matrix, routes};
+use futures::future::try_join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -21,7 +22,10 @@ use troupe_server::cli::OutputFormat;
 use troupe_server::clock::now;
 
 const WARM_UP: Duration = Duration::from_secs(1);
-const CLIENTS: usize = 128;
+const CLIENTS: u32 = 128;
+/// The concurrent loads, each with a divisor for its rate and clients.
+const LOADS: [(Workload, u32); 4] =
+    [(Workload::Get, 1), (Workload::Put, 1), (Workload::Scan, 20), (Workload::MultiGet, 20)];
 /// The number of leader changes, and of splits.
 const EVENTS: u32 = 5;
 /// These writes fill four of RocksDB's memtables in about 20 seconds, which starts a compaction.
@@ -89,12 +93,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn all_phases(&self, steps: &mut Steps) -> Result<Vec<Row>, CliError> {
-        let Self { args, servers, setup, data } = self;
-        let (mut written, mut unused) = (Books::new(args.keys), Books::new(args.keys));
-        let plan = |workload| {
-            let plan = CellPlan { workload, clients: CLIENTS, rate: Some(args.rate) };
-            ((WARM_UP, args.duration), plan)
-        };
+        let Self { servers, setup, data, .. } = self;
+        let mut written = Books::default();
         if servers.is_own_troupe() {
             routes::spread_leaders(servers, 0).await?;
         }
@@ -103,16 +103,16 @@ impl Run<'_> {
         for phase in Phase::all_of(servers.name) {
             let name = format!("{}, {}", servers.name.as_str(), phase.as_str());
             steps.say(&name);
-            // With the same seed, each load would use the keys that another has just cached.
-            let [getters, putters] =
-                [0, 1].map(|i| LoadSetup { seed: 2 * phase as u64 + i, ..setup.clone() });
-            let (gets, puts, bulk, ()) = tokio::try_join!(
-                measure(servers, &getters, plan(Workload::Get), (data, &mut unused)),
-                measure(servers, &putters, plan(Workload::Put), (data, &mut written)),
+            let loads = (0..).zip(LOADS).map(|(i, load)| self.measure(load, 4 * phase as u64 + i));
+            let (loads, bulk, ()) = tokio::try_join!(
+                try_join_all(loads),
                 self.write_in_bulk(phase),
                 self.cause_events(phase),
             )?;
-            rows.extend([gets, puts].map(|cell| Row { phase: name.clone(), cell }));
+            for (cell, books) in loads {
+                rows.push(Row { phase: name.clone(), cell });
+                written.merge(books);
+            }
             rows.extend(bulk.map(|cell| Row { phase: format!("{name}: bulk writes"), cell }));
             steps.done(&name);
         }
@@ -120,12 +120,25 @@ impl Run<'_> {
         Ok(rows)
     }
 
+    /// Runs one load. Each needs its own `seed`, or it would read keys that another has just cached.
+    async fn measure(
+        &self,
+        (workload, divisor): (Workload, u32),
+        seed: u64,
+    ) -> Result<(Cell, Books), CliError> {
+        let (clients, rate) = (CLIENTS.div_ceil(divisor), self.args.rate.div_ceil(divisor));
+        let plan = CellPlan { workload, clients: clients as usize, rate: Some(rate) };
+        let (setup, mut books) = (LoadSetup { seed, ..self.setup.clone() }, Books::default());
+        let plan = ((WARM_UP, self.args.duration), plan);
+        Ok((measure(&self.servers, &setup, plan, (&self.data, &mut books)).await?, books))
+    }
+
     async fn write_in_bulk(&self, phase: Phase) -> Result<Option<Cell>, CliError> {
         if phase != Phase::Compaction {
             return Ok(None);
         }
         let data = Data::of(Keys::others("", BULK_KEYS), Values::new(1, BULK_VALUE_BYTES));
-        let (plan, mut books) = (((WARM_UP, self.args.duration), BULK), Books::new(BULK_KEYS));
+        let (plan, mut books) = (((WARM_UP, self.args.duration), BULK), Books::default());
         measure(&self.servers, &self.setup, plan, (&data, &mut books)).await.map(Some)
     }
 
@@ -150,7 +163,7 @@ impl Run<'_> {
             (Phase::LeaderChanges, TargetName::Etcd) => move_etcd_leader(servers).await,
             (Phase::LeaderChanges, _) => routes::spread_leaders(servers, number as usize).await,
             (Phase::Splits, _) => {
-                routes::split(servers, Space::Raw, self.data.keys.get(number)).await
+                routes::split(servers, Space::Raw, &self.data.keys.get(number)).await
             }
             (Phase::Compaction, TargetName::Etcd) if number == EVENTS / 2 => {
                 compact_etcd(servers).await

@@ -11,6 +11,7 @@ use crate::client::{ClientError, Protocol};
 use crate::grpc::{Connection, channel};
 use batch::BatchStream;
 use bytes::Bytes;
+use futures::future::try_join_all;
 use pdpb::pd_client::PdClient;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tikvpb::batched_request::Command;
 use tikvpb::batched_response::Reply;
 use tikvpb::tikv_client::TikvClient;
-use tikvpb::{Context, RawGetRequest, RawPutRequest, RawScanRequest};
+use tikvpb::{Context, Pair, RawBatchPutRequest, RawGetRequest, RawPutRequest, RawScanRequest};
 use tonic::transport::Channel;
 use troupe_types::key::{decode_ordered, raw_key};
 
@@ -94,6 +95,25 @@ impl Router {
         Ok(())
     }
 
+    /// Writes `pairs`, with one request for each Region. Fails if one of them splits meanwhile.
+    pub async fn put_all(
+        &self,
+        client: usize,
+        pairs: &[(Bytes, Vec<u8>)],
+    ) -> Result<(), ClientError> {
+        let mut by_region = BTreeMap::<_, Vec<Pair>>::new();
+        for (key, value) in pairs {
+            let pair = Pair { key: self.stored(key), value: value.clone().into() };
+            by_region.entry(self.route_of(&pair.key)).or_default().push(pair);
+        }
+        let write = |pairs: Vec<Pair>| {
+            self.call(client, pairs[0].key.clone(), move |context, _| {
+                Command::BatchPut(RawBatchPutRequest { context, pairs: pairs.clone() })
+            })
+        };
+        try_join_all(by_region.into_values().map(write)).await.map(drop)
+    }
+
     /// Reads `key` linearizably. Returns `None` if it does not exist.
     pub async fn get(&self, client: usize, key: &Bytes) -> Result<Option<Bytes>, ClientError> {
         let get = |context, key| Command::Get(RawGetRequest { context, key });
@@ -137,7 +157,9 @@ impl Router {
                 let reply = store.call(client, command(Some(context), key.clone())).await?;
                 let (region_error, error) = match &reply {
                     Reply::Get(get) => (&get.region_error, get.error.as_str()),
-                    Reply::Put(put) => (&put.region_error, put.error.as_str()),
+                    Reply::Put(put) | Reply::BatchPut(put) => {
+                        (&put.region_error, put.error.as_str())
+                    }
                     Reply::Scan(scan) => (&scan.region_error, ""),
                 };
                 match region_error {
@@ -153,9 +175,12 @@ impl Router {
         Err(failed(&format!("Region error after {MAX_ATTEMPTS} attempts: {reason}")))
     }
 
+    fn route_of(&self, key: &Bytes) -> Option<usize> {
+        self.routes.borrow().partition_point(|(start, _)| start[..] <= key[..]).checked_sub(1)
+    }
+
     fn locate(&self, key: &Bytes) -> Option<(&Transport, Context, Option<Bytes>)> {
-        let routes = self.routes.borrow();
-        let index = routes.partition_point(|(start, _)| start[..] <= key[..]).checked_sub(1)?;
+        let (routes, index) = (self.routes.borrow(), self.route_of(key)?);
         let (context, end) =
             (routes[index].1, routes.get(index + 1).map(|(start, _)| start.clone()));
         Some((self.stores.get(&context.peer?.store_id)?, context, end))
@@ -193,6 +218,9 @@ impl Transport {
         Ok(match command {
             Command::Get(get) => Reply::Get(tikv.call("/tikvpb.Tikv/RawGet", &get).await?),
             Command::Put(put) => Reply::Put(tikv.call("/tikvpb.Tikv/RawPut", &put).await?),
+            Command::BatchPut(batch) => {
+                Reply::BatchPut(tikv.call("/tikvpb.Tikv/RawBatchPut", &batch).await?)
+            }
             Command::Scan(scan) => Reply::Scan(tikv.call("/tikvpb.Tikv/RawScan", &scan).await?),
         })
     }

@@ -111,7 +111,7 @@ async fn start(case: Case, untraced: &Path, folder: &Path) -> Result<Servers, Cl
 }
 
 async fn put(case: Case, servers: &Servers) -> Result<Cell, CliError> {
-    let (setup, data, mut books) = (LoadSetup::plain(servers), Data::plain(KEYS), Books::new(KEYS));
+    let (setup, data, mut books) = (LoadSetup::plain(servers), Data::plain(KEYS), Books::default());
     let cell = tokio::select! {
         cell = measure(servers, &setup, (TIMES, PLAN), (&data, &mut books)) => cell?,
         ended = watch(&servers.addresses[0]), if matches!(case, Case::Watched) => {

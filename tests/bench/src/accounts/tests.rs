@@ -41,7 +41,7 @@ fn accounts_have_keys_of_their_own() {
 fn acknowledged_transfers_are_required_and_in_doubt_ones_optional() {
     let sure = Transfer { from: 0, to: 1, amount: 30 };
     let doubtful = Transfer { from: 1, to: 2, amount: 7 };
-    let (mut balances, mut other) = (Balances::new(3), Balances::new(3));
+    let (mut balances, mut other) = (Balances::default(), Balances::default());
     balances.begin(sure);
     balances.acknowledged(sure);
     other.begin(doubtful);

@@ -41,7 +41,7 @@ impl Client {
         (transfer, kind): (Transfer, TransferKind),
     ) -> Result<(), ClientError> {
         let Transfer { from, to, amount } = transfer;
-        let keys = [accounts.keys().get(from), accounts.keys().get(to)];
+        let keys = [&accounts.keys().get(from), &accounts.keys().get(to)];
         match self {
             Self::Grpc(client) => compare_and_put(client, keys, (amount, kind.conditional)).await,
             Self::Tikv { .. } | Self::Postgres(_) | Self::Zookeeper(_) => {

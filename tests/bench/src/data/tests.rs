@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 #[test]
 fn keys_differ_are_safe_in_a_url_and_are_spread() {
     let keys = Keys::new("bench-", 20_000);
-    let all: BTreeSet<_> = (0..keys.count()).map(|i| keys.get(i).clone()).collect();
+    let all: BTreeSet<_> = (0..keys.count()).map(|i| keys.get(i)).collect();
     assert_eq!(all.len(), 20_000);
+    assert!(all.iter().eq(&keys.sorted()));
     let first: BTreeSet<u8> = all.iter().map(|key| key[6]).collect();
     assert_eq!(first.len(), 64, "every character starts some key");
     for key in &all {

@@ -1,9 +1,10 @@
-//! A minimal keep-alive connection to Troupe's JSON API. It handles one request at a time, with one
-//! system call to write and one to read.
+//! A minimal keep-alive connection to Troupe's JSON API. It handles one request at a time. Over
+//! HTTP/1.1, that takes one system call to write and one to read.
 mod codec;
 
 pub use codec::Head;
 
+use crate::grpc::Connection;
 use bytes::BytesMut;
 use std::io;
 use std::sync::Arc;
@@ -16,14 +17,18 @@ const BUFFER: usize = 16 << 10;
 
 /// A connection that must not be reused after an error.
 pub struct HttpConnection {
-    stream: Stream,
-    address: String,
+    transport: Transport,
     out: Vec<u8>,
     buffer: BytesMut,
 }
 
+enum Transport {
+    Http1 { stream: Stream, address: String },
+    Http2(Connection),
+}
+
 impl HttpConnection {
-    /// Connects to `address`, such as `127.0.0.1:20180`.
+    /// Connects to `address`, such as `127.0.0.1:20180`, with HTTP/1.1.
     pub async fn open(address: &str, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
@@ -31,8 +36,20 @@ impl HttpConnection {
             Some(tls) => Stream::connect(tls.clone(), socket, address).await?,
             None => socket.into(),
         };
-        let buffer = BytesMut::with_capacity(BUFFER);
-        Ok(Self { stream, address: address.to_owned(), out: Vec::with_capacity(BUFFER), buffer })
+        let transport = Transport::Http1 { stream, address: address.to_owned() };
+        let (out, buffer) = (Vec::with_capacity(BUFFER), BytesMut::with_capacity(BUFFER));
+        Ok(Self { transport, out, buffer })
+    }
+
+    /// Uses an HTTP/2 connection that other clients share.
+    pub fn over(connection: Connection) -> Self {
+        Self { transport: Transport::Http2(connection), out: Vec::new(), buffer: BytesMut::new() }
+    }
+
+    /// Returns another handle to the connection, if it uses HTTP/2.
+    pub fn share(&self) -> Option<Self> {
+        let Transport::Http2(connection) = &self.transport else { return None };
+        Some(Self::over(connection.clone()))
     }
 
     /// Sends a GET request and returns the status. [`HttpConnection::body`] returns the body.
@@ -40,8 +57,7 @@ impl HttpConnection {
     /// # Errors
     /// Fails if the connection breaks or the response is malformed.
     pub async fn get(&mut self, path: &[&[u8]]) -> io::Result<u16> {
-        self.head(b"GET ", path, None);
-        self.exchange().await
+        self.send(b"GET ", path, (0, |_: &mut Vec<u8>| {})).await
     }
 
     /// Sends a request with a body. `body` must append exactly `length` bytes.
@@ -54,11 +70,23 @@ impl HttpConnection {
         path: &[&[u8]],
         (length, body): (usize, impl FnOnce(&mut Vec<u8>)),
     ) -> io::Result<u16> {
-        self.head(verb, path, Some(length));
-        let before = self.out.len();
-        body(&mut self.out);
-        assert_eq!(self.out.len() - before, length, "the body must have the declared length");
-        self.exchange().await
+        let Self { transport, out, buffer } = self;
+        out.clear();
+        if let Transport::Http1 { address, .. } = transport {
+            write_head(out, verb, (path, address), length);
+        }
+        let before = out.len();
+        body(out);
+        assert_eq!(out.len() - before, length, "the body must have the declared length");
+        match transport {
+            Transport::Http1 { stream, .. } => exchange(stream, out, buffer).await,
+            Transport::Http2(connection) => {
+                let sent = connection.send(verb.trim_ascii(), path.concat(), std::mem::take(out));
+                let (status, body) = sent.await.map_err(io::Error::other)?;
+                *buffer = body;
+                Ok(status)
+            }
+        }
     }
 
     /// Returns the body of the last response.
@@ -66,37 +94,33 @@ impl HttpConnection {
     pub fn body(&self) -> &[u8] {
         &self.buffer
     }
+}
 
-    fn head(&mut self, verb: &[u8], path: &[&[u8]], length: Option<usize>) {
-        let out = &mut self.out;
-        out.clear();
-        out.extend_from_slice(verb);
-        path.iter().for_each(|part| out.extend_from_slice(part));
-        out.extend_from_slice(b" HTTP/1.1\r\nhost: ");
-        out.extend_from_slice(self.address.as_bytes());
-        if let Some(length) = length {
-            out.extend_from_slice(format!("\r\ncontent-length: {length}").as_bytes());
-        }
-        out.extend_from_slice(b"\r\n\r\n");
+fn write_head(out: &mut Vec<u8>, verb: &[u8], (path, host): (&[&[u8]], &str), length: usize) {
+    out.extend_from_slice(verb);
+    path.iter().for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(b" HTTP/1.1\r\nhost: ");
+    out.extend_from_slice(host.as_bytes());
+    if verb != b"GET " {
+        out.extend_from_slice(format!("\r\ncontent-length: {length}").as_bytes());
     }
+    out.extend_from_slice(b"\r\n\r\n");
+}
 
-    /// Sends the buffered request and reads one response, leaving only its body in the buffer.
-    async fn exchange(&mut self) -> io::Result<u16> {
-        self.buffer.clear();
-        self.stream.write_all(&self.out).await?;
-        self.stream.flush().await?;
-        loop {
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            let head = Head::parse(&self.buffer).map_err(io::Error::other)?;
-            let Some(head) = head.filter(|head| head.total() <= self.buffer.len()) else {
-                continue;
-            };
-            let (status, start) = (head.status().map_err(io::Error::other)?, head.head_bytes);
-            let _ = self.buffer.split_to(start);
-            self.buffer.reserve(BUFFER / 2);
-            return Ok(status);
+/// Sends `request` and reads one response, leaving only its body in `buffer`.
+async fn exchange(stream: &mut Stream, request: &[u8], buffer: &mut BytesMut) -> io::Result<u16> {
+    buffer.clear();
+    stream.write_all(request).await?;
+    stream.flush().await?;
+    loop {
+        if stream.read_buf(buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        let head = Head::parse(buffer).map_err(io::Error::other)?;
+        let Some(head) = head.filter(|head| head.total() <= buffer.len()) else { continue };
+        let (status, start) = (head.status().map_err(io::Error::other)?, head.head_bytes);
+        let _ = buffer.split_to(start);
+        buffer.reserve(BUFFER / 2);
+        return Ok(status);
     }
 }

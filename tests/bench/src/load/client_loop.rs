@@ -64,9 +64,10 @@ impl ClientLoop {
         let step = self.mix.borrow().next(&self.data.keys, &mut self.random);
         match step {
             Step::Get(key) => self.get(&key).await,
+            Step::MultiGet(keys) => self.multi_get(&keys).await,
             Step::Put(number) => self.put(number).await,
             Step::ReadModifyWrite(number) => {
-                self.get(&self.data.keys.get(number).clone()).await?;
+                self.get(&self.data.keys.get(number)).await?;
                 self.put(number).await
             }
             Step::Insert => self.insert().await,
@@ -76,16 +77,17 @@ impl ClientLoop {
     }
 
     async fn put(&mut self, number: u32) -> Result<(), ClientError> {
-        let (data, space, write) = (&self.data, self.space, self.data.write_number());
-        let key = Key { space, bytes: data.keys.get(number) };
-        self.measured.borrow_mut().books.values(space).begin(number, write, data.now());
+        let (data, space, write) = (&self.data, self.space, self.data.write_ids(1));
+        let key = Key { space, bytes: &data.keys.get(number) };
+        let receipt =
+            self.measured.borrow_mut().books.values(space).begin(number, write, data.now());
         self.client.put(key, (&data.values, write, &mut self.random)).await?;
-        self.measured.borrow_mut().books.values(space).acknowledged(number, write, data.now());
+        self.measured.borrow_mut().books.values(space).acknowledged(receipt, data.now());
         Ok(())
     }
 
     async fn insert(&mut self) -> Result<(), ClientError> {
-        let write = self.data.write_number();
+        let write = self.data.write_ids(1);
         let bytes = self.data.keys.fresh(write);
         let key = Key { space: self.space, bytes: &bytes };
         self.client.insert(key, (&self.data.values, write, &mut self.random)).await?;
@@ -99,6 +101,13 @@ impl ClientLoop {
             found => {
                 Err(ClientError::Failed(format!("a scan returned {found} rows instead of {rows}")))
             }
+        }
+    }
+
+    async fn multi_get(&mut self, keys: &[Bytes]) -> Result<(), ClientError> {
+        match self.client.multi_get(keys).await? {
+            found if found == keys.len() => Ok(()),
+            found => Err(ClientError::Failed(format!("found {found} of {} keys", keys.len()))),
         }
     }
 

@@ -136,7 +136,8 @@ async fn an_open_loop_keeps_its_rate() {
     let most = started.elapsed().as_secs_f64() * f64::from(RATE) + 1.0;
     let answered = recorder.operations as f64;
     assert!(answered > 100.0 && answered <= most, "{answered} of at most {most}");
-    assert!((0..10).all(|key| books.values(Space::Raw).is_written(key)));
+    let allows = books.values(Space::Raw).checker();
+    assert!((0..10).all(|key| !allows(key, None)), "every key has been written");
 }
 
 #[tokio::test]
@@ -148,8 +149,8 @@ async fn errors_are_counted_and_leave_writes_in_doubt() {
     assert!(recorder.errors > 0 && recorder.errors == recorder.operations, "{recorder:?}");
     assert_eq!(recorder.first_error.as_deref(), Some("HTTP status 503: busy"));
     assert_eq!(recorder.latency(), Latency::default());
-    let ledger = books.values(Space::Raw);
-    assert!((0..10).all(|key| !ledger.is_written(key) && ledger.allows(key, None)));
+    let allows = books.values(Space::Raw).checker();
+    assert!((0..10).all(|key| allows(key, None)));
 }
 
 #[tokio::test]

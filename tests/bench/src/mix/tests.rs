@@ -20,7 +20,7 @@ fn each_ycsb_workload_has_its_proportions() {
         Step::Put(_) => 1,
         Step::Insert => 2,
         Step::Scan { .. } => 3,
-        Step::ReadModifyWrite(_) | Step::Transfer(_) => 4,
+        Step::MultiGet(_) | Step::ReadModifyWrite(_) | Step::Transfer(_) => 4,
     };
     for (workload, wanted) in [
         (Workload::YcsbA, [50, 50, 0, 0, 0]),
@@ -61,7 +61,7 @@ fn workload_d_prefers_the_newest_key() {
     let mut mix = Mix::new(Workload::YcsbD, &keys);
     mix.inserted = (0..3).map(|id| keys.fresh(id)).collect();
     let steps = steps(&mix, &keys);
-    let by_age = [keys.fresh(2), keys.fresh(1), keys.get(999).clone(), keys.get(0).clone()];
+    let by_age = [keys.fresh(2), keys.fresh(1), keys.get(999), keys.get(0)];
     let shares = by_age.map(|key| percent(&steps, |step| *step == Step::Get(key.clone())));
     assert!(shares.is_sorted_by(|newer, older| newer > older), "{shares:?}");
 }

@@ -26,11 +26,12 @@ pub const GOALS: [Goal; 6] = [
     goal("transfer, 64 clients", Workload::Transfer, 64, (Metric::Throughput, 3.0)),
 ];
 
-/// The goals for TiKV's protocol, under the same conditions.
-pub const TIKV_GOALS: [Goal; 4] = [
+/// The goals for TiKV's protocol, under the same conditions. Batched puts have a first and a final one.
+pub const TIKV_GOALS: [Goal; 5] = [
     throughput("troupe-grpc put, 256 clients", TargetName::TroupeGrpc, Workload::Put, 2.5),
     throughput("troupe-grpc get, 256 clients", TargetName::TroupeGrpc, Workload::Get, 4.0),
     throughput("troupe-batch put, 256 clients", TargetName::TroupeBatch, Workload::Put, 5.0),
+    throughput("troupe-batch put, 256 clients", TargetName::TroupeBatch, Workload::Put, 7.0),
     throughput("troupe-batch get, 256 clients", TargetName::TroupeBatch, Workload::Get, 10.0),
 ];
 

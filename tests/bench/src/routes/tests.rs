@@ -11,7 +11,7 @@ fn a_key_is_routed_to_the_region_that_contains_it() {
     let routes = Regions(vec![(Vec::new(), 2), (raw, 0), (kv_start, 0), (kv, 1)]);
     let regions = routes.of(Space::Accounts, &accounts);
     for number in 0..keys.count() {
-        let (key, account) = (keys.get(number), accounts.get(number));
+        let (key, account) = (&keys.get(number), &accounts.get(number));
         let expected = [if key[0] >= b'a' { 0 } else { 2 }, usize::from(key[0] >= b'B')];
         let found = [Space::Raw, Space::Kv].map(|space| routes.server(space, key));
         assert_eq!(found, expected, "{key:?}");

@@ -1,11 +1,12 @@
 //! Tests the choice of split keys.
 use super::rounds;
 use crate::data::Keys;
+use bytes::Bytes;
 
 #[test]
 fn each_round_halves_every_region() {
     let keys = Keys::new("", 800);
-    let rank = |key| (0..keys.count()).filter(|&index| keys.get(index) < key).count();
+    let rank = |key: &Bytes| (0..keys.count()).filter(|&index| keys.get(index) < *key).count();
     let rounds = rounds(&keys);
     let ranks: Vec<Vec<usize>> =
         rounds.iter().map(|keys| keys.iter().map(rank).collect()).collect();

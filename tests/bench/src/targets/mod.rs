@@ -74,7 +74,10 @@ impl Servers {
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let size = (start.args.nodes, start.args.regions);
         let servers = match name {
-            TargetName::Troupe | TargetName::TroupeGrpc | TargetName::TroupeBatch => {
+            TargetName::Troupe
+            | TargetName::TroupeHttp2
+            | TargetName::TroupeGrpc
+            | TargetName::TroupeBatch => {
                 troupe::start(name, None, size, &start.args.set, start.folder).await
             }
             TargetName::TroupeTls => {

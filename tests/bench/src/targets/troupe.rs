@@ -23,6 +23,7 @@ pub(super) async fn start(
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
     let protocol = match name {
+        TargetName::TroupeHttp2 => Protocol::Http2,
         TargetName::TroupeGrpc => Protocol::TikvUnary,
         TargetName::TroupeBatch => Protocol::TikvBatch,
         _ => Protocol::Http,

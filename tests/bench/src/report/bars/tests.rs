@@ -45,7 +45,8 @@ fn each_tikv_target_has_its_own_goal() {
     assert_eq!(
         tikv_goals(&groups(&run)),
         "troupe-grpc put, 256 clients, 256 B: 2.50 × etcd; goal at least 2.50 ×: met\n\
-         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 5.00 ×: not met\n"
+         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 5.00 ×: not met\n\
+         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 7.00 ×: not met\n"
     );
 }
 
