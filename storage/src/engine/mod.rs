@@ -8,6 +8,7 @@
 //! Any write or sync error is fatal for the Store: the caller aborts the process (see
 //! [`crate::failure`]).
 use crate::error::StorageError;
+use crate::mvcc::keys::Ordered;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -190,6 +191,17 @@ pub trait KvSnapshot: Send + Sync {
         reverse: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
+
+    /// Visits the commit records of `key` from `newest` down. Unlike a scan, this lets the engine
+    /// skip the files that lack the key.
+    fn scan_versions(
+        &self,
+        key: &Ordered,
+        newest: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan(Cf::Write, &key.versions(newest), false, visit)
+    }
 
     /// Returns a view for threads that must not block on I/O: reads that need the disk, and long scans, fail with
     /// [`StorageError::NotInMemory`]. Returns `None` if all data is in memory anyway.

@@ -26,6 +26,7 @@ use super::{
 };
 use crate::error::StorageError;
 use crate::failure::StorageCall;
+use crate::mvcc::keys::Ordered;
 use bytes::Bytes;
 use collect::Garbage;
 use parking_lot::Mutex;
@@ -382,6 +383,15 @@ impl KvSnapshot for OwnedSnapshot {
         View::new(self).scan(cf, range, reverse, visit)
     }
 
+    fn scan_versions(
+        &self,
+        key: &Ordered,
+        newest: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        View::new(self).scan_versions(key, newest, visit)
+    }
+
     fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         Some(Box::new(View { tier: ReadTier::BlockCache, ..View::new(self) }))
     }
@@ -409,6 +419,27 @@ impl<'a> View<'a> {
         options.fill_cache(self.fills_cache);
         options
     }
+
+    fn scan_with(
+        &self,
+        mut options: ReadOptions,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        options.set_iterate_lower_bound(range.start.as_ref());
+        if !range.end.is_empty() {
+            options.set_iterate_upper_bound(range.end.as_ref());
+        }
+        let rows = self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options);
+        let max_rows =
+            if self.tier == ReadTier::BlockCache { MAX_ROWS_IN_MEMORY } else { usize::MAX };
+        walk(rows, reverse, max_rows, visit)
+    }
 }
 
 impl KvSnapshot for View<'_> {
@@ -425,18 +456,18 @@ impl KvSnapshot for View<'_> {
         reverse: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError> {
-        if range.is_empty() {
-            return Ok(());
-        }
+        self.scan_with(self.options(), cf, range, reverse, visit)
+    }
+
+    fn scan_versions(
+        &self,
+        key: &Ordered,
+        newest: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
         let mut options = self.options();
-        options.set_iterate_lower_bound(range.start.as_ref());
-        if !range.end.is_empty() {
-            options.set_iterate_upper_bound(range.end.as_ref());
-        }
-        let rows = self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options);
-        let max_rows =
-            if self.tier == ReadTier::BlockCache { MAX_ROWS_IN_MEMORY } else { usize::MAX };
-        walk(rows, reverse, max_rows, visit)
+        options.set_prefix_same_as_start(true);
+        self.scan_with(options, Cf::Write, &key.versions(newest), false, visit)
     }
 }
 

@@ -5,7 +5,7 @@ use troupe_types::key::{decode_ordered_to, encode_ordered, encode_ordered_to, or
 use troupe_types::{Key, KeyRange, Timestamp};
 
 /// Length of the timestamp suffix.
-const TS_LEN: usize = size_of::<u64>();
+pub(crate) const TS_LEN: usize = size_of::<u64>();
 
 /// A key in order-preserving encoding, without a timestamp. It is the engine key of the lock and
 /// the common prefix of all versions.

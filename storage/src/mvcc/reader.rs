@@ -1,7 +1,7 @@
 //! Reads the lock, commit records and values of a single key.
 use super::keys::{Ordered, split};
 use super::record::{LastChange, Lock, WriteRecord};
-use crate::engine::{Cf, KvSnapshot};
+use crate::engine::{Cf, KvSnapshot, Visit};
 use crate::error::StorageError;
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -78,10 +78,10 @@ impl<'a> Reader<'a> {
         newest: Timestamp,
         visit: &mut VisitVersion<'_>,
     ) -> Result<(), StorageError> {
-        self.scan(Cf::Write, &key.versions(newest), false, &mut |row, stored| {
-            let (_, commit_ts) = split(row)?;
-            visit(commit_ts, stored)
-        })
+        try_visit(
+            |visit| self.snapshot.scan_versions(key, newest, visit),
+            |row, stored| visit(split(row)?.1, stored),
+        )
     }
 
     /// Returns the newest put or delete at or below `newest`.
@@ -172,15 +172,23 @@ impl<'a> Reader<'a> {
         reverse: bool,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StorageError> {
-        let mut failure = None;
-        self.snapshot.scan(cf, rows, reverse, &mut |row, stored| {
-            visit(row, stored).unwrap_or_else(|error| {
-                failure = Some(error);
-                ControlFlow::Break(())
-            })
-        })?;
-        failure.map_or(Ok(()), Err)
+        try_visit(|visit| self.snapshot.scan(cf, rows, reverse, visit), visit)
     }
+}
+
+/// Runs `scan` until `visit` breaks or fails.
+fn try_visit(
+    scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StorageError>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StorageError>,
+) -> Result<(), StorageError> {
+    let mut failure = None;
+    scan(&mut |row, stored| {
+        visit(row, stored).unwrap_or_else(|error| {
+            failure = Some(error);
+            ControlFlow::Break(())
+        })
+    })?;
+    failure.map_or(Ok(()), Err)
 }
 
 /// The state of a search for a key's newest change after visiting a record.

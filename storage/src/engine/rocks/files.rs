@@ -56,7 +56,7 @@ pub(super) fn export_cf(
     (cf, range): (Cf, &KeyRange),
     dir: &Path,
 ) -> Result<Vec<ExportedFile>, StorageError> {
-    let options = engine.options.sst_file();
+    let options = super::options::sst_file(cf);
     let max_bytes = engine.options.export_file_bytes;
     let mut export =
         Export { cf, dir, options: &options, max_bytes, open: None, written: Vec::new() };

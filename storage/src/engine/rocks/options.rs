@@ -1,9 +1,10 @@
 //! RocksDB configuration.
 use super::super::Cf;
 use super::collect::{FilterFactory, Garbage};
+use crate::mvcc::keys::TS_LEN;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, Options,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env,
+    Options, SliceTransform, WriteBufferManager,
 };
 use std::sync::Arc;
 
@@ -67,8 +68,11 @@ impl RocksOptions {
         let mut env = Env::new()?;
         // Compaction yields to requests; flushes keep their priority, as writes wait for them.
         env.lower_thread_pool_cpu_priority();
-        let mut options = Options::default();
+        // Without this, any scan of commit records could skip the files that lack its first key.
+        let mut options = parse("prefix_seek_opt_in_only=true");
         options.set_env(&env);
+        // Otherwise the last reader of a compaction's inputs deletes them, possibly on an actor's thread.
+        options.set_avoid_unnecessary_blocking_io(true);
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
@@ -94,7 +98,7 @@ impl RocksOptions {
         Cf::ALL
             .into_iter()
             .map(|cf| {
-                let mut options = self.column_family(&cache);
+                let mut options = self.column_family(cf, &cache);
                 if cf == Cf::Write {
                     options.set_compaction_filter_factory(FilterFactory::new(garbage.clone()));
                 }
@@ -103,20 +107,16 @@ impl RocksOptions {
             .collect()
     }
 
-    fn column_family(&self, cache: &Cache) -> Options {
-        // The binding has no setter for this option.
-        let limit = format!("memtable_max_range_deletions={MAX_RANGE_DELETIONS}");
-        let options = Options::default().get_options_from_string(limit);
-        let mut options = options.expect("invariant: RocksDB knows the option");
+    fn column_family(&self, cf: Cf, cache: &Cache) -> Options {
+        let mut options = parse(&format!("memtable_max_range_deletions={MAX_RANGE_DELETIONS}"));
         options.add_compact_on_deletion_collector_factory(
             DELETION_WINDOW,
             DELETION_WINDOW / 2,
             0.0,
         );
-        options.set_block_based_table_factory(&table(cache));
+        set_file_format(&mut options, cf, cached_in(cache));
         options.set_write_buffer_size(usize_of(self.write_buffer_bytes));
         options.set_max_write_buffer_number(MAX_WRITE_BUFFERS.into());
-        options.set_compression_type(DBCompressionType::Lz4);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_target_file_size_base(TARGET_FILE_BYTES);
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
@@ -124,31 +124,53 @@ impl RocksOptions {
         options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
         options
     }
-
-    /// Returns the options for exported files. Blocks, filters and compression match the database.
-    pub(super) fn sst_file(&self) -> Options {
-        let mut table = table_format();
-        table.disable_cache();
-        let mut options = Options::default();
-        options.set_block_based_table_factory(&table);
-        options.set_compression_type(DBCompressionType::Lz4);
-        options
-    }
 }
 
-fn table(cache: &Cache) -> BlockBasedOptions {
-    let mut table = table_format();
+/// Returns the options for the exported files of `cf`.
+pub(super) fn sst_file(cf: Cf) -> Options {
+    let (mut options, mut table) = (Options::default(), BlockBasedOptions::default());
+    table.disable_cache();
+    set_file_format(&mut options, cf, table);
+    options
+}
+
+/// Returns the defaults plus `setting`, for which the binding has no method.
+fn parse(setting: &str) -> Options {
+    let options = Options::default().get_options_from_string(setting);
+    options.expect("invariant: RocksDB knows the option")
+}
+
+fn cached_in(cache: &Cache) -> BlockBasedOptions {
+    let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table
 }
 
-fn table_format() -> BlockBasedOptions {
-    let mut table = BlockBasedOptions::default();
-    table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+/// Each file records these settings, so files from other builds stay readable.
+fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) {
     table.set_block_size(BLOCK_BYTES);
-    table
+    table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+    // A cache miss then reads 4 KiB of a file's filter. The whole filter can exceed a megabyte.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    if cf == Cf::Write {
+        // A reader does not know the timestamp of the version that it needs.
+        options.set_prefix_extractor(without_timestamp());
+        table.set_whole_key_filtering(false);
+    }
+    options.set_block_based_table_factory(&table);
+    options.set_compression_type(DBCompressionType::Lz4);
+}
+
+/// RocksDB trusts a file's filter if the name matches, so a different function needs a new name.
+fn without_timestamp() -> SliceTransform {
+    SliceTransform::create(
+        "troupe.without-timestamp",
+        |row| &row[..row.len().saturating_sub(TS_LEN)],
+        Some(|row| row.len() > TS_LEN),
+    )
 }
 
 fn usize_of(bytes: u64) -> usize {

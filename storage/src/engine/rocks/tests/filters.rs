@@ -1,0 +1,129 @@
+//! Tests that filters keep the cost of a read flat, and never hide a row.
+use super::*;
+use crate::mvcc::Reader;
+use rocksdb::{PerfContext, PerfMetric, PerfStatsLevel};
+use std::ops::ControlFlow;
+use troupe_types::key::txn_key;
+
+const KEYS: u64 = 9000;
+
+/// Opens an engine whose cache is too small for the filters of its files.
+fn open_at(path: &Path) -> RocksEngine {
+    let options = RocksOptions { block_cache_bytes: 64 << 10, ..RocksOptions::default() };
+    RocksEngine::open(path, &options).unwrap()
+}
+
+fn key(number: u64) -> Ordered {
+    Ordered::of(&txn_key(0, format!("{number:08}").as_bytes()))
+}
+
+/// Writes a file with a version of each of `keys` at each of `timestamps`.
+fn write_file(engine: &RocksEngine, keys: impl Iterator<Item = u64>, timestamps: &[u64]) {
+    let rows = keys.flat_map(|n| timestamps.iter().map(move |ts| key(n).at(Timestamp(*ts))));
+    buffered(engine, rows.map(|row| Modify::Put(Cf::Write, row, Bytes::new())).collect());
+    engine.make_durable().unwrap();
+}
+
+fn versions(snapshot: &dyn KvSnapshot, number: u64, newest: u64) -> Result<Vec<u64>, StorageError> {
+    let mut found = Vec::new();
+    Reader::new(snapshot).versions(&key(number), Timestamp(newest), &mut |ts, _| {
+        found.push(ts.get());
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+fn count(metric: PerfMetric, work: impl FnOnce()) -> u64 {
+    rocksdb::perf::set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut perf = PerfContext::default();
+    perf.reset();
+    work();
+    perf.metric(metric)
+}
+
+fn compact(engine: &RocksEngine, cf: Cf) {
+    engine.db.compact_range_cf(engine.cf(cf), None::<&[u8]>, None::<&[u8]>);
+}
+
+/// Regression test: once the filters outgrew the cache, each get read a whole one.
+#[test]
+fn an_uncached_get_reads_only_part_of_a_filter() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_at(dir.path());
+    // The files overlap, so the compaction writes a new one, whose filter is not pinned.
+    for first in 0..2 {
+        let rows = (first..100_000).step_by(2).map(|n| put(Cf::Default, &format!("{n:08}"), "v"));
+        buffered(&engine, rows.collect());
+        engine.make_durable().unwrap();
+    }
+    compact(&engine, Cf::Default);
+    let cached = engine.snapshot().in_memory().unwrap().get(Cf::Default, b"00050000");
+    assert!(matches!(cached, Err(StorageError::NotInMemory)), "{cached:?}");
+    let get = || assert!(engine.get(Cf::Default, b"00050000").unwrap().is_some());
+    let bytes = count(PerfMetric::BlockReadByte, get);
+    assert!((1..32 << 10).contains(&bytes), "read {bytes} bytes");
+}
+
+/// Regression test: reading a key's versions read a block from every file whose range covered it.
+#[test]
+fn reading_versions_skips_the_files_that_lack_the_key() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (source, target) = (open_at(dirs[0].path()), open_at(dirs[1].path()));
+    write_file(&source, (0..KEYS).step_by(2), &[5]);
+    let all = KeyRange::prefix(b"x");
+    let files = source.export(&*source.snapshot(), &all, dirs[2].path()).unwrap();
+    target.replace_range(&all, &files).unwrap();
+    for snapshot in [source.snapshot(), target.snapshot()] {
+        let read = |n| assert_eq!(versions(&*snapshot, n, 9).unwrap().len() as u64, 1 - n % 2);
+        let skipped = count(PerfMetric::BloomSstMissCount, || (0..200).for_each(read));
+        assert!(skipped > 90, "the filter ruled out {skipped} of 100 absent keys");
+    }
+}
+
+#[test]
+fn filters_hide_no_version_in_old_or_new_files() {
+    let dir = tempfile::tempdir().unwrap();
+    write_old_file(dir.path());
+    let engine = open_at(dir.path());
+    write_file(&engine, (0..KEYS).step_by(2), &[4, 6]);
+    let deleted = KeyRange::new(key(100).bytes().clone(), key(200).bytes().clone());
+    buffered(&engine, vec![Modify::DeleteRange(Cf::Write, deleted)]);
+    write_file(&engine, (0..KEYS).step_by(5), &[8]);
+    let expected = |n: u64, newest| -> Vec<u64> {
+        let all = [(5, 8), (2, 6), (2, 4), (3, 2)].into_iter().filter(|it| n.is_multiple_of(it.0));
+        let is_live = |ts| ts == 8 || !(100..200).contains(&n);
+        all.map(|it| it.1).filter(|ts| *ts <= newest && is_live(*ts)).collect()
+    };
+    let check = || {
+        let snapshot = engine.snapshot();
+        for (n, newest) in (0..KEYS).flat_map(|n| [(n, 9), (n, 5)]) {
+            match versions(&*snapshot.in_memory().unwrap(), n, newest) {
+                Err(StorageError::NotInMemory) => {}
+                found => assert_eq!(found.unwrap(), expected(n, newest), "key {n}"),
+            }
+            assert_eq!(versions(&*snapshot, n, newest).unwrap(), expected(n, newest), "key {n}");
+        }
+        // No file has the first or last key of this range.
+        let rest = KeyRange::new(key(1).at(Timestamp(9)), key(KEYS).at(Timestamp(9)));
+        let rows: usize = (1..KEYS).map(|n| expected(n, 9).len()).sum();
+        for reverse in [false, true] {
+            assert_eq!(scan(&*snapshot, Cf::Write, &rest, reverse).len(), rows);
+        }
+    };
+    check();
+    compact(&engine, Cf::Write);
+    check();
+}
+
+/// Writes every third key at timestamp 2, with the filter of whole rows that earlier builds used.
+fn write_old_file(path: &Path) {
+    let (mut options, mut table) = <(rocksdb::Options, rocksdb::BlockBasedOptions)>::default();
+    table.set_bloom_filter(10.0, false);
+    options.set_block_based_table_factory(&table);
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    let db = DB::open_cf_with_opts(&options, path, [(Cf::Write.name(), options.clone())]).unwrap();
+    let cf = handle(&db, Cf::Write);
+    (0..KEYS).step_by(3).for_each(|n| db.put_cf(cf, key(n).at(Timestamp(2)), b"").unwrap());
+    db.flush_cf(cf).unwrap();
+}
