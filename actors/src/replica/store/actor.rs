@@ -518,7 +518,8 @@ impl ActorBehavior for Store {
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
-        self.timetable = Some(Timetable::new(self.parts.options.times, cx.now()));
+        self.timetable =
+            Some(Timetable::new(self.parts.options.times, self.parts.ident.store, cx.now()));
         if let Some((first, _)) = self.quarantined.first_key_value() {
             let (store, count) = (self.parts.ident.store, self.quarantined.len());
             tracing::warn!(%store, count, %first, "replicas are still quarantined; see `troupe ctl region release`");

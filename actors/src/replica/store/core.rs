@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term, codec};
+use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, StoreId, Term, codec};
 
 /// A periodic task of a Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,12 +67,19 @@ pub struct Timetable {
 }
 
 impl Timetable {
-    /// Schedules the first heartbeat immediately, and every other chore after its interval.
+    /// Schedules the first heartbeat immediately, the first flush within its interval, and every
+    /// other chore after its interval.
     #[must_use]
-    pub fn new(times: ChoreTimes, now: Moment) -> Self {
-        let mut next = Chore::ALL.map(|chore| now.after(times.of(chore)));
-        next[1] = now;
-        Self { times, next }
+    pub fn new(times: ChoreTimes, store: StoreId, now: Moment) -> Self {
+        // Stores that start together must not flush and compact together, or every quorum is slow.
+        // Steps of the golden ratio keep any number of consecutive ids apart.
+        let thousandths = 1000 - (store.get() % 1000) as u32 * 618 % 1000;
+        let first = |chore| match chore {
+            Chore::Heartbeat => now,
+            Chore::CutLogs => now.after(times.cut_logs / 1000 * thousandths),
+            _ => now.after(times.of(chore)),
+        };
+        Self { times, next: Chore::ALL.map(first) }
     }
 
     /// Returns the chores due at `now` and schedules their next runs.

@@ -54,7 +54,7 @@ mod timetable {
 
     #[test]
     fn only_the_first_heartbeat_is_due_immediately() {
-        let mut table = Timetable::new(times(), at(100));
+        let mut table = Timetable::new(times(), StoreId(2), at(100));
         assert_eq!(table.due(at(100)), [Chore::Heartbeat]);
         assert_eq!(table.due(at(100)), []);
         assert_eq!(table.wait(at(100)), Duration::from_secs(1));
@@ -63,8 +63,18 @@ mod timetable {
     }
 
     #[test]
+    fn stores_that_start_together_flush_at_different_times() {
+        let times = ChoreTimes { cut_logs: Duration::from_secs(60), ..times() };
+        let flushes = |store| {
+            let mut table = Timetable::new(times, StoreId(store), at(0));
+            Vec::from_iter((0..=120).filter(|secs| table.due(at(*secs)).contains(&Chore::CutLogs)))
+        };
+        assert_eq!([1, 2, 3].map(flushes), [[23, 83], [46, 106], [9, 69]]);
+    }
+
+    #[test]
     fn a_store_that_slept_does_each_chore_once() {
-        let mut table = Timetable::new(times(), at(0));
+        let mut table = Timetable::new(times(), StoreId(2), at(0));
         assert_eq!(table.due(at(3600)), Chore::ALL);
         assert_eq!(table.due(at(3600)), []);
         assert_eq!(table.wait(at(3600)), Duration::from_secs(1));
@@ -72,7 +82,7 @@ mod timetable {
 
     #[test]
     fn a_chore_can_be_expedited_and_the_wait_is_never_zero() {
-        let mut table = Timetable::new(times(), at(0));
+        let mut table = Timetable::new(times(), StoreId(2), at(0));
         table.due(at(0));
         table.make_due(Chore::PurgeLog, at(0));
         assert_eq!(table.wait(at(0)), Duration::from_millis(1));
