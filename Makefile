@@ -27,8 +27,10 @@ ARGS ?=
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keeps_its_promises_under_random_faults)
+# An incremental build inlines less, and with one codegen unit it is hardly faster.
+INLINED := --config build.incremental=false
 # Always select all crates, so that dependencies get the same features in every command.
-BUILD = cargo build --locked --workspace --bin troupe
+BUILD = cargo build --locked --workspace $(INLINED) --bin troupe
 BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
@@ -42,8 +44,7 @@ UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 # The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
 CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
-# An incremental build inlines less, which would change the instruction counts.
-TEST_BUILD := $(SMALL) $(CLIENTS) --config build.incremental=false
+TEST_BUILD := $(SMALL) $(CLIENTS) $(INLINED)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(TEST_BUILD)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench

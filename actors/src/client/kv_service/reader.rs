@@ -159,7 +159,8 @@ impl SnapshotReader {
                 break;
             }
             if !locks.is_empty() {
-                self.resolver.unblock_read(&locks, &mut context, options).await?;
+                // Boxed, because most reads meet no lock.
+                Box::pin(self.resolver.unblock_read(&locks, &mut context, options)).await?;
                 known.lock().learn(&context);
             }
         }

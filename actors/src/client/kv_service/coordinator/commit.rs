@@ -31,6 +31,7 @@ use super::transaction::Transaction;
 use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::resolver::committed_at;
 use crate::client::kv_service::{CallOptions, ServiceError};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::session::CommittedBy;
@@ -94,7 +95,7 @@ impl Coordinator {
         let context = CommitContext { txn, plan: &plan, indexes: &indexes, min_commit_ts };
         let heartbeat = HeartbeatTarget::new(txn, plan.primary.clone(), plan.ttl_ms());
         let must_validate = txn.needs_validation() && !locks_reads;
-        let commit = self.commit_plan(context, must_validate, options);
+        let commit = pin!(self.commit_plan(context, must_validate, options));
         self.with_heartbeats(heartbeat, commit).await
     }
 

@@ -34,13 +34,12 @@ impl Coordinator {
     /// Runs `work` while sending heartbeats.
     ///
     /// A heartbeat has no effect until the primary is locked, so heartbeats are sent more frequently
-    /// until one succeeds.
+    /// until one succeeds. The caller pins `work`, or this future would need room for it twice.
     pub(super) async fn with_heartbeats<T>(
         self: &Arc<Self>,
         heartbeat: HeartbeatTarget,
-        work: impl Future<Output = T>,
+        mut work: impl Future<Output = T> + Unpin,
     ) -> T {
-        let mut work = std::pin::pin!(work);
         let heartbeat_succeeded = Arc::new(AtomicBool::new(false));
         loop {
             let is_extended = heartbeat_succeeded.load(Ordering::Relaxed);

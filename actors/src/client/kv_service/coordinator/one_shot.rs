@@ -13,6 +13,7 @@ use super::transaction::Transaction;
 use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::resolver::lock_backoff;
 use crate::client::kv_service::{CallOptions, ServiceError};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -95,7 +96,7 @@ impl Coordinator {
                 turn: &turn,
             };
             let Finished { outcome, cleanup } =
-                self.with_turn_limit(&turn, self.run_attempt(attempt, options)).await;
+                self.with_turn_limit(&turn, pin!(self.run_attempt(attempt, options))).await;
             match or_conflict(outcome, conflict.take()) {
                 // Record the rejection before returning it. If time runs out first, the client gets
                 // the error from the attempt to record it.
@@ -124,7 +125,7 @@ impl Coordinator {
             // This attempt's locks would block the next. Any left at the deadline are released in the
             // background, which is safe because the next attempt has a different `start_ts`.
             if let Err(error) =
-                self.with_turn_limit(&turn, self.try_clean_up(&cleanup, options)).await
+                self.with_turn_limit(&turn, Box::pin(self.try_clean_up(&cleanup, options))).await
             {
                 tracing::debug!(%error, "failed to release an attempt's locks; retrying in the background");
                 self.clean_up(cleanup);
@@ -179,8 +180,11 @@ impl Coordinator {
     }
 
     /// Runs `work`, releasing the turn if it is held for too long.
-    async fn with_turn_limit<T>(&self, turn: &HeldTurn, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(work);
+    async fn with_turn_limit<T>(
+        &self,
+        turn: &HeldTurn,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> T {
         if let Some(since) = turn.since() {
             let left = MAX_TURN_DURATION.saturating_sub(self.client.now().since(since));
             if let Some(done) = self.client.env.timeout(left, &mut work).await {

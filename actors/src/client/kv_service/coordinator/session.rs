@@ -53,7 +53,7 @@ impl Coordinator {
             self.run_steps(txn, ops, &prefetched, options).await
         };
         let result = match heartbeat {
-            Some(heartbeat) => self.with_heartbeats(heartbeat, steps).await,
+            Some(heartbeat) => self.with_heartbeats(heartbeat, Box::pin(steps)).await,
             None => steps.await,
         };
         if let Err(error) = &result {

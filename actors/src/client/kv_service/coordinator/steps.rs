@@ -127,7 +127,8 @@ impl Coordinator {
                     reverse: *reverse,
                     keys_only: *keys_only,
                 };
-                self.scan_step(txn, range.clone(), scan, options).await
+                // Boxed, like a take, so that the futures of simple steps stay small.
+                Box::pin(self.scan_step(txn, range.clone(), scan, options)).await
             }
             TxnOp::Put { key, value, ttl_ms } => {
                 let expires_at = txn.expiry(self.client.now(), *ttl_ms);
@@ -166,7 +167,7 @@ impl Coordinator {
             TxnOp::Leased { .. } => {
                 Err(ServiceError::new(Code::BadParameter, "a key can be bound to only one lease"))
             }
-            TxnOp::Take { range, limit } => self.take(txn, range, *limit, options).await,
+            TxnOp::Take { range, limit } => Box::pin(self.take(txn, range, *limit, options)).await,
             TxnOp::Touch { key, ttl_ms } => {
                 let expires_at = txn.expiry(self.client.now(), *ttl_ms);
                 Ok(TxnOpResult::Value(txn.touch(key, prefetched, expires_at)))

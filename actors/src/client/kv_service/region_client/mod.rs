@@ -111,7 +111,8 @@ impl RegionClient {
 
     /// Runs `work` in a task that may outlive the caller. The task stops if the node's power is cut.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + 'static) {
-        let until_cut = self.env.power.until_cut();
+        // Unboxed, `work` would take up room in the task twice, and be copied several times.
+        let (work, until_cut) = (Box::pin(work), self.env.power.until_cut());
         self.env.spawner.spawn_local(Box::pin(async move {
             tokio::select! {
                 biased;
