@@ -80,4 +80,10 @@ step "the puts on one HTTP/2 connection share their syncs"
     --workloads put --quick --no-ceiling --warm-up 200ms --duration 800ms --verify 100 --out "$result" >/dev/null
 BODY=$(<"$result")
 expect '.repetitions[0].cells[0] | .operations > 0 and .errors == 0 and .servers.syncs < 0.5'
+
+step "the client of TiKV's protocol reaches the Regions beyond its first page of routes"
+"$BENCH" run --targets troupe-batch --binary-keys --dir "$TROUPE_SCRATCH" --nodes 1 --regions 1200 --keys 200 --clients 8 \
+    --workloads get --quick --no-ceiling --warm-up 0s --duration 400ms --verify 100 --out "$result" >/dev/null
+BODY=$(<"$result")
+expect '.repetitions[0] | .verified == 100 and .wrong == 0 and .cells[0].errors == 0'
 step "done"

@@ -3,17 +3,22 @@
 #
 #   growth.sh BENCH DIR [AXIS=VALUE,VALUE…[/AXIS=VALUE]…]…
 #
-# BENCH is the troupe-bench binary, and DIR takes the servers' data. The axes are clients, value-bytes,
-# keys, regions, nodes and cores; those after a slash are fixed for that curve. Each point is one short
-# run through BatchCommands on a fresh cluster.
+# BENCH is the troupe-bench binary, and DIR takes the servers' data and each point's result. The axes are
+# clients, value-bytes, keys, regions, nodes and cores; those after a slash are fixed for that curve.
+# Each point is one short run through BatchCommands on a fresh cluster.
 set -euo pipefail
 
 [ $# -ge 2 ] || { sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 bench=$1 dir=$2
 shift 2
 [ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 \
-    keys=100000,1000000,3000000 keys=100000,1000000,10000000/nodes=1/value-bytes=64 \
-    regions=1,10,100,1000,5000 nodes=1,3,5 cores=1,2
+    keys=100000,1000000,10000000,100000000/nodes=1/value-bytes=64 \
+    regions=1,10,100,1000,5000 regions=1,100,10000,100000/nodes=1 nodes=1,3,5 cores=1,2
+
+# One Raft entry creates all initial Regions, so it must be allowed to be large. The timers have their
+# defaults, because the demo's would cost each replica that is awake ten to thirty times as much.
+REGION_SETTINGS=(raft.max-entry-bytes=64MiB raft.tick=1s raft.lease=9s raft.support=2500ms raft.sleep-after=10s
+    pd.store-heartbeat=10s pd.store-silent-after=30s pd.region-heartbeat=1m gc.safe-point-trust=1m storage.flush-interval=1m)
 
 # AXIS VALUE [AXIS=VALUE]…: prints the point as JSON.
 measure() {
@@ -23,8 +28,7 @@ measure() {
     # 100,000 of the largest values would take 20 GB.
     value-bytes) point[keys]=5000 ;;
     keys) options=(--sorted-preload) ;;
-    # One Raft entry creates all initial Regions, so it must be allowed to be large.
-    regions) options=(--set raft.max-entry-bytes=32MiB) ;;
+    regions) options=(--binary-keys --sorted-preload "${REGION_SETTINGS[@]/#/--set=}") ;;
     esac
     for fixed in "$1=$2" "${@:3}"; do point[${fixed%%=*}]=${fixed#*=}; done
     if [ -n "${point[cores]:-}" ]; then
@@ -36,7 +40,7 @@ measure() {
     for name in "${!point[@]}"; do options+=("--$name" "${point[$name]}"); done
     # Run gets first, before the puts cause compactions. The preload may still leave some running.
     "${confined[@]}" "$bench" run --quick --no-ceiling --targets troupe-batch --workloads get,put --verify 200 \
-        --dir "$dir" --out "$dir/growth.json" --output json "${options[@]}" |
+        --dir "$dir" --out "$dir/growth-$1-$2.json" --output json "${options[@]}" |
         jq --argjson x "$2" '.repetitions[0] | select(.void == null) | .cells | INDEX(.workload) + {$x}'
 }
 

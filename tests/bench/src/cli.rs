@@ -70,7 +70,7 @@ pub enum EchoProtocol {
 /// Start clusters, benchmark them, and write the results to a file.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Systems to measure, in order [default: troupe,etcd, and tikv with --tikv-pd]
+    /// Systems to measure, in order [default: troupe,troupe-batch,etcd, and tikv with --tikv-pd]
     #[arg(long, value_enum, value_delimiter = ',')]
     pub targets: Vec<TargetName>,
     /// Run for about a minute, with fewer clients, sizes and repetitions
@@ -100,6 +100,9 @@ pub struct RunArgs {
     /// Write the keys in sorted order, which is much faster for millions of them
     #[arg(long)]
     pub sorted_preload: bool,
+    /// Use raw keys with all byte values, which fall into all Regions; only for troupe-grpc and troupe-batch
+    #[arg(long)]
+    pub binary_keys: bool,
     /// Warm-up before each measurement [default: 2s; quick: 1s]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub warm_up: Option<Duration>,

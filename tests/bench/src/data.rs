@@ -41,34 +41,44 @@ fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-fn characters(id: u64) -> [u8; KEY_BYTES] {
-    let bits = (u128::from(mix(id)) << 64) | u128::from(mix(!id));
-    std::array::from_fn(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63])
-}
-
-/// All keys of a run, spread evenly over the printable key space. They are computed when needed.
+/// All keys of a run. They are spread evenly, printable by default, and computed when needed.
 #[derive(Clone, Debug)]
 pub struct Keys {
     prefix: &'static str,
     first: u64,
     count: u32,
+    is_binary: bool,
 }
 
 impl Keys {
     /// Returns `count` distinct keys, each `prefix` followed by 16 characters.
     #[must_use]
     pub fn new(prefix: &'static str, count: u32) -> Self {
-        Self { prefix, first: 0, count }
+        Self { prefix, first: 0, count, is_binary: false }
     }
 
     /// Returns `count` keys in the same format as [`Keys::new`], but disjoint from them.
     #[must_use]
     pub fn others(prefix: &'static str, count: u32) -> Self {
-        Self { prefix, first: 1 << 32, count }
+        Self { prefix, first: 1 << 32, count, is_binary: false }
+    }
+
+    /// If `is_binary`, uses all byte values, so that the keys fall into all initial Regions.
+    #[must_use]
+    pub fn binary_if(self, is_binary: bool) -> Self {
+        Self { is_binary, ..self }
+    }
+
+    fn characters(&self, id: u64) -> [u8; KEY_BYTES] {
+        let bits = (u128::from(mix(id)) << 64) | u128::from(mix(!id));
+        match self.is_binary {
+            true => bits.to_be_bytes(),
+            false => std::array::from_fn(|i| ALPHABET[(bits >> (122 - 6 * i)) as usize & 63]),
+        }
     }
 
     fn with_id(&self, id: u64) -> Bytes {
-        [self.prefix.as_bytes(), &characters(id)].concat().into()
+        [self.prefix.as_bytes(), &self.characters(id)].concat().into()
     }
 
     /// Returns a key in the same format that no other set contains, and that differs for each `id`.
@@ -80,7 +90,7 @@ impl Keys {
     /// Returns all indexes, in the byte order of their keys.
     #[must_use]
     pub fn order(&self) -> Vec<u32> {
-        let keyed = |index| (characters(self.first + u64::from(index)), index);
+        let keyed = |index| (self.characters(self.first + u64::from(index)), index);
         let mut all = Vec::from_iter((0..self.count).map(keyed));
         all.sort_unstable_by_key(|(characters, _)| u128::from_be_bytes(*characters));
         all.iter().map(|(_, index)| *index).collect()

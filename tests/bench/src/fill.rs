@@ -8,6 +8,7 @@ use super::load::{Data, LoadSetup};
 use super::options::Space;
 use bytes::Bytes;
 use futures::future::try_join_all;
+use std::cell::RefCell;
 use std::slice::Chunks;
 use std::time::Duration;
 use troupe_server::CliError;
@@ -62,11 +63,13 @@ async fn write_batches(
         }
         Space::Accounts => (data.accounts.keys().get(index), OPENING_BALANCE.to_string().into()),
     };
+    // Shared, so that the writers stay close together and sorted keys arrive nearly in order.
+    let batches = RefCell::new(batches);
     let write_share = async |writer: usize| {
         let mut client =
             channels.client(writer, (&setup.addresses, &None), setup.tls.as_ref()).await?;
         let mut random = Random::new(setup.seed ^ writer as u64);
-        for batch in batches.clone().skip(writer).step_by(WRITERS) {
+        for batch in std::iter::from_fn(|| batches.borrow_mut().next()) {
             let pairs = Vec::from_iter(batch.iter().map(|index| pair(*index, &mut random)));
             put_with_retries(&mut client, space, &pairs).await?;
         }

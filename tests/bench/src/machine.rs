@@ -43,7 +43,7 @@ impl Machine {
             memory_bytes: super::process::field(&info, "MemTotal:").unwrap_or(0) << 10,
             kernel: kernel.trim().to_owned(),
             file_system: file_system(&mounts, folder).unwrap_or_default(),
-            build: if cfg!(debug_assertions) { "dev" } else { "release" }.to_owned(),
+            build: if env!("PROFILE") == "debug" { "dev" } else { "release" }.to_owned(),
             commit: commit().unwrap_or_default(),
         }
     }
@@ -80,6 +80,11 @@ fn commit() -> Option<String> {
 pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0)
+}
+
+/// Waits until the file system of `folder` has nothing left to write.
+pub fn sync_file_system(folder: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(folder)?)?)
 }
 
 /// Returns the median time to overwrite and sync 4 KiB, in microseconds.

@@ -133,11 +133,6 @@ async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, Cl
     let run = Run { args, options: Options::new(args) };
     check(args, &run.options)?;
     warn_about_machine(&args.dir.clone().unwrap_or_else(std::env::temp_dir));
-    if args.targets.is_empty() && args.tikv_pd.is_none() {
-        eprintln!(
-            "troupe-bench: TiKV is not measured; to include a running cluster, set TIKV_PD=host:port"
-        );
-    }
     let result = until_stopped(run.all()).await?;
     result.write(&args.out)?;
     print(&result, format)?;
@@ -160,8 +155,12 @@ fn check(args: &RunArgs, options: &Options) -> Result<(), CliError> {
         if args.nodes != 3 && !name.starts_with("troupe") {
             return Err(CliError::Usage(format!("--nodes does not apply to the target {name}")));
         }
-        let is_useful = options.cells.iter().any(|plan| plan.workload.is_for(target));
-        if !is_useful && args.targets.contains(&target) {
+        if args.binary_keys && !matches!(target, TargetName::TroupeGrpc | TargetName::TroupeBatch) {
+            return Err(CliError::Usage(format!(
+                "--binary-keys does not apply to the target {name}"
+            )));
+        }
+        if !options.cells.iter().any(|plan| plan.workload.is_for(target)) {
             return Err(CliError::Usage(format!("{name} supports none of these workloads")));
         }
     }
@@ -191,7 +190,7 @@ fn print(result: &RunResult, format: OutputFormat) -> Result<(), CliError> {
     match format {
         OutputFormat::Table => {
             write_stdout(table::table(result).as_bytes())?;
-            write_stdout(report::tikv_goals(&groups::groups(result)).as_bytes())
+            write_stdout(report::goal_lines(&groups::groups(result)).as_bytes())
         }
         OutputFormat::Json => write_line(&format!("{:#}", json())),
         OutputFormat::Ndjson => write_line(&json().to_string()),

@@ -2,7 +2,7 @@
 //! measurements in sequence.
 use super::accounts::{Accounts, Pairing};
 use super::books::Books;
-use super::data::{Keys, Values};
+use super::data::{Keys, Random, Values};
 use super::fill;
 use super::load::{Data, LoadSetup};
 use super::machine::{self, Machine};
@@ -145,13 +145,13 @@ impl Run<'_> {
         (cells, steps): (&[CellPlan], &mut Steps),
     ) -> Result<(), CliError> {
         // A new cluster may elect most leaders on one node, where their writes share more syncs.
-        if servers.is_own_troupe() {
+        if servers.is_own_troupe() && self.args.nodes > 1 {
             routes::spread_leaders(servers, done.number as usize).await?;
         }
         let regions = self.regions(servers, cells).await?;
         let data = self.data(servers.name, (done.value_bytes, regions.as_ref()));
         check_pairings(&data.accounts, cells)?;
-        let setup = self.setup(servers, regions.as_ref()).await?;
+        let mut setup = self.setup(servers, regions.as_ref()).await?;
         let mut books = Books::default();
         let echo = matches!(servers.name, TargetName::EchoHttp | TargetName::EchoGrpc);
         let name = format!("{} {}, {} B", servers.name.as_str(), done.number, done.value_bytes);
@@ -164,6 +164,8 @@ impl Run<'_> {
             }
         }
         for &plan in cells {
+            // With the same seed, it would read the keys that the last measurement has cached.
+            setup.seed = Random::new(setup.seed).next();
             steps.say(&format!("{name}: {}", describe(plan)));
             let plans = ((self.options.warm_up, self.options.duration), plan);
             let cell = measure(servers, &setup, plans, (&data, &mut books)).await?;
@@ -230,10 +232,11 @@ impl Run<'_> {
     ) -> Arc<Data> {
         let prefix =
             if matches!(target, TargetName::Running | TargetName::Tikv) { PREFIX } else { "" };
+        let is_binary = self.args.binary_keys && target != TargetName::EchoHttp;
         let accounts = Keys::others(prefix, self.options.keys);
         let regions = regions.map(|regions| regions.of(Space::Accounts, &accounts));
         Arc::new(Data {
-            keys: Keys::new(prefix, self.options.keys),
+            keys: Keys::new(prefix, self.options.keys).binary_if(is_binary),
             accounts: Accounts::new(accounts, regions.unwrap_or_default()),
             values: Values::new(self.args.seed, value_bytes),
             // Inserted keys derive from these ids, and an existing cluster keeps those of earlier runs.
@@ -273,10 +276,12 @@ fn describe(plan: CellPlan) -> String {
     }
 }
 
-/// Creates a temporary directory for a cluster's data.
+/// Creates a temporary directory for a cluster's data, and syncs its file system. Otherwise, the
+/// write-back of an earlier build or cluster could stall this one's syncs.
 pub fn folder(parent: &Path) -> Result<tempfile::TempDir, CliError> {
     let made = std::fs::create_dir_all(parent)
-        .and_then(|()| tempfile::Builder::new().prefix("troupe-bench-").tempdir_in(parent));
+        .and_then(|()| tempfile::Builder::new().prefix("troupe-bench-").tempdir_in(parent))
+        .and_then(|made| machine::sync_file_system(parent).map(|()| made));
     made.map_err(|source| CliError::io(format!("cannot write to {}", parent.display()), source))
 }
 

@@ -216,10 +216,10 @@ impl Workload {
             | TargetName::TroupeTls
             | TargetName::TroupeHttp2
             | TargetName::Running => true,
-            TargetName::TroupeGrpc
-            | TargetName::TroupeBatch
-            | TargetName::Tikv
-            | TargetName::Postgres => self.space() == Space::Raw && self != Self::MultiGet,
+            TargetName::TroupeGrpc | TargetName::TroupeBatch | TargetName::Tikv => {
+                self.space() == Space::Raw && self != Self::MultiGet
+            }
+            TargetName::Postgres => self == Self::Transfer || self.is_for(TargetName::Tikv),
             TargetName::Zookeeper => {
                 self.space() == Space::Raw
                     && !matches!(self, Self::MultiGet | Self::Scan | Self::YcsbE)
@@ -261,8 +261,8 @@ pub struct Options {
     pub duration: Duration,
 }
 
-/// TiKV is measured only if its address is given.
-const TARGETS: [TargetName; 3] = [TargetName::Troupe, TargetName::Etcd, TargetName::Tikv];
+const TARGETS: [TargetName; 4] =
+    [TargetName::Troupe, TargetName::TroupeBatch, TargetName::Etcd, TargetName::Tikv];
 /// The `--quick` defaults are sized to take about a minute.
 const QUICK_CLIENTS: &[usize] = &[1, 256];
 const CLIENTS: &[usize] = &[1, 64, 256];
@@ -282,8 +282,13 @@ impl Options {
         let seconds = |given: Option<Duration>, quickly, fully| {
             given.unwrap_or(Duration::from_secs(if quick { quickly } else { fully }))
         };
+        let is_measurable = |target: &TargetName| {
+            workloads.iter().any(|workload| workload.is_for(*target))
+                && (*target != TargetName::Tikv || args.tikv_pd.is_some())
+        };
+        let targets: Vec<_> = TARGETS.into_iter().filter(is_measurable).collect();
         Self {
-            targets: chosen(&args.targets, &TARGETS[..2 + usize::from(args.tikv_pd.is_some())]),
+            targets: chosen(&args.targets, &targets),
             cells: cells(&clients, &workloads, &rates, args.open_only),
             value_bytes: chosen(&args.value_bytes, if quick { QUICK_VALUES } else { VALUES }),
             repetitions: args.repetitions.unwrap_or(if quick { 1 } else { 3 }),

@@ -1,4 +1,4 @@
-//! A minimal client for PostgreSQL's extended query protocol, with three prepared statements and no password.
+//! A minimal client for PostgreSQL's extended query protocol, with prepared statements and no password.
 use crate::client::ClientError;
 use bytes::{BufMut, Bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
@@ -7,10 +7,14 @@ use tokio::net::TcpStream;
 const PROTOCOL_3: u32 = 3 << 16;
 const BINARY: u16 = 1;
 /// The name and text of each statement. `tests/peers/cluster.sh` creates the table.
-const STATEMENTS: [(&str, &str); 3] = [
+const STATEMENTS: [(&str, &str); 4] = [
     (
         "put",
         "INSERT INTO kv VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
+    ),
+    (
+        "add",
+        "UPDATE kv SET value = (encode(value, 'escape')::int8 + $2)::text::bytea WHERE key = $1",
     ),
     ("get", "SELECT value FROM kv WHERE key = $1"),
     ("scan", "SELECT key, value FROM kv WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3"),
@@ -42,6 +46,14 @@ impl Postgres {
     /// Writes all pairs in one transaction.
     pub async fn put(&mut self, pairs: &[(Bytes, Vec<u8>)]) -> Result<(), ClientError> {
         pairs.iter().for_each(|(key, value)| self.execute("put", &[key, value]));
+        self.commit().await.map(drop)
+    }
+
+    /// Adds to two decimal numbers in one transaction.
+    pub async fn add_to(&mut self, mut amounts: [(&Bytes, i64); 2]) -> Result<(), ClientError> {
+        // Locking in key order avoids deadlocks.
+        amounts.sort_unstable();
+        amounts.iter().for_each(|(key, by)| self.execute("add", &[key, &by.to_be_bytes()]));
         self.commit().await.map(drop)
     }
 

@@ -114,15 +114,13 @@ pub struct PerOperation {
 }
 
 impl Repetition {
-    /// Marks the repetition void if verification failed or there were too many errors.
+    /// Marks the repetition void if verification failed or any measurement had too many errors.
     pub fn judge(&mut self) {
-        let operations: u64 = self.cells.iter().map(|cell| cell.operations).sum();
-        let errors: u64 = self.cells.iter().map(|cell| cell.errors).sum();
+        let failed = self.cells.iter().find(|it| ratio(it.errors, it.operations) > MAX_ERROR_RATE);
         self.void = if self.wrong > 0 {
             Some(format!("{} of {} keys read back wrong", self.wrong, self.verified))
-        } else if ratio(errors, operations) > MAX_ERROR_RATE {
-            let why = self.cells.iter().find_map(|cell| cell.first_error.clone());
-            let why = why.unwrap_or_default();
+        } else if let Some(Cell { errors, operations, first_error, .. }) = failed {
+            let why = first_error.as_deref().unwrap_or_default();
             Some(format!("{errors} of {operations} requests failed: {why}"))
         } else {
             None

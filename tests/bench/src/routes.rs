@@ -19,7 +19,7 @@ const PAGE: u32 = 1000;
 /// Maximum number of leader transfers at once.
 const TRANSFERS: usize = 32;
 /// How many times to poll while some Region has no known leader.
-const TRIES: u32 = 50;
+const TRIES: u32 = 300;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The start key of each Region and the server that leads it, in key order.

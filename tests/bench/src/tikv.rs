@@ -3,6 +3,7 @@ mod batch;
 mod pdpb {
     tonic::include_proto!("pdpb");
 }
+mod routes;
 mod tikvpb {
     tonic::include_proto!("tikvpb");
 }
@@ -13,6 +14,7 @@ use batch::BatchStream;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use pdpb::pd_client::PdClient;
+use routes::{Route, Routes};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,24 +23,26 @@ use tikvpb::batched_response::Reply;
 use tikvpb::tikv_client::TikvClient;
 use tikvpb::{Context, Pair, RawBatchPutRequest, RawGetRequest, RawPutRequest, RawScanRequest};
 use tonic::transport::Channel;
-use troupe_types::key::{decode_ordered, raw_key};
+use troupe_types::key::{encode_ordered, raw_key};
 
 const API_V1: i32 = 0;
 const API_V2: i32 = 2;
 /// Attempts per request. Only Region errors are retried; the time counts towards the latency.
 const MAX_ATTEMPTS: u32 = 100;
 const BACKOFF: Duration = Duration::from_millis(20);
+/// How many routes to fetch at a time when connecting, and after a Region error.
+const ROUTES_AT_START: i32 = 1024;
+const ROUTES_AFTER_ERROR: i32 = 16;
 
 /// The connections and routes that the clients of one thread share.
 pub struct Router {
     /// Locked while a client refreshes the routes.
     pd: tokio::sync::Mutex<PdClient<Channel>>,
-    pd_request: pdpb::Request,
+    header: Option<pdpb::RequestHeader>,
     api_version: i32,
     /// By store id. The set of stores does not change during a run.
     stores: BTreeMap<u64, Transport>,
-    /// Each Region's decoded start key and request context, in key order.
-    routes: RefCell<Vec<(Bytes, Context)>>,
+    routes: RefCell<Routes>,
 }
 
 enum Transport {
@@ -76,9 +80,17 @@ impl Router {
             }
         }
         let api_version = if protocol == Protocol::TikvBatchV1 { API_V1 } else { API_V2 };
-        let router =
-            Self { pd: pd.into(), pd_request, api_version, stores, routes: RefCell::default() };
-        router.refresh().await?;
+        let router = Self {
+            pd: pd.into(),
+            header: pd_request.header,
+            api_version,
+            stores,
+            routes: RefCell::default(),
+        };
+        let mut end = router.refresh(&Bytes::new(), ROUTES_AT_START).await?;
+        while !end.is_empty() {
+            end = router.refresh(&end, ROUTES_AT_START).await?;
+        }
         Ok(router)
     }
 
@@ -104,7 +116,8 @@ impl Router {
         let mut by_region = BTreeMap::<_, Vec<Pair>>::new();
         for (key, value) in pairs {
             let pair = Pair { key: self.stored(key), value: value.clone().into() };
-            by_region.entry(self.route_of(&pair.key)).or_default().push(pair);
+            let region = self.routes.borrow().of(&pair.key).map(|it| it.context.region_id);
+            by_region.entry(region).or_default().push(pair);
         }
         let write = |pairs: Vec<Pair>| {
             self.call(client, pairs[0].key.clone(), move |context, _| {
@@ -168,33 +181,37 @@ impl Router {
                     None => return Err(failed(error)),
                 }
             }
-            self.refresh().await?;
+            self.refresh(&key, ROUTES_AFTER_ERROR).await?;
             tokio::time::sleep(BACKOFF).await;
         }
         let reason = last_error.as_deref().unwrap_or("the key has no reachable leader");
         Err(failed(&format!("Region error after {MAX_ATTEMPTS} attempts: {reason}")))
     }
 
-    fn route_of(&self, key: &Bytes) -> Option<usize> {
-        self.routes.borrow().partition_point(|(start, _)| start[..] <= key[..]).checked_sub(1)
-    }
-
     fn locate(&self, key: &Bytes) -> Option<(&Transport, Context, Option<Bytes>)> {
-        let (routes, index) = (self.routes.borrow(), self.route_of(key)?);
-        let (context, end) =
-            (routes[index].1, routes.get(index + 1).map(|(start, _)| start.clone()));
-        Some((self.stores.get(&context.peer?.store_id)?, context, end))
+        let routes = self.routes.borrow();
+        let Route { range, context } = routes.of(key)?;
+        let end = Some(range.end.clone()).filter(|end| !end.is_empty());
+        Some((self.stores.get(&context.peer?.store_id)?, *context, end))
     }
 
-    /// Reloads the routes, unless another client is already doing so.
-    async fn refresh(&self) -> Result<(), ClientError> {
-        let Ok(mut pd) = self.pd.try_lock() else { return Ok(()) };
-        let scanned = pd.scan_regions(self.pd_request).await?.into_inner();
-        check_header(scanned.header)?;
-        let routes: Option<Vec<_>> =
-            scanned.regions.into_iter().map(|it| route(it, self.api_version)).collect();
-        self.routes.replace(routes.ok_or_else(|| failed("PD listed a malformed Region"))?);
-        Ok(())
+    /// Reloads a page of routes from `key` on, unless another client is already asking PD. Returns
+    /// the end of the page, which is empty after the last Region.
+    async fn refresh(&self, key: &Bytes, limit: i32) -> Result<Bytes, ClientError> {
+        let Ok(mut pd) = self.pd.try_lock() else { return Ok(key.clone()) };
+        let is_plain = key.is_empty() || self.api_version == API_V1;
+        let start_key = if is_plain { key.clone() } else { encode_ordered(key) };
+        let request = pdpb::ScanRegionsRequest { header: self.header, start_key, limit };
+        let page = pd.scan_regions(request).await?.into_inner();
+        check_header(page.header)?;
+        let mut end = Bytes::new();
+        for listed in page.regions {
+            let route = Route::decode(listed, self.api_version);
+            let route = route.ok_or_else(|| failed("PD listed a malformed Region"))?;
+            end = route.range.end.clone();
+            self.routes.borrow_mut().insert(route);
+        }
+        Ok(end)
     }
 }
 
@@ -224,16 +241,6 @@ impl Transport {
             Command::Scan(scan) => Reply::Scan(tikv.call("/tikvpb.Tikv/RawScan", &scan).await?),
         })
     }
-}
-
-fn route(listed: pdpb::Region, api_version: i32) -> Option<(Bytes, Context)> {
-    let pdpb::RegionMeta { id, start_key, region_epoch } = listed.region?;
-    let start = if start_key.is_empty() || api_version == API_V1 {
-        start_key
-    } else {
-        decode_ordered(&start_key)?.0
-    };
-    Some((start, Context { region_id: id, region_epoch, peer: listed.leader, api_version }))
 }
 
 /// Returns the cluster id, or the error that PD reported.

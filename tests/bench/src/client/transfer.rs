@@ -1,4 +1,4 @@
-//! Transfers and balance reads over Troupe's JSON API or etcd's protocol.
+//! Transfers and balance reads for Troupe's JSON API, etcd and PostgreSQL.
 //!
 //! Troupe runs a transfer in one request. etcd has no add operation, so it needs two: read both
 //! balances, then write both if neither has changed. On a conflict, the second request returns the
@@ -44,9 +44,8 @@ impl Client {
         let keys = [&accounts.keys().get(from), &accounts.keys().get(to)];
         match self {
             Self::Grpc(client) => compare_and_put(client, keys, (amount, kind.conditional)).await,
-            Self::Tikv { .. } | Self::Postgres(_) | Self::Zookeeper(_) => {
-                Err(ClientError::Failed(RAW_ONLY.to_owned()))
-            }
+            Self::Postgres(client) => client.add_to([(keys[0], -amount), (keys[1], amount)]).await,
+            Self::Tikv { .. } | Self::Zookeeper(_) => Err(ClientError::Failed(RAW_ONLY.to_owned())),
             Self::Http { servers, routes } => {
                 let key = Key { space: Space::Accounts, bytes: keys[0] };
                 let server = chosen(servers, routes, key);
@@ -61,7 +60,7 @@ impl Client {
         }
     }
 
-    /// Reads the balances at `keys` atomically. A missing account yields `None`.
+    /// Reads the balances at `keys`. A missing account yields `None`.
     pub async fn balances(&mut self, keys: &[Bytes]) -> Result<Vec<Option<i64>>, ClientError> {
         match self {
             Self::Grpc(client) => {
@@ -70,9 +69,14 @@ impl Client {
                 let pairs = pairs(client.call(etcd::TXN, &request).await?);
                 pairs.iter().map(|pair| pair.as_ref().map(balance).transpose()).collect()
             }
-            Self::Tikv { .. } | Self::Postgres(_) | Self::Zookeeper(_) => {
-                Err(ClientError::Failed(RAW_ONLY.to_owned()))
+            Self::Postgres(client) => {
+                let mut all = Vec::with_capacity(keys.len());
+                for key in keys {
+                    all.push(client.get(key).await?.as_deref().map(decimal).transpose()?);
+                }
+                Ok(all)
             }
+            Self::Tikv { .. } | Self::Zookeeper(_) => Err(ClientError::Failed(RAW_ONLY.to_owned())),
             Self::Http { servers, .. } => {
                 let keys: Vec<_> = keys.iter().map(|key| String::from_utf8_lossy(key)).collect();
                 let body = serde_json::json!({ "keys": keys }).to_string();
@@ -164,8 +168,12 @@ fn pairs(answer: TxnResponse) -> Vec<Option<KeyValue>> {
 }
 
 fn balance(pair: &KeyValue) -> Result<i64, ClientError> {
-    let text = std::str::from_utf8(&pair.value).ok().and_then(|text| text.parse().ok());
-    text.ok_or_else(|| unexpected(&pair.value))
+    decimal(&pair.value)
+}
+
+fn decimal(value: &[u8]) -> Result<i64, ClientError> {
+    let text = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    text.ok_or_else(|| unexpected(value))
 }
 
 #[cfg(test)]

@@ -19,6 +19,13 @@ fn keys_differ_are_safe_in_a_url_and_are_spread() {
 }
 
 #[test]
+fn binary_keys_start_with_every_byte() {
+    let sorted = Keys::new("", 20_000).binary_if(true).sorted();
+    assert!(sorted.is_sorted_by(|a, b| a < b));
+    assert_eq!(BTreeSet::from_iter(sorted.iter().map(|key| key[0])).len(), 256);
+}
+
+#[test]
 fn a_value_has_the_right_length_and_stamp() {
     let values = Values::new(1, 256);
     let mut random = Random::new(2);

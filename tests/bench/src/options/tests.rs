@@ -53,3 +53,10 @@ fn troupe_only_workloads_are_skipped_for_other_targets() {
         assert_eq!(all.map(|workload| is_for(target, workload)), [true, false, false, false]);
     }
 }
+
+#[test]
+fn the_default_targets_are_those_that_support_a_workload() {
+    use TargetName::{Etcd, Tikv, Troupe, TroupeBatch};
+    assert_eq!(options("--tikv-pd pd:2379").targets, [Troupe, TroupeBatch, Etcd, Tikv]);
+    assert_eq!(options("--tikv-pd pd:2379 --workloads transfer").targets, [Troupe, Etcd]);
+}

@@ -1,14 +1,16 @@
-//! Troupe's performance goals, relative to etcd in the same run. Pure.
+//! Troupe's performance goals, relative to a peer in the same run. Pure.
+use crate::groups::Metric::{P50, P99, ServerCpu, Throughput};
 use crate::groups::{Groups, Metric, Spread, Subject};
+use crate::options::TargetName::{Etcd, Tikv, Troupe, TroupeBatch, TroupeGrpc};
+use crate::options::Workload::{Get, Put, Transfer};
 use crate::options::{TargetName, Workload};
 use std::fmt::Write;
 
-/// A goal for one metric, as a ratio of Troupe's value to etcd's.
+/// A goal for one metric, as a ratio of Troupe's value to the peer's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Goal {
-    /// Description of the load.
-    what: &'static str,
     target: TargetName,
+    peer: TargetName,
     workload: Workload,
     clients: usize,
     metric: Metric,
@@ -16,53 +18,47 @@ pub struct Goal {
     pub ratio: f64,
 }
 
-/// The goals for the JSON API. They apply to closed loops with 256-byte values.
-pub const GOALS: [Goal; 6] = [
-    goal("put, 256 clients", Workload::Put, 256, (Metric::Throughput, 3.0)),
-    goal("put, 256 clients", Workload::Put, 256, (Metric::P99, 0.25)),
-    goal("get, 256 clients", Workload::Get, 256, (Metric::Throughput, 4.0)),
-    goal("put, 1 client", Workload::Put, 1, (Metric::P50, 0.6)),
-    goal("put, 256 clients", Workload::Put, 256, (Metric::ServerCpu, 1.0 / 3.0)),
-    goal("transfer, 64 clients", Workload::Transfer, 64, (Metric::Throughput, 3.0)),
-];
-
-/// The goals for TiKV's protocol, under the same conditions. Batched puts have a first and a final one.
-pub const TIKV_GOALS: [Goal; 5] = [
-    throughput("troupe-grpc put, 256 clients", TargetName::TroupeGrpc, Workload::Put, 2.5),
-    throughput("troupe-grpc get, 256 clients", TargetName::TroupeGrpc, Workload::Get, 4.0),
-    throughput("troupe-batch put, 256 clients", TargetName::TroupeBatch, Workload::Put, 5.0),
-    throughput("troupe-batch put, 256 clients", TargetName::TroupeBatch, Workload::Put, 7.0),
-    throughput("troupe-batch get, 256 clients", TargetName::TroupeBatch, Workload::Get, 10.0),
+/// The goals apply to closed loops with 256-byte values.
+pub const GOALS: [Goal; 13] = [
+    goal(Troupe, (Put, 256), (Throughput, 3.0), Etcd),
+    goal(Troupe, (Put, 256), (P99, 0.25), Etcd),
+    goal(Troupe, (Get, 256), (Throughput, 4.0), Etcd),
+    goal(Troupe, (Put, 1), (P50, 0.6), Etcd),
+    goal(Troupe, (Put, 256), (ServerCpu, 1.0 / 3.0), Etcd),
+    goal(Troupe, (Transfer, 64), (Throughput, 3.0), Etcd),
+    goal(TroupeGrpc, (Put, 256), (Throughput, 2.5), Etcd),
+    goal(TroupeGrpc, (Get, 256), (Throughput, 4.0), Etcd),
+    // Batched puts have a first goal and a final one.
+    goal(TroupeBatch, (Put, 256), (Throughput, 5.0), Etcd),
+    goal(TroupeBatch, (Put, 256), (Throughput, 7.0), Etcd),
+    goal(TroupeBatch, (Get, 256), (Throughput, 10.0), Etcd),
+    goal(Troupe, (Put, 256), (Throughput, 3.0), Tikv),
+    goal(Troupe, (Put, 256), (P99, 0.25), Tikv),
 ];
 
 const VALUE_BYTES: usize = 256;
 
 const fn goal(
-    what: &'static str,
-    workload: Workload,
-    clients: usize,
-    (metric, ratio): (Metric, f64),
-) -> Goal {
-    Goal { what, target: TargetName::Troupe, workload, clients, metric, ratio }
-}
-
-const fn throughput(
-    what: &'static str,
     target: TargetName,
-    workload: Workload,
-    ratio: f64,
+    (workload, clients): (Workload, usize),
+    (metric, ratio): (Metric, f64),
+    peer: TargetName,
 ) -> Goal {
-    Goal { what, target, workload, clients: 256, metric: Metric::Throughput, ratio }
+    Goal { target, peer, workload, clients, metric, ratio }
 }
 
-/// Renders one line for each of the [`TIKV_GOALS`] that was measured.
+/// Renders one line for each goal that was measured, and one if TiKV was not.
 #[must_use]
-pub fn tikv_goals(groups: &Groups<'_>) -> String {
+pub fn goal_lines(groups: &Groups<'_>) -> String {
     let mut text = String::new();
-    for goal in TIKV_GOALS {
+    for goal in GOALS {
         let Some(Reached { ratio, met, .. }) = goal.reached(groups) else { continue };
-        let (what, wanted, met) = (goal.what, goal.wanted(), if met { "met" } else { "not met" });
-        let _ = writeln!(text, "{what}, {VALUE_BYTES} B: {ratio:.2} × etcd; goal {wanted}: {met}");
+        let (what, wanted, met) =
+            (goal.title(), goal.wanted(), if met { "met" } else { "not met" });
+        let _ = writeln!(text, "{what}: {ratio:.2} ×; goal {wanted}: {met}");
+    }
+    if !groups.values().any(|targets| targets.contains_key(&Tikv)) {
+        text.push_str("TiKV was not measured; it needs TIKV_PD=host:port and a raw workload\n");
     }
     text
 }
@@ -71,8 +67,8 @@ pub fn tikv_goals(groups: &Groups<'_>) -> String {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Reached {
     pub troupe: Spread,
-    pub etcd: Spread,
-    /// Troupe's median divided by etcd's.
+    pub peer: Spread,
+    /// Troupe's median divided by the peer's.
     pub ratio: f64,
     pub met: bool,
 }
@@ -86,33 +82,36 @@ impl Goal {
         })
     }
 
-    /// Evaluates the goal. Returns `None` if a measurement is missing or etcd's value is zero.
+    /// Evaluates the goal. Returns `None` if a measurement is missing or the peer's value is zero.
     #[must_use]
     pub fn reached(&self, groups: &Groups<'_>) -> Option<Reached> {
         let Self { workload, clients, metric, .. } = *self;
         let subject = Subject { value_bytes: VALUE_BYTES, rate: None, workload, clients };
         let targets = groups.get(&subject)?;
         let of = |target| Spread::of(metric, targets.get(&target)?);
-        let (troupe, etcd) = (of(self.target)?, of(TargetName::Etcd)?);
-        if etcd.median <= 0.0 {
+        let (troupe, peer) = (of(self.target)?, of(self.peer)?);
+        if peer.median <= 0.0 {
             return None;
         }
-        let ratio = troupe.median / etcd.median;
+        let ratio = troupe.median / peer.median;
         let met = if metric.more_is_better() { ratio >= self.ratio } else { ratio <= self.ratio };
-        Some(Reached { troupe, etcd, ratio, met })
+        Some(Reached { troupe, peer, ratio, met })
     }
 
     /// Describes the load and the metric, with its unit.
     #[must_use]
     pub fn title(&self) -> String {
-        format!("{} ({})", self.what, self.metric.title())
+        let (target, workload, clients) =
+            (self.target.as_str(), self.workload.as_str(), self.clients);
+        let plural = if clients == 1 { "" } else { "s" };
+        format!("{target} {workload}, {clients} client{plural} ({})", self.metric.title())
     }
 
-    /// Formats the threshold, such as `at least 3.00 ×`.
+    /// Formats the threshold, such as `at least 3.00 × etcd`.
     #[must_use]
     pub fn wanted(&self) -> String {
         let word = if self.metric.more_is_better() { "at least" } else { "at most" };
-        format!("{word} {:.2} ×", self.ratio)
+        format!("{word} {:.2} × {}", self.ratio, self.peer.as_str())
     }
 }
 

@@ -9,7 +9,7 @@ mod bars;
 mod page;
 mod svg;
 
-pub use bars::tikv_goals;
+pub use bars::goal_lines;
 
 use super::groups::{Groups, Metric, Spread, groups};
 use super::result::RunResult;

@@ -1,5 +1,5 @@
 //! Renders a result as a Markdown page.
-use super::bars::{GOALS, TIKV_GOALS};
+use super::bars::GOALS;
 use crate::groups::{Groups, Metric, Spread, number};
 use crate::options::{Route, TargetName};
 use crate::result::{Cell, RunResult};
@@ -83,23 +83,22 @@ pub(super) fn day(seconds: u64) -> String {
 }
 
 fn bars(page: &mut String, groups: &Groups<'_>) {
-    let goals: Vec<_> =
-        GOALS.iter().chain(&TIKV_GOALS).filter(|goal| goal.concerns(groups)).collect();
+    let goals: Vec<_> = GOALS.iter().filter(|goal| goal.concerns(groups)).collect();
     if goals.is_empty() {
         return;
     }
-    page.push_str("## Goals\n\n256 B values, closed loop, relative to etcd in the same run.\n\n");
-    page.push_str("| metric | goal | Troupe | etcd | ratio | |\n|---|---|---|---|---|---|\n");
+    page.push_str("## Goals\n\n256 B values, closed loop, relative to a peer in the same run.\n\n");
+    page.push_str("| metric | goal | Troupe | peer | ratio | |\n|---|---|---|---|---|---|\n");
     for goal in goals {
         let (what, wanted) = (goal.title(), goal.wanted());
         let _ = match goal.reached(groups) {
             None => writeln!(page, "| {what} | {wanted} | | | | not measured |"),
             Some(reached) => {
-                let (troupe, etcd) = (reached.troupe.text(), reached.etcd.text());
+                let (troupe, peer) = (reached.troupe.text(), reached.peer.text());
                 let met = if reached.met { "**met**" } else { "not met" };
                 writeln!(
                     page,
-                    "| {what} | {wanted} | {troupe} | {etcd} | {:.2} × | {met} |",
+                    "| {what} | {wanted} | {troupe} | {peer} | {:.2} × | {met} |",
                     reached.ratio
                 )
             }

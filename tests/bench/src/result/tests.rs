@@ -25,9 +25,9 @@ fn few_errors_are_tolerated_many_make_a_repetition_void() {
     let mut few = repetition(TargetName::Troupe, vec![cell(10_000, 1), cell(10_000, 2)]);
     few.judge();
     assert_eq!(few.void, None);
-    let mut many = repetition(TargetName::Troupe, vec![cell(10_000, 0), cell(1_000, 12)]);
+    let mut many = repetition(TargetName::Troupe, vec![cell(100_000, 0), cell(1_000, 12)]);
     many.judge();
-    assert_eq!(many.void.as_deref(), Some("12 of 11000 requests failed: refused"));
+    assert_eq!(many.void.as_deref(), Some("12 of 1000 requests failed: refused"));
 }
 
 #[test]

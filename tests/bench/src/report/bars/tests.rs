@@ -43,11 +43,20 @@ fn each_tikv_target_has_its_own_goal() {
         put(TargetName::Etcd, 100.0),
     ]);
     assert_eq!(
-        tikv_goals(&groups(&run)),
-        "troupe-grpc put, 256 clients, 256 B: 2.50 × etcd; goal at least 2.50 ×: met\n\
-         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 5.00 ×: not met\n\
-         troupe-batch put, 256 clients, 256 B: 4.00 × etcd; goal at least 7.00 ×: not met\n"
+        goal_lines(&groups(&run)),
+        "troupe-grpc put, 256 clients (requests a second): 2.50 ×; goal at least 2.50 × etcd: met\n\
+         troupe-batch put, 256 clients (requests a second): 4.00 ×; goal at least 5.00 × etcd: not met\n\
+         troupe-batch put, 256 clients (requests a second): 4.00 ×; goal at least 7.00 × etcd: not met\n\
+         TiKV was not measured; it needs TIKV_PD=host:port and a raw workload\n"
     );
+}
+
+#[test]
+fn puts_are_judged_against_tikv_if_it_was_measured() {
+    let put = |target, ops| repetition(target, vec![cell(Put, 256, ops)]);
+    let run = result(vec![put(Troupe, 300.0), put(Tikv, 100.0)]);
+    assert_eq!(met(&run), [true, false]);
+    assert!(!goal_lines(&groups(&run)).contains("not measured"));
 }
 
 #[test]
@@ -56,7 +65,7 @@ fn unmeasured_goals_are_not_evaluated() {
         result(vec![repetition(TargetName::Troupe, vec![cell(Workload::Put, 256, 9.0)])]);
     assert_eq!(met(&only_troupe), [false; 0]);
     let concerned = GOALS.map(|goal| goal.concerns(&groups(&only_troupe)));
-    assert_eq!(concerned, [true, true, false, true, true, false]);
-    assert_eq!(GOALS[0].wanted(), "at least 3.00 ×");
-    assert_eq!(GOALS[4].wanted(), "at most 0.33 ×");
+    assert_eq!(concerned[..6], [true, true, false, true, true, false]);
+    assert_eq!(GOALS[0].wanted(), "at least 3.00 × etcd");
+    assert_eq!(GOALS[4].wanted(), "at most 0.33 × etcd");
 }

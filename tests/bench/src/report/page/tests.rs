@@ -22,8 +22,9 @@ fn a_page_has_goals_charts_measurements_and_void_repetitions() {
     ]);
     let page = page(&run, &groups(&run), &["throughput-256.svg"]);
     for part in [
-        "| put, 256 clients (requests a second) | at least 3.00 × | 40,000 | 10,000 | 4.00 × | **met** |",
-        "| put, 1 client (p50, ms) | at most 0.60 × | | | | not measured |",
+        "| troupe put, 256 clients (requests a second) | at least 3.00 × tikv | | | | not measured |",
+        "| troupe put, 256 clients (requests a second) | at least 3.00 × etcd | 40,000 | 10,000 | 4.00 × | **met** |",
+        "| troupe put, 1 client (p50, ms) | at most 0.60 × etcd | | | | not measured |",
         "![throughput-256](throughput-256.svg)",
         "| 256 | put, 256 clients | troupe | 40,000 |",
         "Left out: etcd 1, 256 B: 7 of 9 requests failed",
