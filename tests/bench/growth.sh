@@ -40,7 +40,7 @@ measure() {
     for name in "${!point[@]}"; do options+=("--$name" "${point[$name]}"); done
     # Run gets first, before the puts cause compactions. The preload may still leave some running.
     "${confined[@]}" "$bench" run --quick --no-ceiling --targets troupe-batch --workloads get,put --verify 200 \
-        --dir "$dir" --out "$dir/growth-$1-$2.json" --output json "${options[@]}" |
+        --dir "$dir" --out "$dir/growth$(printf -- -%s "$@").json" --output json "${options[@]}" |
         jq --argjson x "$2" '.repetitions[0] | select(.void == null) | .cells | INDEX(.workload) + {$x}'
 }
 

@@ -114,7 +114,7 @@ pub struct PerOperation {
 }
 
 impl Repetition {
-    /// Marks the repetition void if verification failed or any measurement had too many errors.
+    /// Marks the repetition void if verification failed or any measurement stalled or had too many errors.
     pub fn judge(&mut self) {
         let failed = self.cells.iter().find(|it| ratio(it.errors, it.operations) > MAX_ERROR_RATE);
         self.void = if self.wrong > 0 {
@@ -122,6 +122,8 @@ impl Repetition {
         } else if let Some(Cell { errors, operations, first_error, .. }) = failed {
             let why = first_error.as_deref().unwrap_or_default();
             Some(format!("{errors} of {operations} requests failed: {why}"))
+        } else if self.cells.iter().any(|cell| cell.operations == 0) {
+            Some("a measurement completed no request".to_owned())
         } else {
             None
         };

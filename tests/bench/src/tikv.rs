@@ -36,8 +36,7 @@ const ROUTES_AFTER_ERROR: i32 = 16;
 
 /// The connections and routes that the clients of one thread share.
 pub struct Router {
-    /// Locked while a client refreshes the routes.
-    pd: tokio::sync::Mutex<PdClient<Channel>>,
+    pd: PdClient<Channel>,
     header: Option<pdpb::RequestHeader>,
     api_version: i32,
     /// By store id. The set of stores does not change during a run.
@@ -80,13 +79,8 @@ impl Router {
             }
         }
         let api_version = if protocol == Protocol::TikvBatchV1 { API_V1 } else { API_V2 };
-        let router = Self {
-            pd: pd.into(),
-            header: pd_request.header,
-            api_version,
-            stores,
-            routes: RefCell::default(),
-        };
+        let router =
+            Self { pd, header: pd_request.header, api_version, stores, routes: RefCell::default() };
         let mut end = router.refresh(&Bytes::new(), ROUTES_AT_START).await?;
         while !end.is_empty() {
             end = router.refresh(&end, ROUTES_AT_START).await?;
@@ -195,14 +189,12 @@ impl Router {
         Some((self.stores.get(&context.peer?.store_id)?, *context, end))
     }
 
-    /// Reloads a page of routes from `key` on, unless another client is already asking PD. Returns
-    /// the end of the page, which is empty after the last Region.
+    /// Reloads a page of routes from `key` on. Returns its end, which is empty after the last Region.
     async fn refresh(&self, key: &Bytes, limit: i32) -> Result<Bytes, ClientError> {
-        let Ok(mut pd) = self.pd.try_lock() else { return Ok(key.clone()) };
         let is_plain = key.is_empty() || self.api_version == API_V1;
         let start_key = if is_plain { key.clone() } else { encode_ordered(key) };
         let request = pdpb::ScanRegionsRequest { header: self.header, start_key, limit };
-        let page = pd.scan_regions(request).await?.into_inner();
+        let page = self.pd.clone().scan_regions(request).await?.into_inner();
         check_header(page.header)?;
         let mut end = Bytes::new();
         for listed in page.regions {

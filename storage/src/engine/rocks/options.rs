@@ -3,8 +3,8 @@ use super::super::Cf;
 use super::collect::{FilterFactory, Garbage};
 use crate::mvcc::keys::TS_LEN;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env,
-    Options, SliceTransform, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
+    ColumnFamilyDescriptor, DBCompressionType, Env, Options, SliceTransform, WriteBufferManager,
 };
 use std::sync::Arc;
 
@@ -145,6 +145,8 @@ fn cached_in(cache: &Cache) -> BlockBasedOptions {
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // By default, the top level of every file's index is pinned. With long keys, each takes megabytes.
+    table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
     table
 }
 
@@ -165,6 +167,7 @@ fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) 
 }
 
 /// RocksDB trusts a file's filter if the name matches, so a different function needs a new name.
+/// A range deletion must not end inside a timestamp, because RocksDB looks up its end in the filters.
 fn without_timestamp() -> SliceTransform {
     SliceTransform::create(
         "troupe.without-timestamp",

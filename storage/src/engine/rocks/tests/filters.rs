@@ -45,23 +45,39 @@ fn compact(engine: &RocksEngine, cf: Cf) {
     engine.db.compact_range_cf(engine.cf(cf), None::<&[u8]>, None::<&[u8]>);
 }
 
+/// Writes numbered rows into two overlapping files, and merges those into a new one below level 0.
+fn write_and_compact(engine: &RocksEngine, rows: u32, key_bytes: usize) {
+    for first in 0..2 {
+        let row = |n| put(Cf::Default, &format!("{n:0key_bytes$}"), "v");
+        buffered(engine, (first..rows).step_by(2).map(row).collect());
+        engine.make_durable().unwrap();
+    }
+    compact(engine, Cf::Default);
+}
+
 /// Regression test: once the filters outgrew the cache, each get read a whole one.
 #[test]
 fn an_uncached_get_reads_only_part_of_a_filter() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
-    // The files overlap, so the compaction writes a new one, whose filter is not pinned.
-    for first in 0..2 {
-        let rows = (first..100_000).step_by(2).map(|n| put(Cf::Default, &format!("{n:08}"), "v"));
-        buffered(&engine, rows.collect());
-        engine.make_durable().unwrap();
-    }
-    compact(&engine, Cf::Default);
+    write_and_compact(&engine, 100_000, 8);
     let cached = engine.snapshot().in_memory().unwrap().get(Cf::Default, b"00050000");
     assert!(matches!(cached, Err(StorageError::NotInMemory)), "{cached:?}");
     let get = || assert!(engine.get(Cf::Default, b"00050000").unwrap().is_some());
     let bytes = count(PerfMetric::BlockReadByte, get);
     assert!((1..32 << 10).contains(&bytes), "read {bytes} bytes");
+}
+
+#[test]
+fn compacted_files_pin_no_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_at(dir.path());
+    write_and_compact(&engine, 2000, 4096);
+    // The compaction's inputs are released in the background.
+    drop(engine);
+    let engine = open_at(dir.path());
+    let pinned = engine.property(properties::BLOCK_CACHE_PINNED_USAGE).unwrap();
+    assert!(pinned < 64 << 10, "{pinned} bytes are pinned");
 }
 
 /// Regression test: reading a key's versions read a block from every file whose range covered it.
@@ -102,6 +118,10 @@ fn filters_hide_no_version_in_old_or_new_files() {
                 found => assert_eq!(found.unwrap(), expected(n, newest), "key {n}"),
             }
             assert_eq!(versions(&*snapshot, n, newest).unwrap(), expected(n, newest), "key {n}");
+        }
+        for (n, ts) in (0..KEYS).flat_map(|n| [(n, 2), (n, 4)]) {
+            let found = snapshot.get(Cf::Write, &key(n).at(Timestamp(ts))).unwrap();
+            assert_eq!(found.is_some(), expected(n, 9).contains(&ts), "key {n} at {ts}");
         }
         // No file has the first or last key of this range.
         let rest = KeyRange::new(key(1).at(Timestamp(9)), key(KEYS).at(Timestamp(9)));
