@@ -27,7 +27,7 @@ ARGS ?=
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keeps_its_promises_under_random_faults)
-# An incremental build inlines less, and with one codegen unit it is hardly faster.
+# An incremental build inlines less, which slows the server and changes the instruction counts.
 INLINED := --config build.incremental=false
 # Always select all crates, so that dependencies get the same features in every command.
 BUILD = cargo build --locked --workspace $(INLINED) --bin troupe
@@ -180,7 +180,7 @@ placement: ## run PD against 1,000 modelled Stores with a million Regions, and d
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
 BENCH := "$(TROUPE_BENCH)" run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
 
-bench: ## benchmark against etcd (half an hour; needs etcd-server), and write docs/benchmarks/RESULTS.md
+bench: ## benchmark against etcd (45 minutes; needs etcd-server), and write docs/benchmarks/RESULTS.md
 	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --rate 4000 $(ARGS)
@@ -195,7 +195,7 @@ bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and wr
 	$(BENCH) --workloads $(TXN_LOADS) --clients 1,64 --value-bytes 256 $(ARGS)
 	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out docs/benchmarks/transactions
 
-bench-quick: ## benchmark for a minute and print the results (ARGS="--targets troupe" needs no etcd)
+bench-quick: ## benchmark for a minute or two and print the results (ARGS="--targets troupe" needs no etcd)
 	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --quick $(ARGS)

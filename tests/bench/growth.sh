@@ -13,10 +13,10 @@ bench=$1 dir=$2
 shift 2
 [ $# -gt 0 ] || set -- clients=1,16,256,1024 value-bytes=64,1024,8192,65536 \
     keys=100000,1000000,10000000,100000000/nodes=1/value-bytes=64 \
-    regions=1,10,100,1000,5000 regions=1,100,10000,100000/nodes=1 nodes=1,3,5 cores=1,2
+    regions=1,100,5000 regions=1,100,10000,100000/nodes=1 nodes=1,3,5 cores=1,2
 
-# One Raft entry creates all initial Regions, so it must be allowed to be large. The timers have their
-# defaults, because the demo's would cost each replica that is awake ten to thirty times as much.
+# One Raft entry creates all initial Regions, so it must be allowed to be large. The rest restores the
+# default timers: with the demo's, each active replica would tick ten times as often.
 REGION_SETTINGS=(raft.max-entry-bytes=64MiB raft.tick=1s raft.lease=9s raft.support=2500ms raft.sleep-after=10s
     pd.store-heartbeat=10s pd.store-silent-after=30s pd.region-heartbeat=1m gc.safe-point-trust=1m storage.flush-interval=1m)
 

@@ -71,6 +71,7 @@ impl Cf {
 pub enum Modify {
     Put(Cf, Bytes, Bytes),
     Delete(Cf, Bytes),
+    /// In [`Cf::Write`], the range must not end inside a timestamp: RocksDB looks up its end in filters.
     DeleteRange(Cf, KeyRange),
     /// Overwrites a row in [`Cf::Write`] only if it exists. Never resurrects a record that
     /// [`KvEngine::collect_garbage`] removes concurrently.

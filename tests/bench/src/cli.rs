@@ -73,7 +73,7 @@ pub struct RunArgs {
     /// Systems to measure, in order [default: troupe,troupe-batch,etcd, and tikv with --tikv-pd]
     #[arg(long, value_enum, value_delimiter = ',')]
     pub targets: Vec<TargetName>,
-    /// Run for about a minute, with fewer clients, sizes and repetitions
+    /// Run for a minute or two, with fewer clients, sizes and repetitions
     #[arg(long)]
     pub quick: bool,
     /// Number of concurrent clients [default: 1,64,256; quick: 1,256]
@@ -100,7 +100,7 @@ pub struct RunArgs {
     /// Write the keys in sorted order, which is much faster for millions of them
     #[arg(long)]
     pub sorted_preload: bool,
-    /// Use raw keys with all byte values, which fall into all Regions; only for troupe-grpc and troupe-batch
+    /// Use binary keys, which spread over all Regions (troupe-grpc and troupe-batch only)
     #[arg(long)]
     pub binary_keys: bool,
     /// Warm-up before each measurement [default: 2s; quick: 1s]

@@ -51,7 +51,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Returns `count` distinct keys, each `prefix` followed by 16 characters.
+    /// Returns `count` distinct keys, each `prefix` followed by 16 bytes.
     #[must_use]
     pub fn new(prefix: &'static str, count: u32) -> Self {
         Self { prefix, first: 0, count, is_binary: false }
@@ -69,7 +69,7 @@ impl Keys {
         Self { is_binary, ..self }
     }
 
-    fn characters(&self, id: u64) -> [u8; KEY_BYTES] {
+    fn suffix(&self, id: u64) -> [u8; KEY_BYTES] {
         let bits = (u128::from(mix(id)) << 64) | u128::from(mix(!id));
         match self.is_binary {
             true => bits.to_be_bytes(),
@@ -78,7 +78,7 @@ impl Keys {
     }
 
     fn with_id(&self, id: u64) -> Bytes {
-        [self.prefix.as_bytes(), &self.characters(id)].concat().into()
+        [self.prefix.as_bytes(), &self.suffix(id)].concat().into()
     }
 
     /// Returns a key in the same format that no other set contains, and that differs for each `id`.
@@ -90,9 +90,9 @@ impl Keys {
     /// Returns all indexes, in the byte order of their keys.
     #[must_use]
     pub fn order(&self) -> Vec<u32> {
-        let keyed = |index| (self.characters(self.first + u64::from(index)), index);
+        let keyed = |index| (self.suffix(self.first + u64::from(index)), index);
         let mut all = Vec::from_iter((0..self.count).map(keyed));
-        all.sort_unstable_by_key(|(characters, _)| u128::from_be_bytes(*characters));
+        all.sort_unstable_by_key(|(suffix, _)| u128::from_be_bytes(*suffix));
         all.iter().map(|(_, index)| *index).collect()
     }
 

@@ -157,7 +157,7 @@ fn check(args: &RunArgs, options: &Options) -> Result<(), CliError> {
         }
         if args.binary_keys && !matches!(target, TargetName::TroupeGrpc | TargetName::TroupeBatch) {
             return Err(CliError::Usage(format!(
-                "--binary-keys does not apply to the target {name}"
+                "--binary-keys needs the target troupe-grpc or troupe-batch, not {name}"
             )));
         }
         if !options.cells.iter().any(|plan| plan.workload.is_for(target)) {

@@ -164,7 +164,7 @@ impl Run<'_> {
             }
         }
         for &plan in cells {
-            // With the same seed, it would read the keys that the last measurement has cached.
+            // Reseed, or this measurement would read the keys that the previous one cached.
             setup.seed = Random::new(setup.seed).next();
             steps.say(&format!("{name}: {}", describe(plan)));
             let plans = ((self.options.warm_up, self.options.duration), plan);
@@ -232,6 +232,7 @@ impl Run<'_> {
     ) -> Arc<Data> {
         let prefix =
             if matches!(target, TargetName::Running | TargetName::Tikv) { PREFIX } else { "" };
+        // Binary keys are not valid in a URL.
         let is_binary = self.args.binary_keys && target != TargetName::EchoHttp;
         let accounts = Keys::others(prefix, self.options.keys);
         let regions = regions.map(|regions| regions.of(Space::Accounts, &accounts));

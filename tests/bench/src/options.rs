@@ -263,7 +263,7 @@ pub struct Options {
 
 const TARGETS: [TargetName; 4] =
     [TargetName::Troupe, TargetName::TroupeBatch, TargetName::Etcd, TargetName::Tikv];
-/// The `--quick` defaults are sized to take about a minute.
+/// The `--quick` defaults are sized to take a minute or two.
 const QUICK_CLIENTS: &[usize] = &[1, 256];
 const CLIENTS: &[usize] = &[1, 64, 256];
 const QUICK_WORKLOADS: &[Workload] = &[Workload::Put, Workload::Get];

@@ -49,7 +49,7 @@ impl Postgres {
         self.commit().await.map(drop)
     }
 
-    /// Adds to two decimal numbers in one transaction.
+    /// Adds each amount to its key's decimal value, in one transaction.
     pub async fn add_to(&mut self, mut amounts: [(&Bytes, i64); 2]) -> Result<(), ClientError> {
         // Locking in key order avoids deadlocks.
         amounts.sort_unstable();

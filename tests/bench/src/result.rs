@@ -123,7 +123,7 @@ impl Repetition {
             let why = first_error.as_deref().unwrap_or_default();
             Some(format!("{errors} of {operations} requests failed: {why}"))
         } else if self.cells.iter().any(|cell| cell.operations == 0) {
-            Some("a measurement completed no request".to_owned())
+            Some("a measurement completed no requests".to_owned())
         } else {
             None
         };

@@ -185,11 +185,11 @@ impl Router {
     fn locate(&self, key: &Bytes) -> Option<(&Transport, Context, Option<Bytes>)> {
         let routes = self.routes.borrow();
         let Route { range, context } = routes.of(key)?;
-        let end = Some(range.end.clone()).filter(|end| !end.is_empty());
+        let end = (!range.end.is_empty()).then(|| range.end.clone());
         Some((self.stores.get(&context.peer?.store_id)?, *context, end))
     }
 
-    /// Reloads a page of routes from `key` on. Returns its end, which is empty after the last Region.
+    /// Reloads up to `limit` routes from `key` on. Returns their end, which is empty after the last Region.
     async fn refresh(&self, key: &Bytes, limit: i32) -> Result<Bytes, ClientError> {
         let is_plain = key.is_empty() || self.api_version == API_V1;
         let start_key = if is_plain { key.clone() } else { encode_ordered(key) };

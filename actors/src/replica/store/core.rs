@@ -71,8 +71,8 @@ impl Timetable {
     /// other chore after its interval.
     #[must_use]
     pub fn new(times: ChoreTimes, store: StoreId, now: Moment) -> Self {
-        // Stores that start together must not flush and compact together, or every quorum is slow.
-        // Steps of the golden ratio keep any number of consecutive ids apart.
+        // `CutLogs` flushes. If all Stores flush and compact at once, every quorum is slow.
+        // Multiples of 0.618 (the golden ratio) spread consecutive ids evenly over the interval.
         let thousandths = 1000 - (store.get() % 1000) as u32 * 618 % 1000;
         let first = |chore| match chore {
             Chore::Heartbeat => now,

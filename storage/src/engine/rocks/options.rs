@@ -68,8 +68,8 @@ impl RocksOptions {
         let mut env = Env::new()?;
         // Compaction yields to requests; flushes keep their priority, as writes wait for them.
         env.lower_thread_pool_cpu_priority();
-        // Without this, any scan of commit records could skip the files that lack its first key.
-        let mut options = parse("prefix_seek_opt_in_only=true");
+        // Use prefix filters only on request, or a scan would skip the files that lack its first key.
+        let mut options = defaults_with("prefix_seek_opt_in_only=true");
         options.set_env(&env);
         // Otherwise the last reader of a compaction's inputs deletes them, possibly on an actor's thread.
         options.set_avoid_unnecessary_blocking_io(true);
@@ -108,7 +108,8 @@ impl RocksOptions {
     }
 
     fn column_family(&self, cf: Cf, cache: &Cache) -> Options {
-        let mut options = parse(&format!("memtable_max_range_deletions={MAX_RANGE_DELETIONS}"));
+        let mut options =
+            defaults_with(&format!("memtable_max_range_deletions={MAX_RANGE_DELETIONS}"));
         options.add_compact_on_deletion_collector_factory(
             DELETION_WINDOW,
             DELETION_WINDOW / 2,
@@ -135,7 +136,7 @@ pub(super) fn sst_file(cf: Cf) -> Options {
 }
 
 /// Returns the defaults plus `setting`, for which the binding has no method.
-fn parse(setting: &str) -> Options {
+fn defaults_with(setting: &str) -> Options {
     let options = Options::default().get_options_from_string(setting);
     options.expect("invariant: RocksDB knows the option")
 }
@@ -150,11 +151,11 @@ fn cached_in(cache: &Cache) -> BlockBasedOptions {
     table
 }
 
-/// Each file records these settings, so files from other builds stay readable.
+/// Sets the block size, filters and compression. Files record them, so other builds can read them.
 fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) {
     table.set_block_size(BLOCK_BYTES);
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    // A cache miss then reads 4 KiB of a file's filter. The whole filter can exceed a megabyte.
+    // Partition the filter, so that a cache miss reads 4 KiB of it instead of a megabyte or more.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     if cf == Cf::Write {
@@ -166,8 +167,8 @@ fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) 
     options.set_compression_type(DBCompressionType::Lz4);
 }
 
-/// RocksDB trusts a file's filter if the name matches, so a different function needs a new name.
-/// A range deletion must not end inside a timestamp, because RocksDB looks up its end in the filters.
+/// Returns the prefix extractor for commit records. RocksDB trusts a file's filter if the name
+/// matches, so a different function needs a new name.
 fn without_timestamp() -> SliceTransform {
     SliceTransform::create(
         "troupe.without-timestamp",

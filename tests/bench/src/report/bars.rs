@@ -47,7 +47,7 @@ const fn goal(
     Goal { target, peer, workload, clients, metric, ratio }
 }
 
-/// Renders one line for each goal that was measured, and one if TiKV was not.
+/// Renders one line per measured goal, plus a note if TiKV has no result.
 #[must_use]
 pub fn goal_lines(groups: &Groups<'_>) -> String {
     let mut text = String::new();
@@ -55,10 +55,10 @@ pub fn goal_lines(groups: &Groups<'_>) -> String {
         let Some(Reached { ratio, met, .. }) = goal.reached(groups) else { continue };
         let (what, wanted, met) =
             (goal.title(), goal.wanted(), if met { "met" } else { "not met" });
-        let _ = writeln!(text, "{what}: {ratio:.2} ×; goal {wanted}: {met}");
+        let _ = writeln!(text, "{what}, {VALUE_BYTES} B: {ratio:.2} ×; goal {wanted}: {met}");
     }
     if !groups.values().any(|targets| targets.contains_key(&Tikv)) {
-        text.push_str("TiKV was not measured; it needs TIKV_PD=host:port and a raw workload\n");
+        text.push_str("TiKV was not measured; that needs the target tikv and TIKV_PD=host:port\n");
     }
     text
 }

@@ -34,7 +34,7 @@ fn few_errors_are_tolerated_many_make_a_repetition_void() {
 fn a_stalled_measurement_makes_a_repetition_void() {
     let mut stalled = repetition(TargetName::Troupe, vec![cell(10_000, 0), cell(0, 0)]);
     stalled.judge();
-    assert_eq!(stalled.void.as_deref(), Some("a measurement completed no request"));
+    assert_eq!(stalled.void.as_deref(), Some("a measurement completed no requests"));
 }
 
 #[test]

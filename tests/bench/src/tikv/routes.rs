@@ -1,4 +1,4 @@
-//! The Regions that a client of TiKV's protocol knows. Pure.
+//! The route cache of the TiKV client. Pure.
 use super::{API_V1, Context, pdpb};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl Routes {
         route.range.contains(key).then_some(route)
     }
 
-    /// Replaces the routes that start inside `route`.
+    /// Inserts `route`, and removes the routes that start inside its range.
     pub(super) fn insert(&mut self, route: Route) {
         let start = route.range.start.clone();
         while let Some((next, _)) = self.0.range(start.clone()..).next()

@@ -34,7 +34,7 @@ impl Coordinator {
     /// Runs `work` while sending heartbeats.
     ///
     /// A heartbeat has no effect until the primary is locked, so heartbeats are sent more frequently
-    /// until one succeeds. The caller pins `work`, or this future would need room for it twice.
+    /// until one succeeds. The caller pins `work`; pinning it here would store it twice.
     pub(super) async fn with_heartbeats<T>(
         self: &Arc<Self>,
         heartbeat: HeartbeatTarget,

@@ -179,7 +179,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs `work`, releasing the turn if it is held for too long.
+    /// Runs `work`, releasing the turn if it is held for too long. Pinning `work` here would store it twice.
     async fn with_turn_limit<T>(
         &self,
         turn: &HeldTurn,

@@ -127,7 +127,7 @@ impl Coordinator {
                     reverse: *reverse,
                     keys_only: *keys_only,
                 };
-                // Boxed, like a take, so that the futures of simple steps stay small.
+                // `Scan` and `Take` are boxed, so that the futures of simple steps stay small.
                 Box::pin(self.scan_step(txn, range.clone(), scan, options)).await
             }
             TxnOp::Put { key, value, ttl_ms } => {

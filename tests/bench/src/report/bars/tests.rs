@@ -44,10 +44,10 @@ fn each_tikv_target_has_its_own_goal() {
     ]);
     assert_eq!(
         goal_lines(&groups(&run)),
-        "troupe-grpc put, 256 clients (requests a second): 2.50 ×; goal at least 2.50 × etcd: met\n\
-         troupe-batch put, 256 clients (requests a second): 4.00 ×; goal at least 5.00 × etcd: not met\n\
-         troupe-batch put, 256 clients (requests a second): 4.00 ×; goal at least 7.00 × etcd: not met\n\
-         TiKV was not measured; it needs TIKV_PD=host:port and a raw workload\n"
+        "troupe-grpc put, 256 clients (requests a second), 256 B: 2.50 ×; goal at least 2.50 × etcd: met\n\
+         troupe-batch put, 256 clients (requests a second), 256 B: 4.00 ×; goal at least 5.00 × etcd: not met\n\
+         troupe-batch put, 256 clients (requests a second), 256 B: 4.00 ×; goal at least 7.00 × etcd: not met\n\
+         TiKV was not measured; that needs the target tikv and TIKV_PD=host:port\n"
     );
 }
 
