@@ -81,7 +81,7 @@ step "the puts on one HTTP/2 connection share their syncs"
 BODY=$(<"$result")
 expect '.repetitions[0].cells[0] | .operations > 0 and .errors == 0 and .servers.syncs < 0.5'
 
-step "the TiKV client loads more than one page of routes"
+step "the TiKV client reaches Regions beyond its first page of routes"
 "$BENCH" run --targets troupe-batch --binary-keys --dir "$TROUPE_SCRATCH" --nodes 1 --regions 1200 --keys 200 --clients 8 \
     --workloads get --quick --no-ceiling --warm-up 0s --duration 1s --verify 100 --out "$result" >/dev/null
 BODY=$(<"$result")
