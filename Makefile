@@ -16,6 +16,7 @@ FIRST ?= 1
 RUNS ?= 1
 JSON ?=
 IDLE ?=
+WATCH ?=
 SEED ?= 1
 EVENTS ?= 60
 GIB ?= 0.1
@@ -26,7 +27,7 @@ ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
-SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keeps_its_promises_under_random_faults)
+SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,$(if $(WATCH),watchers_see_every_change_under_random_faults,a_cluster_keeps_its_promises_under_random_faults))
 # An incremental build inlines less, which slows the server and changes the instruction counts.
 INLINED := --config build.incremental=false
 # Always select all crates, so that dependencies get the same features in every command.
@@ -35,13 +36,13 @@ BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
 # Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
-CRATES := types config storage coprocessor actors pd-actor http-api grpc-api server tests real bench
+CRATES := types config storage coprocessor actors pd-actor jobs http-api grpc-api server tests real bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
 CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
 UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 # Tests spend little time in these crates, and optimising for size halves their build.
-SMALL := $(foreach crate,config http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
+SMALL := $(foreach crate,config jobs http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 # The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
 CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
 TEST_BUILD := $(SMALL) $(CLIENTS) $(INLINED)
@@ -98,7 +99,7 @@ test-unit:
 	$(call unit_of,types)
 	$(call unit_of,config tidy)
 	$(call unit_of,storage coprocessor actors)
-	$(call unit_of,pd-actor) $(MUTANTS)
+	$(call unit_of,pd-actor jobs) $(MUTANTS)
 	$(call unit_of,http-api grpc-api) $(MUTANTS)
 	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS)
 	$(call unit_of,tests) $(MUTANTS)
@@ -162,11 +163,11 @@ scenario: ## run one scenario: make scenario NAME=cas-race
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
-sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 BALANCE=1 FIRST=1 RUNS=2 JSON=out.json]
+sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 WATCH=1 BALANCE=1 FIRST=1 RUNS=2 JSON=out.json]
 	SIM_BALANCE="$(BALANCE)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" \
 		$(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 BALANCE=1]
+sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 WATCH=1 BALANCE=1]
 	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" $(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 queries: ## compare random queries with a model while Regions split and leaders move: make queries PLANS=10000

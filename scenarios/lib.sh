@@ -10,7 +10,7 @@
 #   wait_until SECONDS WHAT COMMAND    retries COMMAND until it succeeds; fails on timeout
 #   kill_node N · restart_node N       kills with -9 · restarts with the same command line
 #   join_node [ARGS]                   starts another node, which gets the next number
-#   ctl ARGS                           runs `troupe ctl`; sets BODY to its JSON output
+#   troupe ARGS · ctl ARGS             runs `troupe` · `troupe ctl`; sets BODY to its JSON output
 #   start_load · stop_load             starts the writers of load.py · stops them and checks their writes
 #   use_certs DIR                      sends later requests with TLS, and the client certificate in DIR
 #   fails_with REASON ARGS             checks that `troupe ARGS` fails for this reason
@@ -186,6 +186,21 @@ start_node() {
 join_node() {
     start_node --grpc "127.0.0.1:$(free_port)" --join "${BASE#http://}" "$@"
     wait_ready 60 "${#NODE_URLS[@]}"
+}
+
+troupe() {
+    LAST_REQUEST="troupe $*" STATUS=
+    BODY=$("$TROUPE_BIN" --url "$BASE" --output json "$@" 2>"$TROUPE_SCRATCH/stderr") ||
+        fail "the command failed: $(cat "$TROUPE_SCRATCH/stderr")"
+}
+
+# NAME EXPRESSION: checks a job.
+job_is() { get "/v1/jobs/$1" && expect "$2"; }
+
+# SPACE [QUERY]: prints the row count and checksum of an export.
+exported() {
+    curl -sS -H 'Accept: application/x-ndjson' "$BASE/v1/$1/scan?${2:-}" | tail -n 1 |
+        jq -er 'select(.done) | "\(.rows) rows, checksum \(.checksum)"'
 }
 
 ctl() {

@@ -135,6 +135,11 @@ pub trait RegionService: Send + Sync + 'static {
         Timestamp::ZERO
     }
 
+    /// Returns whether the cluster keeps the history of raw keys.
+    fn keeps_raw_history(&self) -> bool {
+        false
+    }
+
     /// Counts one more request for each of `keys` towards the load of `region`, if it is led here. They have
     /// been written as part of another request.
     fn count_writes(&self, _region: RegionId, _keys: &mut dyn Iterator<Item = Key>) {}

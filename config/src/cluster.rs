@@ -32,6 +32,7 @@ impl Scope {
             // Leases are safe only if all nodes agree on these, which a rolling restart would break.
             ("raft", "tick" | "heartbeat-ticks" | "election-ticks" | "lease" | "support")
             | ("gc", "safe-point-trust")
+            | ("jobs", "directory")
             | ("node" | "cluster", _) => Self::Node,
             _ => Self::Restart,
         }

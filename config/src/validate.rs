@@ -94,6 +94,11 @@ impl Config {
         regions(&self.regions, &mut findings);
         schedule(&self.schedule, &mut findings);
         gc(&self.gc, &self.pd, &self.limits, &mut findings);
+        findings.require(
+            self.jobs.hold >= Duration::from_secs(10),
+            "jobs.hold",
+            "must be at least 10s",
+        );
         http(&self.http, &mut findings);
         if findings.0.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(findings.0)) }
     }

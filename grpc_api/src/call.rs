@@ -108,7 +108,7 @@ impl Client {
         Ok(Rc::new(client))
     }
 
-    fn caller(&self) -> Result<Caller, ServiceError> {
+    pub(crate) fn caller(&self) -> Result<Caller, ServiceError> {
         self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
     }
 

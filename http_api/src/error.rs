@@ -331,6 +331,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::IndexNotFound
         | Code::TxnNotFound
         | Code::ModuleNotFound
+        | Code::JobNotFound
         | Code::LeaseNotFound => StatusCode::NOT_FOUND,
         Code::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
         Code::SnapshotGone | Code::TxnExpired => StatusCode::GONE,
@@ -338,6 +339,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::OperatorRunning
         | Code::StoreNotEmpty
         | Code::IndexExists
+        | Code::JobConflict
         | Code::WriteConflict
         | Code::Deadlock
         | Code::LockWaitTimeout
@@ -355,6 +357,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::PlanInvalid
         | Code::PlanTooCostly
         | Code::ModuleInvalid
+        | Code::BackupInvalid
         | Code::QueryFailed => StatusCode::UNPROCESSABLE_ENTITY,
         Code::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
         Code::ServerBusy
@@ -363,6 +366,7 @@ pub fn status_of(code: Code) -> StatusCode {
         | Code::DiskFull
         | Code::PdUnavailable
         | Code::NotReady
+        | Code::LocationUnavailable
         | Code::DataNotReady => StatusCode::SERVICE_UNAVAILABLE,
         Code::Internal | Code::ActorCrashed | Code::Corruption => StatusCode::INTERNAL_SERVER_ERROR,
         Code::NotSupported => StatusCode::NOT_IMPLEMENTED,

@@ -300,6 +300,21 @@ const fn advice_on(code: Code) -> Advice {
             "The module was deleted or never uploaded.",
             "List the modules with `GET /v1/modules`.",
         ),
+        Code::JobNotFound => {
+            advice("The job was deleted or never created.", "List the jobs with `GET /v1/jobs`.")
+        }
+        Code::JobConflict => advice(
+            "The job's name is taken, its destination is not empty, there are too many jobs, or the job is already done.",
+            "Follow the advice in `detail`. `GET /v1/jobs` lists the jobs.",
+        ),
+        Code::BackupInvalid => advice(
+            "The backup is missing, incomplete or damaged, or the encryption key is wrong.",
+            "Check the location and the key. A folder must be on the node that receives the request.",
+        ),
+        Code::LocationUnavailable => advice(
+            "The node cannot use the folder, object store or server that a job names.",
+            "Check the address, and the node's credentials and permissions. A running job keeps retrying.",
+        ),
         Code::DataNotReady => advice(
             "No replica within reach is known to be as recent as a stale read requires. Replicas are normally one \
              to two seconds behind, and fall further behind while they are cut off from their leader.",

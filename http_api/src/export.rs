@@ -141,7 +141,7 @@ impl RowFormat {
 }
 
 /// Chooses an encoding in which `bytes` survive an export and import unchanged.
-fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
+pub(crate) fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
     match enc {
         Enc::Json if round_trips_inline(bytes) => Enc::JsonOrAuto,
         Enc::Json => Enc::Auto,

@@ -99,7 +99,9 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
     let http = &state.parts.config.http;
     let server = Server::build()
         .workers(http.workers)
-        .max_concurrent_connections(http.max_connections + EXTRA_CONNECTIONS)
+        .max_concurrent_connections(
+            http.max_connections + state.connections.max_watch_sockets + EXTRA_CONNECTIONS,
+        )
         .shutdown_timeout(STOP_SECONDS)
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();

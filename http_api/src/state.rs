@@ -34,6 +34,7 @@ pub struct HttpParts {
     /// Clock, randomness, registry, traces.
     pub env: Env,
     pub service: KvService,
+    pub jobs: troupe_jobs::Jobs,
     /// The gateway reads the `limits`, `http`, `node`, `actors` and `pd` sections.
     pub config: Arc<Config>,
     /// The node's own sources of `config`, without the cluster's settings.

@@ -70,6 +70,7 @@ impl Exit {
             | Code::PlanTooCostly
             | Code::QueryFailed
             | Code::ModuleInvalid
+            | Code::BackupInvalid
             | Code::IdempotencyMismatch => Self::Usage,
             Code::KeyNotFound
             | Code::RegionNotFound
@@ -78,11 +79,13 @@ impl Exit {
             | Code::IndexNotFound
             | Code::TxnNotFound
             | Code::ModuleNotFound
+            | Code::JobNotFound
             | Code::LeaseNotFound => Self::NotFound,
             Code::OperatorConflict
             | Code::OperatorRunning
             | Code::StoreNotEmpty
             | Code::IndexExists
+            | Code::JobConflict
             | Code::CasMismatch
             | Code::SnapshotGone
             | Code::TxnExpired
@@ -103,6 +106,7 @@ impl Exit {
             | Code::PdUnavailable
             | Code::NotReady
             | Code::RequestTimeout
+            | Code::LocationUnavailable
             | Code::DataNotReady
             | Code::DeadlineExceeded => Self::Unavailable,
             Code::ActorCrashed | Code::OutcomeUnknown | Code::TxnOutcomeUnknown => {

@@ -6,6 +6,7 @@
 //! | [`api`] | sends JSON API requests, or prints them as curl commands |
 //! | [`kv`] | `troupe kv`: keys and values |
 //! | [`txn`] | `troupe txn`: transactions |
+//! | [`job`] | `troupe backup`, `restore`, `flashback`, `feed` and `job` |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
 //! | [`auth`], `certs` | `troupe auth` and `join-token`; `troupe init` and `cert` |
 //! | [`top`] | `troupe top`: live figures in the terminal |
@@ -33,6 +34,7 @@ pub mod doctor;
 mod error;
 pub mod exit;
 pub mod index;
+pub mod job;
 pub mod kv;
 pub mod lease;
 pub mod logs;
@@ -77,6 +79,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Kv(args) => in_runtime(kv::run(&cli.client, &args)),
         Command::Query(args) => in_runtime(query::run(&cli.client, &args)),
         Command::Index(command) => in_runtime(index::run(&cli.client, &command)),
+        Command::Jobs(command) => in_runtime(job::run(&cli.client, &command)),
         Command::Module(args) => in_runtime(module::run(&cli.client, &args)),
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),

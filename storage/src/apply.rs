@@ -14,12 +14,14 @@
 //! changes are absorbed into an overlay only when a command needs to read.
 use crate::engine::{Cf, KvSnapshot, Modify, WriteBatch};
 use crate::error::StorageError;
+use crate::undo;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE, TxnCf, TxnChange};
 use troupe_types::raw_value::{RawValue, value_hash};
-use troupe_types::{Key, KeyRange, UnixMillis, WriteCommand, WriteReply};
+use troupe_types::{Key, KeyRange, Timestamp, UnixMillis, WriteCommand, WriteReply};
 
 /// Returns the state before the batch. Called at most once.
 pub type Base<'a> = &'a dyn Fn() -> Arc<dyn KvSnapshot>;
@@ -100,12 +102,57 @@ impl<'a> ApplyBatch<'a> {
                 }
                 Ok(WriteReply::Done)
             }
+            WriteCommand::Stamped { ts, command } => self.apply_stamped(*ts, command),
             WriteCommand::System { expect, rows } => self.system(expect, rows),
             WriteCommand::Txn { changes, .. } => {
                 self.changes.extend(changes.iter().map(txn_modify));
                 Ok(WriteReply::Done)
             }
         }
+    }
+
+    /// Applies a raw `command`, and records the values that it replaces.
+    fn apply_stamped(
+        &mut self,
+        ts: Timestamp,
+        command: &WriteCommand,
+    ) -> Result<WriteReply, StorageError> {
+        let earlier = self.changes.len();
+        let reply = self.apply_one(command)?;
+        // Set the command's changes aside, so that reads see the state before it.
+        let (made, mut keys) = (self.changes.split_off(earlier), BTreeSet::new());
+        for change in &made {
+            match change {
+                Modify::Put(_, key, _) | Modify::Delete(_, key) | Modify::ReplaceRecord(key, _) => {
+                    _ = keys.insert(key.clone())
+                }
+                Modify::DeleteRange(_, range) => keys.extend(self.keys_in(range)?),
+            }
+        }
+        let records = keys.iter().map(|key| Ok(undo::record(key, ts, self.read(key)?)));
+        let records = records.collect::<Result<Vec<_>, StorageError>>()?;
+        self.changes.extend(made.into_iter().chain(records));
+        Ok(reply)
+    }
+
+    /// Returns exactly the keys in `range` that have a value, however the commands were batched.
+    fn keys_in(&mut self, range: &KeyRange) -> Result<Vec<Key>, StorageError> {
+        self.overlay.absorb(&self.changes);
+        let Overlay { rows, deleted, .. } = &self.overlay;
+        let written = rows.iter().filter(|(key, value)| value.is_some() && range.contains(key));
+        let mut keys: Vec<Key> = written.map(|(key, _)| key.clone()).collect();
+        self.snapshot.get_or_insert_with(self.base).scan(
+            Cf::Default,
+            range,
+            false,
+            &mut |key, _| {
+                if !rows.contains_key(key) && !deleted.iter().any(|range| range.contains(key)) {
+                    keys.push(Bytes::copy_from_slice(key));
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok(keys)
     }
 
     /// Returns the earliest expiry time of the raw values stored since the last call, if any.

@@ -5,7 +5,7 @@
 //!
 //! | key space | rows |
 //! |---|---|
-//! | raw, system | all; expired values too, because they are removed through Raft |
+//! | raw, system | all except the history of raw keys; expired values too, because they are removed through Raft |
 //! | transactional | all locks, the records that are not [garbage](crate::gc) at a given safe point, and the long values that these refer to |
 use crate::engine::{Cf, KvSnapshot};
 use crate::error::StorageError;
@@ -46,7 +46,8 @@ pub fn checksum(
     let (settled, wanted, sum) = Default::default();
     let mut rows = Rows { snapshot, safe_point, is_cancelled, settled, wanted, sum };
     let is_versioned = has_versions(range);
-    let families: &[Cf] = if is_versioned { &[Cf::Lock, Cf::Write] } else { &Cf::DATA };
+    let families: &[Cf] =
+        if is_versioned { &[Cf::Lock, Cf::Write] } else { &[Cf::Default, Cf::Lock] };
     for &cf in families {
         let mut added = Ok(());
         snapshot.scan(cf, &range.data_range(), false, &mut |key, value| {

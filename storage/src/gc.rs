@@ -38,6 +38,7 @@
 use crate::engine::{Cf, KvSnapshot, Modify};
 use crate::error::StorageError;
 use crate::mvcc::WriteRecord;
+use crate::undo;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -68,6 +69,11 @@ pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
             is_last == (i == 0)
         });
     is_encoded.then_some((key, Timestamp(!inverted)))
+}
+
+/// Returns the range of the records of both key spaces.
+pub(crate) fn all_records() -> KeyRange {
+    KeyRange::new(KeyRange::raw_space().start, KeyRange::txn_space().end)
 }
 
 /// Appends `ts` to the encoded `key`.
@@ -159,6 +165,12 @@ impl WriteFilter {
 
     /// Returns the verdict for the next row. Never fails: unrecognised rows are kept.
     pub fn row(&mut self, row: &[u8], value: &[u8]) -> Verdict {
+        if let Some(ts) = undo::ts_of(row) {
+            if ts <= self.safe_point {
+                return Verdict::Drop;
+            }
+            self.young.add(ts.physical_ms() - self.safe_point.physical_ms());
+        }
         let Some((key, commit_ts)) = split(row) else { return Verdict::Keep };
         if commit_ts > self.safe_point {
             self.young.add(commit_ts.physical_ms() - self.safe_point.physical_ms());
@@ -258,6 +270,13 @@ impl Search {
         }
     }
 
+    fn raw_record(&mut self, row: &[u8], ts: Timestamp) {
+        self.found.records += 1;
+        if ts <= self.safe_point {
+            self.found.garbage.push(vec![Modify::Delete(Cf::Write, Bytes::copy_from_slice(row))]);
+        }
+    }
+
     /// Finishes the current key after all its records have been seen.
     fn leave_key(&mut self) {
         self.found.garbage.extend(self.end.take());
@@ -299,12 +318,16 @@ pub fn find(
     let mut search = Search { safe_point, key, seen, end: None, found };
     let mut stopped_at = None;
     snapshot.scan(Cf::Write, range, false, &mut |row, value| {
-        let Some((key, commit_ts)) = split(row) else { return ControlFlow::Continue(()) };
+        let version = split(row).or_else(|| Some((row, undo::ts_of(row)?)));
+        let Some((key, commit_ts)) = version else { return ControlFlow::Continue(()) };
         if search.found.records == max_records {
             stopped_at = Some(search.stop_at(row, key));
             return ControlFlow::Break(());
         }
-        search.record(key, commit_ts, value);
+        match undo::ts_of(row) {
+            Some(ts) => search.raw_record(row, ts),
+            None => search.record(key, commit_ts, value),
+        }
         ControlFlow::Continue(())
     })?;
     match stopped_at {
@@ -332,7 +355,7 @@ pub fn visible_rows(
     safe_point: Timestamp,
 ) -> Result<Vec<Row>, StorageError> {
     let mut hidden = BTreeSet::new();
-    let found = find(snapshot, range, safe_point, usize::MAX)?;
+    let found = find(snapshot, &Cf::Write.rows(range), safe_point, usize::MAX)?;
     for change in found.garbage.into_iter().flatten() {
         if let Modify::Delete(cf, key) = change {
             hidden.insert((cf, key));
@@ -340,7 +363,7 @@ pub fn visible_rows(
     }
     let mut rows = Vec::new();
     for cf in Cf::DATA {
-        snapshot.scan(cf, range, false, &mut |key, value| {
+        snapshot.scan(cf, &cf.rows(range), false, &mut |key, value| {
             let key = Bytes::copy_from_slice(key);
             if !hidden.contains(&(cf, key.clone())) {
                 rows.push((cf, key, Bytes::copy_from_slice(value)));

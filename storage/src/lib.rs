@@ -8,6 +8,7 @@
 //! | [`apply`] | pure: Raft entry + state → write batch + replies |
 //! | [`read`] | pure: read command + snapshot → reply |
 //! | [`mvcc`] | rows of the transactional space: locks, commit records, values, readers |
+//! | [`changes`], `undo` | pure: reads the history of keys; how the history of raw keys is stored |
 //! | [`gc`] | pure: finds MVCC versions that can no longer be read |
 //! | [`expiry`] | pure: finds expired raw values |
 //! | [`checksum`] | pure: the checksum that the replicas of a Region compare |
@@ -23,6 +24,7 @@ macro_rules! planted {
 }
 
 pub mod apply;
+pub mod changes;
 pub mod checksum;
 pub mod engine;
 pub mod error;
@@ -36,5 +38,6 @@ pub mod read;
 pub mod region_state;
 pub mod space;
 pub mod txn;
+mod undo;
 
 pub use error::{StorageError, is_disk_full};

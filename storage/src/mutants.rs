@@ -154,6 +154,14 @@ pub enum Mutant {
     LapsedLeaderSleeps,
     /// A replica panics when a new leader replaces one of its entries.
     OverwritePanics,
+    /// A resolved mark passes a lock that may commit below it.
+    MarkIgnoresLocks,
+    /// A resolved mark passes a raw write that has its timestamp, but is not applied yet.
+    MarkIgnoresRawWrites,
+    /// A reader of changes that learns of a split skips the keys that were split off.
+    ChildChangesSkipped,
+    /// A Store's journal does not notice that a snapshot has brought changes.
+    SnapshotIsNoGap,
 }
 
 thread_local! {

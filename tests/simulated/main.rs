@@ -6,6 +6,7 @@ mod ranges;
 mod transactions;
 
 mod batching;
+mod changes;
 mod consistency;
 mod containment;
 mod indexes;

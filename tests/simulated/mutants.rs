@@ -15,7 +15,8 @@ use troupe_tests::sim::run::{RunOptions, catch_quietly, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 18] = [
+const PROMISES: [&str; 19] = [
+    troupe_tests::sim::watchers::PROMISE,
     "a failed write has no effect",
     "a deposed leader returned",
     "is not linearizable",
@@ -45,6 +46,8 @@ enum World {
     Reshaped(Reshaping),
     /// A coordinator that is cut off for a long time, and few other faults.
     Stranded,
+    /// Random faults, splits and merges, with watchers.
+    Watched,
     /// One fixed interleaving, for a bug that nearly all others hide.
     Script(fn()),
 }
@@ -77,6 +80,7 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
                 let (likes, reshaping) = (&[Kind::Heal], Some(Reshaping::NONE));
                 RunOptions { likes, reshaping, strands: true, clients: 1, ..usual }
             }
+            World::Watched => RunOptions { watchers: 8, ..RunOptions::watched(seed) },
             World::Script(script) => return catch_quietly(script).err(),
         };
         try_run(options).err().map(|violation| violation.verdict)
@@ -421,4 +425,24 @@ fn memory_locks_kept_is_caught() {
         World::Reshaped(Reshaping { under_commits: 100, ..BUSY }),
         10,
     );
+}
+
+#[test]
+fn a_resolved_mark_that_passes_a_lock_is_caught() {
+    is_caught(Mutant::MarkIgnoresLocks, World::Watched, 20);
+}
+
+#[test]
+fn a_resolved_mark_that_passes_a_raw_write_is_caught() {
+    is_caught(Mutant::MarkIgnoresRawWrites, World::Watched, 20);
+}
+
+#[test]
+fn a_change_lost_in_a_split_is_caught() {
+    is_caught(Mutant::ChildChangesSkipped, World::Watched, 40);
+}
+
+#[test]
+fn a_change_lost_in_a_snapshot_is_caught() {
+    is_caught(Mutant::SnapshotIsNoGap, World::Script(crate::changes::watch_across_a_snapshot), 1);
 }

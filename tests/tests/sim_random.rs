@@ -78,6 +78,11 @@ fn a_mostly_idle_cluster_keeps_its_promises() {
 }
 
 #[test]
+fn watchers_see_every_change_under_random_faults() {
+    simulate("watchers_see_every_change_under_random_faults", RunOptions::watched, 20);
+}
+
+#[test]
 fn different_seeds_produce_different_events() {
     if std::env::var_os("SIM_SEED").is_some() {
         return;

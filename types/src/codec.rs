@@ -8,6 +8,7 @@ pub use slices::decode_sliced;
 
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::cell::Cell;
 
 /// Format 1 predates splits and merges. It was never released, and cannot be read.
 const FORMAT: u8 = 2;
@@ -98,6 +99,21 @@ pub fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, CodecError> {
     let (value, rest) = postcard::take_from_bytes(bytes).map_err(malformed::<T>)?;
     *bytes = rest;
     Ok(value)
+}
+
+/// Decodes the content of a variant that wraps its own enum. Rejects a second level, before deep nesting
+/// can overflow the stack. Postcard has no depth limit, and serde's derived code passes no state down,
+/// hence the thread-local flag.
+pub(crate) fn not_nested<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    decoder: D,
+) -> Result<T, D::Error> {
+    thread_local!(static IS_NESTED: Cell<bool> = const { Cell::new(false) });
+    if IS_NESTED.replace(true) {
+        return Err(serde::de::Error::custom("the value is nested too deeply"));
+    }
+    let value = T::deserialize(decoder);
+    IS_NESTED.set(false);
+    value
 }
 
 fn malformed<T>(source: postcard::Error) -> CodecError {

@@ -128,6 +128,12 @@ pub enum WriteCommand {
         /// See [`crate::txn::TxnCommand::stores_values`].
         stores_values: bool,
     },
+    /// A raw write that also records what it replaces, as a change at `ts`.
+    Stamped {
+        ts: Timestamp,
+        #[serde(deserialize_with = "crate::codec::not_nested")]
+        command: Box<WriteCommand>,
+    },
 }
 
 /// A column family of transactional rows.
@@ -172,6 +178,7 @@ impl WriteCommand {
             Self::RawCompareAndSwap { key, expect, change: c, .. } => {
                 key.len() + expect.value_bytes() + change(c) + OVERHEAD
             }
+            Self::Stamped { command, .. } => command.approximate_bytes() + OVERHEAD,
             Self::RawDeleteRange { range } => range.start.len() + range.end.len() + OVERHEAD,
             Self::System { expect, rows } => {
                 expect.iter().chain(rows).map(row).sum::<usize>() + OVERHEAD
@@ -190,6 +197,7 @@ impl WriteCommand {
         match self {
             Self::RawWrite { changes } => changes.iter().any(|(_, change)| stores(change)),
             Self::RawCompareAndSwap { change, .. } => stores(change),
+            Self::Stamped { command, .. } => command.stores_values(),
             Self::Txn { stores_values, .. } => *stores_values,
             Self::RawDeleteRange { .. } | Self::System { .. } => false,
         }
@@ -199,7 +207,8 @@ impl WriteCommand {
     /// command gets its own Raft entry, because an entry is applied as a whole.
     #[must_use]
     pub fn copies_large_value(&self) -> bool {
-        matches!(self, Self::RawCompareAndSwap { max_copied, .. } if *max_copied > SMALL_VALUE)
+        let command = if let Self::Stamped { command, .. } = self { command } else { self };
+        matches!(command, Self::RawCompareAndSwap { max_copied, .. } if *max_copied > SMALL_VALUE)
     }
 
     /// Returns whether every key is within `range`.
@@ -208,6 +217,7 @@ impl WriteCommand {
         match self {
             Self::RawWrite { changes } => changes.iter().all(|(key, _)| range.contains(key)),
             Self::RawCompareAndSwap { key, .. } => range.contains(key),
+            Self::Stamped { command, .. } => command.is_inside(range),
             Self::RawDeleteRange { range: part } => range.covers(part),
             Self::System { expect, rows } => {
                 expect.iter().chain(rows).all(|(key, _)| range.contains(key))

@@ -107,6 +107,10 @@ codes! {
     IndexExists = "INDEX_EXISTS",
     ModuleInvalid = "MODULE_INVALID",
     ModuleNotFound = "MODULE_NOT_FOUND",
+    JobNotFound = "JOB_NOT_FOUND",
+    JobConflict = "JOB_CONFLICT",
+    BackupInvalid = "BACKUP_INVALID",
+    LocationUnavailable = "LOCATION_UNAVAILABLE",
 }
 
 impl Code {
@@ -183,6 +187,10 @@ impl Code {
             Self::IndexExists => "A different index already has this name",
             Self::ModuleInvalid => "The WebAssembly module is not valid",
             Self::ModuleNotFound => "There is no module with this name",
+            Self::JobNotFound => "There is no job with this name",
+            Self::JobConflict => "The job conflicts with the current state",
+            Self::BackupInvalid => "The backup cannot be read",
+            Self::LocationUnavailable => "The job's source or destination is unavailable",
             Self::DataNotReady => "No replica is as fresh as requested",
             Self::TxnOutcomeUnknown => "The transaction may or may not have committed",
             Self::TxnCommitted => "The transaction has already committed",
@@ -223,6 +231,8 @@ impl Code {
             | Self::QueryFailed
             | Self::ModuleInvalid
             | Self::ModuleNotFound
+            | Self::JobNotFound
+            | Self::BackupInvalid
             | Self::NotAnInteger => Class::BadInput,
             Self::OperatorConflict
             | Self::OperatorRunning
@@ -235,6 +245,7 @@ impl Code {
             | Self::LockWaitTimeout
             | Self::AlreadyExists
             | Self::IndexExists
+            | Self::JobConflict
             | Self::AssertionFailed
             | Self::CommitTsExpired
             | Self::TxnRolledBack
@@ -249,6 +260,7 @@ impl Code {
             | Self::NotReady
             | Self::RequestTimeout
             | Self::DeadlineExceeded
+            | Self::LocationUnavailable
             | Self::DataNotReady => Class::Retry,
             Self::ActorCrashed | Self::OutcomeUnknown | Self::TxnOutcomeUnknown => Class::Unknown,
             Self::Internal | Self::Corruption => Class::Fatal,

@@ -28,6 +28,8 @@ pub const COORDINATOR_KEYSPACE: u32 = 0x00FF_FFFE;
 pub const LEASE_ROWS: &[u8] = b"lease/";
 /// Prefix of the rows behind etcd's API, within [`COORDINATOR_KEYSPACE`]. Their total size is limited.
 pub const ETCD_ROWS: &[u8] = b"etcd/";
+/// Prefix of the rows that store jobs, within [`COORDINATOR_KEYSPACE`]. Their total size is limited.
+pub const JOB_ROWS: &[u8] = b"jobs/";
 /// Prefix of the rows that bind keys to leases, within [`COORDINATOR_KEYSPACE`].
 pub const LEASE_BINDINGS: &[u8] = b"leased/";
 
@@ -83,6 +85,18 @@ impl KeyRange {
         }
         let end = if self.end.is_empty() { Key::new() } else { encode_ordered(&self.end) };
         Self { start: encode_ordered(&self.start), end }
+    }
+
+    /// Returns the range that holds only `key`.
+    #[must_use]
+    pub fn single(key: &Key) -> Self {
+        Self { start: key.clone(), end: successor(key) }
+    }
+
+    /// Returns whether the range starts in the raw key space.
+    #[must_use]
+    pub fn is_raw(&self) -> bool {
+        self.start.first() == Some(&RAW_PREFIX)
     }
 
     /// Returns the range of all keys that start with `prefix`.

@@ -15,6 +15,7 @@
 //! | [`raw_value`] | how a raw value and its expiry are stored |
 //! | [`request`] | protocol-independent requests to a Region, and their replies |
 //! | [`txn`] | transactions: commands, locks, rows, safe points, interactive transactions |
+//! | [`changes`] | the history of keys, for watches, feeds and backups |
 //! | [`error`] | error classes, stable codes, region errors |
 //! | [`pd`] | Placement Driver requests and replies |
 //! | [`access`] | users, roles and tokens, and what they allow |
@@ -23,6 +24,7 @@
 //! | [`footprint`] | memory use estimates |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod access;
+pub mod changes;
 pub mod check;
 pub mod codec;
 pub mod command;

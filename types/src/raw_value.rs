@@ -7,12 +7,13 @@
 //! slicing.
 use crate::ids::UnixMillis;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_LEN: usize = 8;
 
-/// A decoded raw value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A value and its expiry time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawValue {
     pub value: Bytes,
     pub expires_at: Option<UnixMillis>,

@@ -1,4 +1,5 @@
 //! Requests that a gateway sends to a Region's leader, local or remote, and their replies.
+use crate::changes::{ChangePoll, HistoryRead, HistoryReply, StoreChanges};
 use crate::check::{CheckReply, CheckRequest};
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
@@ -117,6 +118,10 @@ pub enum RegionBody {
     },
     /// Fetches the Store's resolved timestamps, ignoring the Region. Returns [`RegionReply::Resolved`].
     Resolved(ResolvedRequest),
+    /// Reads the Region's history. Leader only. Returns [`RegionReply::History`].
+    History(Box<HistoryRead>),
+    /// Lists the recent changes on the Store, ignoring the Region. Returns [`RegionReply::StoreChanges`].
+    PollChanges(Box<ChangePoll>),
 }
 
 /// A change to a Raft group.
@@ -227,6 +232,8 @@ pub enum RegionReply {
     Resolved(Box<ResolvedUpdate>),
     /// Reply to a stale read: the replica is known to be complete only up to this timestamp.
     Unresolved(Timestamp),
+    History(Box<HistoryReply>),
+    StoreChanges(Box<StoreChanges>),
 }
 
 /// The result of a [`RegionRequest`].

@@ -18,7 +18,7 @@
 use crate::runtime::env::Env;
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -128,6 +128,7 @@ impl MemoryLimit {
             bytes,
             waits,
             holder,
+            is_request: AtomicBool::new(holder == Holder::Request),
             user: OnceLock::new(),
             revoked: Notify::new(),
             dependent: Mutex::default(),
@@ -167,6 +168,8 @@ pub struct MemoryShare {
     /// Number of live [`Waiting`] guards. Changes only while `limit.held` is locked.
     waits: AtomicU64,
     holder: Holder,
+    /// Whether it counts as a request in progress.
+    is_request: AtomicBool,
     /// The total of all shares of the same user, if that is limited.
     user: OnceLock<Arc<AtomicU64>>,
     revoked: Notify,
@@ -178,6 +181,13 @@ impl MemoryShare {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Stops counting the share as a request in progress, for a stream that has a limit of its own.
+    pub fn end_request(&self) {
+        if self.is_request.swap(false, Ordering::Relaxed) {
+            self.limit.requests.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// Counts this share, which must be empty, towards a user's `total`.
@@ -441,8 +451,6 @@ impl fmt::Debug for MemoryShare {
 impl Drop for MemoryShare {
     fn drop(&mut self) {
         self.set(0, u64::MAX);
-        if self.holder == Holder::Request {
-            self.limit.requests.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.end_request();
     }
 }

@@ -8,8 +8,10 @@
 //! | [`lease_expirer`] | deletes the keys of expired leases |
 //! | [`resolved`] | advances the resolved timestamps of its node's Stores |
 //! | [`settings`] | fetches the cluster's settings for its node |
+//! | [`watches`] | reads new changes for its node's watches |
 pub mod gc;
 pub mod indexer;
 pub mod lease_expirer;
 pub mod resolved;
 pub mod settings;
+pub mod watches;

@@ -13,6 +13,7 @@
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
 //! | [`support`] | support between Stores, on which leases rest |
 //! | [`resolved`] | resolved timestamps, on which stale reads rest |
+//! | [`changes`] | the journal of recent changes, and timestamps for raw writes |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
@@ -21,6 +22,7 @@
 //! | [`consistency`] | compares the checksums of a Region's replicas |
 //! | [`deadlock`] | cluster-wide deadlock detection |
 pub mod apply;
+pub mod changes;
 pub mod consistency;
 pub mod deadlock;
 pub mod log_writer;

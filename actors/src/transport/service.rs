@@ -336,7 +336,10 @@ impl NodeService {
             permit = Some(one);
         }
         let large = may_have_large_answer(&request).then(|| shared.lanes.large.clone());
-        let is_read = matches!(request.body, RegionBody::Read { .. } | RegionBody::ReadAt { .. });
+        let is_read = matches!(
+            request.body,
+            RegionBody::Read { .. } | RegionBody::ReadAt { .. } | RegionBody::History(_)
+        );
         let parts = self.parts.clone();
         let serve = move || trace::with_tags(tags, || parts.regions.serve(request, deadline));
         let served = match large {
@@ -420,6 +423,7 @@ fn may_wait_for_locks(request: &RegionRequest) -> bool {
 fn may_have_large_answer(request: &RegionRequest) -> bool {
     let command = match &request.body {
         RegionBody::Read { command, .. } | RegionBody::ReadAt { command, .. } => command,
+        RegionBody::History(read) => return read.max_bytes > SMALL_READ,
         RegionBody::Write(command) => return command.copies_large_value(),
         RegionBody::Session(session) => {
             return match &**session {

@@ -2,6 +2,7 @@
 //! variables and `explain` pick it up automatically.
 mod actors;
 mod gc;
+mod jobs;
 mod limits;
 mod node;
 mod pd;
@@ -12,6 +13,7 @@ mod storage;
 
 pub use actors::ActorsConfig;
 pub use gc::GcConfig;
+pub use jobs::JobsConfig;
 pub use limits::{HttpConfig, LimitsConfig};
 pub use node::{ClusterConfig, LogConfig, LogFormat, NodeConfig, TikvApi};
 pub use pd::PdConfig;
@@ -38,13 +40,14 @@ pub struct Config {
     pub regions: RegionsConfig,
     pub schedule: ScheduleConfig,
     pub gc: GcConfig,
+    pub jobs: JobsConfig,
     pub http: HttpConfig,
     pub log: LogConfig,
 }
 
 impl Config {
     /// All sections, in the order of the sample file.
-    pub const SECTIONS: [SectionInfo; 13] = [
+    pub const SECTIONS: [SectionInfo; 14] = [
         NodeConfig::INFO,
         ClusterConfig::INFO,
         RaftConfig::INFO,
@@ -56,6 +59,7 @@ impl Config {
         RegionsConfig::INFO,
         ScheduleConfig::INFO,
         GcConfig::INFO,
+        JobsConfig::INFO,
         HttpConfig::INFO,
         LogConfig::INFO,
     ];

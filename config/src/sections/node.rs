@@ -74,6 +74,9 @@ section! {
         /// The API version for TiKV's clients: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
         /// only the raw or only the transactional keys. All nodes must agree.
         tikv_api: TikvApi = TikvApi::V2,
+        /// Keep the history of raw keys, so that they can be watched, fed to other systems and restored to
+        /// any time. Raw writes become slower, and need the Placement Driver. Read at cluster creation.
+        raw_history: bool = false,
     }
 }
 

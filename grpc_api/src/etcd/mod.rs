@@ -7,11 +7,12 @@
 //! | `state` | pure: keys, leases and the log of recent changes |
 //! | `draft`, `leases` | pure: what a request reads and would change |
 //! | `store` | keeps the state in transactional rows, and a copy on each node |
-//! | `watch` | streams of changes |
+//! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
 mod draft;
 mod leases;
 mod state;
 mod store;
+mod user_watch;
 mod watch;
 
 pub(crate) use draft::Draft;

@@ -2,21 +2,27 @@
 use super::POLL_INTERVAL;
 use super::draft::COMPACTED;
 use super::state::is_in;
+use super::user_watch::{Update, UserWatch, user_keys};
 use crate::call::Client;
 use crate::exchange::{Exchange, busy};
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::*;
 use crate::proto::mvccpb::Event;
+use futures::FutureExt;
+use futures::future::{AbortHandle, abortable};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use tokio::sync::mpsc;
 use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
 
 /// Limits for one stream.
 const MAX_WATCHERS: usize = 1024;
 const MAX_REQUEST_BYTES: usize = 16 << 10;
+const MAX_UPDATES: usize = 8;
 /// The id in a response that concerns no single watcher.
 const NO_WATCHER: i64 = -1;
 
@@ -84,37 +90,102 @@ impl Watcher {
     }
 }
 
-#[derive(Default)]
+/// The task of a [`UserWatch`], which ends when this is dropped.
+struct UserTask {
+    task: AbortHandle,
+    /// How far the client has had its events.
+    header: Option<ResponseHeader>,
+}
+
+impl Drop for UserTask {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
 struct Watchers {
     by_id: BTreeMap<i64, Watcher>,
+    of_users: BTreeMap<i64, UserTask>,
+    updates: mpsc::Sender<Result<Update, ServiceError>>,
     next_id: i64,
 }
 
+fn refusal(client: &Client, cancel_reason: String) -> WatchResponse {
+    let header = Some(client.etcd_header(0));
+    WatchResponse {
+        header,
+        watch_id: NO_WATCHER,
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..Default::default()
+    }
+}
+
+/// Tells the client to resume its watches on a new stream.
+fn interrupted(error: ServiceError) -> Status {
+    Status::unavailable(error.to_string())
+}
+
 impl Watchers {
+    fn has(&self, id: i64) -> bool {
+        self.by_id.contains_key(&id) || self.of_users.contains_key(&id)
+    }
+
     async fn create(
         &mut self,
         client: &Rc<Client>,
         mut request: WatchCreateRequest,
     ) -> Result<WatchResponse, Status> {
         if request.watch_id == 0 {
-            request.watch_id =
-                (self.next_id..).find(|id| !self.by_id.contains_key(id)).unwrap_or_default();
+            request.watch_id = (self.next_id..).find(|id| !self.has(*id)).unwrap_or_default();
             self.next_id = request.watch_id + 1;
         }
-        let watcher = Watcher::start(client, request).await?;
-        let created = WatchResponse { created: true, ..watcher.response(client) };
-        if self.by_id.len() >= MAX_WATCHERS || self.by_id.contains_key(&created.watch_id) {
-            let cancel_reason =
-                format!("a stream can have {MAX_WATCHERS} watchers, each with an id of its own");
-            return Ok(WatchResponse {
-                watch_id: NO_WATCHER,
-                canceled: true,
-                cancel_reason,
-                ..created
-            });
+        let id = request.watch_id;
+        if self.by_id.len() + self.of_users.len() >= MAX_WATCHERS || self.has(id) {
+            return Ok(refusal(
+                client,
+                format!("a stream can have {MAX_WATCHERS} watchers, each with an id of its own"),
+            ));
         }
-        self.by_id.insert(created.watch_id, watcher);
+        let Some(range) = user_keys(&request) else {
+            let watcher = self.by_id.entry(id).or_insert(Watcher::start(client, request).await?);
+            return Ok(WatchResponse { created: true, ..watcher.response(client) });
+        };
+        let watch = match UserWatch::start(client, request, range).await {
+            Ok(watch) => watch,
+            Err(error) if error.code.is_retryable() => return Err(interrupted(error)),
+            Err(error) => return Ok(refusal(client, error.to_string())),
+        };
+        let created = WatchResponse { created: true, ..watch.response() };
+        // In a task of its own, so that a client that stops reading cannot hold up other watches.
+        let (run, task) = abortable(watch.run(self.updates.clone()));
+        client.shared.env().spawner.spawn_local(Box::pin(run.map(drop)));
+        self.of_users.insert(id, UserTask { task, header: created.header });
         Ok(created)
+    }
+
+    async fn forward(&mut self, update: Update, exchange: &mut Exchange) -> Result<(), Status> {
+        let WatchResponse { watch_id, header, canceled, .. } = update.response;
+        let Some(task) = self.of_users.get_mut(&watch_id) else { return Ok(()) };
+        task.header = header;
+        if canceled {
+            self.of_users.remove(&watch_id);
+        }
+        if update.is_wanted { exchange.send_event(&update.response).await } else { Ok(()) }
+    }
+
+    /// The two kinds of watcher count revisions differently, so then each gets its own response.
+    fn progress(&self, header: Option<ResponseHeader>) -> Vec<WatchResponse> {
+        let of = |watch_id, header| WatchResponse { header, watch_id, ..Default::default() };
+        if self.of_users.is_empty() {
+            return vec![of(NO_WATCHER, header)];
+        }
+        self.by_id
+            .keys()
+            .map(|id| of(*id, header))
+            .chain(self.of_users.iter().map(|(id, it)| of(*id, it.header)))
+            .collect()
     }
 
     /// Sends all new events. Returns a revision up to which every watcher has had them.
@@ -136,7 +207,10 @@ impl Watchers {
 }
 
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
-    let (client, mut watchers, mut is_open) = (exchange.client.clone(), Watchers::default(), true);
+    let (client, mut is_open) = (exchange.client.clone(), true);
+    let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
+    let mut watchers =
+        Watchers { by_id: BTreeMap::new(), of_users: BTreeMap::new(), updates: sender, next_id: 0 };
     exchange.max_message_bytes = MAX_REQUEST_BYTES;
     exchange.start_stream();
     loop {
@@ -148,22 +222,40 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                 is_open = received.is_some();
                 received.and_then(|(request, _)| request.request_union)
             }
+            Some(update) = updates.recv() => {
+                watchers.forward(update.map_err(interrupted)?, exchange).await?;
+                None
+            }
             () = client.shared.env().spawner.sleep(POLL_INTERVAL), if !watchers.by_id.is_empty() => None,
         };
-        client.poll_meta().await?;
-        let header = Some(client.etcd_header(watchers.flush(exchange).await?));
-        let response = match request {
-            Some(RequestUnion::CreateRequest(request)) => watchers.create(&client, request).await?,
+        let asks_revision = watchers.of_users.is_empty()
+            && matches!(request, Some(RequestUnion::ProgressRequest(_)));
+        let mut header = Some(client.etcd_header(0));
+        if asks_revision || !watchers.by_id.is_empty() {
+            client.poll_meta().await?;
+            header = Some(client.etcd_header(watchers.flush(exchange).await?));
+        }
+        let responses = match request {
+            Some(RequestUnion::CreateRequest(request)) => {
+                vec![watchers.create(&client, request).await?]
+            }
             Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }))
-                if watchers.by_id.remove(&watch_id).is_some() =>
+                if watchers.has(watch_id) =>
             {
-                WatchResponse { header, watch_id, canceled: true, ..Default::default() }
+                watchers.by_id.remove(&watch_id);
+                watchers.of_users.remove(&watch_id);
+                // A new watcher with the same id must not get this one's updates.
+                for _ in 0..updates.len() {
+                    let Ok(update) = updates.try_recv() else { break };
+                    watchers.forward(update.map_err(interrupted)?, exchange).await?;
+                }
+                vec![WatchResponse { header, watch_id, canceled: true, ..Default::default() }]
             }
-            Some(RequestUnion::ProgressRequest(_)) => {
-                WatchResponse { header, watch_id: NO_WATCHER, ..Default::default() }
-            }
+            Some(RequestUnion::ProgressRequest(_)) => watchers.progress(header),
             Some(RequestUnion::CancelRequest(_)) | None => continue,
         };
-        exchange.send(&response).await?;
+        for response in responses {
+            exchange.send(&response).await?;
+        }
     }
 }

@@ -42,7 +42,7 @@ impl SignIns {
 
 /// Administration in progress. It is recorded when dropped, so also if the client leaves early.
 pub(super) struct Pending {
-    log: Arc<dyn AuditLog>,
+    log: Option<Arc<dyn AuditLog>>,
     event: AuditEvent,
 }
 
@@ -67,11 +67,15 @@ impl Pending {
                 path.replace(&format!("{{{name}}}"), shown(value))
             });
         event.request = format!("{} {path}", operation.verb.as_str());
-        Some(Self { log, event })
+        Some(Self { log: Some(log), event })
     }
 
     pub(super) fn describe(&mut self, detail: &str) {
         self.event.detail = detail.chars().take(MAX_DETAIL_CHARS).collect();
+    }
+
+    pub(super) fn discard(mut self) {
+        self.log = None;
     }
 
     pub(super) fn end(mut self, status: StatusCode) {
@@ -81,7 +85,9 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.log.record(self.event.clone());
+        if let Some(log) = &self.log {
+            log.record(self.event.clone());
+        }
     }
 }
 

@@ -186,6 +186,11 @@ impl Call {
         self.context.audit.borrow_mut().iter_mut().for_each(|pending| pending.describe(detail));
     }
 
+    /// Keeps a routine request from crowding other events out of the audit log.
+    pub(crate) fn omit_from_audit(&self) {
+        self.context.audit.take().into_iter().for_each(audit::Pending::discard);
+    }
+
     /// Returns whether the request asks for `consistency=stale`.
     #[must_use]
     pub fn is_stale(&self) -> bool {

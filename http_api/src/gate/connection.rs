@@ -390,6 +390,9 @@ pub struct Connections {
     spare: Arc<Slots>,
     probing: Arc<Slots>,
     streams: Arc<Slots>,
+    watches: Arc<Slots>,
+    /// A watch with a socket of its own is refused once there are this many watches. It needs two file descriptors.
+    pub(crate) max_watch_sockets: usize,
 }
 
 impl Connections {
@@ -399,7 +402,34 @@ impl Connections {
         let max = config.max_connections * config.workers;
         let timeout = config.keep_alive + config.header_timeout;
         let [usual, spare, probing, streams] = [max, MAX_SPARE, MAX_PROBING, max].map(Slots::new);
-        Self { max, timeout, env, usual, spare, probing, streams }
+        let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let max_watch_sockets = open_files
+            .and_then(|files| usize::try_from(files / 8).ok())
+            .unwrap_or(usize::MAX)
+            .min(config.max_watches);
+        Self {
+            max,
+            timeout,
+            env,
+            usual,
+            spare,
+            probing,
+            streams,
+            watches: Slots::new(config.max_watches),
+            max_watch_sockets,
+        }
+    }
+
+    /// Exchanges the slot of `connection` for that of a watch, so that watches cannot keep requests out.
+    /// Fails with the limit.
+    pub(crate) fn move_to_watches(&self, connection: &Connection) -> Result<(), usize> {
+        let limit =
+            if connection.stream_of.is_some() { usize::MAX } else { self.max_watch_sockets };
+        let slot = self.watches.take_free(limit)?;
+        if let Some(place) = &mut *connection.place.lock() {
+            *place = slot;
+        }
+        Ok(())
     }
 
     fn place(&self, client: Option<IpAddr>, now: Moment) -> Slot {

@@ -43,13 +43,22 @@ impl Slots {
 
     /// Takes a slot, evicting another connection if necessary. Returns `None` if all are busy.
     pub(super) fn take(self: &Arc<Self>, now: Moment) -> Option<Slot> {
-        let grown = |taken: usize| (taken < self.max).then_some(taken + 1);
-        while self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_err() {
-            if !self.evict_one(now) {
-                return None;
+        loop {
+            match self.take_free(self.max) {
+                Err(_) if self.evict_one(now) => {}
+                taken => return taken.ok(),
             }
         }
-        Some(Slot(self.clone()))
+    }
+
+    /// Takes a free slot if fewer than `limit` are taken. Fails with the limit that applies.
+    pub(super) fn take_free(self: &Arc<Self>, limit: usize) -> Result<Slot, usize> {
+        let limit = limit.min(self.max);
+        let grown = |taken: usize| (taken < limit).then_some(taken + 1);
+        self.taken
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown)
+            .map(|_| Slot(self.clone()))
+            .map_err(|_| limit)
     }
 
     /// Takes a slot regardless of the limit.

@@ -54,6 +54,8 @@ pub struct ClusterOut {
     pub bootstrapped: bool,
     /// Number of replicas that each Region should have.
     pub replicas: u32,
+    /// Whether the cluster keeps the history of raw keys.
+    pub raw_history: bool,
     /// All nodes that have a Store.
     pub nodes: Vec<NodeOut>,
     /// Number of Stores.
@@ -62,8 +64,10 @@ pub struct ClusterOut {
     pub regions: u64,
 }
 
-impl From<&ClusterView> for ClusterOut {
-    fn from(view: &ClusterView) -> Self {
+impl ClusterOut {
+    /// Describes the cluster.
+    #[must_use]
+    pub fn new(view: &ClusterView, raw_history: bool) -> Self {
         let leader = view.nodes.iter().find(|node| node.id == view.pd_leader);
         let http = leader.map(|node| node.http_address.clone());
         Self {
@@ -71,6 +75,7 @@ impl From<&ClusterView> for ClusterOut {
             name: view.name.clone(),
             pd_leader: PdLeaderOut { node: view.pd_leader.get(), http },
             bootstrapped: view.bootstrapped,
+            raw_history,
             replicas: view.replicas,
             nodes: view.nodes.iter().map(NodeOut::from).collect(),
             stores: view.stores.len(),

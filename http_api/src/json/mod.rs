@@ -11,6 +11,7 @@
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
 //! | [`query`] | queries and their results |
+//! | [`changes`], [`jobs`] | events and differences; backups, restores, feeds and flashbacks |
 //! | [`indexes`] | secondary indexes |
 //! | [`modules`] | WebAssembly modules |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
@@ -21,12 +22,14 @@
 //! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
 pub mod auth;
 pub mod bytes;
+pub mod changes;
 pub mod check;
 pub mod cluster;
 mod decode_error;
 pub mod formats;
 pub mod heat;
 pub mod indexes;
+pub mod jobs;
 pub mod joining;
 pub mod lines;
 pub mod live;

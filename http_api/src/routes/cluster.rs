@@ -118,7 +118,7 @@ pub const OPERATIONS: &[Operation] = &[
 ];
 
 pub(super) async fn cluster(call: Call) -> HandlerResult {
-    ok(&ClusterOut::from(&pd::cluster(&call).await?))
+    ok(&ClusterOut::new(&pd::cluster(&call).await?, call.service().keeps_raw_history()))
 }
 
 /// Returns how long a Store may go without reporting and still count as alive.

@@ -111,11 +111,14 @@ async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let service = service_of(&request)?;
     let body = call.json::<BarrierBody>(body).await?;
     let when = When::parse("at", &body.at)?;
-    let ttl = body.ttl.as_deref().map(|ttl| read_duration("ttl", ttl)).transpose()?;
+    let ttl = body
+        .ttl
+        .as_deref()
+        .map_or(Ok(call.state.parts.config.jobs.hold), |ttl| read_duration("ttl", ttl))?;
     let ts = moment::resolve(&call, "at", when, &call.options()).await?;
     // PD expires barriers by the oracle's clock, which may be far from this node's.
     let now = call.service().timestamp(&call.options()).await?.physical_ms();
-    let expires_at = ttl.map(|ttl| UnixMillis(now.saturating_add(to_millis(ttl))));
+    let expires_at = Some(UnixMillis(now.saturating_add(to_millis(ttl))));
     let barrier = GcBarrier { service, ts, expires_at };
     let set = pd::gc(&call, PdRequest::SetGcBarrier(barrier)).await;
     // The safe point never moves back, so the same request can never succeed.

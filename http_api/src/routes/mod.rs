@@ -17,6 +17,8 @@
 //! | [`range`] | `/v1/{kv,raw}/delete-range`, `/v1/raw/checksum` |
 //! | [`cas`], [`history`] | `/v1/raw/cas`, `/v1/kv/history/{key}` |
 //! | [`txn`], [`txns`] | `/v1/txn`, `/v1/txns` |
+//! | [`watch`], [`diff`] | `/v1/watch`, `/v1/diff` |
+//! | [`copies`], [`jobs`] | `/v1/{backups,restores,feeds,flashbacks}`, `/v1/jobs` |
 //! | [`modules`] | `/v1/modules` |
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
@@ -38,12 +40,15 @@ pub mod boundaries;
 pub mod cas;
 pub mod check;
 pub mod cluster;
+pub mod copies;
 pub mod debug;
+pub mod diff;
 pub mod docs;
 pub mod gc;
 pub mod history;
 pub mod import;
 pub mod indexes;
+pub mod jobs;
 pub(crate) mod joining;
 pub mod key;
 pub mod leases;
@@ -69,6 +74,7 @@ pub mod traces;
 pub mod txn;
 pub mod txns;
 pub mod ui;
+pub mod watch;
 
 pub use operation::{Audience, IndexedOp, Operation, Place, ResourceOps, Verb};
 
@@ -109,6 +115,10 @@ pub fn all() -> Vec<&'static Operation> {
         range::OPERATIONS,
         cas::OPERATIONS,
         history::OPERATIONS,
+        watch::OPERATIONS,
+        diff::OPERATIONS,
+        copies::OPERATIONS,
+        jobs::OPERATIONS,
         txn::OPERATIONS,
         txns::OPERATIONS,
         leases::OPERATIONS,

@@ -228,7 +228,9 @@ impl Operation {
             self.path.strip_prefix(base).is_some_and(|it| it.is_empty() || it.starts_with('/'))
         };
         let names_keys =
-            ["/v1/kv", "/v1/raw", "/v1/txn", "/v1/query", "/v1/locks"].into_iter().any(is_below);
+            ["/v1/kv", "/v1/raw", "/v1/txn", "/v1/query", "/v1/locks", "/v1/watch", "/v1/diff"]
+                .into_iter()
+                .any(is_below);
         (self.data && names_keys).then_some(KEYSPACE)
     }
 }

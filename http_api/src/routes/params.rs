@@ -35,3 +35,10 @@ pub(super) const IDEMPOTENCY: Param = header_like(
     IDEMPOTENCY_KEY_PATTERN,
     "Makes the request take effect only once, even if it is retried with the same key within 24 hours.",
 );
+pub(super) const SPACE: Param = query(
+    "space",
+    ParamType::Choice(crate::space::Space::NAMES),
+    "Key space. Default: kv. `raw` needs `cluster.raw-history`.",
+);
+pub(super) const KEYS_ONLY: Param =
+    query("keys_only", ParamType::Switch, "Return keys without values.");

@@ -3,7 +3,7 @@
 use super::operation::{
     Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
 };
-use super::params::{ENC, END, MAX_STALENESS, PREFIX, QUERY_KENC, START};
+use super::params::{ENC, END, KEYS_ONLY, MAX_STALENESS, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::export::{self, NDJSON};
 use crate::gate::body::{Body, BodyKind};
@@ -25,7 +25,6 @@ use troupe_types::Code;
 
 const LIMIT: Param = query("limit", ParamType::Number, "Maximum number of rows.");
 const REVERSE: Param = query("reverse", ParamType::Switch, "Scan in descending key order.");
-const KEYS_ONLY: Param = query("keys_only", ParamType::Switch, "Return keys without values.");
 const AT: Param = query(
     "at",
     ParamType::Time,

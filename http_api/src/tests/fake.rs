@@ -238,6 +238,8 @@ impl Fake {
             RegionBody::SnapshotReadIndex { .. }
             | RegionBody::LastLocks { .. }
             | RegionBody::Resolved(_)
+            | RegionBody::History(_)
+            | RegionBody::PollChanges(_)
             | RegionBody::StoreLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),
@@ -406,7 +408,15 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     };
     let mut layers = troupe_config::Layers::new();
     layers.profile("test", &config);
+    let jobs = troupe_jobs::JobsParts {
+        service: service.clone(),
+        node: node().id,
+        directory: "/dev/null/files".into(),
+        hold: config.jobs.hold,
+        render: crate::json::changes::feed_lines,
+    };
     let parts = HttpParts {
+        jobs: troupe_jobs::Jobs::new(jobs),
         env,
         service,
         layers: Arc::new(layers),

@@ -33,7 +33,9 @@ fn examples() -> Vec<String> {
             ),
         ])
     };
-    let ends = |it: &&routes::Operation| it.name != "stream" && !it.curl.contains("wait=");
+    let ends = |it: &&routes::Operation| {
+        !["stream", "watch"].contains(&it.name) && !it.curl.contains("wait=")
+    };
     routes::all().into_iter().filter(ends).filter_map(example).flatten().collect()
 }
 

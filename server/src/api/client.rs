@@ -73,6 +73,11 @@ impl Client {
         Ok(Self { nodes, current: AtomicUsize::new(0), timeout, http })
     }
 
+    /// Makes the next request try another node first.
+    pub fn skip_node(&self) {
+        self.current.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Sends a request and reads the whole response.
     ///
     /// # Errors

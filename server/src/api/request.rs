@@ -122,7 +122,8 @@ impl ApiRequest {
     /// Returns whether the request can change anything.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        const READS: [&str; 7] = [
+        const READS: [&str; 8] = [
+            "/v1/backups/inspect",
             "/v1/query",
             "/v1/placement/check",
             "/v1/raw/get",

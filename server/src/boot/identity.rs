@@ -157,8 +157,9 @@ pub(super) async fn join(
     let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
     while env.now() < deadline {
-        match seeds::grpc_addresses(boot).await {
-            Ok(seeds) => {
+        match seeds::describe(boot).await {
+            Ok((seeds, keeps_raw_history)) => {
+                super::raw_history::store(disks, keeps_raw_history)?;
                 let node = node_info(config, NodeId(0));
                 let address = node.grpc_address.clone();
                 let client = first_start::joining_client(env, transport.clone(), seeds, address);

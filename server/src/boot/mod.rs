@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `server.rs` | the steps above |
 //! | `disks.rs`, `files.rs` | data directories, and the small files in them |
-//! | `identity.rs`, `seeds.rs` | creating and joining a cluster |
+//! | `identity.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
@@ -26,6 +26,7 @@ mod identity;
 mod late;
 mod options;
 mod otlp;
+mod raw_history;
 mod seeds;
 mod server;
 mod settings;

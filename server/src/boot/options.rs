@@ -135,6 +135,7 @@ fn store(config: &Config) -> StoreOptions {
             again_after: Duration::from_secs(600),
         },
         split: split(config),
+        raw_history: config.cluster.raw_history,
     }
 }
 

@@ -31,8 +31,8 @@ impl From<reqwest::Error> for NoAnswer {
     }
 }
 
-/// Returns the gRPC addresses of the cluster's nodes.
-pub(super) async fn grpc_addresses(boot: &BootConfig) -> Result<Vec<String>, NoAnswer> {
+/// Returns the gRPC addresses of the cluster's nodes, and whether it keeps the history of raw keys.
+pub(super) async fn describe(boot: &BootConfig) -> Result<(Vec<String>, bool), NoAnswer> {
     let cluster = ask(boot, "/v1/cluster").await?;
     let nodes = cluster["nodes"].as_array().into_iter().flatten();
     let addresses: Vec<_> =
@@ -40,7 +40,7 @@ pub(super) async fn grpc_addresses(boot: &BootConfig) -> Result<Vec<String>, NoA
     if addresses.is_empty() {
         return Err(NoAnswer::transient("the cluster reported no nodes"));
     }
-    Ok(addresses)
+    Ok((addresses, cluster["raw_history"] == true))
 }
 
 /// Returns the first successful response to `GET path`.

@@ -3,8 +3,10 @@ use super::access::{self, AccessTasks};
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
+use super::raw_history;
 use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
+use actix_rt::Arbiter;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +21,10 @@ use troupe_actors::transport::{
 };
 use troupe_config::Config;
 use troupe_grpc_api::{Gateway, GatewayParts};
+use troupe_http_api::json::changes::feed_lines;
 use troupe_http_api::{HttpParts, HttpServer};
+use troupe_jobs::{Jobs, JobsParts};
+use troupe_types::NodeId;
 
 /// How long calls from other nodes may take to finish during shutdown.
 const GRPC_GRACE: Duration = Duration::from_millis(100);
@@ -40,6 +45,7 @@ pub struct Server {
     grpc: ServerHandle,
     gateway: Arc<Gateway>,
     settings: ChildHandle,
+    job_runner: Arbiter,
 }
 
 impl Server {
@@ -55,7 +61,10 @@ impl Server {
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::from_disks(&disks)? {
             Some(known) => known,
-            None if config.cluster.join.is_empty() => identity::found(&env, &disks)?,
+            None if config.cluster.join.is_empty() => {
+                raw_history::store(&disks, config.cluster.raw_history)?;
+                identity::found(&env, &disks)?
+            }
             None => identity::join(&boot, &env, network.transport.clone(), &disks).await?,
         };
         if let Some(tls) = &tls {
@@ -64,7 +73,11 @@ impl Server {
             tls.keep_reloading();
         }
         identity::mark_as_served(&disks, &membership.idents)?;
-        let parts = node_parts(&env, &boot, &network, &disks, &membership).await;
+        let mut parts = node_parts(&env, &boot, &network, &disks, &membership).await;
+        parts.options.store.raw_history = raw_history::load(&disks)?;
+        if config.cluster.raw_history && !parts.options.store.raw_history {
+            tracing::warn!("ignoring cluster.raw-history: the cluster was created without it");
+        }
         network.identity.set(membership.cluster, &parts.info, &membership.stores());
         if let Some(first) = disks.first() {
             let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());
@@ -86,7 +99,9 @@ impl Server {
 
         let progress = health::watch(&node);
         let (stores, gc) = (node.stores.clone(), node.gc.clone());
+        let (jobs, job_runner) = start_jobs(&node, membership.node, &config);
         let http = HttpParts {
+            jobs,
             env,
             service: node.service.clone(),
             config,
@@ -105,13 +120,22 @@ impl Server {
             profiler: crate::profile::take,
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
-        Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc, gateway })
+        Ok(Self {
+            settings: settings::watch(boot, &node),
+            node,
+            progress,
+            http,
+            grpc,
+            gateway,
+            job_runner,
+        })
     }
 
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.
     pub async fn stop(self, timeout: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
         self.settings.stop();
+        self.job_runner.stop();
         let env = self.node.env.clone();
         // Until its leaders have moved, TiKV's clients still need this node.
         let grpc = async {
@@ -120,6 +144,30 @@ impl Server {
         };
         self.node.stop(timeout, self.http.stop(true), grpc).await;
     }
+}
+
+/// Starts the node's jobs on a thread of their own.
+fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
+    let directory = config
+        .jobs
+        .directory
+        .as_ref()
+        .map_or_else(|| config.node.data[0].join("files"), Into::into);
+    let jobs = Jobs::new(JobsParts {
+        service: node.service.clone(),
+        node: id,
+        directory,
+        hold: config.jobs.hold,
+        render: feed_lines,
+    });
+    let (arbiter, for_runner) = (Arbiter::new(), jobs.clone());
+    arbiter.spawn_fn(move || {
+        actix_rt::spawn(async move {
+            let _runner = troupe_jobs::start(for_runner, ROOT);
+            std::future::pending::<()>().await;
+        });
+    });
+    (jobs, arbiter)
 }
 
 /// Gathers the node's ports, and adds the node to its own directory.
@@ -139,7 +187,7 @@ async fn node_parts(
     let seeds = if nodes.len() > 1 {
         Vec::new()
     } else {
-        seeds::grpc_addresses(boot).await.unwrap_or_default()
+        seeds::describe(boot).await.unwrap_or_default().0
     };
     let data = disks.iter().zip(&membership.idents).map(|(disk, ident)| DataDirectory {
         ident: ident.clone(),

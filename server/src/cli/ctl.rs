@@ -214,7 +214,7 @@ pub enum BarrierCommand {
         /// Earliest time to keep: a timestamp, an RFC 3339 time, or an age such as -10m
         #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
         at: String,
-        /// Lifetime of the barrier, e.g. 1h; without it, the barrier stays until removed
+        /// Lifetime of the barrier, e.g. 1h [server default: jobs.hold, a day]
         #[arg(long, value_name = "TIME")]
         ttl: Option<String>,
     },

@@ -73,6 +73,10 @@ pub enum KvCommand {
     /// Print the lock and all stored versions of a key
     #[command(arg = only_in(SpaceName::Kv))]
     History(HistoryArgs),
+    /// Print the changes of a key or range as they happen, reconnecting if necessary
+    Watch(WatchArgs),
+    /// Print the keys whose values differ between two times
+    Diff(DiffArgs),
     /// Write a value if the current one is as expected (compare-and-swap)
     Cas(CasArgs),
     /// Set the time to live of keys without changing their values
@@ -172,6 +176,52 @@ pub struct HistoryArgs {
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
     #[arg(long)]
     pub enc: Option<String>,
+}
+
+/// Print the changes of a key or range.
+#[derive(Debug, Args)]
+pub struct WatchArgs {
+    /// Key to watch
+    #[arg(conflicts_with_all = ["prefix", "start", "end"])]
+    pub key: Option<String>,
+    /// The range to watch.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Start after a version, an event id, an RFC 3339 time, or an age such as -5s [default: now]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
+    pub from: Option<String>,
+    /// Stop after the changes up to this time
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
+    pub until: Option<String>,
+    /// Print the existing rows first
+    #[arg(long)]
+    pub initial: bool,
+    /// Print previous values too
+    #[arg(long)]
+    pub old: bool,
+    /// Print only these changes, separated by commas: put, delete or expire
+    #[arg(long)]
+    pub types: Option<String>,
+    /// Print keys without values
+    #[arg(long)]
+    pub keys_only: bool,
+}
+
+/// Print the keys whose values differ between two times.
+#[derive(Debug, Args)]
+pub struct DiffArgs {
+    /// The range to compare.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Compare from a version, an RFC 3339 time, or an age such as -5m
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
+    pub from: String,
+    /// Compare with this later time [default: now]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
+    pub to: Option<String>,
+    /// Print keys without values
+    #[arg(long)]
+    pub keys_only: bool,
 }
 
 /// A key range; by default, the whole key space.

@@ -5,6 +5,7 @@ mod client;
 mod ctl;
 mod debug;
 mod index;
+mod job;
 mod kv;
 mod lease;
 mod module;
@@ -26,6 +27,7 @@ pub use ctl::{
 };
 pub use debug::DebugCommand;
 pub use index::IndexCommand;
+pub use job::{ArchiveArgs, BackupCommand, JobCommand, JobName, JobsCommand, NewJobArgs};
 pub use kv::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, KvArgs, KvCommand,
     PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
@@ -104,6 +106,8 @@ pub enum Command {
     Txn(TxnArgs),
     /// Manage leases, which expire groups of keys together
     Lease(LeaseArgs),
+    #[command(flatten)]
+    Jobs(Box<JobsCommand>),
     /// Inspect and manage a cluster
     Ctl(CtlArgs),
     /// Watch the nodes, disks, actors and hot Regions

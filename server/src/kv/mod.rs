@@ -1,4 +1,5 @@
 //! `troupe kv`: each command sends one documented request and prints the response.
+mod changes;
 mod history;
 mod request;
 pub(crate) mod stream;
@@ -31,6 +32,8 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
     let sender = Client::new(client)?;
     match &args.command {
         KvCommand::Import { .. } => return stream::import(&sender, &request, client.output).await,
+        KvCommand::Watch(_) => return changes::watch(&sender, request, client.output).await,
+        KvCommand::Diff(_) => return changes::diff(&sender, &request, client.output).await,
         KvCommand::Export(export) => {
             return stream::export(&sender, &request, export.to.as_deref()).await;
         }
@@ -71,6 +74,8 @@ fn print(format: OutputFormat, args: &KvArgs, reply: &Reply) -> Result<(), CliEr
         | KvCommand::Touch(_)
         | KvCommand::Import { .. }
         | KvCommand::Export(_)
+        | KvCommand::Watch(_)
+        | KvCommand::Diff(_)
         | KvCommand::Checksum(_)
         | KvCommand::DeleteRange(_) => {
             let answer = reply.json()?;

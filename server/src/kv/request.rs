@@ -25,6 +25,18 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
             .key_request(Method::GET, "history", &history.key)
             .with_optional("cursor", history.cursor.as_deref())
             .with_optional("enc", history.enc.as_deref())),
+        KvCommand::Watch(watch) => Ok(encoding
+            .history("/v1/watch", &watch.range, watch.keys_only)
+            .with_optional("key", watch.key.as_deref())
+            .with_optional("from", watch.from.as_deref())
+            .with_optional("until", watch.until.as_deref())
+            .with_optional("initial", watch.initial.then_some(true))
+            .with_optional("old", watch.old.then_some(true))
+            .with_optional("types", watch.types.as_deref())),
+        KvCommand::Diff(diff) => Ok(encoding
+            .history("/v1/diff", &diff.range, diff.keys_only)
+            .with_query("from", &diff.from)
+            .with_optional("to", diff.to.as_deref())),
         KvCommand::Cas(cas) => Ok(encoding.cas(cas)),
         KvCommand::Import { file, verify } => Ok(encoding.import(file, *verify)),
         KvCommand::Touch(touch) => {
@@ -177,6 +189,16 @@ impl Encoding {
         let parts = [("prefix", &range.prefix), ("start", &range.start), ("end", &range.end)];
         let given = parts.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         given.map(|(name, text)| (name.to_owned(), self.bytes(text))).collect()
+    }
+
+    fn history(self, path: &str, range: &RangeArgs, keys_only: bool) -> ApiRequest {
+        ApiRequest::get(path)
+            .with_optional("space", (self.space == SpaceName::Raw).then_some("raw"))
+            .with_optional("prefix", range.prefix.as_deref())
+            .with_optional("start", range.start.as_deref())
+            .with_optional("end", range.end.as_deref())
+            .with_optional("kenc", self.hex.then_some("hex"))
+            .with_optional("keys_only", keys_only.then_some(true))
     }
 
     fn scan(self, args: &ScanArgs) -> ApiRequest {

@@ -24,6 +24,7 @@ use troupe_actors::jobs::gc::{self, GcHandle, GcParts};
 use troupe_actors::jobs::indexer;
 use troupe_actors::jobs::lease_expirer::{self, ExpirerParts};
 use troupe_actors::jobs::resolved::{self, ResolvedParts};
+use troupe_actors::jobs::watches;
 use troupe_actors::node::{PdCaller, SessionService};
 use troupe_actors::replica::snapshot::{self, SnapshotParts};
 use troupe_actors::replica::store::inbox::LocalStores;
@@ -60,6 +61,7 @@ pub struct Node {
     _sessions: Arc<dyn SessionService>,
     indexer: ChildHandle,
     leases: ChildHandle,
+    watches: ChildHandle,
     resolved: Option<ChildHandle>,
 }
 
@@ -115,6 +117,7 @@ impl Node {
             )
         });
         Ok(Self {
+            watches: watches::start(service.clone(), ROOT),
             env: env.clone(),
             stores,
             service,
@@ -156,6 +159,7 @@ impl Node {
         self.gc.stop();
         self.indexer.stop();
         self.leases.stop();
+        self.watches.stop();
         self.resolved.iter().for_each(ChildHandle::stop);
         self.pd.stop();
         close_peers.await;

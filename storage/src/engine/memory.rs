@@ -20,7 +20,6 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
-use troupe_types::key::TXN_PREFIX;
 use troupe_types::{KeyRange, Timestamp};
 
 type Map = BTreeMap<Bytes, Bytes>;
@@ -224,7 +223,7 @@ impl KvEngine for MemoryEngine {
         let mut exported = Vec::new();
         for cf in Cf::DATA {
             let (mut content, mut keys) = (Vec::new(), 0);
-            snapshot.scan(cf, range, false, &mut |key, value| {
+            snapshot.scan(cf, &cf.rows(range), false, &mut |key, value| {
                 encode_row(&mut content, key, value);
                 keys += 1;
                 ControlFlow::Continue(())
@@ -241,7 +240,7 @@ impl KvEngine for MemoryEngine {
 
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
         let mut changes: Vec<_> =
-            Cf::DATA.into_iter().map(|cf| Modify::DeleteRange(cf, range.clone())).collect();
+            Cf::DATA.into_iter().map(|cf| Modify::DeleteRange(cf, cf.rows(range))).collect();
         for file in files {
             let cf = files::family(file)?;
             let content = std::fs::read(&file.path)
@@ -261,7 +260,7 @@ impl KvEngine for MemoryEngine {
 
     fn collect_garbage(&self) -> Result<Collected, StorageError> {
         let mut state = self.state();
-        let all = KeyRange::prefix(&[TXN_PREFIX]);
+        let all = gc::all_records();
         let garbage = gc::find(&state.now, &all, state.gc_safe_point, usize::MAX)?.garbage;
         let records = garbage.len() as u64;
         if records > 0 {

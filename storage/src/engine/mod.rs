@@ -8,7 +8,7 @@
 //! Any write or sync error is fatal for the Store: the caller aborts the process (see
 //! [`crate::failure`]).
 use crate::error::StorageError;
-use crate::mvcc::keys::Ordered;
+use crate::mvcc::keys::{Ordered, rows_of};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub enum Cf {
     Default,
     /// Transaction locks.
     Lock,
-    /// Commit records.
+    /// Commit records, and the history of raw keys.
     Write,
     /// The Store's replica metadata (see [`crate::region_state`]).
     Raft,
@@ -47,6 +47,13 @@ impl Cf {
     pub const ALL: [Self; 4] = [Self::Default, Self::Lock, Self::Write, Self::Raft];
     /// The column families that hold Region data.
     pub const DATA: [Self; 3] = [Self::Default, Self::Lock, Self::Write];
+
+    /// Returns the rows of a [data range](KeyRange::data_range) in this column family. Unlike raw keys
+    /// themselves, their history has encoded keys.
+    #[must_use]
+    pub fn rows(self, range: &KeyRange) -> KeyRange {
+        if self == Self::Write && range.is_raw() { rows_of(range) } else { range.clone() }
+    }
 
     /// Returns the on-disk name.
     #[must_use]
@@ -284,7 +291,7 @@ pub trait KvEngine: Send + Sync + 'static {
     /// # Errors
     /// On [`StorageError::DiskFull`], retry later. Any other error is fatal for the Store.
     fn remove_range(&self, range: &KeyRange, mut changes: Vec<Modify>) -> Result<(), StorageError> {
-        changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, range.clone())));
+        changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, cf.rows(range))));
         self.write(WriteBatch { changes }, Durability::Synced)
     }
 

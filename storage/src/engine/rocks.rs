@@ -148,7 +148,7 @@ impl RocksEngine {
         range: &KeyRange,
         mut changes: Vec<Modify>,
     ) -> Result<(), StorageError> {
-        changes.extend(cfs.iter().map(|cf| Modify::DeleteRange(*cf, range.clone())));
+        changes.extend(cfs.iter().map(|cf| Modify::DeleteRange(*cf, cf.rows(range))));
         self.write_once(&WriteBatch { changes })
     }
 
@@ -296,7 +296,7 @@ impl KvEngine for RocksEngine {
     ) -> Result<Vec<ExportedFile>, StorageError> {
         let mut exported = Vec::new();
         for cf in Cf::DATA {
-            exported.extend(files::export_cf(self, snapshot, (cf, range), dir)?);
+            exported.extend(files::export_cf(self, snapshot, (cf, &cf.rows(range)), dir)?);
         }
         Ok(exported)
     }

@@ -180,3 +180,63 @@ fn a_large_response_is_refused_without_effect_if_memory_is_short() {
         assert_eq!(found.kvs[0].value, large);
     });
 }
+
+#[test]
+fn a_watch_of_user_keys_gets_each_commit_in_one_response() {
+    use troupe_types::txn::session::{OneShot, TxnOp};
+    with_wire(async |wire| {
+        let watch = async |space: &str, start_revision| {
+            let (key, range_end) =
+                (format!("/troupe/{space}/a").into(), format!("/troupe/{space}/b").into());
+            let create = WatchCreateRequest {
+                key,
+                range_end,
+                start_revision,
+                prev_kv: true,
+                ..Default::default()
+            };
+            let request = WatchRequest {
+                request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
+            };
+            let mut stream = wire
+                .open(
+                    NodeId(2),
+                    "/etcdserverpb.Watch/Watch",
+                    frame(&request.encode_to_vec()),
+                    false,
+                )
+                .await;
+            (stream.next::<WatchResponse>().await.unwrap(), stream)
+        };
+        assert!(watch("raw", 0).await.0.cancel_reason.contains("cluster.raw-history"));
+        let key = |i: u32| troupe_types::key::txn_key(0, format!("a{i}").as_bytes());
+        let commit = async |then| {
+            wire.once(NodeId(1), OneShot { then, ..OneShot::default() }, 9 * SECOND)
+                .await
+                .unwrap()
+                .commit_ts
+                .get() as i64
+        };
+        let mut live = watch("kv", 0).await.1;
+        let first = commit(
+            (0..900).map(|i| TxnOp::Put { key: key(i), value: "v".into(), ttl_ms: None }).collect(),
+        )
+        .await;
+        assert_eq!(live.next::<WatchResponse>().await.unwrap().events.len(), 900);
+
+        let second = commit(vec![TxnOp::Delete { key: key(7) }]).await;
+        let event =
+            watch("kv", first + 1).await.1.next::<WatchResponse>().await.unwrap().events.remove(0);
+        let (new, old) = (event.kv.unwrap(), event.prev_kv.unwrap());
+        assert_eq!(
+            (event.r#type, new.key, new.mod_revision, old.value),
+            (1, "/troupe/kv/a7".into(), second, "v".into())
+        );
+
+        let is_compacted = || async {
+            watch("kv", second).await.1.next::<WatchResponse>().await.unwrap().compact_revision
+                > second
+        };
+        wire.world.until("the revision to be collected", 60 * SECOND, is_compacted).await;
+    });
+}

@@ -76,6 +76,7 @@ fn to_json(report: &Report) -> Value {
         "splits": report.changes.splits,
         "merges": report.changes.merges,
         "stale_reads": report.stale_reads,
+        "watched": report.watched,
         "balancing": report.balancing,
         "cancelled_merges": report.changes.cancelled,
         "timestamps": report.timestamps,

@@ -301,6 +301,7 @@ impl KvEngine for Mounted {
         let Disk { node, engine, rows, .. } = &*self.disk;
         Mounted::write(self, "engine write", || {
             let before = Rows::are_changed_by(&batch).then(|| holders(&**engine));
+            rows.history.lock().unwrap().iter_mut().for_each(|history| history.note(&batch));
             engine.write(batch, durability)?;
             if let Some(before) = before {
                 rows.written(*node, &before, &holders(&**engine));

@@ -21,7 +21,7 @@
 //! | [`filters`], [`holds`] | control of messages and disk threads for targeted tests |
 //! | [`node`] | starting, crashing and restarting a node |
 //! | [`world`] | creating and inspecting the cluster; comparing replicas |
-//! | [`clients`], [`txn`] | single-key and transactional workloads |
+//! | [`clients`], [`txn`], [`watchers`] | single-key and transactional workloads, and watches of both |
 //! | [`faults`] | fault kinds, generated from the seed |
 //! | [`hand_over`] | forced leader changes |
 //! | [`injector`] | injecting, recording and healing faults |
@@ -62,4 +62,5 @@ pub mod space;
 pub mod summary;
 pub mod transport;
 pub mod txn;
+pub mod watchers;
 pub mod world;

@@ -146,6 +146,8 @@ pub struct Plan {
     pub strands: bool,
     /// Whether clients build, query and drop secondary indexes.
     pub indexes: bool,
+    /// Whether the cluster keeps the history of raw keys.
+    pub has_history: bool,
     /// Whether replicas write tapes, which takes time and changes no event.
     pub records: bool,
 }
@@ -195,6 +197,7 @@ impl Plan {
             balances: false,
             strands: false,
             indexes: false,
+            has_history: false,
             records: true,
         }
     }
@@ -379,6 +382,7 @@ impl Plan {
                 ..Policy::default()
             },
             storm_min: 20,
+            raw_history: self.has_history,
             orphan_after: TICK * 50,
             max_waking: self.max_waking,
             space_of: self.space_of,

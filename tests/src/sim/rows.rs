@@ -1,4 +1,5 @@
 //! Observes every write to the rows that describe replicas, on all Stores of a world.
+use super::checkers::changes::TrueHistory;
 use super::checkers::ranges::{Holder, RangeWatch, Step, brief};
 use super::log::EventLog;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,13 +24,20 @@ pub struct Rows {
     log: Arc<EventLog>,
     watch: Mutex<RangeWatch>,
     steps: broadcast::Sender<Applied>,
+    /// Set in worlds with watchers.
+    pub history: Mutex<Option<TrueHistory>>,
 }
 
 impl Rows {
     /// Creates an observer that has seen no rows.
     #[must_use]
     pub fn new(log: Arc<EventLog>) -> Arc<Self> {
-        Arc::new(Self { log, watch: Mutex::default(), steps: broadcast::channel(BACKLOG).0 })
+        Arc::new(Self {
+            history: Mutex::default(),
+            log,
+            watch: Mutex::default(),
+            steps: broadcast::channel(BACKLOG).0,
+        })
     }
 
     /// Returns the checker that has seen all writes so far.

@@ -16,6 +16,7 @@ use super::plan::Plan;
 use super::reshape::{Reshaper, Reshaping};
 use super::schedule;
 use super::txn::TxnClients;
+use super::watchers::Watchers;
 use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
 use futures::FutureExt;
@@ -50,6 +51,8 @@ pub struct RunOptions {
     pub strands: bool,
     /// See [`Plan::indexes`].
     pub indexes: bool,
+    /// Number of watchers. With any, the cluster keeps the history of raw keys.
+    pub watchers: u32,
     /// Whether to replay every replica's tape once a second.
     pub checks_replays: bool,
     /// Whether another run checks this seed. A repeat skips the periodic checks.
@@ -73,9 +76,26 @@ impl RunOptions {
             balances: seed.is_multiple_of(4),
             strands: seed % 4 == 2,
             indexes: seed % 4 == 1,
+            watchers: 0,
             checks_replays: false,
             is_repeat: false,
             is_printing: false,
+        }
+    }
+
+    /// Returns options for a short run with watchers. One seed in a hundred has a thousand of them.
+    #[must_use]
+    pub fn watched(seed: u64) -> Self {
+        let base = if seed % 5 == 4 { Self::mostly_idle(seed) } else { Self::of_seed(seed) };
+        let (watchers, balances) =
+            (if seed % 100 == 3 { 1000 } else { 8 }, seed.is_multiple_of(16));
+        Self {
+            watchers,
+            balances,
+            fault_phase: Duration::from_secs(12),
+            strands: false,
+            indexes: false,
+            ..base
         }
     }
 
@@ -104,6 +124,8 @@ pub struct Report {
     pub balancing: usize,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: usize,
+    /// Number of changes that watchers saw.
+    pub watched: usize,
     /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
@@ -177,7 +199,13 @@ impl fmt::Display for Violation {
         writeln!(f, "plan for seed {seed}: {plan:?}\n")?;
         writeln!(f, "faults for seed {seed}, in order:\n{faults}\n")?;
         writeln!(f, "VIOLATION in seed {seed}: {verdict}\n")?;
-        let idle = if plan.pause_factor > 1 { " IDLE=1" } else { "" };
+        let idle = if plan.has_history {
+            " WATCH=1"
+        } else if plan.pause_factor > 1 {
+            " IDLE=1"
+        } else {
+            ""
+        };
         let balance = if plan.balances { " BALANCE=1" } else { "" };
         write!(f, "to see all events, run: make sim-one SEED={seed}{idle}{balance}")
     }
@@ -216,6 +244,9 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     let mut plan = Plan::wild(options.seed);
     (plan.balances, plan.strands) = (options.balances, options.strands);
     plan.indexes = options.indexes;
+    plan.has_history = options.watchers > 0;
+    // A watcher must be able to outlast most faults.
+    plan.gc_life_time *= if plan.has_history { 3 } else { 1 };
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
@@ -259,6 +290,7 @@ async fn under_load(
     options: RunOptions,
     watch: &RefCell<Watch>,
 ) -> Report {
+    let mut watchers = Watchers::start(world, options.watchers);
     let txns = TxnClients::start(world, None).await;
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
@@ -278,11 +310,13 @@ async fn under_load(
     reshaper.stop();
     clients.stop();
     txns.stop().await;
+    watchers.stop().await;
     injector.finish_leaving(PLACEMENT).await;
     // No client waits longer than this for a reply.
     tokio::time::sleep(Duration::from_secs(7)).await;
     check_claims(world, &clients);
     let verdict = txns.finish().await;
+    let watched = watchers.check();
     let balancing = schedule::check_rest(world, PLACEMENT).await;
     check_replicas(world).await;
     watch.borrow_mut().check_logs(world);
@@ -298,6 +332,7 @@ async fn under_load(
         transactions: Transactions::of(&txns, &verdict),
         changes: world.rows.watch().changes(),
         balancing,
+        watched,
         stale_reads: txns.stale_reads.get(),
         timestamps: clients.given().len(),
         terms,

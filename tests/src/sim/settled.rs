@@ -84,7 +84,7 @@ fn left_over(node: &SimNode, shapes: &Shapes) -> Vec<String> {
     let held: Vec<KeyRange> = holders.iter().map(|holder| holder.range.data_range()).collect();
     for cf in [Cf::Default, Cf::Lock, Cf::Write] {
         let scanned = engine.snapshot().scan(cf, &KeyRange::default(), false, &mut |key, _| {
-            if held.iter().any(|range| range.contains(key)) {
+            if held.iter().any(|range| cf.rows(range).contains(key)) {
                 return ControlFlow::Continue(());
             }
             let key = key.escape_ascii();

@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 16] = [
+const SUMMED: [&str; 17] = [
     "events",
     "answered",
     "failed",
@@ -38,6 +38,7 @@ const SUMMED: [&str; 16] = [
     "cancelled_merges",
     "balancing",
     "stale_reads",
+    "watched",
     "timestamps",
     "percent_asleep",
     "virtual_ms",
@@ -131,6 +132,7 @@ impl fmt::Display for Summary {
         writeln!(f, "Regions: {splits} splits, {merges} merges, {cancelled} cancelled merges")?;
         writeln!(f, "PD moved {} replicas and leaders for balance", sum("balancing"))?;
         writeln!(f, "{} stale reads agreed with the leaders", sum("stale_reads"))?;
+        writeln!(f, "watchers saw {} changes", sum("watched"))?;
         writeln!(f, "replicas were asleep {}% of the time", self.percent_asleep())?;
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(

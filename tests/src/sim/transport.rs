@@ -440,6 +440,8 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
         RegionBody::StoreLocks { .. } => "store-locks",
+        RegionBody::History(_) => "history",
+        RegionBody::PollChanges(_) => "poll-changes",
         RegionBody::Resolved(_) => "resolved",
     };
     let crc = crc32c::crc32c(&codec::encode(request));

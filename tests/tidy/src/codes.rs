@@ -72,6 +72,10 @@ pub const fn provoked(code: Code) -> Provoked {
         | Code::PlanTooCostly
         | Code::QueryFailed
         | Code::ModuleInvalid
+        | Code::JobNotFound
+        | Code::JobConflict
+        | Code::BackupInvalid
+        | Code::LocationUnavailable
         | Code::ModuleNotFound
         | Code::IndexNotFound
         | Code::IndexExists

@@ -3,7 +3,7 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 15] = [
+const LAYERS: [&str; 16] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
@@ -12,6 +12,7 @@ const LAYERS: [&str; 15] = [
     "troupe-coprocessor",
     "troupe-actors",
     "troupe-pd-actor",
+    "troupe-jobs",
     "troupe-http-api",
     "troupe-grpc-api",
     "troupe-server",

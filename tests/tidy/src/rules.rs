@@ -43,13 +43,14 @@ const UNFINISHED: [&str; 8] = [
 ];
 
 /// Allowed top-level directories. Adding one requires a rationale in `docs/`.
-const FOLDERS: [&str; 12] = [
+const FOLDERS: [&str; 13] = [
     "types",
     "config",
     "storage",
     "coprocessor",
     "actors",
     "pd_actor",
+    "jobs",
     "http_api",
     "grpc_api",
     "server",

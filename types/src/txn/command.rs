@@ -2,7 +2,7 @@
 use super::{LockInfo, Mutation, MutationOp};
 use crate::ids::{Term, Timestamp, UnixMillis};
 use crate::key::{
-    COORDINATOR_KEYSPACE, ETCD_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key,
+    COORDINATOR_KEYSPACE, ETCD_ROWS, JOB_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -512,7 +512,7 @@ impl TxnCommand {
     pub fn stores_values(&self) -> bool {
         self.mutations().iter().any(|Mutation { key, op, .. }| match op {
             MutationOp::Insert { .. } => true,
-            MutationOp::Put { .. } => ![LEASE_ROWS, ETCD_ROWS]
+            MutationOp::Put { .. } => ![LEASE_ROWS, ETCD_ROWS, JOB_ROWS]
                 .iter()
                 .any(|rows| key.starts_with(&txn_key(COORDINATOR_KEYSPACE, rows))),
             MutationOp::Delete

@@ -20,7 +20,13 @@ impl Coverage {
     /// Returns the fingerprint of the part of `range` that lies in the transactional space.
     #[must_use]
     pub fn of(range: &KeyRange) -> Self {
-        let Some(part) = range.intersect(&KeyRange::txn_space()) else { return Self::default() };
+        Self::within(&KeyRange::txn_space(), range)
+    }
+
+    /// Returns the fingerprint of the part of `range` that lies in `space`.
+    #[must_use]
+    pub fn within(space: &KeyRange, range: &KeyRange) -> Self {
+        let Some(part) = range.intersect(space) else { return Self::default() };
         Self(xxh3_128(&part.end).wrapping_sub(xxh3_128(&part.start)))
     }
 

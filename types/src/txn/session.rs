@@ -6,8 +6,7 @@ use crate::error::Code;
 use crate::ids::{StoreId, Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize};
-use std::cell::Cell;
+use serde::{Deserialize, Serialize};
 
 /// How long a transaction waits for a lock, unless its settings say otherwise.
 pub const DEFAULT_LOCK_WAIT_MS: u64 = 1000;
@@ -120,21 +119,9 @@ pub enum TxnOp {
     Leased {
         /// The lease id, which is the timestamp at which it was granted.
         lease: Timestamp,
-        #[serde(deserialize_with = "decode_leased_op")]
+        #[serde(deserialize_with = "crate::codec::not_nested")]
         op: Box<TxnOp>,
     },
-}
-
-/// Rejects a [`TxnOp::Leased`] inside another, before deep nesting can overflow the stack. Postcard
-/// has no depth limit, and serde's derived code passes no state down, hence the thread-local flag.
-fn decode_leased_op<'de, D: Deserializer<'de>>(decoder: D) -> Result<Box<TxnOp>, D::Error> {
-    thread_local!(static IS_NESTED: Cell<bool> = const { Cell::new(false) });
-    if IS_NESTED.replace(true) {
-        return Err(serde::de::Error::custom("a step can have only one lease"));
-    }
-    let op = Box::deserialize(decoder);
-    IS_NESTED.set(false);
-    op
 }
 
 impl TxnOp {

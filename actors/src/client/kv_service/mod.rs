@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`KvService`] | `commands` | the commands that gateways call |
 //! | `SessionGateway` | `session_gateway` | forwards to the owner of an interactive transaction |
+//! | `Hub`, `History` | `changes` | reads changes in commit order, for watches and jobs |
 //! | `Leases` | `leases` | keys that expire together |
 //! | `Queries` | `query` | sends the tasks of a query to Regions and merges their results |
 //! | `Modules` | `modules` | stores and compiles WASM modules |
@@ -16,6 +17,7 @@
 //! | `LockResolver` | `resolver` | resolves the locks of other transactions |
 //! | `Oracle` | `oracle` | timestamps and the cluster's time |
 //! | `RegionClient` | `region_client` | routes requests to Regions and retries them |
+mod changes;
 mod commands;
 pub(crate) mod coordinator;
 mod error;
@@ -32,6 +34,7 @@ mod session_gateway;
 mod throttle;
 mod types;
 
+pub use changes::{ChangePage, ChangeReader, Watch, WatchEvents, WatchOptions};
 pub(crate) use commands::ROWS_PER_SCAN;
 pub use commands::{ExternalScan, KvService, Location, RowLimits, Staleness};
 pub use error::ServiceError;

@@ -7,13 +7,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use troupe_types::support::SupportEpoch;
 use troupe_types::txn::gc::Coverage;
-use troupe_types::{Moment, RegionId, StoreId};
+use troupe_types::{KeyRange, Moment, RegionId, StoreId};
 
 /// A set of leaders, each in one term and at one version of its Region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tenures {
     pub count: usize,
     pub ranges: Coverage,
+    pub raw_ranges: Coverage,
     /// Tells two sets with the same ranges apart.
     fingerprint: u64,
 }
@@ -22,18 +23,26 @@ impl Tenures {
     pub(super) fn of(delegate: &Delegate) -> Self {
         let (region, mut hasher) = (&delegate.region, DefaultHasher::new());
         (region.id, region.epoch.version, delegate.term).hash(&mut hasher);
-        Self { count: 1, ranges: Coverage::of(&region.range), fingerprint: hasher.finish() }
+        let raw_ranges = Coverage::within(&KeyRange::raw_space(), &region.range);
+        Self {
+            count: 1,
+            ranges: Coverage::of(&region.range),
+            raw_ranges,
+            fingerprint: hasher.finish(),
+        }
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.count += other.count;
         self.ranges += other.ranges;
+        self.raw_ranges += other.raw_ranges;
         self.fingerprint = self.fingerprint.wrapping_add(other.fingerprint);
     }
 
     fn remove(&mut self, other: Self) {
         self.count -= other.count;
         self.ranges -= other.ranges;
+        self.raw_ranges -= other.raw_ranges;
         self.fingerprint = self.fingerprint.wrapping_sub(other.fingerprint);
     }
 }

@@ -105,6 +105,7 @@ impl Meter {
                 self.deleted_ranges.fetch_add(1, Relaxed);
                 0
             }
+            WriteCommand::Stamped { command, .. } => return self.write(command),
             WriteCommand::System { rows, .. } => rows.len(),
             WriteCommand::Txn { changes, .. } => {
                 self.sample(|| span_of_txn(changes));

@@ -47,6 +47,11 @@ impl OracleTime {
 
     /// Queries PD and updates the estimate. Returns PD's time in milliseconds, or `None` on failure.
     pub async fn ask(&self) -> Option<u64> {
+        self.timestamp().await.map(Timestamp::physical_ms)
+    }
+
+    /// Like [`Self::ask`], but returns the new timestamp itself.
+    pub async fn timestamp(&self) -> Option<Timestamp> {
         let asked = self.env.now();
         let request = PdRequest::Timestamps { count: 1 };
         let answer = self.pd.call(request, asked.after(PD_TIMEOUT)).await;
@@ -54,7 +59,7 @@ impl OracleTime {
         let reached = last.physical_ms();
         let ahead = reached.saturating_sub(to_millis(asked.since(Moment(0))));
         self.ahead_ms.store(ahead, Ordering::Relaxed);
-        Some(reached)
+        Some(last)
     }
 
     /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.

@@ -31,6 +31,7 @@ use troupe_types::{
     Timestamp, WriteCommand,
 };
 
+mod changes;
 mod check;
 mod last_locks;
 mod locks;
@@ -70,6 +71,10 @@ impl RegionService for LocalStores {
         let reached = self.iter().map(|store| store.resolved.promises.read().reached());
         // A Store without replicas has no promises.
         reached.filter(|ts| *ts > Timestamp::ZERO).min().unwrap_or_default()
+    }
+
+    fn keeps_raw_history(&self) -> bool {
+        self.iter().all(|store| store.raw_writes.stamper.is_some())
     }
 
     fn count_writes(&self, region: RegionId, keys: &mut dyn Iterator<Item = Key>) {
@@ -137,6 +142,8 @@ impl LocalStores {
             RegionBody::StoreLocks { safe_point } => {
                 store.store_locks(target.region, safe_point, deadline).boxed()
             }
+            RegionBody::History(read) => store.read_history(target, *read, deadline).boxed(),
+            RegionBody::PollChanges(poll) => store.poll_changes(target, *poll, deadline).boxed(),
             RegionBody::LockWaits => store.lock_waits(target, deadline).boxed(),
             RegionBody::ReportAll => ready(store.report_all()).boxed(),
             RegionBody::MiddleKey => store.middle_key(target, deadline).boxed(),
@@ -228,9 +235,9 @@ impl StoreHandle {
             handle.leave_full_disk();
             return Err(RegionError::DiskFull { store: self.id });
         }
-        let epoch = target.epoch;
-        let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
-        self.ask(&handle, deadline, Outcome::Unknown, request).await
+        let (waiter, answer) = ReplyTo::channel();
+        self.raw_writes.propose((&handle, target.epoch), command, waiter, deadline)?;
+        self.await_reply(answer, deadline, Outcome::Unknown, target.region).await
     }
 
     async fn admin(

@@ -11,6 +11,7 @@ use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
 use crate::replica::apply::executor::{ApplyStats, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
+use crate::replica::changes::{RawWrites, Stamper};
 use crate::replica::consistency::{self, CheckerHandle, CheckerParts};
 use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
@@ -84,6 +85,8 @@ pub struct StoreOptions {
     pub check_interval: Duration,
     pub collect: CollectOptions,
     pub split: SplitOptions,
+    /// Whether raw writes record what they replace. Must be the same on all nodes.
+    pub raw_history: bool,
 }
 
 /// Garbage collection statistics since the Store started.
@@ -149,6 +152,7 @@ pub struct StoreParts {
     pub(super) apply: Mailbox<Apply>,
     pub(super) scheduler: Port<SchedulerMessage>,
     pub(super) split_check: SplitCheckHandle,
+    pub(super) raw_writes: RawWrites,
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
@@ -207,6 +211,7 @@ pub struct StoreHandle {
     pub support_view: SharedSupport,
     pub checker: CheckerHandle,
     pub resolved: Arc<Resolved>,
+    pub raw_writes: RawWrites,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -368,6 +373,12 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         heartbeat_interval: options.core.heartbeat_interval(),
     };
     let checker = consistency::start(checker, entry.id);
+    let mut raw_writes = RawWrites::default();
+    raw_writes.stamper = options.raw_history.then(|| {
+        start_essential(env, entry.id, name("stamper"), |_| {
+            Stamper::new(setup.pd.clone(), raw_writes.flights.clone())
+        })
+    });
     let support_view = SharedSupport::default();
     let support = |store: &Mailbox<Store>| SupportParts {
         me: ident.store,
@@ -399,6 +410,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         split_check: split_check.clone(),
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
+        raw_writes: raw_writes.clone(),
         router: router.clone(),
         ranges: ranges.clone(),
         chores: thread("chores", 1),
@@ -451,6 +463,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         checker,
         resolved: Arc::new(Resolved::new(env.rngs.rng(&name("resolved")).next_u64())),
         concurrency,
+        raw_writes,
         deadlocks: Arc::default(),
         siblings,
         reads,

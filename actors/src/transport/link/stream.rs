@@ -333,6 +333,8 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         },
         RegionBody::Txn(command) => command.approximate_bytes(),
         RegionBody::Session(request) => session_bytes(request),
+        RegionBody::History(read) => troupe_types::codec::encoded_bytes(read),
+        RegionBody::PollChanges(poll) => troupe_types::codec::encoded_bytes(poll),
         RegionBody::LastLocks { range, .. } => range_bytes(range),
         RegionBody::SnapshotReadIndex { ranges, .. } => {
             ranges.iter().map(|range| range_bytes(range) + 8).sum()

@@ -357,7 +357,7 @@ pub struct BarrierBody {
     /// Keep versions from this time on: a timestamp, an RFC 3339 time, or an age such as `-10m`.
     #[schema(value_type = Time)]
     pub at: String,
-    /// Lifetime of the barrier, e.g. `1h`. Without it, the barrier stays until removed.
+    /// Lifetime of the barrier, e.g. `1h`. Default: `jobs.hold`, which is a day.
     #[schema(value_type = Option<Duration>)]
     pub ttl: Option<String>,
 }

@@ -26,7 +26,6 @@ use std::collections::VecDeque;
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use troupe_types::key::TXN_PREFIX;
 use troupe_types::{KeyRange, Timestamp};
 
 /// Maximum number of records scanned while holding the lock and removed in one batch.
@@ -177,7 +176,7 @@ impl RocksEngine {
         if bytes <= SMALL_BYTES {
             self.garbage.written(records);
         } else {
-            self.garbage.queue_scan(KeyRange::prefix(&[TXN_PREFIX]));
+            self.garbage.queue_scan(gc::all_records());
         }
         Ok(())
     }
@@ -208,7 +207,7 @@ impl RocksEngine {
     /// Compacts the next chunk of records, if worthwhile. Returns whether more chunks follow.
     fn compact(&self, safe_point: Timestamp, chunk_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
-        let all = KeyRange::prefix(&[TXN_PREFIX]);
+        let all = gc::all_records();
         let mut chunks = std::mem::take(&mut *lock(&garbage.chunks));
         let start = match chunks.pop_front() {
             Some(start) => start,

@@ -173,7 +173,9 @@ fn clear(
     if has_older_views(engine, cleared_at)? {
         return Ok(());
     }
-    drop_whole_files(engine, cfs, range)?;
+    // The history of raw keys has other bounds. It is short-lived, so leave its files to compaction.
+    let same_bounds: Vec<Cf> = cfs.iter().copied().filter(|cf| cf.rows(range) == *range).collect();
+    drop_whole_files(engine, &same_bounds, range)?;
     let uncovered = used_families(engine, range)?;
     if !uncovered.is_empty() {
         engine.delete_ranges(&uncovered, range, Vec::new())?;
@@ -208,7 +210,7 @@ impl Drop for Replacing<'_> {
 fn used_families(engine: &RocksEngine, range: &KeyRange) -> Result<Vec<Cf>, StorageError> {
     let mut used = Vec::new();
     for cf in Cf::DATA {
-        engine.snapshot().scan(cf, range, false, &mut |_, _| {
+        engine.snapshot().scan(cf, &cf.rows(range), false, &mut |_, _| {
             used.push(cf);
             ControlFlow::Break(())
         })?;
@@ -231,6 +233,7 @@ fn level0_files(engine: &RocksEngine, cf: Cf) -> Result<u64, StorageError> {
 fn compact(engine: &RocksEngine, cf: Cf, range: &KeyRange) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(false);
+    let range = &cf.rows(range);
     let (from, to) = (Some(range.start.as_ref()), Some(end_of(range)));
     engine.db.compact_range_cf_opt(engine.cf(cf), from, to, &options);
 }

@@ -7,7 +7,9 @@
 //! | [`logs`] | Raft logs match; committed entries persist on a majority |
 //! | [`order`] | timestamps follow real time; one leader and vote per term; one lease at a time |
 //! | [`ranges`] | one holder per key and Store; one serving leader per key; versions grow |
+//! | [`changes`] | watchers see every change once, in order |
 //! | [`txn`] | transaction isolation, ordering, bank balances and idempotency |
+pub mod changes;
 pub mod linear;
 pub mod logs;
 pub mod order;

@@ -12,6 +12,7 @@
 //! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `sizes` | the limits on keys and values |
 //! | `stale` | reads of either space that may be somewhat old |
+//! | `changes` | watches, and other reads of the history of keys |
 //! | `leases` | keys that expire together |
 //! | `indexes`, `modules` | secondary indexes and WASM modules, for queries |
 //! | `locks` | locks, versions and lock waits, for operators |
@@ -20,6 +21,7 @@
 //! | `check` | consistency checks |
 //! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
+mod changes;
 mod check;
 mod external;
 mod gc;
@@ -43,6 +45,7 @@ pub use sizes::RowLimits;
 pub use stale::Staleness;
 
 use super::ServiceParts;
+use super::changes::{History, Hub};
 use super::coordinator::Coordinator;
 use super::indexes::CatalogCache;
 use super::leases::Leases;
@@ -75,6 +78,8 @@ pub struct KvService {
     queries: Arc<Queries>,
     pub(crate) coordinator: Arc<Coordinator>,
     leases: Arc<Leases>,
+    pub(super) history: Arc<History>,
+    pub(crate) hub: Arc<Hub>,
     gateway: Arc<SessionGateway>,
     pub(crate) payers: Payers,
     /// Limits concurrent trace fetches.
@@ -95,6 +100,8 @@ impl KvService {
         let modules = Modules::new(&client, &reader, &coordinator);
         let queries = Queries::new(&client, &resolver, &reader, &catalog, &modules);
         let leases = Leases::new(&client, &oracle, &resolver, &reader, &coordinator);
+        let history = History::new(&client, &resolver);
+        let hub = Hub::new(&history, &oracle);
         let gateway = SessionGateway::new(&client, &coordinator);
         let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
         Self {
@@ -109,6 +116,8 @@ impl KvService {
             coordinator,
             leases,
             gateway,
+            history,
+            hub,
             payers: Payers::default(),
             trace_permits,
         }

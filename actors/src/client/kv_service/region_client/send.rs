@@ -285,6 +285,8 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::ReportAll
         | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
+        | RegionBody::History(_)
+        | RegionBody::PollChanges(_)
         | RegionBody::LockWaits => false,
     }
 }
@@ -297,6 +299,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         }
         RegionBody::Write(command) => command.is_inside(range),
         RegionBody::Txn(command) => command.is_inside(range),
+        RegionBody::History(read) => range.covers(&read.range),
         RegionBody::LastLocks { range: part, .. } => range.covers(part),
         RegionBody::SnapshotReadIndex { ranges, .. } => {
             ranges.iter().all(|part| range.covers(part))
@@ -312,6 +315,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::ReportAll
         | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
+        | RegionBody::PollChanges(_)
         | RegionBody::LockWaits => true,
     }
 }

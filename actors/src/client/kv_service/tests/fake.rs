@@ -135,6 +135,8 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::Check(_) => "check",
         RegionBody::Txn(command) => command.name(),
         RegionBody::SnapshotReadIndex { .. } => "snapshot_read_index",
+        RegionBody::History(_) => "history",
+        RegionBody::PollChanges(_) => "poll_changes",
         RegionBody::Detect(_) => "detect",
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last_locks",
@@ -197,6 +199,8 @@ impl World {
             | RegionBody::MiddleKey
             | RegionBody::ReportAll
             | RegionBody::Resolved(_)
+            | RegionBody::History(_)
+            | RegionBody::PollChanges(_)
             | RegionBody::StoreLocks { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })

@@ -14,6 +14,7 @@ mod shared;
 pub use shared::SharedExecutor;
 
 use super::ExpirySchedule;
+use crate::replica::changes::Journal;
 use crate::replica::consistency::PinnedSnapshots;
 use crate::replica::ranges::{Phase, Ranges};
 use crate::replica::region_peer::Waiter;
@@ -24,6 +25,7 @@ use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{FaultPoint, Faults};
 use crate::runtime::supervision::life::panic_message;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeMap;
@@ -140,8 +142,8 @@ pub struct Done {
     pub outcome: ApplyOutcome,
 }
 
-/// State that Apply shares without messages: counters, the expiry schedule of raw values, and the
-/// snapshots for consistency checks.
+/// State that Apply shares without messages: counters, the expiry schedule of raw values, the
+/// snapshots for consistency checks, and the journal of changes.
 #[derive(Debug, Default)]
 pub struct ApplyStats {
     pub commands: AtomicU64,
@@ -150,6 +152,7 @@ pub struct ApplyStats {
     pub batches: AtomicU64,
     pub expiry: ExpirySchedule,
     pub pinned: PinnedSnapshots,
+    pub journal: Mutex<Journal>,
 }
 
 /// Applies committed entries to the engine and tracks each Region's applied state.
@@ -322,7 +325,22 @@ impl Executor {
         (batch.finish(), all, count)
     }
 
+    fn note_changes(&self, batch: &WriteBatch) {
+        let mut journal = self.stats.journal.lock();
+        if !journal.is_running() {
+            return;
+        }
+        for change in &batch.changes {
+            if let Modify::Put(Cf::Write, row, stored) = change
+                && let Ok(Some(id)) = troupe_storage::changes::id_of(row, stored)
+            {
+                journal.note(id);
+            }
+        }
+    }
+
     fn write(&self, batch: WriteBatch) {
+        self.note_changes(&batch);
         self.stats.batches.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.engine.write(batch, Durability::Buffered) {
             failure::fatal(&error);

@@ -96,7 +96,7 @@ impl Executor {
             }
             None => {
                 let range = child.range.data_range();
-                changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, range.clone())));
+                changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, cf.rows(&range))));
                 false
             }
         }

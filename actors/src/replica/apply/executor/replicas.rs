@@ -104,6 +104,9 @@ impl Executor {
         task: &Installation,
     ) -> Result<KeyRange, InstallError> {
         let region = &task.manifest.region;
+        if !planted!(SnapshotIsNoGap) {
+            self.stats.journal.lock().note_gap(region.range.clone());
+        }
         match self.replica_state(region.id) {
             Some(ReplicaState::Applying { held, .. }) => return Ok(held),
             Some(state) if state.has_ended(task.peer) => {

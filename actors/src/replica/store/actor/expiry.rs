@@ -9,7 +9,7 @@
 //! it expires.
 use super::Store;
 use crate::replica::apply::expiry::{ExpiryScanResult, GRACE, later};
-use crate::replica::region_peer::PeerMessage;
+use crate::replica::changes::RawWrites;
 use crate::replica::router::PeerHandle;
 use crate::replica::store::chores;
 use crate::runtime::cell::{Cx, ReplyTo};
@@ -74,7 +74,8 @@ impl Store {
             };
             let (env, engine) = (self.parts.env.clone(), self.parts.engine.clone());
             let (worker, epoch) = (self.parts.gc_worker.clone(), delegate.region.epoch);
-            return Some((region, Walk { env, engine, worker, peer, epoch, range }));
+            let writes = self.parts.raw_writes.clone();
+            return Some((region, Walk { writes, env, engine, worker, peer, epoch, range }));
         }
         None
     }
@@ -82,6 +83,7 @@ impl Store {
 
 /// A scan of one Region's raw rows.
 struct Walk {
+    writes: RawWrites,
     env: Env,
     engine: Arc<dyn KvEngine>,
     worker: Arc<dyn Worker>,
@@ -135,9 +137,7 @@ impl Walk {
             let (now, max_copied) = (expired_by, 0);
             let command = WriteCommand::RawCompareAndSwap { key, expect, change, now, max_copied };
             let (waiter, answer) = ReplyTo::channel();
-            let message =
-                PeerMessage::ProposeWrite { epoch: self.epoch, term: None, command, waiter };
-            self.peer.mailbox.tell_by(message, deadline).ok()?;
+            self.writes.propose((&self.peer, self.epoch), command, waiter, deadline).ok()?;
             answers.push(answer);
         }
         let answers = self.env.timeout(STEP_TIMEOUT, futures::future::join_all(answers)).await?;

@@ -7,6 +7,7 @@ use crate::mvcc::WriteRecord;
 use rocksdb::FlushOptions;
 use std::ops::ControlFlow;
 use troupe_types::UnixMillis;
+use troupe_types::key::TXN_PREFIX;
 use troupe_types::key::{encode_ordered, txn_key};
 use troupe_types::txn::WriteKind;
 

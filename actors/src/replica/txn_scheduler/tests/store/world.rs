@@ -124,6 +124,7 @@ pub(super) fn store_options() -> StoreOptions {
         collect: Duration::from_millis(100),
     };
     StoreOptions {
+        raw_history: false,
         core: core_options(),
         times,
         policy: Policy::default(),

@@ -1,0 +1,301 @@
+//! Backups, restores, feeds and flashbacks.
+use super::bytes::{BytesIn, BytesOut, Enc};
+use super::formats;
+use super::reply::{Decimal, user_part};
+use super::txn::when::WallTime;
+use serde::{Deserialize, Serialize};
+use troupe_jobs::{BackupInfo, Destination, Job, Jobs, Position, State, Task};
+use troupe_types::key::keyspace_of;
+use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
+use utoipa::ToSchema;
+
+/// Keys in one keyspace: those with `prefix`, those from `start` to `end`, or all.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JobRange {
+    /// `kv` or `raw`. Default: kv.
+    pub space: Option<String>,
+    /// Default: 0.
+    pub keyspace: Option<u64>,
+    pub prefix: Option<BytesIn>,
+    pub start: Option<BytesIn>,
+    pub end: Option<BytesIn>,
+}
+
+/// A request for a backup.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupBody {
+    /// An empty location: a folder below the node's `jobs.directory`, or an `s3://`, `gs://` or `az://` URL.
+    pub to: String,
+    /// Default: all keys of both key spaces.
+    pub range: Option<JobRange>,
+    /// The time of the snapshot. Default: now.
+    #[schema(value_type = Option<formats::Time>)]
+    pub at: Option<String>,
+    /// Keep adding changes after the snapshot, so that any later time can be restored.
+    #[serde(default)]
+    pub continuous: bool,
+    /// How often a continuous backup writes a file. Default: 10s.
+    #[schema(value_type = Option<formats::Duration>)]
+    pub interval: Option<String>,
+    /// Encrypt the files with this key of 64 hexadecimal digits.
+    pub key: Option<String>,
+    /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
+    pub name: Option<String>,
+    /// Maximum size of the keys and values to copy per second, e.g. `50MiB`. Default: no limit.
+    pub rate: Option<String>,
+}
+
+/// Names a backup.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InspectBody {
+    /// The backup's location.
+    pub from: String,
+    /// The backup's encryption key.
+    pub key: Option<String>,
+}
+
+/// A request for a restore.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreBody {
+    /// The backup's location.
+    pub from: String,
+    /// The backup's encryption key.
+    pub key: Option<String>,
+    /// Default: all keys in the backup.
+    pub range: Option<JobRange>,
+    /// Replaces the `prefix` of `range` in each key. If the range has none, it is added in front.
+    pub new_prefix: Option<BytesIn>,
+    /// The time to restore. Default: the latest in the backup.
+    #[schema(value_type = Option<formats::Time>)]
+    pub at: Option<String>,
+    /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
+    pub name: Option<String>,
+    /// Maximum size of the keys and values to copy per second, e.g. `50MiB`. Default: no limit.
+    pub rate: Option<String>,
+}
+
+/// A request for a feed. It needs either `to` or `to_cluster`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FeedBody {
+    /// An `http://` or `https://` URL to post events to, or an empty location for files, as for a backup.
+    pub to: Option<String>,
+    /// The URLs of nodes of another cluster.
+    pub to_cluster: Option<Vec<String>>,
+    /// A bearer token for the destination. Another cluster needs an administrator's.
+    pub token: Option<String>,
+    /// The destination's certificate authority in PEM format. Default: the system's.
+    pub ca: Option<String>,
+    /// Default: all keys that have a history.
+    pub range: Option<JobRange>,
+    /// Start after this time. Default: now.
+    #[schema(value_type = Option<formats::Time>)]
+    pub from: Option<String>,
+    /// Begin with the rows that exist at `from`.
+    #[serde(default)]
+    pub initial: bool,
+    /// Include previous values.
+    #[serde(default)]
+    pub old: bool,
+    /// The pause between batches. Default: 10s for files, otherwise 500ms.
+    #[schema(value_type = Option<formats::Duration>)]
+    pub interval: Option<String>,
+    /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
+    pub name: Option<String>,
+    /// Maximum size of the keys and values to copy per second, e.g. `50MiB`. Default: no limit.
+    pub rate: Option<String>,
+}
+
+/// A request for a flashback.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FlashbackBody {
+    pub range: JobRange,
+    /// The time to go back to.
+    #[schema(value_type = formats::Time)]
+    pub to: String,
+    /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
+    pub name: Option<String>,
+    /// Maximum size of the keys and values to copy per second, e.g. `50MiB`. Default: no limit.
+    pub rate: Option<String>,
+}
+
+/// The keys that a job or backup covers in one key space.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct JobRangeOut {
+    pub space: &'static str,
+    /// Omitted if the range covers all keyspaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<BytesOut>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end: Option<BytesOut>,
+}
+
+fn shown_key(key: &Key) -> Option<BytesOut> {
+    Some(user_part(key)).filter(|key| !key.is_empty()).map(|key| BytesOut::key(key, Enc::Auto))
+}
+
+impl From<&KeyRange> for JobRangeOut {
+    fn from(range: &KeyRange) -> Self {
+        Self {
+            space: if range.is_raw() { "raw" } else { "kv" },
+            keyspace: keyspace_of(&range.start)
+                .filter(|first| keyspace_of(&range.end) <= Some(first + 1)),
+            start: shown_key(&range.start),
+            end: shown_key(&range.end),
+        }
+    }
+}
+
+/// A timestamp and its time of day.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PointInTime {
+    #[schema(value_type = String)]
+    pub ts: Decimal,
+    #[schema(value_type = String)]
+    pub time: WallTime,
+}
+
+impl From<Timestamp> for PointInTime {
+    fn from(ts: Timestamp) -> Self {
+        Self { ts: Decimal(ts.get()), time: ts.into() }
+    }
+}
+
+const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are copied once, as they are when the backup reaches them";
+
+/// A job.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct JobOut {
+    pub name: String,
+    /// `backup`, `restore`, `feed` or `flashback`.
+    pub kind: &'static str,
+    /// `running`, `paused`, `failed`, `done` or `deleted`.
+    pub state: &'static str,
+    /// Where it writes, or for a restore where it reads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    pub ranges: Vec<JobRangeOut>,
+    /// The node that runs it.
+    pub node: u64,
+    /// A flashback to this time undoes a flashback or restore.
+    pub created: PointInTime,
+    /// Rows and changes copied so far.
+    pub rows: u64,
+    /// The size of their keys and values.
+    pub bytes: u64,
+    /// The final value of `bytes`, for a restore of a whole backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total_bytes: Option<u64>,
+    /// While it copies rows: the next key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_key: Option<BytesOut>,
+    /// After the rows: everything up to this time has been copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolved: Option<PointInTime>,
+    /// The age of `resolved`, for a feed or continuous backup. Progress is saved once a second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_ms: Option<u64>,
+    /// Why it has failed, or is not making progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<&'static str>,
+}
+
+fn location(task: &Task) -> Option<String> {
+    match task {
+        Task::Backup { to: name, .. }
+        | Task::Restore { from: name, .. }
+        | Task::Feed { to: Destination::Files(name), .. } => Some(name.clone()),
+        Task::Feed { to: Destination::Webhook(to) | Destination::Cluster(to), .. } => {
+            // A query string may hold a secret.
+            Some(
+                to.urls
+                    .iter()
+                    .filter_map(|url| url.split('?').next())
+                    .collect::<Vec<_>>()
+                    .join(","),
+            )
+        }
+        Task::Flashback => None,
+    }
+}
+
+impl JobOut {
+    /// Describes `job` at the cluster's time `now`.
+    #[must_use]
+    pub fn new(job: Job, jobs: &Jobs, now: UnixMillis) -> Self {
+        let (position, node) = (&job.checkpoint.position, job.node.get());
+        let follows =
+            job.state != State::Done && matches!(job.task, Task::Backup { .. } | Task::Feed { .. });
+        let silence =
+            jobs.is_silent(&job).then(|| format!("node {node} has stopped reporting progress"));
+        Self {
+            kind: job.task.kind(),
+            state: match job.state {
+                State::Running => "running",
+                State::Paused => "paused",
+                State::Failed => "failed",
+                State::Done => "done",
+            },
+            location: location(&job.task),
+            ranges: job.ranges.iter().map(JobRangeOut::from).collect(),
+            node,
+            created: job.id.into(),
+            rows: job.checkpoint.rows,
+            bytes: job.checkpoint.bytes,
+            total_bytes: job.total_bytes,
+            next_key: if let Position::Rows(key) = position { shown_key(key) } else { None },
+            resolved: position.resolved().map(PointInTime::from),
+            lag_ms: position
+                .resolved()
+                .filter(|_| follows)
+                .map(|ts| now.get().saturating_sub(ts.physical_ms())),
+            error: silence.or(job.error),
+            note: job.has_inexact_raw.then_some(INEXACT_RAW),
+            name: job.name,
+        }
+    }
+}
+
+/// The cluster's jobs, oldest first.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct JobsOut {
+    pub items: Vec<JobOut>,
+}
+
+/// What a backup holds. It can restore any time from `earliest` to `latest`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BackupOut {
+    pub earliest: PointInTime,
+    pub latest: PointInTime,
+    pub ranges: Vec<JobRangeOut>,
+    pub files: u64,
+    /// Rows and changes.
+    pub rows: u64,
+    /// The size of their keys and values, uncompressed.
+    pub bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<&'static str>,
+}
+
+impl From<BackupInfo> for BackupOut {
+    fn from(BackupInfo { manifest, latest, end }: BackupInfo) -> Self {
+        Self {
+            earliest: manifest.base.into(),
+            latest: latest.into(),
+            ranges: manifest.ranges.iter().map(JobRangeOut::from).collect(),
+            files: end.batches + 1,
+            rows: end.rows,
+            bytes: end.bytes,
+            note: manifest.has_inexact_raw.then_some(INEXACT_RAW),
+        }
+    }
+}

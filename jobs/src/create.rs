@@ -1,0 +1,211 @@
+//! Checks a new job as far as possible before it starts.
+use crate::archive::{Archive, BackupInfo};
+use crate::job::{Checkpoint, Job, Position, Rename, Secret, State, Task};
+use crate::sink::Sink;
+use crate::table::job_key;
+use crate::{Destination, Jobs, Result, fail};
+use std::time::Duration;
+use troupe_actors::client::kv_service::CallOptions;
+use troupe_types::key::{COORDINATOR_KEYSPACE, raw_key, txn_key};
+use troupe_types::{Class, Code, KeyRange, Timestamp, codec};
+
+/// At this number, a new job replaces the oldest one that is done.
+const MAX_JOBS: usize = 128;
+const MAX_UNFINISHED: usize = 16;
+const MAX_NAME_BYTES: usize = 40;
+const MAX_ROW_BYTES: usize = 64 << 10;
+
+/// A request for a job.
+pub struct NewJob {
+    pub name: Option<String>,
+    pub task: Task,
+    /// By default, all user keys.
+    pub range: Option<KeyRange>,
+    /// The time to start from, or to go back to. By default, the latest possible.
+    pub at: Option<Timestamp>,
+    pub bytes_per_second: Option<u64>,
+    pub interval: Option<Duration>,
+}
+
+/// Returns the users' keyspaces in both key spaces.
+pub(crate) fn user_keys() -> [KeyRange; 2] {
+    [raw_key, txn_key].map(|key| KeyRange::new(key(0, b""), key(COORDINATOR_KEYSPACE, b"")))
+}
+
+impl Jobs {
+    /// Describes the backup at `location`.
+    pub async fn inspect(&self, location: &str, key: Option<Secret>) -> Result<BackupInfo> {
+        Archive::open(location, &self.parts.directory, key)?.inspect(true).await
+    }
+
+    /// Creates a job, which this node then runs.
+    pub async fn create(&self, new: NewJob, options: &CallOptions) -> Result<Job> {
+        let id = match new.task {
+            Task::Feed { .. } | Task::Backup { is_continuous: true, .. } => {
+                self.service().start_of_changes(options).await?
+            }
+            _ => self.service().timestamp(options).await?,
+        };
+        let mut job = self.draft(&new, id)?;
+        let taken = fail(Code::JobConflict, format!("there is already a job named {}", job.name));
+        if self.read_row::<Job>(job_key(&job.name), options).await?.is_some() {
+            return taken;
+        }
+        let planned = async {
+            match &new.task {
+                Task::Restore { from, key, rename } => {
+                    plan_restore(&mut job, &self.inspect(from, *key).await?, new.at)?;
+                    self.check_no_keys(&job, rename.as_ref(), options).await
+                }
+                _ => self.plan_read(&mut job, new.range.is_some()).await,
+            }
+        };
+        let timed_out = fail(
+            Code::LocationUnavailable,
+            "the deadline passed while the job's location was being checked",
+        );
+        self.service().env().within(options.deadline, planned).await.unwrap_or(timed_out)?;
+        self.make_room(options).await?;
+        self.set_barrier(&job, options).await?;
+        let saved = self.save(&job, Timestamp::ZERO, options).await;
+        if saved
+            .as_ref()
+            .map_or_else(|error| error.code.class() != Class::Unknown, |is_saved| !is_saved)
+        {
+            self.remove_barrier(&job, &self.options()).await;
+        }
+        self.assigned.notify_one();
+        if saved? { Ok(job) } else { taken }
+    }
+
+    fn draft(&self, new: &NewJob, id: Timestamp) -> Result<Job> {
+        let name = new.name.clone().unwrap_or_else(|| format!("{}-{id}", new.task.kind()));
+        if !(1..=MAX_NAME_BYTES).contains(&name.len())
+            || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        {
+            return fail(
+                Code::BadParameter,
+                format!(
+                    "a job's name must consist of 1 to {MAX_NAME_BYTES} letters, digits, `-` or `_`"
+                ),
+            );
+        }
+        if codec::encoded_bytes(&new.task) > MAX_ROW_BYTES {
+            return fail(
+                Code::TooLarge,
+                format!("a job's settings may take up to {MAX_ROW_BYTES} bytes"),
+            );
+        }
+        let base = new.at.unwrap_or(id);
+        let position = if matches!(new.task, Task::Feed { with_rows: false, .. }) {
+            Position::after(base)
+        } else {
+            Position::START
+        };
+        let writes_files =
+            matches!(new.task, Task::Backup { .. } | Task::Feed { to: Destination::Files(_), .. });
+        Ok(Job {
+            name,
+            id,
+            task: new.task.clone(),
+            ranges: new.range.clone().map_or(user_keys().into(), |range| vec![range]),
+            base,
+            until: matches!(new.task, Task::Backup { is_continuous: false, .. } | Task::Flashback)
+                .then_some(base),
+            bytes_per_second: new.bytes_per_second,
+            interval: new.interval.unwrap_or(Duration::from_millis(if writes_files {
+                10_000
+            } else {
+                500
+            })),
+            total_bytes: None,
+            has_inexact_raw: false,
+            state: State::Running,
+            node: self.parts.node,
+            run: 1,
+            updated_at: self.service().cluster_time(),
+            checkpoint: Checkpoint { job: id, position, batches: 0, rows: 0, bytes: 0 },
+            error: None,
+        })
+    }
+
+    /// Plans a job that reads this cluster.
+    async fn plan_read(&self, job: &mut Job, has_range: bool) -> Result<()> {
+        if job.base > job.id {
+            return fail(Code::BadParameter, format!("timestamp {} is in the future", job.base));
+        }
+        if let Err(no_history) = self.service().check_has_history(&job.ranges[0]) {
+            let wants_present = job.until == Some(job.id);
+            match job.task {
+                Task::Backup { .. } if wants_present || !has_range => job.has_inexact_raw = true,
+                _ if has_range => return Err(no_history),
+                _ => job.ranges.retain(|range| !range.is_raw()),
+            }
+        }
+        Sink::new(self, job)?.check_unused().await
+    }
+
+    async fn check_no_keys(
+        &self,
+        job: &Job,
+        rename: Option<&Rename>,
+        options: &CallOptions,
+    ) -> Result<()> {
+        for range in &job.ranges {
+            let mut rest = Some(rename.map_or(range.clone(), |it| it.range(range)));
+            while let Some(range) = rest {
+                let page = self.service().rows_at(&range, job.id, 1, options).await?;
+                if !page.changes.is_empty() {
+                    return fail(
+                        Code::JobConflict,
+                        "the range to restore is not empty; delete its keys first, or restore under a new prefix",
+                    );
+                }
+                rest = page.rest;
+            }
+        }
+        Ok(())
+    }
+
+    async fn make_room(&self, options: &CallOptions) -> Result<()> {
+        let (done, unfinished): (Vec<_>, Vec<_>) =
+            self.list(options).await?.into_iter().partition(|it| it.state == State::Done);
+        if unfinished.len() >= MAX_UNFINISHED {
+            return fail(
+                Code::JobConflict,
+                format!("there are already {MAX_UNFINISHED} unfinished jobs; finish or delete one"),
+            );
+        }
+        for oldest in &done[..(done.len() + unfinished.len() + 1).saturating_sub(MAX_JOBS)] {
+            // Another request may delete it first.
+            let _ = self.delete(&oldest.name, options).await;
+        }
+        Ok(())
+    }
+}
+
+fn plan_restore(
+    job: &mut Job,
+    BackupInfo { manifest, latest, end }: &BackupInfo,
+    at: Option<Timestamp>,
+) -> Result<()> {
+    let (earliest, at) = (manifest.base, at.unwrap_or(*latest));
+    if !(earliest..=*latest).contains(&at) {
+        return fail(
+            Code::BadParameter,
+            format!("the backup can restore timestamps from {earliest} to {latest}, but not {at}"),
+        );
+    }
+    job.ranges = job
+        .ranges
+        .iter()
+        .flat_map(|wanted| manifest.ranges.iter().filter_map(|it| it.intersect(wanted)))
+        .collect();
+    let Some(first) = job.ranges.first() else {
+        return fail(Code::BadRange, "the backup does not cover any of this range");
+    };
+    (job.base, job.until, job.has_inexact_raw) =
+        (earliest, Some(at), manifest.has_inexact_raw && first.is_raw());
+    job.total_bytes = (job.ranges == manifest.ranges && at == *latest).then_some(end.bytes);
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! The HTTP client for feeds and object stores.
+use crate::job::Remote;
+use crate::{Result, fail};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use reqwest::{Certificate, Client, Url};
+use std::error::Error;
+use std::time::Duration;
+use troupe_types::Code;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
+
+fn client(ca: Option<&str>) -> reqwest::Result<Client> {
+    let roots = match ca {
+        Some(pem) => Certificate::from_pem_bundle(pem.as_bytes())?,
+        None => rustls_native_certs::load_native_certs()
+            .certs
+            .iter()
+            .flat_map(|it| Certificate::from_der(it))
+            .collect(),
+    };
+    let builder =
+        roots.into_iter().fold(Client::builder(), reqwest::ClientBuilder::add_root_certificate);
+    builder
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(TIMEOUT)
+        .build()
+}
+
+pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    error.source().map_or(error, root_cause)
+}
+
+/// Lets `object_store` use this project's HTTP client.
+#[derive(Debug)]
+pub(crate) struct Connector;
+
+#[derive(Debug)]
+struct Service(Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = client(None).map_err(|error| object_store::Error::Generic {
+            store: "HTTP",
+            source: error.into(),
+        })?;
+        Ok(HttpClient::new(Service(client)))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Service {
+    async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
+        let failed = |error| HttpError::new(HttpErrorKind::Unknown, error);
+        let request = request.map(reqwest::Body::wrap).try_into().map_err(failed)?;
+        let response: http::Response<reqwest::Body> =
+            self.0.execute(request).await.map_err(failed)?.into();
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(failed))))
+    }
+}
+
+/// Sends batches to one of a [`Remote`]'s servers.
+pub(crate) struct Sender {
+    client: Client,
+    urls: Vec<Url>,
+    token: Option<String>,
+}
+
+impl Sender {
+    /// `path` replaces the paths of the URLs.
+    pub(crate) fn new(remote: &Remote, path: Option<&str>) -> Result<Self> {
+        let parse = |text: &String| {
+            let is_valid = |url: &Url| {
+                matches!(url.scheme(), "http" | "https")
+                    && url.username().is_empty()
+                    && url.password().is_none()
+            };
+            let Some(mut url) = Url::parse(text).ok().filter(is_valid) else {
+                return fail(
+                    Code::BadParameter,
+                    "a URL must start with http:// or https://, and must not contain credentials",
+                );
+            };
+            let is_local = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
+            if remote.token.is_some() && url.scheme() == "http" && !is_local {
+                return fail(Code::BadParameter, "a token needs an https:// URL");
+            }
+            path.inspect(|path| url.set_path(path));
+            Ok(url)
+        };
+        let urls: Vec<Url> = remote.urls.iter().map(parse).collect::<Result<_>>()?;
+        match client(remote.ca.as_deref()) {
+            _ if urls.is_empty() => fail(Code::BadParameter, "the feed needs at least one URL"),
+            Ok(client) => Ok(Self { client, urls, token: remote.token.clone() }),
+            Err(error) => fail(
+                Code::BadParameter,
+                format!("cannot load the certificate authority: {}", root_cause(&error)),
+            ),
+        }
+    }
+
+    /// Posts `body`, and returns the body of a successful response.
+    pub(crate) async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
+        let request =
+            self.client.post(self.urls[0].clone()).header("Content-Type", content_type).body(body);
+        let why = match self
+            .token
+            .iter()
+            .fold(request, |request, token| request.bearer_auth(token))
+            .send()
+            .await
+        {
+            Ok(response) => {
+                let status = response.status();
+                let body =
+                    Limited::new(reqwest::Body::from(response), MAX_RESPONSE_BYTES).collect().await;
+                let body = body.map(|it| it.to_bytes()).unwrap_or_default();
+                if status.is_success() {
+                    return Ok(body);
+                }
+                let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                problem["detail"]
+                    .as_str()
+                    .map_or(status.to_string(), |detail| format!("{status}: {detail:.300}"))
+            }
+            Err(error) => root_cause(&error).to_string(),
+        };
+        let server = self.urls[0].origin().ascii_serialization();
+        self.urls.rotate_left(1);
+        fail(Code::LocationUnavailable, format!("cannot send to {server}: {why}"))
+    }
+}

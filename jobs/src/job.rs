@@ -1,0 +1,207 @@
+//! What is stored about a job, and the batches that it moves.
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use troupe_types::changes::{Change, ChangeId};
+use troupe_types::key::{PREFIX_LEN, prefix_end};
+use troupe_types::{Key, KeyRange, NodeId, Timestamp, UnixMillis};
+
+/// A key for AES-256.
+pub type Secret = [u8; 32];
+
+/// How far a job has come. It copies rows first, in key order, and then changes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Position {
+    /// The first key that remains.
+    Rows(Key),
+    /// The first change that remains.
+    Changes(ChangeId),
+}
+
+impl Position {
+    pub(crate) const START: Self = Self::Rows(Key::new());
+
+    /// Returns the position at which the copy equals its source at `ts`.
+    pub(crate) fn after(ts: Timestamp) -> Self {
+        Self::Changes(ChangeId::after(ts))
+    }
+
+    /// Returns the timestamp up to which everything has been copied, once the rows have.
+    #[must_use]
+    pub fn resolved(&self) -> Option<Timestamp> {
+        if let Self::Changes(next) = self { Some(next.resolved()) } else { None }
+    }
+}
+
+/// A position, and the totals up to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The id of the job.
+    pub job: Timestamp,
+    pub position: Position,
+    pub batches: u64,
+    pub rows: u64,
+    /// The size of the users' keys and values.
+    pub bytes: u64,
+}
+
+/// Rows or changes that follow on from the previous batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    pub has_rows: bool,
+    pub changes: Vec<Change>,
+    pub end: Checkpoint,
+}
+
+impl Checkpoint {
+    pub(crate) fn next_batch(&self, changes: Vec<Change>, position: Position) -> Batch {
+        let size = |it: &Change| {
+            it.id.key.len().saturating_sub(PREFIX_LEN)
+                + it.new.as_ref().map_or(0, |it| it.value.len())
+        };
+        let (rows, bytes) = (
+            self.rows + changes.len() as u64,
+            self.bytes + changes.iter().map(size).sum::<usize>() as u64,
+        );
+        let end = Self { job: self.job, position, batches: self.batches + 1, rows, bytes };
+        Batch { has_rows: self.position.resolved().is_none(), changes, end }
+    }
+}
+
+/// HTTP servers to send to.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remote {
+    /// After a failure, the next one is tried.
+    pub urls: Vec<String>,
+    pub token: Option<String>,
+    /// The authority to trust instead of the system's, in PEM format.
+    pub ca: Option<String>,
+}
+
+/// Where a feed goes.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Destination {
+    Files(String),
+    Webhook(Remote),
+    Cluster(Remote),
+}
+
+/// Replaces one prefix of stored keys with another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rename {
+    pub from: Key,
+    pub to: Key,
+}
+
+impl Rename {
+    /// `key` must have the old prefix.
+    pub(crate) fn key(&self, key: &Key) -> Key {
+        [&self.to, &key[self.from.len()..]].concat().into()
+    }
+
+    /// `range` must lie within the old prefix.
+    pub(crate) fn range(&self, range: &KeyRange) -> KeyRange {
+        let end = if range.end.starts_with(&self.from) {
+            self.key(&range.end)
+        } else {
+            prefix_end(&self.to)
+        };
+        KeyRange::new(self.key(&range.start), end)
+    }
+}
+
+/// What a job does. It holds secrets, so it has no `Debug`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Task {
+    Backup { to: String, key: Option<Secret>, is_continuous: bool },
+    Feed { to: Destination, with_rows: bool, with_old: bool },
+    Restore { from: String, key: Option<Secret>, rename: Option<Rename> },
+    Flashback,
+}
+
+impl Task {
+    /// Returns the name of this kind of job.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Backup { .. } => "backup",
+            Self::Feed { .. } => "feed",
+            Self::Restore { .. } => "restore",
+            Self::Flashback => "flashback",
+        }
+    }
+
+    /// Returns whether another node may take over without being asked to. It might not see the same folder,
+    /// and nothing stops a hung node from writing old values to this cluster when it wakes.
+    pub(crate) fn may_move(&self) -> bool {
+        match self {
+            Self::Backup { to, .. } | Self::Feed { to: Destination::Files(to), .. } => {
+                to.contains("://")
+            }
+            Self::Feed { .. } => true,
+            Self::Restore { .. } | Self::Flashback => false,
+        }
+    }
+
+    pub(crate) fn forget_secrets(&mut self) {
+        match self {
+            Self::Backup { key, .. } | Self::Restore { key, .. } => *key = None,
+            Self::Feed { to: Destination::Webhook(to) | Destination::Cluster(to), .. } => {
+                to.token = None
+            }
+            Self::Feed { .. } | Self::Flashback => {}
+        }
+    }
+}
+
+/// The state of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    Running,
+    Paused,
+    /// Stopped by an error that retrying does not fix. It can be resumed.
+    Failed,
+    Done,
+}
+
+/// A job, as stored in its row.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub name: String,
+    /// The timestamp of its creation.
+    pub id: Timestamp,
+    pub task: Task,
+    /// The keys to read, in order.
+    pub ranges: Vec<KeyRange>,
+    /// The timestamp of the rows, after which the changes begin.
+    pub base: Timestamp,
+    /// The job is done once it has copied everything up to this timestamp.
+    pub until: Option<Timestamp>,
+    pub bytes_per_second: Option<u64>,
+    /// The pause between batches, once the job has caught up.
+    pub interval: Duration,
+    /// How much a restore is expected to write, if that is known.
+    pub total_bytes: Option<u64>,
+    /// Whether it copies raw keys that have no history, and so are not as of one timestamp.
+    pub has_inexact_raw: bool,
+    pub state: State,
+    pub node: NodeId,
+    /// Increases whenever the job is resumed or taken over, which ends earlier runs.
+    pub run: u64,
+    /// When the row was last written, by the cluster's clock.
+    pub updated_at: UnixMillis,
+    pub checkpoint: Checkpoint,
+    /// Why the job has failed, or is retrying.
+    pub error: Option<String>,
+}
+
+impl Job {
+    pub(crate) fn has_finished(&self, at: &Checkpoint) -> bool {
+        self.until.is_some_and(|until| at.position >= Position::after(until))
+    }
+
+    /// Returns the oldest timestamp that the job will still read from this cluster.
+    pub(crate) fn oldest_needed(&self) -> Option<Timestamp> {
+        let reads_here = self.state != State::Done && !matches!(self.task, Task::Restore { .. });
+        reads_here.then(|| self.checkpoint.position.resolved().unwrap_or(self.base))
+    }
+}

@@ -1,0 +1,47 @@
+//! Jobs that users start: backups, change feeds, restores and flashbacks. See ADR 27.
+//!
+//! Every job moves numbered batches from a source to a sink, and saves a checkpoint as it goes.
+//!
+//! | job | source | sink |
+//! |---|---|---|
+//! | backup | this cluster's rows, then its changes | backup files |
+//! | feed | the same | JSON files, an HTTP endpoint, or another cluster |
+//! | restore | backup files | this cluster |
+//! | flashback | this cluster's old values | this cluster |
+//!
+//! | module | subject |
+//! |---|---|
+//! | `job` | what is stored about a job; batches and checkpoints |
+//! | `create`, `table` | checking new jobs; their rows and barriers |
+//! | `runner`, `run` | the actor that starts a node's jobs; one run of one job |
+//! | `source`, `sink` | the two ends |
+//! | `write` | applying changes to this cluster |
+//! | `archive`, `format` | a backup's files, and the bytes of one |
+//! | `location`, `http` | folders and object stores; the HTTP client |
+mod archive;
+mod create;
+mod format;
+mod http;
+mod job;
+mod location;
+mod run;
+mod runner;
+mod sink;
+mod source;
+mod table;
+mod write;
+
+pub use archive::BackupInfo;
+pub use create::NewJob;
+pub use job::{Destination, Job, Position, Remote, Rename, Secret, State, Task};
+pub use runner::start;
+pub use table::{Action, Jobs, JobsParts};
+
+type Result<T> = std::result::Result<T, troupe_actors::client::kv_service::ServiceError>;
+
+fn fail<T>(code: troupe_types::Code, detail: impl Into<String>) -> Result<T> {
+    Err(troupe_actors::client::kv_service::ServiceError::new(code, detail))
+}
+
+#[cfg(test)]
+mod tests;

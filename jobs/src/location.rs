@@ -1,0 +1,175 @@
+//! Numbered files in a folder or an object store.
+//!
+//! A file is created once and never replaced. So if two runs of a job overlap, each batch has one winner.
+use crate::format::MAX_FILE_BYTES;
+use crate::http::{Connector, root_cause};
+use crate::{Result, fail};
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Code;
+
+pub(crate) struct Location {
+    pub name: String,
+    store: Box<dyn ObjectStore>,
+    folder: Path,
+    extension: &'static str,
+}
+
+fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> ServiceError {
+    ServiceError::new(
+        Code::LocationUnavailable,
+        format!("cannot use {name}: {:.400}", root_cause(error).to_string()),
+    )
+}
+
+fn is_plain(path: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.=:".contains(c);
+    path.len() <= 255
+        && path
+            .split('/')
+            .all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_allowed))
+}
+
+/// Credentials and other settings come from the node's environment variables.
+fn object_store(scheme: &str, bucket: &str) -> Option<object_store::Result<Box<dyn ObjectStore>>> {
+    // Jobs retry by themselves, and report the error meanwhile.
+    let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
+    macro_rules! build {
+        ($builder:expr) => {
+            $builder
+                .with_http_connector(Connector)
+                .with_retry(retry)
+                .build()
+                .map(|it| Box::new(it) as _)
+        };
+    }
+    match scheme {
+        "s3" => Some(build!(AmazonS3Builder::from_env().with_bucket_name(bucket))),
+        "gs" => Some(build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket))),
+        "az" => Some(build!(MicrosoftAzureBuilder::from_env().with_container_name(bucket))),
+        _ => None,
+    }
+}
+
+impl Location {
+    /// Opens a URL, or a folder below `root`.
+    pub(crate) fn open(
+        name: &str,
+        root: &std::path::Path,
+        extension: &'static str,
+    ) -> Result<Self> {
+        const HINT: &str = "a location must be a relative path such as `daily/monday`, which is below the node's jobs.directory, or s3://, gs:// or az:// followed by a bucket and a path; use letters, digits, `-`, `_` and `.`";
+        let name = name.strip_suffix('/').unwrap_or(name);
+        let (store, folder) = match name.split_once("://") {
+            Some((scheme, rest)) if is_plain(rest) => {
+                let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
+                let Some(store) = object_store(scheme, bucket) else {
+                    return fail(Code::BadParameter, HINT);
+                };
+                (store, folder)
+            }
+            None if is_plain(name) => {
+                if root
+                    .join(name)
+                    .ancestors()
+                    .take_while(|it| *it != root)
+                    .any(|it| it.is_symlink())
+                {
+                    return fail(
+                        Code::BadParameter,
+                        format!("the path {name} contains a symbolic link"),
+                    );
+                }
+                let root = std::fs::create_dir_all(root).and_then(|()| root.canonicalize());
+                let root = root.map_err(|error| unavailable("jobs.directory", &error))?;
+                // The files are durable only if the directory is.
+                let _ = std::fs::File::open(root.join("..")).and_then(|parent| parent.sync_all());
+                (
+                    LocalFileSystem::new_with_prefix(root)
+                        .map(|it| Box::new(it.with_fsync(true)) as _),
+                    name,
+                )
+            }
+            Some(_) | None => return fail(Code::BadParameter, HINT),
+        };
+        Ok(Self {
+            store: store.map_err(|error| unavailable(name, &error))?,
+            name: name.to_owned(),
+            folder: folder.into(),
+            extension,
+        })
+    }
+
+    pub(crate) fn file_name(&self, number: u64) -> String {
+        format!("{number:010}.{}", self.extension)
+    }
+
+    fn path(&self, number: u64) -> Path {
+        format!("{}/{}", self.folder, self.file_name(number)).into()
+    }
+
+    pub(crate) async fn check_empty(&self) -> Result<()> {
+        match self
+            .store
+            .list(Some(&self.folder))
+            .try_next()
+            .await
+            .map_err(|error| unavailable(&self.name, &error))?
+        {
+            Some(_) => fail(
+                Code::JobConflict,
+                format!("{} is not empty; choose a new location", self.name),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns how many numbered files there are, and the highest number.
+    pub(crate) async fn count(&self) -> Result<(u64, u64)> {
+        let (mut files, mut count, mut last) = (self.store.list(Some(&self.folder)), 0, 0);
+        while let Some(file) =
+            files.try_next().await.map_err(|error| unavailable(&self.name, &error))?
+        {
+            let number =
+                file.location.filename().and_then(|name| name.split('.').next()?.parse().ok());
+            if let Some(number) = number.filter(|number| self.path(*number) == file.location) {
+                (count, last) = (count + 1, last.max(number));
+            }
+        }
+        Ok((count, last))
+    }
+
+    /// Creates a file durably. Returns `false` if it exists.
+    pub(crate) async fn create(&self, number: u64, content: Bytes) -> Result<bool> {
+        match self.store.put_opts(&self.path(number), content.into(), PutMode::Create.into()).await
+        {
+            Ok(_) => Ok(true),
+            Err(Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(unavailable(&self.name, &error)),
+        }
+    }
+
+    pub(crate) async fn read(&self, number: u64) -> Result<Bytes> {
+        let problem = match self.store.get(&self.path(number)).await {
+            Ok(file) if file.meta.size > MAX_FILE_BYTES as u64 => "is too large",
+            Ok(file) => return file.bytes().await.map_err(|error| unavailable(&self.name, &error)),
+            Err(Error::NotFound { .. }) => "is missing",
+            Err(error) => return Err(unavailable(&self.name, &error)),
+        };
+        Err(self.invalid(number, problem))
+    }
+
+    pub(crate) fn invalid(&self, number: u64, problem: &str) -> ServiceError {
+        ServiceError::new(
+            Code::BackupInvalid,
+            format!("{}/{} {problem}", self.name, self.file_name(number)),
+        )
+    }
+}

@@ -1,0 +1,167 @@
+//! One run of a job: it copies batches, and saves its checkpoint once a second.
+use crate::job::{Batch, Job, State};
+use crate::sink::Sink;
+use crate::source::Source;
+use crate::{Jobs, Result, fail};
+use std::cell::RefCell;
+use std::time::Duration;
+use troupe_types::{Class, Code, Moment};
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+struct Run {
+    jobs: Jobs,
+    /// May be ahead of the job's row.
+    job: RefCell<Job>,
+}
+
+/// Runs `job` until it ends, or until its row cannot be saved or no longer names this run.
+pub(crate) async fn run(jobs: Jobs, job: Job) {
+    let (name, run) = (job.name.clone(), Run { jobs, job: job.into() });
+    let Err(error) = run.until_stopped().await else { return };
+    tracing::info!(job = name, why = %error, "the job has stopped on this node");
+    if error.code == Code::JobNotFound {
+        // This run may have renewed the barrier after the job was deleted.
+        run.jobs.remove_barrier(&run.job(), &run.jobs.options()).await;
+    }
+}
+
+impl Run {
+    fn job(&self) -> Job {
+        self.job.borrow().clone()
+    }
+
+    fn now(&self) -> Moment {
+        self.jobs.service().env().now()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.jobs.service().env().spawner.sleep(duration).await;
+    }
+
+    async fn until_stopped(&self) -> Result<()> {
+        // The caller's copy of the row may predate the end of the previous run.
+        let current = self
+            .jobs
+            .update(&self.job().name, &self.jobs.options(), |row| self.check_owns(row))
+            .await?;
+        self.job.replace(current);
+        let copied = tokio::select! {
+            copied = self.copy() => copied,
+            stopped = self.keep_saving() => return stopped,
+        };
+        self.job.borrow_mut().error = copied.as_ref().err().map(ToString::to_string);
+        let job = self.save(if copied.is_ok() { State::Done } else { State::Failed }).await?;
+        match copied {
+            Ok(()) => self.jobs.remove_barrier(&job, &self.jobs.options()).await,
+            Err(error) => tracing::error!(job = job.name, %error, "the job has failed"),
+        }
+        Ok(())
+    }
+
+    fn check_owns(&self, row: &Job) -> Result<()> {
+        let job = self.job.borrow();
+        if row.id != job.id {
+            return fail(Code::JobNotFound, "it was deleted");
+        }
+        if (row.run, row.state) != (job.run, State::Running) {
+            return fail(Code::JobConflict, "it was paused, resumed or taken over");
+        }
+        Ok(())
+    }
+
+    async fn save(&self, state: State) -> Result<Job> {
+        let job = self.job();
+        let change = |row: &mut Job| {
+            self.check_owns(row)?;
+            (row.state, row.checkpoint, row.error) =
+                (state, job.checkpoint.clone(), job.error.clone());
+            if state == State::Done {
+                row.task.forget_secrets();
+            }
+            Ok(())
+        };
+        let saved = self.jobs.update(&job.name, &self.jobs.options(), change).await?;
+        self.job.borrow_mut().until = saved.until;
+        Ok(saved)
+    }
+
+    async fn keep_saving(&self) -> Result<()> {
+        let (mut renewed_at, mut batches) = (Moment(0), self.job.borrow().checkpoint.batches);
+        loop {
+            self.sleep(SAVE_INTERVAL).await;
+            let saved = self.save(State::Running).await?;
+            // Only progress renews the barrier, so that a stuck job cannot fill the disks.
+            let is_due = saved.checkpoint.batches > batches
+                && self.now() >= renewed_at.after(BARRIER_INTERVAL);
+            if is_due && self.jobs.set_barrier(&saved, &self.jobs.options()).await.is_ok() {
+                (renewed_at, batches) = (self.now(), saved.checkpoint.batches);
+            }
+        }
+    }
+
+    /// Repeats `step` while its error may pass, and reports the error meanwhile.
+    async fn retry<T>(&self, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        let mut backoff = MIN_BACKOFF;
+        loop {
+            match step().await {
+                Err(error) if may_pass(error.code) => {
+                    self.job.borrow_mut().error = Some(error.to_string())
+                }
+                result => return result,
+            }
+            self.sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
+        }
+    }
+
+    async fn copy(&self) -> Result<()> {
+        let mut sink = self.retry(async || Sink::open(&self.jobs, &self.job()).await).await?;
+        'from_checkpoint: loop {
+            let mut source =
+                self.retry(async || Source::open(&self.jobs, self.job()).await).await?;
+            let mut next = self.read(&mut source).await;
+            while let Some(batch) = next? {
+                let written;
+                (written, next) =
+                    tokio::join!(self.write(&mut sink, &batch), self.read(&mut source));
+                written?;
+                if self.job.borrow().checkpoint != batch.end {
+                    continue 'from_checkpoint;
+                }
+            }
+            return Ok(());
+        }
+    }
+
+    async fn read(&self, source: &mut Source) -> Result<Option<Batch>> {
+        while self.now() < source.due_at() && self.job.borrow().until.is_none() {
+            self.sleep(source.due_at().since(self.now()).min(SAVE_INTERVAL)).await;
+        }
+        if self.job.borrow().has_finished(source.checkpoint()) {
+            return Ok(None);
+        }
+        self.retry(async || source.next().await).await.map(Some)
+    }
+
+    async fn write(&self, sink: &mut Sink, batch: &Batch) -> Result<()> {
+        let (began, Job { checkpoint: before, bytes_per_second, .. }) = (self.now(), self.job());
+        let reached = self.retry(async || sink.append(batch).await).await?;
+        self.job.replace_with(|job| Job { checkpoint: reached, error: None, ..job.clone() });
+        if let Some(rate) = bytes_per_second {
+            let allowed =
+                Duration::from_secs_f64((batch.end.bytes - before.bytes) as f64 / rate as f64);
+            self.sleep(began.after(allowed).since(self.now())).await;
+        }
+        Ok(())
+    }
+}
+
+fn may_pass(code: Code) -> bool {
+    code.is_retryable()
+        || code.class() == Class::Unknown
+        || matches!(code, Code::WriteConflict | Code::Deadlock | Code::TxnRolledBack)
+}

@@ -1,0 +1,131 @@
+//! Where a job's batches go.
+//!
+//! A run starts at its saved checkpoint, so it may repeat batches, and may cut them differently. Files and
+//! other clusters accept each batch number once, and otherwise say where they stand. A webhook gets repeats.
+use crate::archive::Archive;
+use crate::http::Sender;
+use crate::job::{Batch, Checkpoint, Destination, Job, Task};
+use crate::location::Location;
+use crate::{Jobs, Result, fail};
+use troupe_actors::client::kv_service::WatchEvents;
+use troupe_types::{Code, codec};
+
+/// The last line of a feed's file has this start, followed by the encoded checkpoint.
+const CHECKPOINT_LINE: &str = "{\"type\":\"checkpoint\",\"state\":\"";
+
+enum Target {
+    Backup(Archive),
+    Files(Location),
+    Webhook(Sender),
+    Cluster(Sender),
+    Local,
+}
+
+pub(crate) struct Sink {
+    jobs: Jobs,
+    target: Target,
+    with_old: bool,
+}
+
+impl Sink {
+    pub(crate) fn new(jobs: &Jobs, job: &Job) -> Result<Self> {
+        let root = &jobs.parts.directory;
+        let target = match &job.task {
+            Task::Backup { to, key, .. } => Target::Backup(Archive::open(to, root, *key)?),
+            Task::Feed { to: Destination::Files(to), .. } => {
+                Target::Files(Location::open(to, root, "ndjson")?)
+            }
+            Task::Feed { to: Destination::Webhook(to), .. } => {
+                Target::Webhook(Sender::new(to, None)?)
+            }
+            Task::Feed { to: Destination::Cluster(to), .. } => {
+                Target::Cluster(Sender::new(to, Some("/v1/feeds/apply"))?)
+            }
+            Task::Restore { .. } | Task::Flashback => Target::Local,
+        };
+        Ok(Self {
+            jobs: jobs.clone(),
+            target,
+            with_old: matches!(job.task, Task::Feed { with_old: true, .. }),
+        })
+    }
+
+    /// Checks that a new job may write here.
+    pub(crate) async fn check_unused(&self) -> Result<()> {
+        match &self.target {
+            Target::Backup(Archive { location, .. }) | Target::Files(location) => {
+                location.check_empty().await
+            }
+            Target::Webhook(_) | Target::Cluster(_) | Target::Local => Ok(()),
+        }
+    }
+
+    /// Opens the sink for a run of `job`.
+    pub(crate) async fn open(jobs: &Jobs, job: &Job) -> Result<Self> {
+        let sink = Self::new(jobs, job)?;
+        if let Target::Backup(archive) = &sink.target {
+            archive.claim(job).await?;
+        }
+        Ok(sink)
+    }
+
+    /// Writes `batch` durably, and returns the checkpoint to continue from.
+    pub(crate) async fn append(&mut self, batch: &Batch) -> Result<Checkpoint> {
+        let lines = || lines(&self.jobs, batch, self.with_old);
+        match &mut self.target {
+            Target::Backup(archive) => return archive.append(batch).await,
+            Target::Files(location) => return append_file(location, lines(), &batch.end).await,
+            Target::Cluster(sender) => {
+                let reply =
+                    sender.post("application/octet-stream", codec::encode(batch).into()).await?;
+                return codec::decode(&reply).or_else(|_| {
+                    fail(
+                        Code::LocationUnavailable,
+                        "the destination did not respond like a Troupe cluster",
+                    )
+                });
+            }
+            Target::Webhook(sender) => {
+                drop(sender.post("application/x-ndjson", lines().into()).await?)
+            }
+            Target::Local => self.jobs.write_all(&batch.changes).await?,
+        }
+        Ok(batch.end.clone())
+    }
+}
+
+fn lines(jobs: &Jobs, batch: &Batch, with_old: bool) -> Vec<u8> {
+    let (all, none) = (batch.changes.clone(), Vec::new());
+    let (rows, changes) = if batch.has_rows { (all, none) } else { (none, all) };
+    let changes =
+        batch.end.position.resolved().map(|resolved| WatchEvents::Changes(changes, resolved));
+    let parts = [WatchEvents::Rows(rows)].into_iter().chain(changes);
+    parts.map(|events| (jobs.parts.render)(&events, with_old)).collect::<Vec<_>>().concat()
+}
+
+pub(crate) async fn append_file(
+    location: &Location,
+    mut lines: Vec<u8>,
+    end: &Checkpoint,
+) -> Result<Checkpoint> {
+    lines.extend(format!("{CHECKPOINT_LINE}{}\"}}\n", hex::encode(codec::encode(end))).bytes());
+    if location.create(end.batches, lines.into()).await? {
+        return Ok(end.clone());
+    }
+    let file = location.read(end.batches).await?;
+    let state = str::from_utf8(&file).ok().and_then(|text| {
+        text.lines().next_back()?.strip_prefix(CHECKPOINT_LINE)?.strip_suffix("\"}")
+    });
+    let found = state.and_then(|state| codec::decode::<Checkpoint>(&hex::decode(state).ok()?).ok());
+    match found.filter(|found| found.job == end.job) {
+        Some(found) => Ok(found),
+        None => fail(
+            Code::JobConflict,
+            format!(
+                "{}/{} was not written by this feed",
+                location.name,
+                location.file_name(end.batches)
+            ),
+        ),
+    }
+}

@@ -1,0 +1,187 @@
+//! Where a job's batches come from. A source keeps its progress if a call fails.
+use crate::archive::{Archive, BackupInfo};
+use crate::job::{Batch, Checkpoint, Job, Position, Task};
+use crate::{Jobs, Result, fail};
+use troupe_actors::client::kv_service::{ChangePage, ChangeReader};
+use troupe_types::changes::{Change, ChangeId};
+use troupe_types::{Code, Footprint, Key, KeyRange, Moment, Timestamp};
+
+/// A batch ends after about this many bytes. It splits a transaction only if that alone is larger.
+const BATCH_BYTES: u64 = 4 << 20;
+
+type Part = (Vec<Change>, Position);
+
+pub(crate) struct Source {
+    jobs: Jobs,
+    /// Its checkpoint is the end of the last batch returned.
+    job: Job,
+    backup: Option<Backup>,
+    tail: Option<Tail>,
+}
+
+impl Source {
+    pub(crate) async fn open(jobs: &Jobs, job: Job) -> Result<Self> {
+        let mut backup = None;
+        if let Task::Restore { from, key, .. } = &job.task {
+            let archive = Archive::open(from, &jobs.parts.directory, *key)?;
+            let info = archive.inspect(false).await?;
+            if info.manifest.base != job.base || Some(info.latest) < job.until {
+                return fail(
+                    Code::BackupInvalid,
+                    format!("the backup at {from} has been replaced or truncated"),
+                );
+            }
+            backup = Some(Backup { archive, info, next_file: (1, Position::START) });
+        }
+        Ok(Self { jobs: jobs.clone(), job, backup, tail: None })
+    }
+
+    pub(crate) fn checkpoint(&self) -> &Checkpoint {
+        &self.job.checkpoint
+    }
+
+    /// Returns when to ask for the next batch.
+    pub(crate) fn due_at(&self) -> Moment {
+        self.tail
+            .as_ref()
+            .and_then(|tail| tail.caught_up_at)
+            .map_or(Moment(0), |at| at.after(self.job.interval))
+    }
+
+    /// Returns the next batch. The job must not have finished.
+    pub(crate) async fn next(&mut self) -> Result<Batch> {
+        let (changes, position) = match (&mut self.backup, &self.job.checkpoint.position) {
+            (Some(backup), _) => backup.read(&self.job).await?,
+            (None, Position::Rows(from)) => self.rows(from.clone()).await?,
+            (None, Position::Changes(from)) => {
+                self.tail
+                    .get_or_insert_with(|| Tail::new(&self.jobs, &self.job, from))
+                    .read(&self.jobs)
+                    .await?
+            }
+        };
+        let batch = self.job.checkpoint.next_batch(changes, position);
+        self.job.checkpoint = batch.end.clone();
+        Ok(batch)
+    }
+
+    async fn rows(&self, mut from: Key) -> Result<Part> {
+        /// Lets a job show and save its progress through many Regions with few rows.
+        const MAX_PAGES: usize = 256;
+        let max_bytes = self.job.bytes_per_second.unwrap_or(BATCH_BYTES).min(BATCH_BYTES);
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for _ in 0..MAX_PAGES {
+            let Some(range) = remaining(&self.job.ranges, &from) else {
+                return Ok((rows, Position::after(self.job.base)));
+            };
+            if bytes >= max_bytes {
+                break;
+            }
+            let page = self.page(&range, max_bytes.min(BATCH_BYTES / 2)).await?;
+            bytes += page.changes.footprint();
+            rows.extend(page.changes);
+            from = page.rest.map_or(range.end, |rest| rest.start);
+        }
+        Ok((rows, Position::Rows(from)))
+    }
+
+    async fn page(&self, range: &KeyRange, max_bytes: u64) -> Result<ChangePage> {
+        let (service, options, job) = (self.jobs.service(), self.jobs.options(), &self.job);
+        if job.task != Task::Flashback {
+            return service.rows_at(range, job.base, max_bytes, &options).await;
+        }
+        let mut page = service.diff(range, (job.base, job.id), &options).await?;
+        page.changes.iter_mut().for_each(|change| change.new = change.old.take());
+        Ok(page)
+    }
+}
+
+/// Returns the first part of `ranges` from `key` on.
+fn remaining(ranges: &[KeyRange], key: &Key) -> Option<KeyRange> {
+    ranges.iter().find_map(|range| range.intersect(&KeyRange::new(key.clone(), Key::new())))
+}
+
+/// Follows this cluster's changes.
+struct Tail {
+    reader: ChangeReader,
+    /// Read, but not yet returned.
+    pending: Vec<Change>,
+    upto: Option<(Timestamp, Moment)>,
+    /// When the last batch was up to date, if it was.
+    caught_up_at: Option<Moment>,
+}
+
+impl Tail {
+    fn new(jobs: &Jobs, job: &Job, from: &ChangeId) -> Self {
+        let ranges = job.ranges.iter().filter(|range| !(range.is_raw() && job.has_inexact_raw));
+        let with_old = matches!(job.task, Task::Feed { with_old: true, .. });
+        Self {
+            reader: jobs.service().changes(ranges.cloned().collect(), from.clone(), with_old),
+            pending: Vec::new(),
+            upto: None,
+            caught_up_at: None,
+        }
+    }
+
+    async fn read(&mut self, jobs: &Jobs) -> Result<Part> {
+        let (upto, asked_at) = match self.upto {
+            Some(upto) => upto,
+            None => *self.upto.insert((
+                jobs.service().timestamp(&jobs.options()).await?,
+                jobs.service().env().now(),
+            )),
+        };
+        while self.reader.position().resolved() < upto && self.pending.footprint() < BATCH_BYTES {
+            self.pending.extend(self.reader.read(upto, &jobs.options()).await?);
+        }
+        self.caught_up_at =
+            self.upto.take_if(|_| self.reader.position().resolved() >= upto).and(Some(asked_at));
+        Ok(whole_commits(&mut self.pending, self.reader.position()))
+    }
+}
+
+/// Takes the changes of complete commits from `pending`, which ends at `end`. If there are none, takes all.
+pub(crate) fn whole_commits(pending: &mut Vec<Change>, end: &ChangeId) -> Part {
+    match pending.partition_point(|change| change.id.ts < end.ts) {
+        0 => (std::mem::take(pending), Position::Changes(end.clone())),
+        count => (pending.drain(..count).collect(), Position::after(end.resolved())),
+    }
+}
+
+/// Reads the part of a backup that a restore needs.
+struct Backup {
+    archive: Archive,
+    info: BackupInfo,
+    /// The number of the first unread file, and where it begins.
+    next_file: (u64, Position),
+}
+
+impl Backup {
+    async fn read(&mut self, job: &Job) -> Result<Part> {
+        let until = job.until.unwrap_or(self.info.latest);
+        let from = match &job.checkpoint.position {
+            Position::Rows(key) => remaining(&job.ranges, key)
+                .map_or(Position::after(job.base), |it| Position::Rows(it.start)),
+            changes => changes.clone(),
+        };
+        if from >= Position::after(until) {
+            return Ok((Vec::new(), from));
+        }
+        let (next, begins) = &self.next_file;
+        let number = if from == *begins {
+            *next
+        } else {
+            self.archive.seek(&self.info, *next, &from).await?
+        };
+        let Batch { mut changes, end, .. } =
+            self.archive.batch(self.info.manifest.job, number).await?;
+        self.next_file = (number + 1, end.position.clone());
+        changes.retain(|it| {
+            it.id.ts <= until && job.ranges.iter().any(|range| range.contains(&it.id.key))
+        });
+        if let Task::Restore { rename: Some(rename), .. } = &job.task {
+            changes.iter_mut().for_each(|change| change.id.key = rename.key(&change.id.key));
+        }
+        Ok((changes, end.position.min(Position::after(until))))
+    }
+}

@@ -1,0 +1,236 @@
+//! The rows that store jobs, and the barriers that keep the versions they need.
+use crate::job::{Job, State};
+use crate::{Result, fail};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use troupe_actors::client::access::Caller;
+use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, WatchEvents};
+use troupe_types::key::{COORDINATOR_KEYSPACE, JOB_ROWS, txn_key};
+use troupe_types::pd::PdRequest;
+use troupe_types::request::Consistency;
+use troupe_types::txn::gc::GcBarrier;
+use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
+use troupe_types::{
+    Code, Key, KeyRange, NodeId, Timestamp, TraceTags, UnixMillis, codec, to_millis,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What jobs need from their node.
+pub struct JobsParts {
+    pub service: KvService,
+    pub node: NodeId,
+    /// The folder that holds local backups and feeds.
+    pub directory: PathBuf,
+    /// How long old versions are kept for a job that makes no progress.
+    pub hold: Duration,
+    /// Renders events as the JSON lines of a watch, with or without old values.
+    pub render: fn(&WatchEvents, bool) -> Vec<u8>,
+}
+
+/// Creates, lists and controls the cluster's jobs. Cheap to clone. The caller checks permissions.
+#[derive(Clone)]
+pub struct Jobs {
+    pub(crate) parts: Arc<JobsParts>,
+    /// Tells this node's runner that there is a job for it.
+    pub(crate) assigned: Arc<Notify>,
+}
+
+/// What a user can do to a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Pause,
+    /// Continues from the checkpoint, on the same node unless `here` is set.
+    Resume {
+        here: bool,
+    },
+    /// Makes a job without an end stop once it has copied everything up to now.
+    Finish,
+}
+
+pub(crate) fn row_key(table: &str, name: &str) -> Key {
+    txn_key(COORDINATOR_KEYSPACE, &[JOB_ROWS, table.as_bytes(), b"/", name.as_bytes()].concat())
+}
+
+pub(crate) fn job_key(name: &str) -> Key {
+    row_key("job", name)
+}
+
+fn decode<T: DeserializeOwned>(row: &Bytes) -> Result<T> {
+    codec::decode(row)
+        .map_err(|error| ServiceError::new(Code::Corruption, format!("cannot read a job: {error}")))
+}
+
+impl Jobs {
+    /// Creates the handle. [`crate::start`] starts the actor that runs jobs.
+    #[must_use]
+    pub fn new(parts: JobsParts) -> Self {
+        Self { parts: parts.into(), assigned: Arc::default() }
+    }
+
+    pub(crate) fn service(&self) -> &KvService {
+        &self.parts.service
+    }
+
+    /// Returns the options for one step of a job.
+    pub(crate) fn options(&self) -> CallOptions {
+        let (deadline, memory) =
+            (self.service().env().now().after(TIMEOUT), self.service().memory().own_share());
+        CallOptions {
+            deadline,
+            consistency: Consistency::Leader,
+            tags: TraceTags::NONE,
+            memory,
+            caller: Caller::Trusted,
+        }
+    }
+
+    /// Returns a row's content and version.
+    pub(crate) async fn read_row<T: DeserializeOwned>(
+        &self,
+        key: Key,
+        options: &CallOptions,
+    ) -> Result<Option<(T, Timestamp)>> {
+        let (row, _) = self.service().txn_get(key, None, options).await?;
+        row.map(|row| Ok((decode(&row.value)?, row.commit_ts))).transpose()
+    }
+
+    /// Runs `then` if the row `key` still has `version`, which is 0 for a missing row.
+    pub(crate) async fn if_unchanged(
+        &self,
+        key: Key,
+        version: Timestamp,
+        then: Vec<TxnOp>,
+        options: &CallOptions,
+    ) -> Result<bool> {
+        let conditions =
+            vec![TxnCompare { key, condition: Condition::Version(Comparison::Eq, version) }];
+        Ok(self
+            .service()
+            .txn_once(OneShot { conditions, then, ..OneShot::default() }, options)
+            .await?
+            .succeeded)
+    }
+
+    pub(crate) async fn save(
+        &self,
+        job: &Job,
+        version: Timestamp,
+        options: &CallOptions,
+    ) -> Result<bool> {
+        let put =
+            TxnOp::Put { key: job_key(&job.name), value: codec::encode(job).into(), ttl_ms: None };
+        self.if_unchanged(job_key(&job.name), version, vec![put], options).await
+    }
+
+    async fn load(&self, name: &str, options: &CallOptions) -> Result<(Job, Timestamp)> {
+        let missing =
+            || ServiceError::new(Code::JobNotFound, format!("there is no job named {name:.64}"));
+        self.read_row(job_key(name), options).await?.ok_or_else(missing)
+    }
+
+    /// Returns a job.
+    pub async fn get(&self, name: &str, options: &CallOptions) -> Result<Job> {
+        Ok(self.load(name, options).await?.0)
+    }
+
+    /// Returns all jobs, oldest first.
+    pub async fn list(&self, options: &CallOptions) -> Result<Vec<Job>> {
+        let (now, mut jobs) = (self.service().timestamp(options).await?, Vec::<Job>::new());
+        let mut rest = Some(KeyRange::prefix(&job_key("")));
+        while let Some(range) = rest {
+            let page = self.service().rows_at(&range, now, 1 << 20, options).await?;
+            for row in page.changes.into_iter().filter_map(|it| it.new) {
+                jobs.push(decode(&row.value)?);
+            }
+            rest = page.rest;
+        }
+        jobs.sort_by_key(|job| job.id);
+        Ok(jobs)
+    }
+
+    /// Changes a job's row atomically.
+    pub(crate) async fn update(
+        &self,
+        name: &str,
+        options: &CallOptions,
+        change: impl Fn(&mut Job) -> Result<()>,
+    ) -> Result<Job> {
+        loop {
+            let (mut job, version) = self.load(name, options).await?;
+            change(&mut job)?;
+            job.updated_at = self.service().cluster_time();
+            if self.save(&job, version, options).await? {
+                return Ok(job);
+            }
+        }
+    }
+
+    /// Pauses, resumes or finishes a job. Its run notices within about a second.
+    pub async fn control(&self, name: &str, action: Action, options: &CallOptions) -> Result<Job> {
+        let now = self.service().timestamp(options).await?;
+        let change = |job: &mut Job| {
+            match action {
+                Action::Finish => _ = job.until.get_or_insert(now),
+                _ if job.state == State::Done => {
+                    return fail(Code::JobConflict, format!("job {name} is already done"));
+                }
+                Action::Pause => job.state = State::Paused,
+                Action::Resume { here } => {
+                    (job.state, job.error, job.run) = (State::Running, None, job.run + 1);
+                    job.node = if here { self.parts.node } else { job.node };
+                }
+            }
+            Ok(())
+        };
+        self.update(name, options, change).await.inspect(|_| self.assigned.notify_one())
+    }
+
+    /// Stops a job and forgets it. What it has written remains.
+    pub async fn delete(&self, name: &str, options: &CallOptions) -> Result<Job> {
+        loop {
+            let (job, version) = self.load(name, options).await?;
+            if self
+                .if_unchanged(
+                    job_key(name),
+                    version,
+                    vec![TxnOp::Delete { key: job_key(name) }],
+                    options,
+                )
+                .await?
+            {
+                self.remove_barrier(&job, options).await;
+                return Ok(job);
+            }
+        }
+    }
+
+    /// Keeps the versions that `job` needs from its checkpoint on.
+    pub(crate) async fn set_barrier(&self, job: &Job, options: &CallOptions) -> Result<()> {
+        let Some(ts) = job.oldest_needed() else { return Ok(()) };
+        let expires_at = Some(UnixMillis(
+            self.service().cluster_time().get().saturating_add(to_millis(self.parts.hold)),
+        ));
+        let barrier = GcBarrier { service: barrier_name(job), ts, expires_at };
+        self.service().pd(PdRequest::SetGcBarrier(barrier), options.deadline).await.map(drop)
+    }
+
+    /// Best effort: the barrier expires anyway.
+    pub(crate) async fn remove_barrier(&self, job: &Job, options: &CallOptions) {
+        if let Err(error) = self
+            .service()
+            .pd(PdRequest::RemoveGcBarrier { service: barrier_name(job) }, options.deadline)
+            .await
+        {
+            tracing::warn!(job = job.name, %error, "cannot remove the job's barrier");
+        }
+    }
+}
+
+fn barrier_name(job: &Job) -> String {
+    format!("job.{}.{}", job.name, job.id)
+}

@@ -1,0 +1,108 @@
+//! Tests of files, locations and batches. Scenarios test whole jobs.
+use crate::archive::Archive;
+use crate::job::{Batch, Checkpoint, Position, Rename};
+use crate::location::Location;
+use crate::{format, sink, source};
+use troupe_types::changes::{Change, ChangeId};
+use troupe_types::raw_value::RawValue;
+use troupe_types::{Code, KeyRange, Timestamp};
+
+fn put(ts: u64, key: &'static str) -> Change {
+    let new = Some(RawValue { value: "confidential".into(), expires_at: None });
+    Change { id: ChangeId { ts: Timestamp(ts), key: key.into() }, new, old: None }
+}
+
+fn first_batch(job: u64, upto: u64) -> Batch {
+    let start = Checkpoint {
+        job: Timestamp(job),
+        position: Position::START,
+        batches: 0,
+        rows: 0,
+        bytes: 0,
+    };
+    start.next_batch(vec![put(1, "a")], Position::after(Timestamp(upto)))
+}
+
+#[test]
+fn any_damage_to_a_file_is_detected() {
+    for key in [None, Some(&[7; 32])] {
+        let (file, decode) = (format::encode(1, &first_batch(1, 5), key).to_vec(), |file| {
+            format::decode::<Batch>(1, file, key)
+        });
+        assert_eq!(decode(file.clone()), Ok(first_batch(1, 5)));
+        assert_eq!(file.windows(12).any(|it| it == b"confidential"), key.is_none());
+        assert_eq!(format::decode::<Batch>(2, file.clone(), key), Err("has been renamed"));
+        for i in 0..file.len() {
+            let mut changed = file.clone();
+            changed[i] ^= 0x41;
+            assert!(decode(file[..i].to_vec()).is_err() && decode(changed.clone()).is_err());
+
+            // An attacker can repair the checksum, but not the encryption's tag.
+            changed.truncate(file.len() - 4);
+            changed.extend(crc32c::crc32c(&changed).to_be_bytes());
+            assert!(changed == file || decode(changed).is_err() || key.is_none(), "byte {i}");
+        }
+    }
+}
+
+#[test]
+fn a_location_cannot_leave_its_directory() {
+    let root = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("/", root.path().join("link")).unwrap();
+    for name in [
+        "",
+        "/etc",
+        "..",
+        "a/../..",
+        "a//b",
+        "link",
+        "link/a",
+        "file:///etc",
+        "http://host/a",
+        "s3://user@bucket",
+        "a%2f",
+    ] {
+        assert_eq!(
+            Location::open(name, root.path(), "x").err().map(|it| it.code),
+            Some(Code::BadParameter),
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_batch_yields_to_the_one_that_was_written() {
+    let root = tempfile::tempdir().unwrap();
+    let (first, repeat, foreign) = (first_batch(1, 5), first_batch(1, 9), first_batch(2, 5));
+    let archive = Archive::open("backup", root.path(), None).unwrap();
+    let files = Location::open("feed", root.path(), "ndjson").unwrap();
+    for (batch, expected) in
+        [(&first, Some(&first.end)), (&repeat, Some(&first.end)), (&foreign, None)]
+    {
+        assert_eq!(archive.append(batch).await.ok().as_ref(), expected);
+        assert_eq!(
+            sink::append_file(&files, b"{}\n".to_vec(), &batch.end).await.ok().as_ref(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_batch_splits_a_commit_only_if_it_has_nothing_else() {
+    let (mut pending, end) = (vec![put(3, "a"), put(5, "a")], put(5, "b").id);
+    assert_eq!(
+        source::whole_commits(&mut pending, &end),
+        (vec![put(3, "a")], Position::after(Timestamp(4)))
+    );
+    assert_eq!(
+        source::whole_commits(&mut pending, &end),
+        (vec![put(5, "a")], Position::Changes(end))
+    );
+}
+
+#[test]
+fn renaming_moves_both_bounds_of_a_range() {
+    let rename = Rename { from: "a/".into(), to: "copy/".into() };
+    assert_eq!(rename.range(&KeyRange::prefix(b"a/")), KeyRange::prefix(b"copy/"));
+    assert_eq!(rename.range(&KeyRange::new("a/3", "a/5")), KeyRange::new("copy/3", "copy/5"));
+}

@@ -1,0 +1,137 @@
+//! Applies changes to this cluster with ordinary writes, so that indexes, watches and feeds see them.
+use crate::create::user_keys;
+use crate::job::{Batch, Checkpoint};
+use crate::table::row_key;
+use crate::{Jobs, Result, fail};
+use futures::{StreamExt, stream};
+use std::collections::BTreeMap;
+use troupe_actors::client::kv_service::CallOptions;
+use troupe_types::changes::Change;
+use troupe_types::command::RawChange;
+use troupe_types::key::RAW_PREFIX;
+use troupe_types::raw_value::RawValue;
+use troupe_types::txn::session::{OneShot, TxnOp};
+use troupe_types::{Code, Footprint, Timestamp, codec};
+
+/// Small enough for a one-phase commit.
+const WRITE_BYTES: u64 = 512 << 10;
+const WRITE_KEYS: usize = 1024;
+const WRITES_AT_ONCE: usize = 4;
+
+/// Returns the last change of each key in key order: those of raw keys, and the others.
+fn net_changes(changes: &[Change]) -> (Vec<&Change>, Vec<&Change>) {
+    let mut last = BTreeMap::new();
+    last.extend(changes.iter().map(|change| (&change.id.key, change)));
+    last.into_values().partition(|change| change.id.key.first() == Some(&RAW_PREFIX))
+}
+
+fn chunks<'a>(changes: &'a [&'a Change]) -> impl Iterator<Item = &'a [&'a Change]> {
+    let (mut keys, mut bytes) = (0, 0);
+    changes.split_inclusive(move |change| {
+        (keys, bytes) = (keys + 1, bytes + change.footprint());
+        let is_full = keys == WRITE_KEYS || bytes >= WRITE_BYTES;
+        if is_full {
+            (keys, bytes) = (0, 0);
+        }
+        is_full
+    })
+}
+
+impl Jobs {
+    fn txn_ops(&self, changes: &[&Change]) -> Vec<TxnOp> {
+        let now = self.service().cluster_time();
+        let op = |change: &&Change| match (
+            change.id.key.clone(),
+            change.new.clone().filter(|it| !it.is_expired(now)),
+        ) {
+            (key, Some(RawValue { value, expires_at })) => {
+                TxnOp::Put { key, value, ttl_ms: expires_at.map(|at| at.get() - now.get()) }
+            }
+            (key, None) => TxnOp::Delete { key },
+        };
+        changes.iter().map(op).collect()
+    }
+
+    async fn write_raw(&self, changes: &[&Change], options: &CallOptions) -> Result<()> {
+        let put = |RawValue { value, expires_at }| RawChange::Put { value, expires_at };
+        for chunk in chunks(changes) {
+            let writes = chunk
+                .iter()
+                .map(|it| (it.id.key.clone(), it.new.clone().map_or(RawChange::Delete, put)));
+            if let Some((_, error)) =
+                self.service().raw_write(writes.collect(), options).await.failed.pop()
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies `changes` in many writes. Safe to repeat.
+    pub(crate) async fn write_all(&self, changes: &[Change]) -> Result<()> {
+        let ((raw, txn), options) = (net_changes(changes), self.options());
+        self.write_raw(&raw, &options).await?;
+        let write = async |chunk| {
+            let options = CallOptions { deadline: options.deadline, ..self.options() };
+            self.service()
+                .txn_once(OneShot { then: self.txn_ops(chunk), ..OneShot::default() }, &options)
+                .await
+                .map(drop)
+        };
+        // Wait for all of them, so that none is still running when the next batch starts.
+        let results: Vec<_> =
+            stream::iter(chunks(&txn)).map(write).buffer_unordered(WRITES_AT_ONCE).collect().await;
+        results.into_iter().collect()
+    }
+
+    /// Applies an encoded batch from another cluster's feed if it is the next one, and returns that feed's
+    /// encoded checkpoint and whether the feed is new. The transactional changes and the checkpoint commit together.
+    pub async fn apply_feed(&self, body: &[u8], options: &CallOptions) -> Result<(Vec<u8>, bool)> {
+        let allowed = user_keys();
+        let is_valid = |batch: &Batch| {
+            batch.end.batches > 0
+                && batch
+                    .changes
+                    .iter()
+                    .all(|it| allowed.iter().any(|range| range.contains(&it.id.key)))
+        };
+        let Some(Batch { changes, end, .. }) = codec::decode(body).ok().filter(is_valid) else {
+            return fail(Code::BadEncoding, "the body is not a batch from a feed");
+        };
+        let (key, (raw, txn)) = (row_key("received", &end.job.to_string()), net_changes(&changes));
+        loop {
+            let version = match self.read_row::<Checkpoint>(key.clone(), options).await? {
+                Some((reached, _)) if reached.batches >= end.batches => {
+                    return Ok((codec::encode(&reached), false));
+                }
+                Some((reached, version)) if reached.batches + 1 == end.batches => version,
+                None if end.batches == 1 => {
+                    self.check_not_own_feed(end.job, options).await.map(|()| Timestamp::ZERO)?
+                }
+                Some(_) | None => {
+                    return fail(
+                        Code::JobConflict,
+                        "this cluster has not received the feed's earlier batches; start a new feed",
+                    );
+                }
+            };
+            self.write_raw(&raw, options).await?;
+            let mut ops = self.txn_ops(&txn);
+            ops.push(TxnOp::Put {
+                key: key.clone(),
+                value: codec::encode(&end).into(),
+                ttl_ms: None,
+            });
+            if self.if_unchanged(key.clone(), version, ops, options).await? {
+                return Ok((codec::encode(&end), end.batches == 1));
+            }
+        }
+    }
+
+    async fn check_not_own_feed(&self, id: Timestamp, options: &CallOptions) -> Result<()> {
+        if self.list(options).await?.iter().any(|job| job.id == id) {
+            return fail(Code::JobConflict, "a cluster cannot receive its own feed");
+        }
+        Ok(())
+    }
+}
