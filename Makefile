@@ -57,7 +57,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-trace crash replace golden-update doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -220,6 +220,14 @@ bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (th
 bench-query: ## aggregate a million JSON documents, against scans, SQLite and DuckDB (two minutes)
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" query --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-watch: ## measure what 10,000 watches cost (two minutes)
+	$(BUILD)
+	tests/bench/changes.py "$(TROUPE)" "$(BENCH_DIR)" watch $(ARGS)
+
+bench-backup: ## back up and restore 10 GB beside two clients, and compare with copying files: [ARGS=1] for 1 GB
+	$(BUILD)
+	tests/bench/changes.py "$(TROUPE)" "$(BENCH_DIR)" backup $(ARGS)
 
 bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
 	$(BUILD) --features troupe-actors/untraced

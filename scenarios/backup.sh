@@ -55,17 +55,27 @@ step "a damaged file stops the restore, which resumes once the file is repaired"
 head -c 1000 "$TROUPE_SCRATCH/intact" >"$file"
 fails_with "checksum does not match" restore full "${KEY[@]}" --name first --at "$started"
 mv "$TROUPE_SCRATCH/intact" "$file"
+fails_with "job first is still writing" flashback --prefix k --to -1ms --yes
 troupe job resume first
 troupe job wait first
 [ "$(everything)" = "$at_start" ] || fail "expected $at_start, got $(everything)"
 get '/v1/kv/scan?prefix=brief' -H 'Accept: application/x-ndjson'
 [[ $BODY == *expires_at_ms* ]] || fail "the time to live was lost"
 
-step "restore the latest state"
+step "restore the latest state, by its time of day"
+troupe backup inspect full "${KEY[@]}"
+latest=$(jq -r .latest.time <<<"$BODY")
 for keys in --space=raw --space=kv --keyspace=7; do troupe kv delete-range "$keys" --all --confirm troupe --yes; done
-troupe restore full "${KEY[@]}"
+troupe restore full "${KEY[@]}" --at "$latest"
 expect '.bytes == .total_bytes'
 [ "$(everything)" = "$at_end" ] || fail "expected $at_end, got $(everything)"
+
+step "a backup that has lost a file does not finish, and a command shows no secret"
+troupe backup create holed --name holed --prefix k --continuous --interval 100ms
+rm "$folder/holed/0000000001.backup"
+fails_with "missing 1 of its files" job finish holed
+troupe --show-curl restore full "${KEY[@]}"
+[[ $BODY == *'"key":"KEY"'* ]] || fail "the key was printed"
 
 step "in the first cluster, a flashback undoes the raw changes"
 use_node 3

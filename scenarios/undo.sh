@@ -40,7 +40,7 @@ expect_json .value unrelated
 step "the same mistake again, noticed after the old versions are gone"
 troupe kv delete-range --prefix user/1 --yes
 get /v1/gc
-expect '.barriers[0] | (.service | startswith("job.always.")) and .expires_at != null'
+expect '.barriers[0] | (.service | startswith("job.always.")) and .expires_at_ms > 0'
 troupe job finish always
 has_no_barrier() { get /v1/gc && expect '.barriers == []'; }
 wait_until 10 "the backup's barrier is removed" has_no_barrier

@@ -15,7 +15,8 @@ import_rows 200 100
 start_node --grpc "127.0.0.1:$(free_port)" --set cluster.raw-history=true
 wait_ready 60 4
 troupe feed --name standby --to-cluster "$(url 4)" --initial
-troupe feed --name hook --to "http://127.0.0.1:$hook/events" --prefix acct/
+troupe feed --name hook --to "http://127.0.0.1:$hook/events" --prefix acct/ --detach
+expect_json .location "http://127.0.0.1:$hook"
 troupe feed --name files --to events --prefix acct/ --interval 300ms
 "$TROUPE_BIN" --url "$primary" --output ndjson kv watch --prefix acct/ --from "$(jq -r .created.ts <<<"$BODY")" \
     >"$TROUPE_SCRATCH/printed" 2>/dev/null &
@@ -74,6 +75,7 @@ step "switch over: the writers have stopped, so finish the feed and start one in
 everything() { use_node "$1" && echo "$(exported kv); $(exported raw)"; }
 troupe kv put last write
 troupe job finish standby
+fails_with "already done" --url "$BASE" job finish standby
 [ "$(everything 1)" = "$(everything 4)" ] || fail "the clusters differ: $(everything 1) and $(everything 4)"
 use_node 4
 troupe feed --name back --to-cluster "$primary"
@@ -81,6 +83,8 @@ troupe kv put first write
 troupe kv put --space raw first write
 are_equal() { [ "$(everything 1)" = "$(everything 4)" ]; }
 wait_until 20 "the old primary follows the new one" are_equal
+
+fails_with "its own feed" --url "$BASE" feed --to-cluster "$BASE"
 
 step "a watched key that expires is reported within seconds"
 "$TROUPE_BIN" --url "$BASE" kv watch brief --from -1s >"$TROUPE_SCRATCH/brief" 2>&1 &

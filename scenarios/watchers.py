@@ -115,7 +115,7 @@ async def history(start):
     end, changes = int((await call("/v1/kv/scan?prefix=acct/"))["read_ts"]), []
     for key in ACCOUNTS:
         versions = (await call(f"/v1/kv/history/{urllib.parse.quote(key, safe='')}"))["versions"]
-        changes += [[int(it["commit_ts"]), key, it["value"]] for it in versions if it["kind"] == "put"]
+        changes += [[int(it["version"]), key, it["value"]] for it in versions if it["kind"] == "put"]
     return sorted(it for it in changes if it[0] > int(start)), end
 
 

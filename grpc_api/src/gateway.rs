@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) view: View,
     pub(crate) meta: MetaStore,
     pub(crate) watchers: Arc<MemoryLimit>,
+    /// Separate, so that users cannot lock out the watchers of metadata.
+    pub(crate) user_watchers: Arc<MemoryLimit>,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
@@ -96,6 +98,7 @@ impl Gateway {
             view: View(parts.config.cluster.tikv_api),
             meta: MetaStore::default(),
             watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
+            user_watchers: MemoryLimit::strict(4 * MAX_WATCHER_BYTES, "etcd watchers"),
             connections: Semaphore::new(parts.config.http.max_connections).into(),
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),

@@ -188,8 +188,8 @@ const fn advice_on(code: Code) -> Advice {
             "Drain the Store, so that its replicas are rebuilt elsewhere, and check its disk.",
         ),
         Code::NotSupported => advice(
-            "This build does not support the operation. None of the documented operations returns this code.",
-            "Use a newer build.",
+            "This build, or the configuration of this cluster, lacks a feature that the request needs.",
+            "See the message.",
         ),
         Code::DeadlineExceeded => advice(
             "The request timed out before it had any effect.",
@@ -305,7 +305,7 @@ const fn advice_on(code: Code) -> Advice {
         }
         Code::JobConflict => advice(
             "The job's name is taken, its destination is not empty, there are too many jobs, or the job is already done.",
-            "Follow the advice in `detail`. `GET /v1/jobs` lists the jobs.",
+            "See the message. `troupe job list` shows the jobs.",
         ),
         Code::BackupInvalid => advice(
             "The backup is missing, incomplete or damaged, or the encryption key is wrong.",

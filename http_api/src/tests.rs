@@ -32,3 +32,4 @@ mod take;
 mod txn;
 mod txn_codes;
 mod txns;
+mod watch;

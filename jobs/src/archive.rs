@@ -85,7 +85,12 @@ impl Archive {
     pub(crate) async fn inspect(&self, needs_all: bool) -> Result<BackupInfo> {
         let ((count, last), name) = (self.location.count().await?, &self.location.name);
         if count == 0 {
-            return fail(Code::BackupInvalid, format!("this node finds no backup at {name}"));
+            return fail(
+                Code::BackupInvalid,
+                format!(
+                    "there is no backup at {name}; a folder must be below this node's jobs.directory"
+                ),
+            );
         }
         let manifest: Manifest = self.read(0).await?;
         // A listing can miss a file that was created meanwhile, so look twice.

@@ -1,6 +1,6 @@
 //! Checks a new job as far as possible before it starts.
 use crate::archive::{Archive, BackupInfo};
-use crate::job::{Checkpoint, Job, Position, Rename, Secret, State, Task};
+use crate::job::{Checkpoint, Job, Position, Secret, State, Task};
 use crate::sink::Sink;
 use crate::table::job_key;
 use crate::{Destination, Jobs, Result, fail};
@@ -40,11 +40,10 @@ impl Jobs {
 
     /// Creates a job, which this node then runs.
     pub async fn create(&self, new: NewJob, options: &CallOptions) -> Result<Job> {
-        let id = match new.task {
-            Task::Feed { .. } | Task::Backup { is_continuous: true, .. } => {
-                self.service().start_of_changes(options).await?
-            }
-            _ => self.service().timestamp(options).await?,
+        let id = if new.task.is_endless() {
+            self.service().start_of_changes(options).await?
+        } else {
+            self.service().timestamp(options).await?
         };
         let mut job = self.draft(&new, id)?;
         let taken = fail(Code::JobConflict, format!("there is already a job named {}", job.name));
@@ -53,9 +52,9 @@ impl Jobs {
         }
         let planned = async {
             match &new.task {
-                Task::Restore { from, key, rename } => {
+                Task::Restore { from, key, .. } => {
                     plan_restore(&mut job, &self.inspect(from, *key).await?, new.at)?;
-                    self.check_no_keys(&job, rename.as_ref(), options).await
+                    self.check_no_keys(&job, options).await
                 }
                 _ => self.plan_read(&mut job, new.range.is_some()).await,
             }
@@ -65,13 +64,14 @@ impl Jobs {
             "the deadline passed while the job's location was being checked",
         );
         self.service().env().within(options.deadline, planned).await.unwrap_or(timed_out)?;
-        self.make_room(options).await?;
+        self.make_room(&job, options).await?;
         self.set_barrier(&job, options).await?;
         let saved = self.save(&job, Timestamp::ZERO, options).await;
-        if saved
-            .as_ref()
-            .map_or_else(|error| error.code.class() != Class::Unknown, |is_saved| !is_saved)
-        {
+        let is_rejected = match &saved {
+            Ok(is_saved) => !is_saved,
+            Err(error) => error.code.class() != Class::Unknown,
+        };
+        if is_rejected {
             self.remove_barrier(&job, &self.options()).await;
         }
         self.assigned.notify_one();
@@ -93,7 +93,7 @@ impl Jobs {
         if codec::encoded_bytes(&new.task) > MAX_ROW_BYTES {
             return fail(
                 Code::TooLarge,
-                format!("a job's settings may take up to {MAX_ROW_BYTES} bytes"),
+                format!("a job's settings must not exceed {MAX_ROW_BYTES} bytes"),
             );
         }
         let base = new.at.unwrap_or(id);
@@ -134,25 +134,26 @@ impl Jobs {
         if job.base > job.id {
             return fail(Code::BadParameter, format!("timestamp {} is in the future", job.base));
         }
-        if let Err(no_history) = self.service().check_has_history(&job.ranges[0]) {
+        if let Err(no_history) =
+            job.ranges.iter().try_for_each(|it| self.service().check_has_history(it))
+        {
+            job.has_inexact_raw = true;
             let wants_present = job.until == Some(job.id);
             match job.task {
-                Task::Backup { .. } if wants_present || !has_range => job.has_inexact_raw = true,
+                Task::Backup { .. } if wants_present || !has_range => {}
                 _ if has_range => return Err(no_history),
                 _ => job.ranges.retain(|range| !range.is_raw()),
             }
         }
+        if job.task.is_endless() && job.interval > self.parts.hold / 2 {
+            return fail(Code::BadParameter, "`interval` must not exceed half of jobs.hold");
+        }
         Sink::new(self, job)?.check_unused().await
     }
 
-    async fn check_no_keys(
-        &self,
-        job: &Job,
-        rename: Option<&Rename>,
-        options: &CallOptions,
-    ) -> Result<()> {
-        for range in &job.ranges {
-            let mut rest = Some(rename.map_or(range.clone(), |it| it.range(range)));
+    async fn check_no_keys(&self, job: &Job, options: &CallOptions) -> Result<()> {
+        for range in job.written_ranges() {
+            let mut rest = Some(range);
             while let Some(range) = rest {
                 let page = self.service().rows_at(&range, job.id, 1, options).await?;
                 if !page.changes.is_empty() {
@@ -167,9 +168,26 @@ impl Jobs {
         Ok(())
     }
 
-    async fn make_room(&self, options: &CallOptions) -> Result<()> {
+    /// Checks `job` against the existing jobs, and forgets old ones if there are too many.
+    async fn make_room(&self, job: &Job, options: &CallOptions) -> Result<()> {
         let (done, unfinished): (Vec<_>, Vec<_>) =
             self.list(options).await?.into_iter().partition(|it| it.state == State::Done);
+        let own = job.written_ranges();
+        let overlaps = |other: &&Job| {
+            other
+                .written_ranges()
+                .iter()
+                .any(|it| own.iter().any(|own| own.intersect(it).is_some()))
+        };
+        if let Some(other) = unfinished.iter().find(overlaps) {
+            return fail(
+                Code::JobConflict,
+                format!(
+                    "job {} is still writing to this range; wait for it or delete it",
+                    other.name
+                ),
+            );
+        }
         if unfinished.len() >= MAX_UNFINISHED {
             return fail(
                 Code::JobConflict,
@@ -189,11 +207,17 @@ fn plan_restore(
     BackupInfo { manifest, latest, end }: &BackupInfo,
     at: Option<Timestamp>,
 ) -> Result<()> {
+    // A time of day stands for the end of its millisecond.
+    let at = at.filter(|at| {
+        at < latest || at.physical_ms() > latest.physical_ms() || at.next().logical() > 0
+    });
     let (earliest, at) = (manifest.base, at.unwrap_or(*latest));
     if !(earliest..=*latest).contains(&at) {
         return fail(
             Code::BadParameter,
-            format!("the backup can restore timestamps from {earliest} to {latest}, but not {at}"),
+            format!(
+                "the backup can restore timestamps from {earliest} to {latest}, but not {at}; `troupe backup inspect` shows their times"
+            ),
         );
     }
     job.ranges = job
@@ -204,8 +228,8 @@ fn plan_restore(
     let Some(first) = job.ranges.first() else {
         return fail(Code::BadRange, "the backup does not cover any of this range");
     };
-    (job.base, job.until, job.has_inexact_raw) =
-        (earliest, Some(at), manifest.has_inexact_raw && first.is_raw());
+    job.has_inexact_raw = manifest.has_inexact_raw && first.is_raw();
+    (job.base, job.until) = (earliest, Some(at));
     job.total_bytes = (job.ranges == manifest.ranges && at == *latest).then_some(end.bytes);
     Ok(())
 }

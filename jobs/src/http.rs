@@ -94,10 +94,18 @@ impl Sender {
             if remote.token.is_some() && url.scheme() == "http" && !is_local {
                 return fail(Code::BadParameter, "a token needs an https:// URL");
             }
-            path.inspect(|path| url.set_path(path));
+            if let Some(path) = path {
+                url.set_path(path);
+            }
             Ok(url)
         };
         let urls: Vec<Url> = remote.urls.iter().map(parse).collect::<Result<_>>()?;
+        if remote.token.as_ref().is_some_and(|it| !it.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return fail(Code::BadParameter, "the token contains invalid characters");
+        }
+        if remote.ca.as_ref().is_some_and(|it| !it.contains("BEGIN CERTIFICATE")) {
+            return fail(Code::BadParameter, "`ca` must be a certificate in PEM format");
+        }
         match client(remote.ca.as_deref()) {
             _ if urls.is_empty() => fail(Code::BadParameter, "the feed needs at least one URL"),
             Ok(client) => Ok(Self { client, urls, token: remote.token.clone() }),
@@ -110,15 +118,13 @@ impl Sender {
 
     /// Posts `body`, and returns the body of a successful response.
     pub(crate) async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
-        let request =
+        let mut code = Code::LocationUnavailable;
+        let mut request =
             self.client.post(self.urls[0].clone()).header("Content-Type", content_type).body(body);
-        let why = match self
-            .token
-            .iter()
-            .fold(request, |request, token| request.bearer_auth(token))
-            .send()
-            .await
-        {
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
+        let why = match request.send().await {
             Ok(response) => {
                 let status = response.status();
                 let body =
@@ -128,6 +134,12 @@ impl Sender {
                     return Ok(body);
                 }
                 let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                // Another cluster will never accept this batch.
+                let refusal = problem["code"]
+                    .as_str()
+                    .and_then(Code::parse)
+                    .filter(|it| matches!(it, Code::JobConflict | Code::TooLarge));
+                code = refusal.unwrap_or(code);
                 problem["detail"]
                     .as_str()
                     .map_or(status.to_string(), |detail| format!("{status}: {detail:.300}"))
@@ -136,6 +148,6 @@ impl Sender {
         };
         let server = self.urls[0].origin().ascii_serialization();
         self.urls.rotate_left(1);
-        fail(Code::LocationUnavailable, format!("cannot send to {server}: {why}"))
+        fail(code, format!("cannot send to {server}: {why}"))
     }
 }

@@ -142,6 +142,11 @@ impl Task {
         }
     }
 
+    /// Returns whether the job follows changes until it is told to finish.
+    pub(crate) fn is_endless(&self) -> bool {
+        matches!(self, Self::Feed { .. } | Self::Backup { is_continuous: true, .. })
+    }
+
     pub(crate) fn forget_secrets(&mut self) {
         match self {
             Self::Backup { key, .. } | Self::Restore { key, .. } => *key = None,
@@ -181,7 +186,7 @@ pub struct Job {
     pub interval: Duration,
     /// How much a restore is expected to write, if that is known.
     pub total_bytes: Option<u64>,
-    /// Whether it copies raw keys that have no history, and so are not as of one timestamp.
+    /// Whether it was asked for raw keys that have no history. A backup copies them as they are, and a feed omits them.
     pub has_inexact_raw: bool,
     pub state: State,
     pub node: NodeId,
@@ -195,6 +200,17 @@ pub struct Job {
 }
 
 impl Job {
+    /// Returns the keys of this cluster that the job writes.
+    pub(crate) fn written_ranges(&self) -> Vec<KeyRange> {
+        match &self.task {
+            Task::Restore { rename: Some(rename), .. } => {
+                self.ranges.iter().map(|it| rename.range(it)).collect()
+            }
+            Task::Restore { .. } | Task::Flashback => self.ranges.clone(),
+            Task::Backup { .. } | Task::Feed { .. } => Vec::new(),
+        }
+    }
+
     pub(crate) fn has_finished(&self, at: &Checkpoint) -> bool {
         self.until.is_some_and(|until| at.position >= Position::after(until))
     }

@@ -3,9 +3,11 @@ use crate::job::{Batch, Job, State};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::{Jobs, Result, fail};
+use futures::FutureExt;
 use std::cell::RefCell;
 use std::time::Duration;
-use troupe_types::{Class, Code, Moment};
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::{Class, Code, Moment, to_millis};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
@@ -56,7 +58,10 @@ impl Run {
         self.job.borrow_mut().error = copied.as_ref().err().map(ToString::to_string);
         let job = self.save(if copied.is_ok() { State::Done } else { State::Failed }).await?;
         match copied {
-            Ok(()) => self.jobs.remove_barrier(&job, &self.jobs.options()).await,
+            Ok(()) if job.state == State::Done => {
+                self.jobs.remove_barrier(&job, &self.jobs.options()).await
+            }
+            Ok(()) => {}
             Err(error) => tracing::error!(job = job.name, %error, "the job has failed"),
         }
         Ok(())
@@ -77,9 +82,17 @@ impl Run {
         let job = self.job();
         let change = |row: &mut Job| {
             self.check_owns(row)?;
-            (row.state, row.checkpoint, row.error) =
-                (state, job.checkpoint.clone(), job.error.clone());
-            if state == State::Done {
+            if row.checkpoint.batches < job.checkpoint.batches {
+                row.checkpoint.clone_from(&job.checkpoint);
+            }
+            row.error.clone_from(&job.error);
+            // Another request to finish may have moved the end. The runner then starts the job again.
+            row.state = if state == State::Done && !row.has_finished(&row.checkpoint) {
+                State::Running
+            } else {
+                state
+            };
+            if row.state == State::Done {
                 row.task.forget_secrets();
             }
             Ok(())
@@ -103,18 +116,28 @@ impl Run {
         }
     }
 
-    /// Repeats `step` while its error may pass, and reports the error meanwhile.
+    /// Repeats `step` while its error is transient, and reports the error meanwhile.
     async fn retry<T>(&self, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         let mut backoff = MIN_BACKOFF;
         loop {
             match step().await {
-                Err(error) if may_pass(error.code) => {
-                    self.job.borrow_mut().error = Some(error.to_string())
-                }
+                Err(error) if is_transient(error.code) => self.on_transient(&error).await,
                 result => return result,
             }
             self.sleep(backoff).await;
             backoff = MAX_BACKOFF.min(backoff * 2);
+        }
+    }
+
+    async fn on_transient(&self, error: &ServiceError) {
+        self.job.borrow_mut().error = Some(error.to_string());
+        // Garbage collection would remove such a lock, but the job's barrier holds it back.
+        let (service, life_ms) = (self.jobs.service(), to_millis(self.jobs.parts.life_time));
+        if let Some(lock) = error.lock().filter(|it| {
+            it.start_ts.physical_ms().saturating_add(life_ms) < service.cluster_time().get()
+        }) {
+            // If this fails, the next attempt meets the lock again.
+            let _ = service.break_lock(lock, &self.jobs.options()).await;
         }
     }
 
@@ -125,15 +148,16 @@ impl Run {
                 self.retry(async || Source::open(&self.jobs, self.job()).await).await?;
             let mut next = self.read(&mut source).await;
             while let Some(batch) = next? {
-                let written;
-                (written, next) =
-                    tokio::join!(self.write(&mut sink, &batch), self.read(&mut source));
-                written?;
+                // A failed read must not cancel the write.
+                ((), next) = tokio::try_join!(
+                    self.write(&mut sink, &batch),
+                    self.read(&mut source).map(Ok)
+                )?;
                 if self.job.borrow().checkpoint != batch.end {
                     continue 'from_checkpoint;
                 }
             }
-            return Ok(());
+            return self.retry(async || sink.check_complete().await).await;
         }
     }
 
@@ -150,7 +174,12 @@ impl Run {
     async fn write(&self, sink: &mut Sink, batch: &Batch) -> Result<()> {
         let (began, Job { checkpoint: before, bytes_per_second, .. }) = (self.now(), self.job());
         let reached = self.retry(async || sink.append(batch).await).await?;
-        self.job.replace_with(|job| Job { checkpoint: reached, error: None, ..job.clone() });
+        self.job.borrow_mut().checkpoint = reached;
+        self.job.borrow_mut().error = None;
+        if batch.has_rows && batch.end.position.resolved().is_some() {
+            // A webhook must never get a row again after a change of the same key.
+            self.retry(async || self.save(State::Running).await).await?;
+        }
         if let Some(rate) = bytes_per_second {
             let allowed =
                 Duration::from_secs_f64((batch.end.bytes - before.bytes) as f64 / rate as f64);
@@ -160,7 +189,7 @@ impl Run {
     }
 }
 
-fn may_pass(code: Code) -> bool {
+fn is_transient(code: Code) -> bool {
     code.is_retryable()
         || code.class() == Class::Unknown
         || matches!(code, Code::WriteConflict | Code::Deadlock | Code::TxnRolledBack)

@@ -69,6 +69,14 @@ impl Sink {
         Ok(sink)
     }
 
+    /// Checks that none of a backup's files has disappeared while it was being written.
+    pub(crate) async fn check_complete(&self) -> Result<()> {
+        if let Target::Backup(archive) = &self.target {
+            archive.inspect(true).await?;
+        }
+        Ok(())
+    }
+
     /// Writes `batch` durably, and returns the checkpoint to continue from.
     pub(crate) async fn append(&mut self, batch: &Batch) -> Result<Checkpoint> {
         let lines = || lines(&self.jobs, batch, self.with_old);

@@ -1,6 +1,6 @@
 //! Where a job's batches come from. A source keeps its progress if a call fails.
 use crate::archive::{Archive, BackupInfo};
-use crate::job::{Batch, Checkpoint, Job, Position, Task};
+use crate::job::{Batch, Checkpoint, Destination, Job, Position, Task};
 use crate::{Jobs, Result, fail};
 use troupe_actors::client::kv_service::{ChangePage, ChangeReader};
 use troupe_types::changes::{Change, ChangeId};
@@ -8,6 +8,9 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Moment, Timestamp};
 
 /// A batch ends after about this many bytes. It splits a transaction only if that alone is larger.
 const BATCH_BYTES: u64 = 4 << 20;
+
+/// Another cluster applies a batch in one transaction, so its batches are smaller if possible.
+const CLUSTER_BATCH_BYTES: u64 = 512 << 10;
 
 type Part = (Vec<Change>, Position);
 
@@ -68,7 +71,7 @@ impl Source {
     async fn rows(&self, mut from: Key) -> Result<Part> {
         /// Lets a job show and save its progress through many Regions with few rows.
         const MAX_PAGES: usize = 256;
-        let max_bytes = self.job.bytes_per_second.unwrap_or(BATCH_BYTES).min(BATCH_BYTES);
+        let max_bytes = batch_bytes(&self.job);
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for _ in 0..MAX_PAGES {
             let Some(range) = remaining(&self.job.ranges, &from) else {
@@ -96,6 +99,15 @@ impl Source {
     }
 }
 
+fn batch_bytes(job: &Job) -> u64 {
+    let is_replica = matches!(job.task, Task::Feed { to: Destination::Cluster(_), .. });
+    job.bytes_per_second.unwrap_or(u64::MAX).min(if is_replica {
+        CLUSTER_BATCH_BYTES
+    } else {
+        BATCH_BYTES
+    })
+}
+
 /// Returns the first part of `ranges` from `key` on.
 fn remaining(ranges: &[KeyRange], key: &Key) -> Option<KeyRange> {
     ranges.iter().find_map(|range| range.intersect(&KeyRange::new(key.clone(), Key::new())))
@@ -104,6 +116,7 @@ fn remaining(ranges: &[KeyRange], key: &Key) -> Option<KeyRange> {
 /// Follows this cluster's changes.
 struct Tail {
     reader: ChangeReader,
+    batch_bytes: u64,
     /// Read, but not yet returned.
     pending: Vec<Change>,
     upto: Option<(Timestamp, Moment)>,
@@ -117,10 +130,17 @@ impl Tail {
         let with_old = matches!(job.task, Task::Feed { with_old: true, .. });
         Self {
             reader: jobs.service().changes(ranges.cloned().collect(), from.clone(), with_old),
+            batch_bytes: batch_bytes(job),
             pending: Vec::new(),
             upto: None,
             caught_up_at: None,
         }
+    }
+
+    fn is_full(&self) -> bool {
+        let has_whole_commit =
+            self.pending.first().is_some_and(|first| first.id.ts < self.reader.position().ts);
+        self.pending.footprint() >= if has_whole_commit { self.batch_bytes } else { BATCH_BYTES }
     }
 
     async fn read(&mut self, jobs: &Jobs) -> Result<Part> {
@@ -131,7 +151,7 @@ impl Tail {
                 jobs.service().env().now(),
             )),
         };
-        while self.reader.position().resolved() < upto && self.pending.footprint() < BATCH_BYTES {
+        while self.reader.position().resolved() < upto && !self.is_full() {
             self.pending.extend(self.reader.read(upto, &jobs.options()).await?);
         }
         self.caught_up_at =

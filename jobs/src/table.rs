@@ -28,6 +28,8 @@ pub struct JobsParts {
     pub directory: PathBuf,
     /// How long old versions are kept for a job that makes no progress.
     pub hold: Duration,
+    /// `gc.life-time`, which is also the longest that a transaction may take.
+    pub life_time: Duration,
     /// Renders events as the JSON lines of a watch, with or without old values.
     pub render: fn(&WatchEvents, bool) -> Vec<u8>,
 }
@@ -175,10 +177,14 @@ impl Jobs {
         let now = self.service().timestamp(options).await?;
         let change = |job: &mut Job| {
             match action {
-                Action::Finish => _ = job.until.get_or_insert(now),
                 _ if job.state == State::Done => {
-                    return fail(Code::JobConflict, format!("job {name} is already done"));
+                    return fail(
+                        Code::JobConflict,
+                        format!("job {name} is already done, and has copied nothing since"),
+                    );
                 }
+                Action::Finish if job.task.is_endless() => job.until = job.until.max(Some(now)),
+                Action::Finish => {}
                 Action::Pause => job.state = State::Paused,
                 Action::Resume { here } => {
                     (job.state, job.error, job.run) = (State::Running, None, job.run + 1);
@@ -212,9 +218,13 @@ impl Jobs {
     /// Keeps the versions that `job` needs from its checkpoint on.
     pub(crate) async fn set_barrier(&self, job: &Job, options: &CallOptions) -> Result<()> {
         let Some(ts) = job.oldest_needed() else { return Ok(()) };
-        let expires_at = Some(UnixMillis(
-            self.service().cluster_time().get().saturating_add(to_millis(self.parts.hold)),
-        ));
+        // A job that falls ever further behind must not hold garbage collection back forever either.
+        let since = job
+            .checkpoint
+            .position
+            .resolved()
+            .map_or(self.service().cluster_time().get(), |ts| ts.max(job.id).physical_ms());
+        let expires_at = Some(UnixMillis(since.saturating_add(to_millis(self.parts.hold))));
         let barrier = GcBarrier { service: barrier_name(job), ts, expires_at };
         self.service().pd(PdRequest::SetGcBarrier(barrier), options.deadline).await.map(drop)
     }

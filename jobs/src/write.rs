@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::CallOptions;
 use troupe_types::changes::Change;
 use troupe_types::command::RawChange;
-use troupe_types::key::RAW_PREFIX;
+use troupe_types::key::{PREFIX_LEN, RAW_PREFIX};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Code, Footprint, Timestamp, codec};
@@ -69,10 +69,12 @@ impl Jobs {
 
     /// Applies `changes` in many writes. Safe to repeat.
     pub(crate) async fn write_all(&self, changes: &[Change]) -> Result<()> {
-        let ((raw, txn), options) = (net_changes(changes), self.options());
-        self.write_raw(&raw, &options).await?;
+        let (raw, txn) = net_changes(changes);
+        for chunk in chunks(&raw) {
+            self.write_raw(chunk, &self.options()).await?;
+        }
         let write = async |chunk| {
-            let options = CallOptions { deadline: options.deadline, ..self.options() };
+            let options = self.options();
             self.service()
                 .txn_once(OneShot { then: self.txn_ops(chunk), ..OneShot::default() }, &options)
                 .await
@@ -90,10 +92,10 @@ impl Jobs {
         let allowed = user_keys();
         let is_valid = |batch: &Batch| {
             batch.end.batches > 0
-                && batch
-                    .changes
-                    .iter()
-                    .all(|it| allowed.iter().any(|range| range.contains(&it.id.key)))
+                && batch.changes.iter().all(|it| {
+                    it.id.key.len() >= PREFIX_LEN
+                        && allowed.iter().any(|range| range.contains(&it.id.key))
+                })
         };
         let Some(Batch { changes, end, .. }) = codec::decode(body).ok().filter(is_valid) else {
             return fail(Code::BadEncoding, "the body is not a batch from a feed");

@@ -1,5 +1,5 @@
 //! `troupe backup`, `restore`, `flashback`, `feed` and `job`.
-use crate::api::{ApiRequest, Client, curl_line, path_segment};
+use crate::api::{ApiRequest, Body, Client, curl_line, path_segment};
 use crate::cli::{
     ArchiveArgs, BackupCommand, ClientArgs, JobCommand, JobName, JobsCommand, NewJobArgs,
 };
@@ -28,7 +28,7 @@ const COLUMNS: &[Column] = &[
 #[derive(Clone, Copy, PartialEq)]
 enum Goal {
     Nothing,
-    /// The initial rows of a job that has no end.
+    /// The first batch and any initial rows of a job that has no end.
     Rows,
     Done,
 }
@@ -38,7 +38,7 @@ pub async fn run(client: &ClientArgs, command: &JobsCommand) -> Result<(), CliEr
     let (request, goal) = request(command)?;
     let request = request.with_timeout(client.timeout);
     if client.show_curl {
-        return write_line(&curl_line(client, &request));
+        return write_line(&curl_line(client, &without_secrets(request)));
     }
     if let JobsCommand::Flashback { to, .. } = command {
         require_confirmation(client, &format!("undo all changes to this range since {to}?"))?;
@@ -51,9 +51,21 @@ pub async fn run(client: &ClientArgs, command: &JobsCommand) -> Result<(), CliEr
     }
 }
 
+fn without_secrets(mut request: ApiRequest) -> ApiRequest {
+    for name in ["key", "token"] {
+        if let Body::Json(body) = &mut request.body
+            && let Some(secret) = body.get_mut(name)
+        {
+            *secret = json!(name.to_uppercase());
+        }
+    }
+    request
+}
+
 async fn wait(connection: &Client, mut job: Value, goal: Goal) -> Result<Value, CliError> {
     let has_reached = |job: &Value| {
-        job["state"] == "done" || (goal == Goal::Rows && job.get("resolved").is_some())
+        job["state"] == "done"
+            || (goal == Goal::Rows && job["batches"] != 0 && job.get("resolved").is_some())
     };
     if goal == Goal::Nothing || has_reached(&job) {
         return Ok(job);
@@ -176,10 +188,9 @@ fn range(job: &NewJobArgs) -> Value {
 }
 
 fn without_nulls(mut object: Value) -> Value {
-    object
-        .as_object_mut()
-        .into_iter()
-        .for_each(|fields| fields.retain(|_, value| !value.is_null()));
+    if let Value::Object(fields) = &mut object {
+        fields.retain(|_, value| !value.is_null());
+    }
     object
 }
 

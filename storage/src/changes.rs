@@ -1,5 +1,4 @@
-//! Reads the history of either key space from a snapshot. Pure. Each call does a bounded amount of work,
-//! except that it visits all versions of one key in the window.
+//! Reads the history of either key space from a snapshot. Pure. Each call does a bounded amount of work.
 use crate::engine::{Cf, KvSnapshot};
 use crate::mvcc::keys::{Ordered, rows_of, split, stored_key, versioned};
 use crate::mvcc::reader::MAX_STEPS_BEFORE_SEEK;
@@ -29,18 +28,17 @@ pub fn read(
     read: &HistoryRead,
     known: Option<Listing>,
 ) -> Result<HistoryReply, StorageError> {
-    let uncached = snapshot.uncached();
-    let bulk = uncached.as_deref().unwrap_or(snapshot);
     let reply = match (&read.query, known) {
         (HistoryQuery::Fetch { ids, with_old }, _) => {
             return fetch(snapshot, ids, *with_old, read.max_bytes);
         }
         (HistoryQuery::List(_), Some(listing)) => HistoryReply::Listed { listing, rest: None },
         (HistoryQuery::List(window), None) => {
-            list(bulk, read, Listing::new(window.clone(), read.max_bytes))?
+            list(snapshot, read, Listing::new(window.clone(), read.max_bytes))?
         }
         (HistoryQuery::Diff { from }, _) => {
-            let keys = written_keys(bulk, &read.range, ChangeId::after(*from).ts..=read.view.ts)?;
+            let keys =
+                written_keys(snapshot, &read.range, ChangeId::after(*from).ts..=read.view.ts)?;
             compare(snapshot, read, Some(*from), keys)?
         }
         (HistoryQuery::RawRows, _) => compare(snapshot, read, None, raw_keys(snapshot, read)?)?,
@@ -80,83 +78,94 @@ pub fn blocking_locks(
     Ok((locks, rest))
 }
 
+fn is_change(row: &[u8], stored: &[u8]) -> Result<bool, StorageError> {
+    Ok(undo::ts_of(row).is_some() || WriteRecord::decode_borrowed(stored)?.is_change())
+}
+
 /// Returns the change that a row of [`Cf::Write`] records, if any.
 pub fn id_of(row: &[u8], stored: &[u8]) -> Result<Option<ChangeId>, StorageError> {
-    if undo::ts_of(row).is_none() && !WriteRecord::decode_borrowed(stored)?.is_change() {
+    if !is_change(row, stored)? {
         return Ok(None);
     }
     let (key, ts) = split(row)?;
     Ok(Some(ChangeId { ts, key: stored_key(key)? }))
 }
 
-/// Visits the changes in `range` during `times`, by key. Once `visit` returns true, the scan ends before the
-/// next key. Returns the range that remains.
-fn scan(
-    snapshot: &dyn KvSnapshot,
-    range: &KeyRange,
-    times: RangeInclusive<Timestamp>,
-    mut visit: impl FnMut(ChangeId) -> bool,
-) -> Result<Option<KeyRange>, StorageError> {
-    let (mut rows, mut rest, mut is_full) = (rows_of(range), None, false);
-    let (mut current, mut bytes) = (Vec::new(), 0);
-    loop {
-        let (mut seek, mut skipped) = (None, 0);
-        Reader::new(snapshot).scan(Cf::Write, &rows, false, &mut |row, stored| {
-            let (key, ts) = split(row)?;
-            if key != current {
-                if is_full || bytes >= MAX_SCAN_BYTES {
-                    rest = Some(KeyRange::new(stored_key(key)?, range.end.clone()));
-                    return Ok(ControlFlow::Break(()));
-                }
-                key.clone_into(&mut current);
-                skipped = 0;
-            }
-            bytes += row.len() + stored.len();
-            if times.contains(&ts) {
-                is_full |= id_of(row, stored)?.is_some_and(&mut visit);
-            } else if skipped < MAX_STEPS_BEFORE_SEEK {
-                skipped += 1;
-            } else {
-                let key = Ordered::from_encoded(key);
-                seek = Some(if ts > *times.end() {
-                    key.at(*times.end())
-                } else {
-                    key.after_versions()
-                });
-                return Ok(ControlFlow::Break(()));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let Some(start) = seek else { return Ok(rest) };
-        rows.start = start;
-    }
-}
-
-fn list(
-    snapshot: &dyn KvSnapshot,
-    read: &HistoryRead,
-    mut listing: Listing,
-) -> Result<HistoryReply, StorageError> {
-    let times = listing.window().start.ts..=listing.window().end.newest_before();
-    // Stop early, because a full listing shortens the window for all other keys too.
-    let rest = scan(snapshot, &read.range, times, |id| {
-        listing.add(id);
-        listing.bytes() >= read.max_bytes / 2
-    })?;
-    Ok(HistoryReply::Listed { listing, rest })
-}
-
 /// Keys to examine, and the range after them.
 type Candidates = (BTreeSet<Key>, Option<KeyRange>);
 
+/// Returns the first keys in `range` that have a record during `times`.
 fn written_keys(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
     times: RangeInclusive<Timestamp>,
 ) -> Result<Candidates, StorageError> {
-    let mut keys = BTreeSet::new();
-    let rest = scan(snapshot, range, times, |id| keys.insert(id.key) && keys.len() >= PAGE_KEYS)?;
-    Ok((keys, rest))
+    let (mut rows, mut keys, mut rest) = (rows_of(range), BTreeSet::new(), None);
+    let (mut current, mut bytes) = (Vec::new(), 0);
+    let uncached = snapshot.uncached();
+    let snapshot = uncached.as_deref().unwrap_or(snapshot);
+    loop {
+        let (mut seek, mut steps) = (None, 0);
+        Reader::new(snapshot).scan(Cf::Write, &rows, false, &mut |row, stored| {
+            let (key, ts) = split(row)?;
+            if key != current {
+                if keys.len() >= PAGE_KEYS || bytes >= MAX_SCAN_BYTES {
+                    rest = Some(KeyRange::new(stored_key(key)?, range.end.clone()));
+                    return Ok(ControlFlow::Break(()));
+                }
+                key.clone_into(&mut current);
+                steps = 0;
+            }
+            bytes += row.len() + stored.len();
+            steps += 1;
+            if times.contains(&ts) {
+                keys.insert(stored_key(key)?);
+            }
+            if steps <= MAX_STEPS_BEFORE_SEEK {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let key = Ordered::from_encoded(key);
+            seek =
+                Some(if ts > *times.end() { key.at(*times.end()) } else { key.after_versions() });
+            Ok(ControlFlow::Break(()))
+        })?;
+        let Some(start) = seek else { return Ok((keys, rest)) };
+        rows.start = start;
+    }
+}
+
+/// Lists the changes of the first keys. If one key has too many, the window ends earlier.
+fn list(
+    snapshot: &dyn KvSnapshot,
+    read: &HistoryRead,
+    mut listing: Listing,
+) -> Result<HistoryReply, StorageError> {
+    let (first, newest) = (listing.window().start.clone(), listing.window().end.newest_before());
+    let (keys, mut rest) = written_keys(snapshot, &read.range, first.ts..=newest)?;
+    let mut bytes = 0;
+    for key in keys {
+        if listing.bytes() > read.max_bytes / 2 || bytes >= MAX_SCAN_BYTES {
+            rest = Some(KeyRange::new(key, read.range.end.clone()));
+            break;
+        }
+        let rows = KeyRange::new(versioned(&key, newest), versioned(&key, first.resolved()));
+        // Oldest first.
+        Reader::new(snapshot).scan(Cf::Write, &rows, true, &mut |row, stored| {
+            let id = ChangeId { ts: split(row)?.1, key: key.clone() };
+            if bytes >= 2 * MAX_SCAN_BYTES && id > first {
+                listing.shorten(&id);
+            }
+            if id >= listing.window().end {
+                return Ok(ControlFlow::Break(()));
+            }
+            bytes += row.len() + stored.len();
+            if is_change(row, stored)? {
+                listing.add(id);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(HistoryReply::Listed { listing, rest })
 }
 
 /// Returns the first raw keys that exist now, or that have changed since the read's timestamp.

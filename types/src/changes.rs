@@ -142,6 +142,12 @@ impl Listing {
         if self.window.contains(&id) && self.ids.insert(id) {
             self.bytes += bytes;
         }
+        self.limit(self.max_bytes);
+    }
+
+    /// Changes the size limit, and shortens the window to fit.
+    pub fn limit(&mut self, max_bytes: u64) {
+        self.max_bytes = max_bytes;
         while self.bytes > self.max_bytes
             && self.ids.len() > 1
             && let Some(last) = self.ids.pop_last()
@@ -151,14 +157,26 @@ impl Listing {
         }
     }
 
-    /// Adds the listing of other keys in the same window.
-    pub fn merge(&mut self, other: Self) {
-        if other.window.end < self.window.end {
-            self.window.end = other.window.end;
+    /// Ends the window at `end`, if that is earlier.
+    pub fn shorten(&mut self, end: &ChangeId) {
+        if *end < self.window.end {
+            self.window.end = end.clone();
             self.bytes -=
                 self.ids.split_off(&self.window.end).iter().map(ChangeId::footprint).sum::<u64>();
         }
+    }
+
+    /// Adds the ids of `other`, and returns where its window ends. The caller must list the rest.
+    #[must_use]
+    pub fn add_all(&mut self, other: Self) -> ChangeId {
         other.ids.into_iter().for_each(|id| self.add(id));
+        other.window.end
+    }
+
+    /// Adds the listing of other keys, and keeps the part of the window that both cover.
+    pub fn merge(&mut self, other: Self) {
+        let end = self.add_all(other);
+        self.shorten(&end);
     }
 
     /// Keeps only the ids for which `is_wanted` returns true.

@@ -197,7 +197,10 @@ impl WriteCommand {
         match self {
             Self::RawWrite { changes } => changes.iter().any(|(_, change)| stores(change)),
             Self::RawCompareAndSwap { change, .. } => stores(change),
-            Self::Stamped { command, .. } => command.stores_values(),
+            // The history keeps a copy of all that a range held.
+            Self::Stamped { command, .. } => {
+                command.stores_values() || matches!(**command, Self::RawDeleteRange { .. })
+            }
             Self::Txn { stores_values, .. } => *stores_values,
             Self::RawDeleteRange { .. } | Self::System { .. } => false,
         }

@@ -159,7 +159,7 @@ impl Code {
             Self::Internal => "An internal server error occurred",
             Self::ActorCrashed => "The actor handling the request crashed and was restarted",
             Self::Corruption => "Stored data is corrupt",
-            Self::NotSupported => "This build does not support the operation",
+            Self::NotSupported => "This build or cluster does not support the operation",
             Self::DeadlineExceeded => "The deadline passed; the request had no effect",
             Self::OutcomeUnknown => "The write may or may not have taken effect",
             Self::SnapshotGone => {

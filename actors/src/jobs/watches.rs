@@ -42,11 +42,14 @@ impl WatchTimer {
 /// Examines up to 10,000 records of one Region, and returns the range that remains.
 async fn sweep_step(service: KvService, from: Key) -> Option<KeyRange> {
     let range = service.hub.watched_from(&from)?;
-    let walked = service.txn_remove_expired(range, &service.hub.options()).await.ok();
+    let walked = service.txn_remove_expired(range.clone(), &service.hub.options()).await.ok();
     if walked.as_ref().is_none_or(|it| it.done == 0) {
         service.env().spawner.sleep(SWEEP_PAUSE).await;
     }
-    walked?.rest
+    match walked {
+        Some(walked) => walked.rest,
+        None => service.hub.after_first_region(range).await,
+    }
 }
 
 impl ActorBehavior for WatchTimer {

@@ -7,6 +7,7 @@ use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Durability, KvEngine, WriteBatch};
 use troupe_storage::txn::{TxnContext, execute};
 use troupe_storage::{apply, gc, read};
+use troupe_types::changes::{HistoryRead, HistoryReply};
 use troupe_types::command::{RawChange, RawRow};
 use troupe_types::pd::RegionRoute;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnResult};
@@ -38,6 +39,13 @@ impl MemoryStore {
                 .unwrap(),
             _ => read::read(snapshot, command, now).unwrap(),
         }
+    }
+
+    /// Serves a read of the history.
+    pub fn history(&self, read: &HistoryRead) -> HistoryReply {
+        let mut max_ts = self.max_ts.lock().unwrap();
+        *max_ts = read.view.ts.max(*max_ts);
+        troupe_storage::changes::read(&*self.engine.snapshot(), read, None).unwrap()
     }
 
     /// Applies a write.

@@ -158,6 +158,10 @@ impl<'a> Draft<'a> {
         let previous = self.records(&request.key, b"", self.revision())?.pop();
         if request.key.len() > MAX_KEY_LENGTH {
             return Err(Status::invalid_argument("etcdserver: request is too large"));
+        } else if super::user_watch::is_reserved(&request.key) {
+            return Err(Status::invalid_argument(
+                "keys under /troupe/kv/ and /troupe/raw/ can only be watched",
+            ));
         } else if self.change.events.iter().any(|it| *it.key() == request.key) {
             return Err(duplicate_key());
         } else if previous.is_none() && (request.ignore_value || request.ignore_lease) {

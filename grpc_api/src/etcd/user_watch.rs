@@ -9,7 +9,8 @@ use crate::proto::mvccpb::{Event, KeyValue};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
+use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{
     CallOptions, ServiceError, Watch, WatchEvents, WatchOptions,
 };
@@ -23,7 +24,14 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 const KV: &[u8] = b"/troupe/kv/";
 const RAW: &[u8] = b"/troupe/raw/";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// About what a watch and its task take.
+const WATCH_BYTES: usize = 4 << 10;
 const MAX_COMMIT_BYTES: u64 = 64 << 20;
+
+/// Returns whether `key` stands for a user's key.
+pub(super) fn is_reserved(key: &[u8]) -> bool {
+    key.starts_with(KV) || key.starts_with(RAW)
+}
 
 /// Returns the stored keys that `request` selects, if they are the users'.
 pub(super) fn user_keys(request: &WatchCreateRequest) -> Option<KeyRange> {
@@ -70,9 +78,12 @@ impl UserWatch {
         if range.is_empty() {
             return Err(ServiceError::new(Code::BadRange, "the range is empty"));
         }
-        let (call, place) = (client.begin(None)?, client.shared.watchers.share());
+        let (call, place) = (client.begin(None)?, client.shared.user_watchers.share());
+        if let Caller::User(account) = &call.options.caller {
+            account.charge_memory(&place);
+        }
         place
-            .grow((size_of::<Self>() + 4 * prost::Message::encoded_len(&request)) as u64)
+            .grow((WATCH_BYTES + 4 * prost::Message::encoded_len(&request)) as u64)
             .map_err(busy)?;
         let from = (request.start_revision > 0)
             .then(|| ChangeId { ts: Timestamp(request.start_revision as u64), key: Key::new() });
@@ -99,12 +110,20 @@ impl UserWatch {
         WatchResponse { header, watch_id: self.request.watch_id, ..Default::default() }
     }
 
-    /// Sends updates until the stream closes or the watch fails. An error that may pass ends the whole
+    /// Sends updates until the stream closes or the watch fails. A transient error ends the whole
     /// stream, because clients then resume it by themselves.
-    pub(super) async fn run(mut self, updates: mpsc::Sender<Result<Update, ServiceError>>) {
+    pub(super) async fn run(
+        mut self,
+        updates: mpsc::Sender<Result<Update, ServiceError>>,
+        slow_turns: Rc<Semaphore>,
+    ) {
         let mut reported_at = self.client.shared.env().now();
         loop {
             self.watch.ready(PROGRESS_INTERVAL).await;
+            while let Some(pause) = self.pause() {
+                self.client.shared.env().spawner.sleep(pause).await;
+            }
+            let _turn = if self.watch.is_behind() { slow_turns.acquire().await.ok() } else { None };
             // Only a few watches of a stream at a time may hold events that its client has not read.
             let Ok(place) = updates.reserve().await else { return };
             let response = match self.next().await {
@@ -125,6 +144,13 @@ impl UserWatch {
                 return;
             }
         }
+    }
+
+    /// Returns how long to wait before checking again, if the user is over its limit on bytes.
+    fn pause(&self) -> Option<Duration> {
+        let Ok(Caller::User(account)) = self.client.caller() else { return None };
+        Some(account.pause(self.client.shared.env().now()).min(PROGRESS_INTERVAL))
+            .filter(|it| !it.is_zero())
     }
 
     async fn next(&mut self) -> Result<Vec<Event>, ServiceError> {

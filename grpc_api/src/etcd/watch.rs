@@ -14,7 +14,7 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
@@ -107,6 +107,8 @@ struct Watchers {
     by_id: BTreeMap<i64, Watcher>,
     of_users: BTreeMap<i64, UserTask>,
     updates: mpsc::Sender<Result<Update, ServiceError>>,
+    /// Keeps watches that are behind from taking all places in `updates`.
+    slow_turns: Rc<Semaphore>,
     next_id: i64,
 }
 
@@ -155,11 +157,14 @@ impl Watchers {
         let watch = match UserWatch::start(client, request, range).await {
             Ok(watch) => watch,
             Err(error) if error.code.is_retryable() => return Err(interrupted(error)),
-            Err(error) => return Ok(refusal(client, error.to_string())),
+            Err(error) => {
+                client.audit_refusal(&error);
+                return Ok(refusal(client, error.to_string()));
+            }
         };
         let created = WatchResponse { created: true, ..watch.response() };
         // In a task of its own, so that a client that stops reading cannot hold up other watches.
-        let (run, task) = abortable(watch.run(self.updates.clone()));
+        let (run, task) = abortable(watch.run(self.updates.clone(), self.slow_turns.clone()));
         client.shared.env().spawner.spawn_local(Box::pin(run.map(drop)));
         self.of_users.insert(id, UserTask { task, header: created.header });
         Ok(created)
@@ -209,8 +214,13 @@ impl Watchers {
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     let (client, mut is_open) = (exchange.client.clone(), true);
     let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
-    let mut watchers =
-        Watchers { by_id: BTreeMap::new(), of_users: BTreeMap::new(), updates: sender, next_id: 0 };
+    let mut watchers = Watchers {
+        by_id: BTreeMap::new(),
+        of_users: BTreeMap::new(),
+        updates: sender,
+        slow_turns: Semaphore::new(MAX_UPDATES / 2).into(),
+        next_id: 0,
+    };
     exchange.max_message_bytes = MAX_REQUEST_BYTES;
     exchange.start_stream();
     loop {

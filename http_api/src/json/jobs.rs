@@ -168,6 +168,7 @@ impl From<Timestamp> for PointInTime {
     }
 }
 
+const NO_RAW: &str = "without cluster.raw-history, raw keys are not sent";
 const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are copied once, as they are when the backup reaches them";
 
 /// A job.
@@ -186,6 +187,8 @@ pub struct JobOut {
     pub node: u64,
     /// A flashback to this time undoes a flashback or restore.
     pub created: PointInTime,
+    /// Batches or files written so far.
+    pub batches: u64,
     /// Rows and changes copied so far.
     pub rows: u64,
     /// The size of their keys and values.
@@ -215,14 +218,10 @@ fn location(task: &Task) -> Option<String> {
         | Task::Restore { from: name, .. }
         | Task::Feed { to: Destination::Files(name), .. } => Some(name.clone()),
         Task::Feed { to: Destination::Webhook(to) | Destination::Cluster(to), .. } => {
-            // A query string may hold a secret.
-            Some(
-                to.urls
-                    .iter()
-                    .filter_map(|url| url.split('?').next())
-                    .collect::<Vec<_>>()
-                    .join(","),
-            )
+            // The rest of a URL may hold a secret.
+            let origin =
+                |url: &String| url.split(['/', '?', '#']).take(3).collect::<Vec<_>>().join("/");
+            Some(to.urls.iter().map(origin).collect::<Vec<_>>().join(","))
         }
         Task::Flashback => None,
     }
@@ -249,6 +248,7 @@ impl JobOut {
             ranges: job.ranges.iter().map(JobRangeOut::from).collect(),
             node,
             created: job.id.into(),
+            batches: job.checkpoint.batches,
             rows: job.checkpoint.rows,
             bytes: job.checkpoint.bytes,
             total_bytes: job.total_bytes,
@@ -259,7 +259,11 @@ impl JobOut {
                 .filter(|_| follows)
                 .map(|ts| now.get().saturating_sub(ts.physical_ms())),
             error: silence.or(job.error),
-            note: job.has_inexact_raw.then_some(INEXACT_RAW),
+            note: job.has_inexact_raw.then_some(if matches!(job.task, Task::Feed { .. }) {
+                NO_RAW
+            } else {
+                INEXACT_RAW
+            }),
             name: job.name,
         }
     }

@@ -74,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/jobs/{name}/finish",
         name: "jobs_finish",
         summary: "Finish a feed or continuous backup",
-        about: "The job is `done` once it has copied every change that was acknowledged before the first such request.",
+        about: "The job is `done` once it has copied every change that was acknowledged before this request.",
         curl: "curl -X POST localhost:20180/v1/jobs/monday/finish",
         route: || web::to(|request, call| control(request, call, Action::Finish)),
         ..CHANGE

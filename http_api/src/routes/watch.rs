@@ -18,8 +18,9 @@ use futures::{StreamExt, stream};
 use std::convert::Infallible;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{Watch, WatchEvents, WatchOptions};
+use troupe_actors::client::memory::SMALL;
 use troupe_types::changes::ChangeId;
-use troupe_types::{Code, KeyRange, Moment, Timestamp};
+use troupe_types::{Code, Footprint, KeyRange, Moment, Timestamp};
 
 const SSE: &str = "text/event-stream";
 /// An idle watch costs only these marks. They also reveal a dead connection to both sides.
@@ -270,6 +271,17 @@ impl Events {
             }
             WatchEvents::Changes(mut changes, resolved) => {
                 changes.retain(|it| it.id.ts <= self.until && self.kinds.contains(&kind_name(it)));
+                for change in changes.iter_mut().filter(|_| style.keys_only) {
+                    change
+                        .new
+                        .iter_mut()
+                        .chain(&mut change.old)
+                        .for_each(|it| it.value = Bytes::new());
+                }
+                if changes.footprint() > SMALL.max(self.call.context.memory.bytes()) {
+                    // Many watches may have to render the same large value.
+                    answer::wait_for_memory(&self.call, changes.footprint()).await?;
+                }
                 let mark = self.mark(changes.last().map(|it| &it.id), resolved.min(self.until));
                 let text =
                     answer::make(&self.call, changes, move |changes| style.changes(&changes, mark))

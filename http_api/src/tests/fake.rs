@@ -213,6 +213,8 @@ impl Fake {
                 let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }
+            RegionBody::History(read) => Ok(RegionReply::History(self.store.history(read).into())),
+            RegionBody::PollChanges(_) => Err(RegionError::DeadlineExceeded),
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
                 let refusal = self.refuse_txn.lock().unwrap().clone();
@@ -238,8 +240,6 @@ impl Fake {
             RegionBody::SnapshotReadIndex { .. }
             | RegionBody::LastLocks { .. }
             | RegionBody::Resolved(_)
-            | RegionBody::History(_)
-            | RegionBody::PollChanges(_)
             | RegionBody::StoreLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),
@@ -413,6 +413,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         node: node().id,
         directory: "/dev/null/files".into(),
         hold: config.jobs.hold,
+        life_time: config.gc.life_time,
         render: crate::json::changes::feed_lines,
     };
     let parts = HttpParts {

@@ -85,6 +85,8 @@ fn sample(operation: &routes::Operation, draw: &Draw) -> (String, String) {
         "key_put" => (String::new(), "3".to_owned()),
         "key_touch" => ("ttl=1h".to_owned(), String::new()),
         "scan_get" | "locks" => (query, String::new()),
+        "watch" => (format!("{query}&initial&from={0}&until={0}", 1_u64 << 60), String::new()),
+        "diff" => (format!("{query}&from={0}&to={0}", 1_u64 << 60), String::new()),
         "keep_together_delete" => (format!("prefix={a}"), String::new()),
         _ => (String::new(), match name {
             "batch_get" | "batch_delete" => json!({ "keys": [a, b] }).to_string(),

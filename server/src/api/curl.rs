@@ -23,7 +23,7 @@ pub fn curl_line(client: &ClientArgs, request: &ApiRequest) -> String {
         words.push(r#"-H "Authorization: Bearer $TROUPE_TOKEN""#.to_owned());
     }
     let streamed = matches!(request.body, Body::File(_) | Body::Stdin);
-    if streamed {
+    if streamed || request.path == "/v1/watch" {
         words.push("-N".to_owned());
     }
     let default = match request.body {

@@ -158,6 +158,7 @@ fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
         node: id,
         directory,
         hold: config.jobs.hold,
+        life_time: config.gc.life_time,
         render: feed_lines,
     });
     let (arbiter, for_runner) = (Arbiter::new(), jobs.clone());

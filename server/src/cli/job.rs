@@ -49,7 +49,7 @@ pub enum JobsCommand {
     Restore {
         #[command(flatten)]
         archive: ArchiveArgs,
-        /// Restore a version, an RFC 3339 time, or an age such as -5m [default: the latest]
+        /// Restore the data as of a version, an RFC 3339 time, or an age such as -5m [default: the latest]
         #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
         at: Option<String>,
         /// Replace --prefix with this prefix in each key
@@ -58,7 +58,7 @@ pub enum JobsCommand {
         #[command(flatten)]
         job: NewJobArgs,
     },
-    /// Give a range the values that it had at an earlier time
+    /// Revert a range to an earlier time
     Flashback {
         /// Go back to a version, an RFC 3339 time, or an age such as -5m
         #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
@@ -92,7 +92,7 @@ pub enum BackupCommand {
         #[command(flatten)]
         job: Box<NewJobArgs>,
     },
-    /// Print the keys and times that a backup can restore
+    /// Print the key ranges and period that a backup covers
     Inspect(ArchiveArgs),
 }
 

@@ -14,7 +14,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// A node sends something every ten seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(35);
 
-/// Prints events until the watch ends. Once it has started, it resumes after any failure that may pass.
+/// Prints events until the watch ends. Once it has started, it resumes after any transient failure.
 pub(super) async fn watch(
     client: &Client,
     request: ApiRequest,
@@ -26,7 +26,7 @@ pub(super) async fn watch(
             .iter()
             .fold(request.clone(), |request, id| request.with_header("Last-Event-ID", id));
         match follow(client, &resumed, format, &mut last_id).await {
-            Err(error) if last_id.is_some() && error.exit() == Exit::Unavailable => {
+            Err(error) if last_id.is_some() && is_transient(&error) => {
                 eprintln!(
                     "troupe: {}; reconnecting",
                     error.to_string().lines().next().unwrap_or_default()
@@ -37,6 +37,11 @@ pub(super) async fn watch(
         client.skip_node();
         tokio::time::sleep(RECONNECT_PAUSE).await;
     }
+}
+
+fn is_transient(error: &CliError) -> bool {
+    error.exit() == Exit::Unavailable
+        || matches!(error, CliError::Problem(problem) if problem.retryable && problem.status != 410)
 }
 
 async fn unless_silent<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {

@@ -46,6 +46,12 @@ macro_rules! contract_tests {
             $crate::engine::contract::a_range_moves_to_another_engine(&from, &to, dir.path());
         }
         #[test]
+        fn raw_history_moves_and_is_collected() {
+            let (from, dir) = $open();
+            let (to, _other) = $open();
+            $crate::engine::contract::raw_history_moves_and_is_collected(&from, &to, dir.path());
+        }
+        #[test]
         fn remove_range_also_persists_its_extra_changes() {
             let (engine, _dir) = $open();
             $crate::engine::contract::remove_range_also_persists_its_extra_changes(&engine);
@@ -92,6 +98,7 @@ macro_rules! contract_tests {
 pub(crate) use contract_tests;
 
 mod collect;
+mod history;
 mod survey;
 
 pub(crate) use collect::{
@@ -99,6 +106,7 @@ pub(crate) use collect::{
     garbage_collection_never_drops_a_live_value,
 };
 
+pub(crate) use history::raw_history_moves_and_is_collected;
 pub(crate) use survey::{
     a_survey_follows_writes_and_deletes, a_survey_keeps_versions_together_until_they_are_collected,
     split_keys_make_similar_parts,

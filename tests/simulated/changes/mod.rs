@@ -1,8 +1,9 @@
 //! Watches and diffs in situations that random runs rarely reach.
 mod protocol;
 
-use crate::cluster::{Cluster, KEY, SECOND, in_cluster, number, plan};
+use crate::cluster::{Cluster, KEY, SECOND, in_cluster, number, plan, sleep};
 use crate::transactions::{key, prewrite};
+use futures::future::join_all;
 use troupe_actors::client::kv_service::{Watch, WatchEvents, WatchOptions};
 use troupe_tests::sim::plan::Plan;
 use troupe_tests::sim::watchers::PROMISE;
@@ -135,6 +136,19 @@ fn a_watch_that_waits_for_a_lock_does_not_hold_up_the_others() {
         let (began, end) =
             (tokio::time::Instant::now(), cluster.commit_all([put(key(2), 1)]).await);
         assert_eq!(cluster.read_to(&mut other, end).await.unwrap().len(), 1);
+        assert!(began.elapsed() < SECOND);
+
+        // Regression: blocked watches held all turns for three seconds each.
+        let crowd = join_all((0..160).map(async |_| {
+            let mut watch = cluster.open(KeyRange::single(&key(1)), Some(end)).await;
+            cluster.read_to(&mut watch, Timestamp::MAX).await
+        }));
+        let late = async {
+            sleep(SECOND).await;
+            let mut watch = cluster.open(KeyRange::single(&key(2)), Some(blocked.resolved())).await;
+            cluster.read_to(&mut watch, end).await.unwrap().len()
+        };
+        assert_eq!(tokio::select! { biased; _ = crowd => 0, seen = late => seen }, 1);
         assert!(began.elapsed() < 3 * SECOND);
         assert_eq!(cluster.read_to(&mut blocked, cluster.timestamp().await).await, Ok(Vec::new()));
         assert!(began.elapsed() > 10 * SECOND);
@@ -143,7 +157,7 @@ fn a_watch_that_waits_for_a_lock_does_not_hold_up_the_others() {
 
 #[test]
 fn expiries_are_reported_and_collected_history_is_refused() {
-    in_cluster(Plan { has_history: true, ..plan(1) }, |cluster| async move {
+    in_cluster(Plan { has_history: true, records: false, ..plan(1) }, |cluster| async move {
         let ranges = [txn_range(0, b"", b""), raw_range(0, b"", b"")];
         let watches = [
             cluster.open(ranges[0].clone(), None).await,
@@ -219,5 +233,30 @@ fn raw_rows_and_differences_are_exact_across_pages_and_splits() {
                     .all(|it| it.value == if is_diff { "new" } else { "old" })
             );
         }
+    });
+}
+
+/// Regression: one entry copied all values of a Region into the history.
+#[test]
+fn a_raw_range_is_deleted_a_page_at_a_time() {
+    in_cluster(with_history(), |cluster| async move {
+        let (range, value) = (raw_range(0, b"a", b"b"), vec![0; 300 << 10].into());
+        cluster
+            .write_raw(
+                [b"a1", b"a2", b"a3"].map(|key| raw_key(0, key)),
+                RawChange::Put { value, expires_at: None },
+            )
+            .await;
+        let mut watch = cluster.open(range.clone(), None).await;
+        assert!(
+            cluster
+                .service(NODE)
+                .raw_delete_range(range, &cluster.options(NODE, 9 * SECOND))
+                .await
+                .failed
+                .is_empty()
+        );
+        let seen = cluster.read_to(&mut watch, cluster.timestamp().await).await.unwrap();
+        assert!(seen.len() == 3 && seen.is_sorted_by(|a, b| a.id.ts < b.id.ts));
     });
 }

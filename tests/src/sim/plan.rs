@@ -262,6 +262,20 @@ impl Plan {
         }
     }
 
+    /// Keeps the history of all keys, for long enough that a watcher outlasts most faults. Leaves out the
+    /// heaviest loads, so that more seeds fit in the same time.
+    #[must_use]
+    pub fn watched(self) -> Self {
+        Self {
+            has_history: true,
+            gc_life_time: self.gc_life_time * 3,
+            crowd: 0,
+            value_bytes: self.value_bytes.min(300),
+            memory_bytes: Self::of_seed(0).memory_bytes,
+            ..self
+        }
+    }
+
     /// Returns whether memory is tight enough to delay or reject large requests. If so, the
     /// workload also exhausts it periodically.
     #[must_use]

@@ -92,11 +92,17 @@ impl RunOptions {
         Self {
             watchers,
             balances,
+            clients: 3,
             fault_phase: Duration::from_secs(12),
             strands: false,
             indexes: false,
             ..base
         }
+    }
+
+    /// Returns whether to check logs and leaders throughout. Runs with watchers leave that to the others.
+    fn checks_logs(&self) -> bool {
+        !self.is_repeat && self.watchers == 0
     }
 
     /// Returns options for a light load, and for the faults that sleeping replicas cannot see.
@@ -244,12 +250,10 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     let mut plan = Plan::wild(options.seed);
     (plan.balances, plan.strands) = (options.balances, options.strands);
     plan.indexes = options.indexes;
-    plan.has_history = options.watchers > 0;
-    // A watcher must be able to outlast most faults.
-    plan.gc_life_time *= if plan.has_history { 3 } else { 1 };
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
+    let plan = if options.watchers > 0 { plan.watched() } else { plan };
     let world = Rc::new(World::new(plan, options.is_printing));
     let injector = FaultInjector::new(&world);
     let result = AssertUnwindSafe(inside(&world, &injector, options)).catch_unwind().await;
@@ -322,7 +326,7 @@ async fn under_load(
     watch.borrow_mut().check_logs(world);
     watch.borrow().check(world);
     let (terms, places) = (watch.borrow().leaders.terms(), watch.borrow().logs.places());
-    assert!(places > 20 || options.is_repeat, "too few entries were compared: {places}");
+    assert!(places > 20 || !options.checks_logs(), "too few entries were compared: {places}");
     let (hash, events) = world.log.digest();
     Report {
         seed: options.seed,
@@ -395,7 +399,7 @@ impl Watch {
 
 /// Checks leadership continuously, and the logs less often.
 async fn watch_invariants(world: &World, watch: &RefCell<Watch>, options: RunOptions) {
-    let checks = !options.is_repeat;
+    let checks = options.checks_logs();
     for round in 0_u64.. {
         if options.checks_replays && round.is_multiple_of(10) {
             watch.borrow_mut().replayed_steps += check_replays(world);

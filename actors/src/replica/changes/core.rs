@@ -4,6 +4,7 @@
 //! stops once it has filled up unread.
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use troupe_types::changes::{ChangeId, Listing};
 use troupe_types::{Footprint, Key, KeyRange, Timestamp};
 
@@ -12,7 +13,7 @@ const MAX_SEGMENTS: usize = 256;
 const MAX_GAPS: usize = 256;
 
 /// Changes that were applied at about the same time, by key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Segment {
     ids: BTreeSet<(Key, Timestamp)>,
     times: RangeInclusive<Timestamp>,
@@ -20,18 +21,18 @@ struct Segment {
 }
 
 /// Keys that may have changes up to `until` that are not in the journal.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Gap {
     number: u64,
     range: KeyRange,
     until: Option<Timestamp>,
 }
 
-/// The recent changes of all replicas on a Store.
-#[derive(Debug, Default)]
+/// The recent changes of all replicas on a Store. Readers take a clone, which is cheap, so that they do not block Apply.
+#[derive(Clone, Debug, Default)]
 pub struct Journal {
     is_running: bool,
-    segments: VecDeque<Segment>,
+    segments: VecDeque<Arc<Segment>>,
     /// The number of segments begun since the last read.
     unread: usize,
     /// Changes of any key up to this timestamp may have been forgotten.
@@ -73,11 +74,8 @@ impl Journal {
             return;
         }
         if self.segments.back().is_none_or(|last| last.bytes >= SEGMENT_BYTES) {
-            self.segments.push_back(Segment {
-                ids: BTreeSet::new(),
-                times: id.ts..=id.ts,
-                bytes: 0,
-            });
+            self.segments
+                .push_back(Segment { ids: BTreeSet::new(), times: id.ts..=id.ts, bytes: 0 }.into());
             self.unread += 1;
         }
         if self.segments.len() > MAX_SEGMENTS
@@ -85,7 +83,11 @@ impl Journal {
         {
             self.forgotten = self.forgotten.max(*oldest.times.end());
         }
-        let last = self.segments.back_mut().expect("invariant: there is a segment with room");
+        let last = self
+            .segments
+            .back_mut()
+            .map(Arc::make_mut)
+            .expect("invariant: there is a segment with room");
         last.bytes += id.footprint();
         last.times = id.ts.min(*last.times.start())..=id.ts.max(*last.times.end());
         last.ids.insert((id.key, id.ts));

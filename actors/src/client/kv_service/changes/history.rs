@@ -17,17 +17,21 @@ use troupe_types::changes::{
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
-use troupe_types::txn::ReadView;
 use troupe_types::txn::gc::Coverage;
+use troupe_types::txn::{ReadView, TxnError};
 use troupe_types::{Code, Footprint, Key, KeyRange, Moment, RegionEpoch, SYSTEM_REGION, Timestamp};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(600);
 /// A poll names at most this many ranges, which may include keys that nobody wants.
 const POLL_RANGES: usize = 16;
+pub(super) const POLL_BYTES: u64 = 4 << 20;
+/// A listing waits for a live lock this often, which takes about 100 ms. Others may be waiting for its caller.
+const MAX_LOCK_WAITS: u32 = 7;
 /// For this long after a poll, the Stores' journals are assumed to be running.
 const JOURNAL_TRUST: Duration = Duration::from_secs(2);
 /// The limits of one page of values.
-const PAGE_IDS: usize = 1024;
+pub(super) const PAGE_IDS: usize = 1024;
+const PAGE_BYTES: u64 = 1 << 20;
 const REGIONS_AT_ONCE: usize = 8;
 
 /// Changes in key order, and the range that remains.
@@ -95,6 +99,12 @@ impl History {
                 continue;
             };
             match &mut reply {
+                HistoryReply::Locked(locks)
+                    if context.waits() >= MAX_LOCK_WAITS
+                        && matches!(query, HistoryQuery::List(_)) =>
+                {
+                    return Err(TxnError::Locked(locks.swap_remove(0).into()).into());
+                }
                 HistoryReply::Locked(locks) => {
                     self.resolver.unblock_read(locks, &mut context, options).await?
                 }
@@ -178,22 +188,21 @@ impl History {
         }
     }
 
-    /// Asks all Stores for the changes in `ranges`, and returns the ranges that must still be listed.
+    /// Asks all Stores for the changes in `ranges`. Also returns the ranges that must still be listed.
     /// Returns `None` if a Region has no leader, or has just changed.
     pub(super) async fn poll(
         &self,
         ranges: &RangeSet,
-        listing: &mut Listing,
+        window: Range<ChangeId>,
         options: &CallOptions,
-    ) -> Option<RangeSet> {
-        let poll =
-            ChangePoll { ranges: ranges.hulls(POLL_RANGES), window: listing.window().clone() };
+    ) -> Option<(Listing, RangeSet)> {
+        let poll = ChangePoll { ranges: ranges.hulls(POLL_RANGES), window };
         let (has_raw, has_txn) =
             (poll.ranges.iter().any(KeyRange::is_raw), !poll.ranges.iter().all(KeyRange::is_raw));
         let all_raw = Coverage::within(&KeyRange::raw_space(), &KeyRange::raw_space());
         let (mut led, mut led_raw, mut uncertain) =
             (Coverage::default(), Coverage::default(), Vec::new());
-        let mut found = Listing::new(poll.window.clone(), 16 * SMALL_READ);
+        let mut found = Listing::new(poll.window.clone(), POLL_BYTES);
         let mut replies = self.ask_stores(poll, options);
         while (has_txn && !led.is_complete()) || (has_raw && led_raw != all_raw) {
             let Some(mut reply) = replies.next().await? else { continue };
@@ -203,18 +212,19 @@ impl History {
             led += reply.led;
             led_raw += reply.led_raw;
         }
-        listing.merge(found);
-        Some(ranges.intersect(&RangeSet::new(uncertain)))
+        Some((found, ranges.intersect(&RangeSet::new(uncertain))))
     }
 
-    /// Fetches the first changes of `listing`: at least one, unless it is empty.
+    /// Fetches the first changes of `listing`: at least one, unless it is empty. Values after the first one that does not
+    /// fit are wasted, so `count` adapts to the number that do.
     pub(super) async fn fetch(
         &self,
         listing: &Listing,
+        count: &mut usize,
         with_old: bool,
         options: &CallOptions,
     ) -> Result<Vec<Change>, ServiceError> {
-        let ids: Vec<&ChangeId> = listing.ids().take(PAGE_IDS).collect();
+        let ids: Vec<&ChangeId> = listing.ids().take(*count).collect();
         let keys: Vec<Key> = ids.iter().map(|id| id.key.clone()).collect();
         let (mut found, mut bytes) = (vec![None; ids.len()], 0);
         while found.first().is_some_and(Option::is_none) {
@@ -236,12 +246,18 @@ impl History {
                     bytes += changes.footprint();
                     group.iter().zip(changes).for_each(|(i, change)| found[*i] = Some(change));
                 }
-                if !is_whole || bytes >= SMALL_READ {
+                if !is_whole || bytes >= PAGE_BYTES {
                     break;
                 }
             }
         }
-        Ok(found.into_iter().map_while(|change| change).collect())
+        let changes: Vec<Change> = found.into_iter().map_while(|change| change).collect();
+        *count = if changes.len() < ids.len() {
+            changes.len().max(ids.len() / 2)
+        } else {
+            PAGE_IDS.min(*count + count.div_ceil(8))
+        };
+        Ok(changes)
     }
 
     /// Fetches the first changes of `ids`, or none if they are no longer in one Region. Only the first

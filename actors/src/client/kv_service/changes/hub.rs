@@ -4,12 +4,15 @@
 //! values. It never waits long for a Region: the watches that need it are detached, and the others go on.
 use super::History;
 use super::core::{RangeSet, Subscribers};
+use super::history::{PAGE_IDS, POLL_BYTES};
 use crate::client::kv_service::CallOptions;
 use crate::client::kv_service::oracle::Oracle;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::memory::MemoryLimit;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::cell::RefCell;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
@@ -22,8 +25,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A split or an election usually ends sooner than it would take to ask each Region.
 const POLL_ATTEMPTS: u32 = 3;
+/// Each change may go to thousands of watches, and other actors share the thread.
+const CHANGES_PER_TURN: usize = 32;
 const RANGES_AT_ONCE: usize = 64;
-const LISTING_BYTES: u64 = 4 << 20;
 /// The limits for watches that read by themselves.
 const MAX_CATCHING_UP: usize = 32;
 const CATCH_UP_BYTES: u64 = 128 << 20;
@@ -64,6 +68,17 @@ impl Hub {
         self.subscribers.lock().watched().hull_from(key)
     }
 
+    /// Returns the part of `range` after its first Region.
+    pub(crate) async fn after_first_region(&self, range: KeyRange) -> Option<KeyRange> {
+        let route = self
+            .history
+            .client
+            .route_or_wait(&range.start, &self.options(), &mut Causes::default())
+            .await
+            .ok()?;
+        range.intersect(&KeyRange::new(route.region.range.end.clone(), Key::new()))
+    }
+
     /// Waits until there is a watch, and runs one round. Returns the pause before the next.
     pub(crate) async fn run_round(&self) -> Duration {
         while self.subscribers.lock().is_empty() {
@@ -72,9 +87,10 @@ impl Hub {
         let began = self.history.client.now();
         let Ok(ts) = self.oracle.timestamp(&self.options()).await else { return MAX_PAUSE };
         let (window, watched) = self.subscribers.lock().begin_round(ChangeId::after(ts));
-        let mut listing = Listing::new(window.clone(), LISTING_BYTES);
-        let uncertain = self.poll(&watched, &mut listing).await;
-        let listing = self.settle(uncertain.as_ref().unwrap_or(&watched), listing).await;
+        let listing = match self.poll(&watched, &window).await {
+            Some((listing, uncertain)) => self.settle(&uncertain, listing).await,
+            None => self.settle(&watched, Listing::new(window.clone(), POLL_BYTES)).await,
+        };
         let has_more = listing.window().end < window.end;
         self.deliver(listing).await;
         if has_more {
@@ -84,13 +100,17 @@ impl Hub {
         }
     }
 
-    async fn poll(&self, watched: &RangeSet, listing: &mut Listing) -> Option<RangeSet> {
+    async fn poll(
+        &self,
+        watched: &RangeSet,
+        window: &Range<ChangeId>,
+    ) -> Option<(Listing, RangeSet)> {
         let (client, options) = (&self.history.client, self.options());
         let give_up = client.now().after(MIN_PAUSE * POLL_ATTEMPTS);
         loop {
-            let uncertain = self.history.poll(watched, listing, &options).await;
-            if uncertain.is_some() || client.now() >= give_up {
-                return uncertain;
+            let polled = self.history.poll(watched, window.clone(), &options).await;
+            if polled.is_some() || client.now() >= give_up {
+                return polled;
             }
             client.env.spawner.sleep(MIN_PAUSE).await;
         }
@@ -122,14 +142,25 @@ impl Hub {
 
     async fn deliver(&self, mut listing: Listing) {
         let (options, with_old) = (self.options(), self.subscribers.lock().wants_old());
+        let mut page_ids = PAGE_IDS;
         loop {
-            let changes =
-                self.history.fetch(&listing, with_old, &options).await.unwrap_or_else(|_| {
+            let mut changes = self
+                .history
+                .fetch(&listing, &mut page_ids, with_old, &options)
+                .await
+                .unwrap_or_else(|_| {
                     let unread = RangeSet::new(listing.ids().map(|id| KeyRange::single(&id.key)));
                     self.subscribers.lock().detach_overlapping(&unread);
                     listing.retain(|_| false);
                     Vec::new()
                 });
+            while changes.len() > CHANGES_PER_TURN {
+                self.subscribers.lock().deliver(
+                    changes.drain(..CHANGES_PER_TURN).collect(),
+                    listing.advance(CHANGES_PER_TURN),
+                );
+                tokio::task::yield_now().await;
+            }
             let position = listing.advance(changes.len());
             self.subscribers.lock().deliver(changes, position);
             if listing.bytes() == 0 {

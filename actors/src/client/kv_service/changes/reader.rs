@@ -1,6 +1,7 @@
 //! Reads the changes of some ranges in order, a page at a time.
 use super::History;
 use super::core::RangeSet;
+use super::history::PAGE_IDS;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use crate::client::memory::{MemoryShare, SMALL};
 use std::collections::VecDeque;
@@ -14,9 +15,11 @@ const READS_BEFORE_POLL: u32 = 4;
 /// The work on one window: first it is listed, then its values are fetched.
 struct Pass {
     listing: Listing,
-    unlisted: VecDeque<KeyRange>,
+    /// Each range, and the position from which it has not been listed.
+    unlisted: VecDeque<(KeyRange, ChangeId)>,
     reads: u32,
     has_polled: bool,
+    page_ids: usize,
 }
 
 /// A position in the changes of some ranges. It keeps its progress if a read fails or is cancelled.
@@ -68,24 +71,29 @@ impl ChangeReader {
         if window.is_empty() {
             return Ok(Vec::new());
         }
-        let pass = self.pass.get_or_insert_with(|| {
-            let max_bytes =
-                if self.memory.try_grow(self.max_bytes) { self.max_bytes } else { SMALL / 4 };
-            Pass {
-                listing: Listing::new(window, max_bytes),
-                unlisted: self.ranges.clone().into(),
-                reads: 0,
-                has_polled: false,
-            }
+        let pass = self.pass.get_or_insert_with(|| Pass {
+            listing: Listing::new(window, self.max_bytes),
+            unlisted: self
+                .ranges
+                .iter()
+                .map(|range| (range.clone(), self.position.clone()))
+                .collect(),
+            reads: 0,
+            has_polled: false,
+            page_ids: PAGE_IDS,
         });
         let half_time = self.history.client.half_time(options);
         while !pass.unlisted.is_empty() {
             pass.list_more(&self.history, options).await?;
+            if !self.memory.try_grow(pass.listing.bytes()) {
+                pass.listing.limit(self.memory.bytes().max(SMALL));
+            }
             if self.history.client.now() >= half_time {
                 return Ok(Vec::new());
             }
         }
-        let mut changes = self.history.fetch(&pass.listing, self.with_old, options).await?;
+        let mut changes =
+            self.history.fetch(&pass.listing, &mut pass.page_ids, self.with_old, options).await?;
         self.position = pass.listing.advance(changes.len());
         self.memory.hold(pass.listing.bytes());
         self.pass.take_if(|pass| pass.listing.bytes() == 0);
@@ -95,6 +103,8 @@ impl ChangeReader {
 }
 
 impl Pass {
+    /// A reply that covers only part of the window is continued. If it shortened the window instead, the ranges that need
+    /// a scan would be scanned far more often.
     async fn list_more(
         &mut self,
         history: &History,
@@ -102,19 +112,47 @@ impl Pass {
     ) -> Result<(), ServiceError> {
         self.reads += 1;
         if !self.has_polled && self.reads >= READS_BEFORE_POLL && self.reads.is_power_of_two() {
-            let unlisted = RangeSet::new(self.unlisted.iter().cloned());
-            if let Some(uncertain) = history.poll(&unlisted, &mut self.listing, options).await {
-                (self.unlisted, self.has_polled) = (uncertain.iter().cloned().collect(), true);
-            }
+            self.poll(history, options).await;
             return Ok(());
         }
-        let (listing, rest) =
-            history.list(&self.unlisted[0], self.listing.window().clone(), options).await?;
-        self.listing.merge(listing);
-        match rest {
-            Some(rest) => self.unlisted[0] = rest,
-            None => drop(self.unlisted.pop_front()),
+        let (mut range, from) = self.unlisted[0].clone();
+        let window = from.clone()..self.listing.window().end.clone();
+        let (found, rest) = if window.is_empty() {
+            (Listing::new(window, 0), None)
+        } else {
+            history.list(&range, window, options).await?
+        };
+        self.unlisted.pop_front();
+        if let Some(rest) = rest {
+            range.end = rest.start.clone();
+            self.unlisted.push_front((rest, from));
+        }
+        let end = self.listing.add_all(found);
+        if end < self.listing.window().end {
+            self.unlisted.push_back((range, end));
         }
         Ok(())
+    }
+
+    /// Lists as much as possible by asking the Stores instead of the Regions.
+    async fn poll(&mut self, history: &History, options: &CallOptions) {
+        let (ranges, start) = (
+            RangeSet::new(self.unlisted.iter().map(|it| it.0.clone())),
+            self.listing.window().start.clone(),
+        );
+        let (mut reached, mut uncertain) = (start.clone(), RangeSet::default());
+        while reached < self.listing.window().end
+            && let Some((found, more)) = history
+                .poll(&ranges, reached.clone()..self.listing.window().end.clone(), options)
+                .await
+        {
+            reached = self.listing.add_all(found);
+            uncertain = RangeSet::new(uncertain.iter().chain(more.iter()).cloned());
+        }
+        if reached > start {
+            self.listing.shorten(&reached);
+            self.unlisted = uncertain.iter().map(|range| (range.clone(), start.clone())).collect();
+            self.has_polled = true;
+        }
     }
 }

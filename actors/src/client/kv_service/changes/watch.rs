@@ -2,20 +2,25 @@
 use super::core::Taken;
 use super::{ChangeReader, Hub};
 use crate::client::kv_service::{CallOptions, KvService, ServiceError};
+use bytes::Bytes;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use troupe_types::access::{Level, Need};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::command::SMALL_READ;
-use troupe_types::{Class, Code, KeyRange, Moment, Timestamp};
+use troupe_types::{Class, Code, Footprint, KeyRange, Moment, Timestamp};
 
 const LISTING_BYTES: u64 = 4 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// A slower read is probably waiting for something, and gives up its turn.
+const MAX_TURN: Duration = Duration::from_millis(100);
+const MAX_TURN_WAIT: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A watch fails after this long without progress, so that its client can try another node. The locks of a
-/// dead transaction last up to 20 s.
+/// dead transaction usually last up to 20 s.
 const MAX_STALL: Duration = Duration::from_secs(30);
 
 /// What a watch asks for.
@@ -78,7 +83,9 @@ impl Watch {
                 (memory, LISTING_BYTES),
             ),
             unread_rows: with_rows.then(|| range.clone()),
-            catch_up_to: (!with_rows).then_some(now),
+            // A watch of unavailable keys must not join the hub, or each would delay one round.
+            catch_up_to: (!with_rows && !service.hub.subscribers.lock().has_failed(&range))
+                .then_some(now),
             had_rows: false,
             subscription: None,
             stalled_since: None,
@@ -93,7 +100,9 @@ impl Watch {
         self.reader.position().resolved()
     }
 
-    fn is_behind(&self) -> bool {
+    /// Returns whether [`Self::next`] has to read, which may take seconds.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
         self.unread_rows.is_some() || self.catch_up_to.is_none_or(|ts| self.resolved() < ts)
     }
 
@@ -154,10 +163,11 @@ impl Watch {
             hub.attached.notify_one();
             return Ok(Vec::new());
         };
-        let Taken { changes, position, is_detached } = hub.subscribers.lock().take(subscription.id);
+        let Taken { mut changes, position, is_detached } =
+            hub.subscribers.lock().take(subscription.id);
         if is_detached {
             (self.subscription, self.catch_up_to) = (None, None);
-            self.stalled_since = Some(self.service.env().now());
+            self.stalled_since = None;
         } else if position > *self.reader.position() {
             self.stalled_since = None;
         } else if self.has_stalled_too_long() {
@@ -167,19 +177,15 @@ impl Watch {
             ));
         }
         self.reader.skip_to(position);
+        // Another watch may have asked for old values.
+        for old in changes.iter_mut().filter(|_| !self.with_old).flat_map(|it| &mut it.old) {
+            old.value = Bytes::new();
+        }
         Ok(changes)
     }
 
     async fn catch_up(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
-        let (hub, client) = (self.service.hub.clone(), self.reader.history.client.clone());
-        let turn = if self.stalled_since.is_some() { &hub.retry_turns } else { &hub.turns }
-            .acquire()
-            .await;
-        let options =
-            CallOptions { deadline: client.now().after(READ_TIMEOUT), ..options.at_leaders() };
-        let read = self.read(&options).await;
-        drop(turn);
-        match read {
+        match self.read_in_turn(options).await {
             Ok(changes) => {
                 self.stalled_since = None;
                 Ok(changes)
@@ -188,14 +194,33 @@ impl Watch {
                 if (error.code.is_retryable() || error.code.class() == Class::Unknown)
                     && !self.has_stalled_too_long() =>
             {
-                client.back_off(RETRY_PAUSE, Moment::NEVER).await;
+                self.reader.history.client.back_off(RETRY_PAUSE, Moment::NEVER).await;
                 Ok(Vec::new())
             }
             Err(error) => Err(options.caller.censor(error)),
         }
     }
 
+    async fn read_in_turn(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+        let (hub, client) = (self.service.hub.clone(), self.reader.history.client.clone());
+        let turns = if self.stalled_since.is_some() { &hub.retry_turns } else { &hub.turns };
+        let turn = client.env.timeout(MAX_TURN_WAIT, turns.acquire()).await;
+        let turn = turn.ok_or_else(|| {
+            ServiceError::new(Code::ServerBusy, "too many watches are catching up on this node")
+        })?;
+        let options =
+            CallOptions { deadline: client.now().after(READ_TIMEOUT), ..options.at_leaders() };
+        let mut read = pin!(self.read(&options));
+        let early = client.env.timeout(MAX_TURN, &mut read).await;
+        drop(turn);
+        let changes = if let Some(changes) = early { changes } else { read.await }?;
+        // Unlike the hub's, these values are not shared, so they must be counted at once.
+        options.memory.hold(changes.footprint());
+        Ok(changes)
+    }
+
     async fn read(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+        self.reader.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
         if let Some(range) = &self.unread_rows {
             let page = self.service.rows_at(range, self.resolved(), SMALL_READ, options).await?;
             self.unread_rows = page.rest;

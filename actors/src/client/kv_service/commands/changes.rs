@@ -6,6 +6,7 @@ use crate::client::kv_service::{
 use troupe_types::access::{Level, Need};
 use troupe_types::changes::{Change, ChangeId, HistoryQuery};
 use troupe_types::raw_value::RawValue;
+use troupe_types::txn::LockInfo;
 use troupe_types::{Code, KeyRange, Timestamp};
 
 /// A job that has fallen far behind scans its ranges once for this many bytes of ids.
@@ -39,6 +40,16 @@ impl KvService {
     pub async fn start_of_changes(&self, options: &CallOptions) -> Result<Timestamp, ServiceError> {
         self.history.start_journals(options).await;
         self.timestamp(options).await
+    }
+
+    /// Resolves `lock` as garbage collection would: its transaction is rolled back unless it has committed.
+    pub async fn break_lock(
+        &self,
+        lock: &LockInfo,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        options.caller.check(Need::Key(Level::Admin, &lock.key))?;
+        self.resolver.resolve_old(vec![lock.clone()], options).await.map(drop)
     }
 
     /// Opens a watch.

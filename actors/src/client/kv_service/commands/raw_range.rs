@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use std::collections::{BTreeSet, VecDeque};
 use troupe_types::access::{Level, Need};
+use troupe_types::command::SMALL_READ;
 use troupe_types::command::{RawChecksum, RawRow};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, RegionId, WriteCommand, WriteReply};
@@ -124,20 +125,49 @@ impl KvService {
         }
     }
 
+    async fn after_first_page(
+        &self,
+        range: &KeyRange,
+        options: &CallOptions,
+    ) -> Result<Option<KeyRange>, ServiceError> {
+        let (options, causes) = (&options.at_leaders(), &mut Causes::default());
+        let page =
+            ScanOptions { limit: 2048, max_bytes: SMALL_READ, reverse: false, keys_only: false };
+        let first = self.scan_raw_region(range, page, options, causes).await?;
+        if first.next_row_bytes == 0 {
+            return Ok(first.rest);
+        }
+        Ok(self
+            .scan_raw_region(
+                range,
+                ScanOptions { limit: 1, keys_only: true, ..page },
+                options,
+                causes,
+            )
+            .await?
+            .rest)
+    }
+
     async fn delete_part(
         &self,
         part: KeyRange,
         options: &CallOptions,
     ) -> Result<RangePart, ServiceError> {
-        let body = RegionBody::Write(WriteCommand::RawDeleteRange { range: part.clone() });
+        // The history keeps a copy of each value, so one entry may delete only a page.
+        let rest = if self.keeps_raw_history() {
+            self.after_first_page(&part, options).await?
+        } else {
+            None
+        };
+        let range = KeyRange::new(
+            part.start.clone(),
+            rest.as_ref().map_or(&part.end, |rest| &rest.start).clone(),
+        );
+        let body = RegionBody::Write(WriteCommand::RawDeleteRange { range });
         let causes = &mut Causes::default();
         match self.client.send_to_leader(&part.start, &body, options, causes).await? {
             RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), served_by) => {
-                Ok(RangePart {
-                    region: Some(served_by.region),
-                    sum: RawChecksum::default(),
-                    rest: None,
-                })
+                Ok(RangePart { region: Some(served_by.region), sum: RawChecksum::default(), rest })
             }
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
             RequestOutcome::Moved => Ok(RangePart::moved(part, RawChecksum::default())),

@@ -136,8 +136,8 @@ impl LockResolver {
         Ok(Walked { done: done + self.resolve_old(locks, options).await?, rest })
     }
 
-    /// Resolves locks below the safe point, and returns their number.
-    async fn resolve_old(
+    /// Resolves locks whatever their TTL, and returns their number.
+    pub(crate) async fn resolve_old(
         self: &Arc<Self>,
         locks: Vec<LockInfo>,
         options: &CallOptions,

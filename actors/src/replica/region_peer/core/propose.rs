@@ -309,7 +309,11 @@ impl<W> RegionCore<W> {
 
 /// A gateway may have combined the puts of many clients.
 fn writes_in(command: &WriteCommand) -> usize {
-    if let WriteCommand::RawWrite { changes } = command { changes.len() } else { 1 }
+    match command {
+        WriteCommand::RawWrite { changes } => changes.len(),
+        WriteCommand::Stamped { command, .. } => writes_in(command),
+        _ => 1,
+    }
 }
 
 fn busy() -> RegionError {

@@ -112,7 +112,8 @@ impl StoreHandle {
     fn list_from_journal(&self, read: &HistoryRead) -> Option<Listing> {
         let HistoryQuery::List(window) = &read.query else { return None };
         let mut listing = Listing::new(window.clone(), read.max_bytes);
-        let gaps = self.apply_stats.journal.lock().list(&read.range, &mut listing);
+        let journal = self.apply_stats.journal.lock().clone();
+        let gaps = journal.list(&read.range, &mut listing);
         gaps.is_empty().then_some(listing)
     }
 
@@ -163,10 +164,11 @@ impl StoreHandle {
     ) -> Result<(Listing, Vec<KeyRange>), StorageError> {
         let view = ReadView::at(poll.window.end.newest_before());
         let mut listing = Listing::new(poll.window, SMALL_READ / 2);
+        let journal = self.apply_stats.journal.lock().clone();
         for range in &poll.ranges {
             let (locks, rest) = changes::blocking_locks(snapshot, range, &view)?;
             uncertain.extend(locks.iter().map(|lock| KeyRange::single(&lock.key)).chain(rest));
-            uncertain.extend(self.apply_stats.journal.lock().list(range, &mut listing));
+            uncertain.extend(journal.list(range, &mut listing));
         }
         uncertain.retain(|range| self.may_lead_in(range));
         Ok((

@@ -20,6 +20,11 @@ impl RangeSet {
         Self(ranges)
     }
 
+    /// Returns whether the set has no keys.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = &KeyRange> {
         self.0.iter()

@@ -53,6 +53,8 @@ pub struct Subscribers {
     index: RangeIndex,
     watched: Arc<RangeSet>,
     is_index_stale: bool,
+    /// The keys of the latest failure to read.
+    failed: RangeSet,
 }
 
 impl Subscribers {
@@ -115,9 +117,17 @@ impl Subscribers {
 
     /// Detaches the watches of this round that overlap `ranges`, whose changes could not be read.
     pub fn detach_overlapping(&mut self, ranges: &RangeSet) {
+        if !ranges.is_empty() {
+            self.failed.clone_from(ranges);
+        }
         for range in ranges.iter() {
             self.index.overlapping(range).into_iter().for_each(|id| self.detach(id));
         }
+    }
+
+    /// Returns whether some of `range` was part of the latest failure.
+    pub fn has_failed(&self, range: &KeyRange) -> bool {
+        !self.failed.intersect(&RangeSet::new([range.clone()])).is_empty()
     }
 
     /// Begins a round that reads up to `end`. Returns its window and the keys to read.
@@ -135,12 +145,7 @@ impl Subscribers {
     pub fn deliver(&mut self, changes: Vec<Change>, position: ChangeId) {
         for change in changes.into_iter().filter(|it| it.kind().is_some()).map(Arc::new) {
             if self.queued_bytes >= MAX_QUEUED_BYTES {
-                let behind = self.by_id.iter().filter(|(_, it)| !it.queue.is_empty());
-                behind
-                    .map(|(id, _)| *id)
-                    .collect::<Vec<_>>()
-                    .into_iter()
-                    .for_each(|id| self.detach(id));
+                self.detach_slowest();
             }
             for id in self.index.overlapping(&KeyRange::single(&change.id.key)) {
                 self.enqueue(id, &change);
@@ -149,6 +154,17 @@ impl Subscribers {
                 if Arc::strong_count(&change) > 1 { change.footprint() } else { 0 };
         }
         self.window.start = position.max(self.window.start.clone());
+    }
+
+    /// Frees half of the memory, starting with the watches that are furthest behind.
+    fn detach_slowest(&mut self) {
+        let fronts =
+            self.by_id.iter().filter_map(|(id, it)| Some((it.queue.front()?.id.clone(), *id)));
+        for (_, id) in fronts.collect::<BTreeSet<_>>() {
+            if self.queued_bytes > MAX_QUEUED_BYTES / 2 {
+                self.detach(id);
+            }
+        }
     }
 
     fn enqueue(&mut self, id: u64, change: &Arc<Change>) {

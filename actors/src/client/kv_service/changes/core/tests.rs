@@ -64,7 +64,8 @@ fn a_slow_watch_is_detached_at_its_first_unread_change() {
         hub.begin_round(after(count));
         for ts in 1..=count {
             hub.deliver(vec![put(ts, &value)], after(ts));
-            assert_eq!(hub.take(fast).changes.len(), 1);
+            // It stays one change behind.
+            assert!(ts == 1 || !hub.take(fast).changes.is_empty());
         }
         assert_eq!(
             hub.take(slow),
