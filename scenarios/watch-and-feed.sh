@@ -7,7 +7,6 @@
 source "$(dirname "$0")/lib.sh"
 ulimit -n "$(ulimit -Hn)"
 primary=$(IFS=, && echo "${NODE_URLS[*]}")
-hook=$(free_port)
 
 step "start a standby cluster, and feeds to it, to files and to a webhook"
 post /v1/kv/put "$(jq -nc '{items: [range(100; 150) | {key: "acct/\(tostring[1:])", value: "100"}]}')"
@@ -15,6 +14,7 @@ import_rows 200 100
 start_node --grpc "127.0.0.1:$(free_port)" --set cluster.raw-history=true
 wait_ready 60 4
 troupe feed --name standby --to-cluster "$(url 4)" --initial
+hook=$(free_port)
 troupe feed --name hook --to "http://127.0.0.1:$hook/events" --prefix acct/ --detach
 expect_json .location "http://127.0.0.1:$hook"
 troupe feed --name files --to events --prefix acct/ --interval 300ms

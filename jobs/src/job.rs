@@ -130,6 +130,12 @@ impl Task {
         }
     }
 
+    /// An endless task may have copied past `until`, and must not stop in the middle of a later commit.
+    pub(crate) fn may_stop(&self, at: &Position, until: Timestamp) -> bool {
+        let splits_commit = matches!(at, Position::Changes(next) if next.splits_commit());
+        *at >= Position::after(until) && !(splits_commit && self.is_endless())
+    }
+
     /// Returns whether another node may take over without being asked to. It might not see the same folder,
     /// and nothing stops a hung node from writing old values to this cluster when it wakes.
     pub(crate) fn may_move(&self) -> bool {
@@ -212,7 +218,7 @@ impl Job {
     }
 
     pub(crate) fn has_finished(&self, at: &Checkpoint) -> bool {
-        self.until.is_some_and(|until| at.position >= Position::after(until))
+        self.until.is_some_and(|until| self.task.may_stop(&at.position, until))
     }
 
     /// Returns the oldest timestamp that the job will still read from this cluster.

@@ -12,13 +12,14 @@
 //! | module | subject |
 //! |---|---|
 //! | `job` | what is stored about a job; batches and checkpoints |
-//! | `create`, `table` | checking new jobs; their rows and barriers |
+//! | `create`, `table`, `barrier` | checking new jobs; their rows and barriers |
 //! | `runner`, `run` | the actor that starts a node's jobs; one run of one job |
 //! | `source`, `sink` | the two ends |
 //! | `write` | applying changes to this cluster |
 //! | `archive`, `format` | a backup's files, and the bytes of one |
 //! | `location`, `http` | folders and object stores; the HTTP client |
 mod archive;
+mod barrier;
 mod create;
 mod format;
 mod http;

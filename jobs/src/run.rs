@@ -7,7 +7,7 @@ use futures::FutureExt;
 use std::cell::RefCell;
 use std::time::Duration;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::{Class, Code, Moment, to_millis};
+use troupe_types::{Class, Code, Moment};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
@@ -131,13 +131,9 @@ impl Run {
 
     async fn on_transient(&self, error: &ServiceError) {
         self.job.borrow_mut().error = Some(error.to_string());
-        // Garbage collection would remove such a lock, but the job's barrier holds it back.
-        let (service, life_ms) = (self.jobs.service(), to_millis(self.jobs.parts.life_time));
-        if let Some(lock) = error.lock().filter(|it| {
-            it.start_ts.physical_ms().saturating_add(life_ms) < service.cluster_time().get()
-        }) {
+        if let Some(lock) = error.lock() {
             // If this fails, the next attempt meets the lock again.
-            let _ = service.break_lock(lock, &self.jobs.options()).await;
+            let _ = self.jobs.break_if_too_old(lock).await;
         }
     }
 

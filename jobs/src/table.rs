@@ -1,4 +1,4 @@
-//! The rows that store jobs, and the barriers that keep the versions they need.
+//! The rows that store jobs.
 use crate::job::{Job, State};
 use crate::{Result, fail};
 use bytes::Bytes;
@@ -10,13 +10,9 @@ use tokio::sync::Notify;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, WatchEvents};
 use troupe_types::key::{COORDINATOR_KEYSPACE, JOB_ROWS, txn_key};
-use troupe_types::pd::PdRequest;
 use troupe_types::request::Consistency;
-use troupe_types::txn::gc::GcBarrier;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
-use troupe_types::{
-    Code, Key, KeyRange, NodeId, Timestamp, TraceTags, UnixMillis, codec, to_millis,
-};
+use troupe_types::{Code, Key, KeyRange, NodeId, Timestamp, TraceTags, codec};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -214,33 +210,4 @@ impl Jobs {
             }
         }
     }
-
-    /// Keeps the versions that `job` needs from its checkpoint on.
-    pub(crate) async fn set_barrier(&self, job: &Job, options: &CallOptions) -> Result<()> {
-        let Some(ts) = job.oldest_needed() else { return Ok(()) };
-        // A job that falls ever further behind must not hold garbage collection back forever either.
-        let since = job
-            .checkpoint
-            .position
-            .resolved()
-            .map_or(self.service().cluster_time().get(), |ts| ts.max(job.id).physical_ms());
-        let expires_at = Some(UnixMillis(since.saturating_add(to_millis(self.parts.hold))));
-        let barrier = GcBarrier { service: barrier_name(job), ts, expires_at };
-        self.service().pd(PdRequest::SetGcBarrier(barrier), options.deadline).await.map(drop)
-    }
-
-    /// Best effort: the barrier expires anyway.
-    pub(crate) async fn remove_barrier(&self, job: &Job, options: &CallOptions) {
-        if let Err(error) = self
-            .service()
-            .pd(PdRequest::RemoveGcBarrier { service: barrier_name(job) }, options.deadline)
-            .await
-        {
-            tracing::warn!(job = job.name, %error, "cannot remove the job's barrier");
-        }
-    }
-}
-
-fn barrier_name(job: &Job) -> String {
-    format!("job.{}.{}", job.name, job.id)
 }

@@ -1,10 +1,12 @@
 //! Tests of files, locations and batches. Scenarios test whole jobs.
 use crate::archive::Archive;
-use crate::job::{Batch, Checkpoint, Position, Rename};
+use crate::job::{Batch, Checkpoint, Position, Rename, Task};
 use crate::location::Location;
-use crate::{format, sink, source};
+use crate::{barrier, format, sink, source};
+use std::time::Duration;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
+use troupe_types::txn::gc::GcBarrier;
 use troupe_types::{Code, KeyRange, Timestamp};
 
 fn put(ts: u64, key: &'static str) -> Change {
@@ -105,4 +107,28 @@ fn renaming_moves_both_bounds_of_a_range() {
     let rename = Rename { from: "a/".into(), to: "copy/".into() };
     assert_eq!(rename.range(&KeyRange::prefix(b"a/")), KeyRange::prefix(b"copy/"));
     assert_eq!(rename.range(&KeyRange::new("a/3", "a/5")), KeyRange::new("copy/3", "copy/5"));
+}
+
+#[test]
+fn an_endless_job_finishes_only_between_commits() {
+    let task = Task::Backup { to: "b".to_owned(), key: None, is_continuous: true };
+    let positions = [
+        Position::after(Timestamp(4)),
+        Position::Changes(put(7, "k").id),
+        Position::after(Timestamp(7)),
+    ];
+    assert_eq!(positions.map(|at| task.may_stop(&at, Timestamp(5))), [false, false, true]);
+}
+
+#[test]
+fn a_job_spares_the_transactions_that_another_barrier_protects() {
+    let at = |ms| Timestamp::compose(ms, 0);
+    let barriers = [("job.feed.1", 10), ("report", 20)].map(|(name, ms)| GcBarrier {
+        service: name.to_owned(),
+        ts: at(ms),
+        expires_at: None,
+    });
+    let safe_point =
+        |barriers| barrier::safe_point_without_jobs(at(100), Duration::from_millis(30), barriers);
+    assert_eq!([safe_point(&barriers[..1]), safe_point(&barriers)], [at(70), at(20)]);
 }

@@ -18,7 +18,8 @@ mod lengths;
 
 pub use lengths::Lengths;
 
-/// A scan stops after skipping this many expired rows, to bound its running time.
+/// A scan stops after skipping this many expired rows, to bound its running time. Each KiB of a
+/// value counts as another row.
 pub const MAX_EXPIRED_ROWS_SKIPPED: u32 = 4096;
 
 /// A checksum stops after scanning this many bytes, so that other reads are not starved.
@@ -212,7 +213,7 @@ impl Page for RawPage {
         }
         let (value, expires_at) = split(stored)?;
         if expires_at.is_some_and(|at| at <= self.now) {
-            self.expired += 1;
+            self.expired += 1 + (value.len() >> 10) as u32;
             return Ok(ControlFlow::Continue(()));
         }
         let value = if self.keys_only { &[] } else { value };

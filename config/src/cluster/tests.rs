@@ -79,7 +79,11 @@ fn no_count_that_a_node_starts_with_is_unbounded() {
         Scope::of(key) == Scope::Restart && Layers::new().check_settings(&huge).is_ok()
     };
     let unbounded: Vec<String> = counts.map(|it| it.key).filter(accepts).collect();
-    assert_eq!(unbounded, ["raft.log-keep-entries", "limits.query-rows"], "mere thresholds");
+    assert_eq!(
+        unbounded,
+        ["raft.log-keep-entries", "limits.query-rows", "http.max-watches"],
+        "mere thresholds"
+    );
 }
 
 /// Regression: a tiny `pd.tso-window` stopped all timestamps, and other timers kept a core busy.

@@ -1,4 +1,5 @@
 //! OpenAPI schemas for the lines of streamed responses.
+use super::changes::EventOut;
 use super::query::{QueryEnd, QueryHead, QueryProgress, ResultRow};
 use super::reply::{ExportEnd, ExportRow, ImportEnd, Progress};
 use crate::openapi::ProblemBody;
@@ -36,6 +37,29 @@ pub enum ImportLine {
         /// Number of the failed line, starting at 1. For a failed write, the first line of its batch.
         line: u64,
     },
+}
+
+/// A line of a watch.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub enum WatchLine {
+    Event(Box<EventOut>),
+    /// The last line of a watch that failed.
+    Broken {
+        error: ProblemBody,
+    },
+}
+
+/// A line of a diff.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub enum DiffLine {
+    /// A key whose `type` is `added`, `changed` or `removed`.
+    Key(Box<EventOut>),
+    /// The last line, with the two timestamps.
+    End { done: bool, from: String, to: String },
+    /// The last line of a diff that failed.
+    Broken { error: ProblemBody },
 }
 
 /// A line of a query's result: first the columns, then the rows. The last line has `done`, or `error`

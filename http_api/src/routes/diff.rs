@@ -1,13 +1,14 @@
 //! `/v1/diff`: compares a range at two times.
 use super::HandlerResult;
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
+use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query, schema};
 use super::params::{ENC, END, KEYS_ONLY, PREFIX, QUERY_KENC, SPACE, START};
 use super::watch::selected_keys;
 use crate::error::{Effect, Problem};
-use crate::export::{NDJSON, error_line, line, ndjson};
+use crate::export::{error_line, line, ndjson};
 use crate::gate::answer;
 use crate::gate::call::Call;
 use crate::json::changes::EventStyle;
+use crate::json::lines::DiffLine;
 use crate::txn::moment;
 use actix_web::web;
 use bytes::Bytes;
@@ -46,7 +47,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     replies: &[Reply {
         status: 200,
         about: "One line for each key that differs.",
-        content: Content::Text(NDJSON),
+        content: Content::Lines(schema::<DiffLine>),
     }],
     errors: &[
         Code::BadRange,

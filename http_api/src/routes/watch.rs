@@ -1,12 +1,15 @@
 //! `/v1/watch`: streams the changes of a key or range.
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, header, query};
+use super::operation::{
+    Audience, Content, Operation, ParamType, READ, Reply, header, query, schema,
+};
 use super::params::{ENC, END, KEYS_ONLY, PREFIX, QUERY_KENC, SPACE, START};
 use super::{HandlerResult, accepts};
 use crate::error::{Effect, Problem};
 use crate::export::{NDJSON, error_line};
 use crate::gate::answer;
 use crate::gate::call::{Call, header_text, read_duration};
-use crate::json::changes::{EventOut, EventStyle, KINDS, kind_name, position_after};
+use crate::json::changes::{EventStyle, KINDS, kind_name, position_after};
+use crate::json::lines::WatchLine;
 use crate::json::strict::not_one_of;
 use crate::range::Bounds;
 use crate::space::Space;
@@ -74,10 +77,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     replies: &[Reply {
         status: 200,
         about: "One event per line, or server-sent events if the request accepts `text/event-stream`.",
-        content: Content::OneOf(&[
-            Content::Lines(super::operation::schema::<EventOut>),
-            Content::Text(SSE),
-        ]),
+        content: Content::OneOf(&[Content::Lines(schema::<WatchLine>), Content::Text(SSE)]),
     }],
     errors: &[
         Code::BadRange,

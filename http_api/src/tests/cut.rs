@@ -34,6 +34,12 @@ const OPS: Request = (
     r#"{"ops":[{"put":{"key":"a","value":"2"}},{"put":{"key":"z","value":"2"}}]}"#,
 );
 
+const FEED: Request = ("POST", "/v1/feeds", r#"{"name":"f","to":"http://hook/"}"#);
+const PAUSE: Request = ("POST", "/v1/jobs/f/pause", "");
+const FLASHBACK: &str = r#"{"name":"f","range":{"prefix":"a"},"to":"-1ms"}"#;
+/// The first batch of feed 1, which deletes `a` and `z`.
+const BATCH: &str = "\0\x02\x01\x05x\0\0\0a\0\0\x01\x05x\0\0\0z\0\0\x01\x01\x02\0\x01\x02\x02";
+
 pub(super) const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","version":"1","identities":["7"],"public_key":
     "3059301306072a8648ce3d020106082a8648ce3d030107034200040a00eff8dfebd6c57c24a7bb1889e179e22631cce24b2a7761fefb4edeb22750261d6c72687b237d59233d1dc545be45dbcd314525f549318c9ab9f93e27fe2e"}"#;
 
@@ -71,6 +77,13 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "leases_grant" => (vec![], LEASE),
         "leases_keepalive" => (vec![LEASE], ("POST", "/v1/leases/TXN/keepalive", "")),
         "leases_revoke" => (vec![LEASE, LEASED], ("DELETE", "/v1/leases/TXN", "")),
+        "flashbacks_create" => (vec![], ("POST", "/v1/flashbacks", FLASHBACK)),
+        "feeds_create" => (vec![], FEED),
+        "feeds_apply" => (vec![ROWS], ("POST", "/v1/feeds/apply", BATCH)),
+        "jobs_pause" => (vec![FEED], PAUSE),
+        "jobs_resume" => (vec![FEED, PAUSE], ("POST", "/v1/jobs/f/resume", "")),
+        "jobs_finish" => (vec![FEED], ("POST", "/v1/jobs/f/finish", "")),
+        "jobs_delete" => (vec![FEED], ("DELETE", "/v1/jobs/f", "")),
         "modules_put" => (vec![], MODULE),
         "modules_delete" => (vec![MODULE], ("DELETE", "/v1/modules/m", "")),
         "txns_begin" => (vec![], BEGIN),
@@ -150,6 +163,9 @@ const NON_ATOMIC: [&str; 9] = [
     "locks_resolve",
 ];
 
+/// Operations that need files, and therefore real time. They store their job as a feed does.
+const WITH_FILES: [&str; 2] = ["backups_create", "restores_create"];
+
 struct Answer {
     status: u16,
     /// Set if the response is an error.
@@ -169,9 +185,11 @@ macro_rules! state_of {
         let leases = send!($app, request("GET", "/v1/leases")).json();
         let modules = send!($app, request("GET", "/v1/modules")).json();
         let rules = send!($app, request("GET", "/v1/keep-together")).json();
+        let job = send!($app, request("GET", "/v1/jobs/f")).json();
         let operators = $fake.operators.lock().unwrap();
         let gc = $fake.gc.lock().unwrap();
-        let barriers: Vec<&str> = gc.barriers.iter().map(|one| &one.service[..]).collect();
+        // A job's barrier may outlive it, and expires.
+        let barriers: Vec<&str> = gc.barriers.iter().map(|one| &one.service[..]).filter(|it| !it.starts_with("job.")).collect();
         json!({
             "raw": rows(&raw),
             "kv": rows(&kv),
@@ -179,6 +197,7 @@ macro_rules! state_of {
             "store": format!("{:?}", $fake.store_state.lock().unwrap()),
             "operators": operators.iter().map(|one| format!("{:?}", one.request)).collect::<Vec<_>>(),
             "safe_point": gc.txn_safe_point.get(),
+            "job": job["state"],
             "barriers": barriers,
             "pins": $fake.pins.lock().unwrap().len(),
             "scheduled": $fake.scheduled.lock().unwrap().len(),
@@ -225,7 +244,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     if cut.is_some() && !was_cut {
         return None;
     }
-    let text = String::from_utf8(seen.body.to_vec()).unwrap();
+    let text = String::from_utf8_lossy(&seen.body).into_owned();
     // A stream reports its result in the last line.
     let last: Value = serde_json::from_str(text.lines().last().unwrap_or("{}")).unwrap_or_default();
     let problem = if last["error"].is_object() { &last["error"] } else { &last };
@@ -266,7 +285,8 @@ fn flaw(
 async fn interrupted_operations_report_accurate_outcomes() {
     // On real time, a busy machine lets requests time out before they reach their fault.
     tokio::time::pause();
-    let operations = routes::all().into_iter().filter(|operation| operation.writes);
+    let operations =
+        routes::all().into_iter().filter(|it| it.writes && !WITH_FILES.contains(&it.name));
     let checked = operations.map(|operation| async move {
         let (name, mut flaws) = (operation.name, Vec::new());
         let (_, answer, done) = run(name, None).await.expect("a run without a fault completes");

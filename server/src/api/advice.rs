@@ -33,6 +33,7 @@ pub(super) fn advice(code: Code) -> &'static str {
         Code::RegionNotFound => "List Regions with `troupe ctl regions`.",
         Code::StoreNotFound => "List Stores with `troupe ctl stores`.",
         Code::IndexNotFound => "List indexes with `troupe index list`.",
+        Code::JobNotFound => "List jobs with `troupe job list`.",
         Code::ModuleNotFound => "List modules with `troupe module list`.",
         Code::NotFound => "Check the name or id.",
         Code::OperatorRunning => "Retry when `troupe ctl operators` shows that it has finished.",

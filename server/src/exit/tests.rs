@@ -8,10 +8,10 @@ fn every_api_code_has_an_exit_code() {
         (Exit::Usage, "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY"),
         (Exit::Usage, "BAD_PARAMETER BAD_HOST IDEMPOTENCY_UNSUPPORTED CONFIRMATION_NEEDED"),
         (Exit::Usage, "METHOD_NOT_ALLOWED TOO_LARGE NOT_AN_INTEGER IDEMPOTENCY_MISMATCH"),
-        (Exit::Usage, "PLAN_INVALID PLAN_TOO_COSTLY QUERY_FAILED MODULE_INVALID"),
+        (Exit::Usage, "PLAN_INVALID PLAN_TOO_COSTLY QUERY_FAILED MODULE_INVALID BACKUP_INVALID"),
         (
             Exit::NotFound,
-            "KEY_NOT_FOUND REGION_NOT_FOUND STORE_NOT_FOUND NOT_FOUND TXN_NOT_FOUND MODULE_NOT_FOUND LEASE_NOT_FOUND INDEX_NOT_FOUND",
+            "KEY_NOT_FOUND REGION_NOT_FOUND STORE_NOT_FOUND NOT_FOUND TXN_NOT_FOUND MODULE_NOT_FOUND LEASE_NOT_FOUND INDEX_NOT_FOUND JOB_NOT_FOUND",
         ),
         (
             Exit::Conflict,
@@ -19,7 +19,7 @@ fn every_api_code_has_an_exit_code() {
         ),
         (
             Exit::Conflict,
-            "WRITE_CONFLICT DEADLOCK LOCK_WAIT_TIMEOUT ALREADY_EXISTS ASSERTION_FAILED",
+            "WRITE_CONFLICT DEADLOCK LOCK_WAIT_TIMEOUT ALREADY_EXISTS ASSERTION_FAILED JOB_CONFLICT",
         ),
         (Exit::Conflict, "COMMIT_TS_EXPIRED TXN_ROLLED_BACK IDEMPOTENT_IN_PROGRESS INDEX_EXISTS"),
         (Exit::Unavailable, "SERVER_BUSY REGION_UNAVAILABLE NO_QUORUM DISK_FULL PD_UNAVAILABLE"),
@@ -28,7 +28,7 @@ fn every_api_code_has_an_exit_code() {
         // A script that cleans up after a lost response must not mistake this for "no effect".
         (Exit::Committed, "TXN_COMMITTED"),
         (Exit::Denied, "UNAUTHENTICATED FORBIDDEN PREFIX_FORBIDDEN"),
-        (Exit::Unavailable, "RATE_LIMITED"),
+        (Exit::Unavailable, "RATE_LIMITED LOCATION_UNAVAILABLE"),
         (Exit::InputOutput, "CORRUPTION"),
         (Exit::Failed, "INTERNAL NOT_SUPPORTED NOT_UTF8"),
     ];

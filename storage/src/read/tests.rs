@@ -140,6 +140,14 @@ fn a_scan_over_expired_rows_stops_and_resumes() {
 }
 
 #[test]
+fn a_scan_skips_few_large_expired_rows() {
+    let large = "v".repeat(3 << 20).leak();
+    let snapshot = snapshot(["a", "b", "c"].map(|key| row(key, large, Some(1))).to_vec());
+    let (_, rest) = rows(read(&*snapshot, &scan(1, 999, false), NOW).unwrap());
+    assert_eq!(rest.unwrap().start, raw_key(0, b"c"));
+}
+
+#[test]
 fn checksums_of_pages_add_up() {
     let snapshot = three_live_rows();
     let page =

@@ -145,6 +145,10 @@ fn a_watch_that_waits_for_a_lock_does_not_hold_up_the_others() {
         }));
         let late = async {
             sleep(SECOND).await;
+            assert!(
+                cluster.service(NODE).memory().bytes() < 1 << 20,
+                "waiting watches hold no memory"
+            );
             let mut watch = cluster.open(KeyRange::single(&key(2)), Some(blocked.resolved())).await;
             cluster.read_to(&mut watch, end).await.unwrap().len()
         };
@@ -152,6 +156,19 @@ fn a_watch_that_waits_for_a_lock_does_not_hold_up_the_others() {
         assert!(began.elapsed() < 3 * SECOND);
         assert_eq!(cluster.read_to(&mut blocked, cluster.timestamp().await).await, Ok(Vec::new()));
         assert!(began.elapsed() > 10 * SECOND);
+    });
+}
+
+#[test]
+fn a_watch_that_was_slow_to_catch_up_reads_again_before_it_joins_the_hub() {
+    in_cluster(with_history(), |cluster| async move {
+        let from = cluster.timestamp().await;
+        let mut watch = cluster.open(KeyRange::single(&key(1)), Some(from)).await;
+        sleep(20 * SECOND).await;
+        cluster.read_to(&mut watch, from.next()).await.unwrap();
+        assert!(!watch.is_behind());
+        watch.next(&cluster.options(NODE, SECOND)).await.unwrap();
+        assert!(watch.is_behind());
     });
 }
 

@@ -28,12 +28,14 @@ impl GcOptions {
     fn wait(&self) -> Duration {
         self.trust + self.trust / 4
     }
+}
 
-    /// A node that has not restarted since the cluster's life time was raised must not collect too much.
-    fn life_time_with(&self, settings: &Settings) -> Duration {
-        let set = settings.values.get("gc.life-time").and_then(|text| from_text(text).ok());
-        self.life_time.max(set.unwrap_or_default())
-    }
+/// Returns how long versions are kept, given this node's `own` setting. A node that has not restarted since the
+/// cluster's life time was raised must not collect too much.
+#[must_use]
+pub fn life_time(own: Duration, settings: &Settings) -> Duration {
+    let set = settings.values.get("gc.life-time").and_then(|text| from_text(text).ok());
+    own.max(set.unwrap_or_default())
 }
 
 /// An input to [`GcCore`].
@@ -176,7 +178,7 @@ impl GcCore {
             }
             (_, Err(error)) => self.fail(clock, error.to_string(), out),
             (State::Configuring, Ok(PdReply::Schedule(ScheduleReply::Settings(settings)))) => {
-                self.state = State::Timing(self.options.life_time_with(&settings));
+                self.state = State::Timing(life_time(self.options.life_time, &settings));
                 out.push(Output::Ask(PdRequest::Timestamps { count: 1 }));
             }
             (State::Timing(life_time), Ok(PdReply::Timestamps { last, .. })) => {

@@ -7,6 +7,7 @@ use crate::client::memory::{MemoryShare, SMALL};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use troupe_types::changes::{Change, ChangeId, Listing};
+use troupe_types::command::SMALL_READ;
 use troupe_types::{KeyRange, Timestamp};
 
 /// A pass polls the Stores once it has made this many requests to Regions, and again each time that doubles.
@@ -92,6 +93,8 @@ impl ChangeReader {
                 return Ok(Vec::new());
             }
         }
+        // Only now, because a listing may wait for a long time.
+        self.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
         let mut changes =
             self.history.fetch(&pass.listing, &mut pass.page_ids, self.with_old, options).await?;
         self.position = pass.listing.advance(changes.len());

@@ -19,6 +19,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_TURN: Duration = Duration::from_millis(100);
 const MAX_TURN_WAIT: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A watch that is further behind does not join the hub, which would have to go back that far.
+const MAX_LAG_TO_JOIN: Duration = Duration::from_secs(5);
 /// A watch fails after this long without progress, so that its client can try another node. The locks of a
 /// dead transaction usually last up to 20 s.
 const MAX_STALL: Duration = Duration::from_secs(30);
@@ -66,6 +68,8 @@ pub struct Watch {
     reader: ChangeReader,
     /// How far the watch reads by itself. `None` stands for the present.
     catch_up_to: Option<Timestamp>,
+    /// When the watch last took a timestamp for the present.
+    catch_up_began: Moment,
     subscription: Option<Subscription>,
     stalled_since: Option<Moment>,
 }
@@ -86,6 +90,7 @@ impl Watch {
             // A watch of unavailable keys must not join the hub, or each would delay one round.
             catch_up_to: (!with_rows && !service.hub.subscribers.lock().has_failed(&range))
                 .then_some(now),
+            catch_up_began: service.env().now(),
             had_rows: false,
             subscription: None,
             stalled_since: None,
@@ -153,6 +158,11 @@ impl Watch {
     fn follow(&mut self) -> Result<Vec<Change>, ServiceError> {
         let hub = &self.service.hub;
         let Some(subscription) = &self.subscription else {
+            if self.service.env().now().since(self.catch_up_began) > MAX_LAG_TO_JOIN {
+                self.catch_up_to = None;
+                return Ok(Vec::new());
+            }
+
             let (id, from) = hub.subscribers.lock().attach(
                 self.range.clone(),
                 self.with_old,
@@ -194,6 +204,7 @@ impl Watch {
                 if (error.code.is_retryable() || error.code.class() == Class::Unknown)
                     && !self.has_stalled_too_long() =>
             {
+                options.memory.hold(0);
                 self.reader.history.client.back_off(RETRY_PAUSE, Moment::NEVER).await;
                 Ok(Vec::new())
             }
@@ -220,15 +231,18 @@ impl Watch {
     }
 
     async fn read(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
-        self.reader.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
         if let Some(range) = &self.unread_rows {
+            self.reader.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
             let page = self.service.rows_at(range, self.resolved(), SMALL_READ, options).await?;
             self.unread_rows = page.rest;
             return Ok(page.changes);
         }
         let upto = match self.catch_up_to {
             Some(ts) => ts,
-            None => *self.catch_up_to.insert(self.service.timestamp(options).await?),
+            None => {
+                self.catch_up_began = self.service.env().now();
+                *self.catch_up_to.insert(self.service.timestamp(options).await?)
+            }
         };
         self.reader.read(upto, options).await
     }

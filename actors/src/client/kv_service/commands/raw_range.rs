@@ -23,7 +23,7 @@ const CHECKSUM_ROWS: u32 = 50_000;
 struct RangePart {
     region: Option<RegionId>,
     sum: RawChecksum,
-    /// The range left unprocessed because the Region changed.
+    /// The range left unprocessed because the Region changed or a page ended.
     rest: Option<KeyRange>,
 }
 
@@ -167,7 +167,11 @@ impl KvService {
         let causes = &mut Causes::default();
         match self.client.send_to_leader(&part.start, &body, options, causes).await? {
             RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), served_by) => {
-                Ok(RangePart { region: Some(served_by.region), sum: RawChecksum::default(), rest })
+                Ok(RangePart {
+                    region: rest.is_none().then_some(served_by.region),
+                    sum: RawChecksum::default(),
+                    rest,
+                })
             }
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
             RequestOutcome::Moved => Ok(RangePart::moved(part, RawChecksum::default())),
