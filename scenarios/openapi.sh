@@ -35,8 +35,8 @@ printf '%s' "$BODY" >"$TROUPE_SCRATCH/openapi.json"
 openapi-python-client generate --path "$TROUPE_SCRATCH/openapi.json" --meta none \
     --output-path "$TROUPE_SCRATCH/troupe_client" >"$TROUPE_SCRATCH/generator.log" 2>&1 ||
     fail "the generator failed: $(tail -n 30 "$TROUPE_SCRATCH/generator.log")"
-# The generator does not support NDJSON, so it warns about both import endpoints.
-skipped=$(grep '^WARNING' "$TROUPE_SCRATCH/generator.log" | grep -cv '/import within' || true)
+# The generator does not support NDJSON, so it warns about imports and diffs.
+skipped=$(grep '^WARNING' "$TROUPE_SCRATCH/generator.log" | grep -cEv '/(import|diff) within' || true)
 [ "$skipped" = 0 ] || fail "the generator left something out: $(cat "$TROUPE_SCRATCH/generator.log")"
 
 export TROUPE_URL=$BASE
