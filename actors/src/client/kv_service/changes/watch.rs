@@ -19,7 +19,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_TURN: Duration = Duration::from_millis(100);
 const MAX_TURN_WAIT: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A watch that is further behind does not join the hub, which would have to go back that far.
+/// A watch that is further behind does not join an empty hub, which would start that far back.
 const MAX_LAG_TO_JOIN: Duration = Duration::from_secs(5);
 /// A watch fails after this long without progress, so that its client can try another node. The locks of a
 /// dead transaction usually last up to 20 s.
@@ -158,16 +158,16 @@ impl Watch {
     fn follow(&mut self) -> Result<Vec<Change>, ServiceError> {
         let hub = &self.service.hub;
         let Some(subscription) = &self.subscription else {
-            if self.service.env().now().since(self.catch_up_began) > MAX_LAG_TO_JOIN {
+            let mut subscribers = hub.subscribers.lock();
+            if subscribers.is_empty()
+                && self.service.env().now().since(self.catch_up_began) > MAX_LAG_TO_JOIN
+            {
                 self.catch_up_to = None;
                 return Ok(Vec::new());
             }
 
-            let (id, from) = hub.subscribers.lock().attach(
-                self.range.clone(),
-                self.with_old,
-                self.reader.position(),
-            );
+            let (id, from) =
+                subscribers.attach(self.range.clone(), self.with_old, self.reader.position());
             self.subscription = Some(Subscription { hub: hub.clone(), id });
             self.catch_up_to = Some(from.resolved());
             hub.attached.notify_one();
@@ -195,6 +195,7 @@ impl Watch {
     }
 
     async fn catch_up(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+        let held = options.memory.bytes();
         match self.read_in_turn(options).await {
             Ok(changes) => {
                 self.stalled_since = None;
@@ -204,7 +205,7 @@ impl Watch {
                 if (error.code.is_retryable() || error.code.class() == Class::Unknown)
                     && !self.has_stalled_too_long() =>
             {
-                options.memory.hold(0);
+                options.memory.hold(held);
                 self.reader.history.client.back_off(RETRY_PAUSE, Moment::NEVER).await;
                 Ok(Vec::new())
             }
