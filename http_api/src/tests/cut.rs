@@ -38,7 +38,7 @@ const FEED: Request = ("POST", "/v1/feeds", r#"{"name":"f","to":"http://hook/"}"
 const PAUSE: Request = ("POST", "/v1/jobs/f/pause", "");
 const FLASHBACK: &str = r#"{"name":"f","range":{"prefix":"a"},"to":"-1ms"}"#;
 /// The first batch of feed 1, which deletes `a` and `z`.
-const BATCH: &str = "\0\x02\x01\x05x\0\0\0a\0\0\x01\x05x\0\0\0z\0\0\x01\x01\x02\0\x01\x02\x02";
+const BATCH: &str = "\x02\0\x02\x01\x05x\0\0\0a\0\0\x01\x05x\0\0\0z\0\0\x01\x01\x02\0\x01\x02\x02";
 
 pub(super) const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","version":"1","identities":["7"],"public_key":
     "3059301306072a8648ce3d020106082a8648ce3d030107034200040a00eff8dfebd6c57c24a7bb1889e179e22631cce24b2a7761fefb4edeb22750261d6c72687b237d59233d1dc545be45dbcd314525f549318c9ab9f93e27fe2e"}"#;
