@@ -11,7 +11,7 @@ use troupe_actors::transport::tls::secrets::digest;
 use troupe_types::access::{Access, ClusterLevel, Grant, Level, Limits, Role, Token, User};
 
 /// The calls that refuse other users with a status, by service.
-const ADMIN_CALLS: [(&str, &str); 8] = [
+const ADMIN_CALLS: [(&str, &str); 7] = [
     ("tikvpb.Tikv", "UnsafeDestroyRange GetLockWaitInfo"),
     (
         "pdpb.PD",
@@ -23,7 +23,6 @@ const ADMIN_CALLS: [(&str, &str); 8] = [
     ),
     ("keyspacepb.Keyspace", "GetAllKeyspaces"),
     ("etcdserverpb.KV", "Range Put DeleteRange Txn Compact"),
-    ("etcdserverpb.Watch", "Watch"),
     ("etcdserverpb.Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases"),
     ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo"),
     ("grpc.reflection.v1alpha.ServerReflection", "ServerReflectionInfo"),
@@ -89,6 +88,29 @@ fn the_owner_of_a_keyspace_cannot_administer_the_cluster() {
             let locks = tikv!(wire, key(0), "KvScanLock", ScanLockRequest { start_key: key(0), max_version: start_ts } -> ScanLockResponse);
             assert_eq!(locks.error.is_some_and(|it| it.abort.contains("FORBIDDEN")), is_refused);
         }
+    });
+}
+
+#[test]
+fn a_user_can_watch_only_the_keys_that_it_may_read() {
+    use troupe_grpc_api::proto::etcdserverpb::{
+        WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+    };
+    with_wire(async |wire| {
+        create_users(wire);
+        let watch = async |token, key: &'static str| {
+            wire.token.set(token);
+            let create = WatchCreateRequest { key: key.into(), ..Default::default() };
+            let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            wire.call::<WatchResponse>(N1, "/etcdserverpb.Watch/Watch", &request).await
+        };
+        assert_eq!(
+            watch("troupe_owner", "/tidb/a").await.unwrap_err().code(),
+            Code::PermissionDenied
+        );
+        assert!(!watch("troupe_owner", "/troupe/kv/a").await.unwrap().canceled);
+        let refused = watch("troupe_nobody", "/troupe/kv/a").await.unwrap();
+        assert!(refused.canceled && refused.cancel_reason.contains("FORBIDDEN"), "{refused:?}");
     });
 }
 
