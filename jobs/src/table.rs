@@ -131,7 +131,7 @@ impl Jobs {
         self.read_row(job_key(name), options).await?.ok_or_else(missing)
     }
 
-    /// Returns a job.
+    /// Returns a job as it was last saved, or `JOB_NOT_FOUND`.
     pub async fn get(&self, name: &str, options: &CallOptions) -> Result<Job> {
         Ok(self.load(name, options).await?.0)
     }

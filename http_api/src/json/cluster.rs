@@ -65,7 +65,7 @@ pub struct ClusterOut {
 }
 
 impl ClusterOut {
-    /// Describes the cluster.
+    /// Builds the response to `GET /v1/cluster`.
     #[must_use]
     pub fn new(view: &ClusterView, raw_history: bool) -> Self {
         let leader = view.nodes.iter().find(|node| node.id == view.pd_leader);

@@ -171,7 +171,7 @@ impl From<Timestamp> for PointInTime {
 const NO_RAW: &str = "without cluster.raw-history, raw keys are not sent";
 const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are copied once, as they are when the backup reaches them";
 
-/// A job.
+/// The state and progress of a backup, restore, feed or flashback.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobOut {
     pub name: String,

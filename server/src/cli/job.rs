@@ -132,7 +132,7 @@ pub struct FeedArgs {
     pub job: NewJobArgs,
 }
 
-/// Names a job.
+/// The argument of the commands that act on one job.
 #[derive(Debug, Args)]
 pub struct JobName {
     /// Job name

@@ -96,7 +96,7 @@ impl Subscribers {
         (self.last_id, from)
     }
 
-    /// Forgets a watch.
+    /// Forgets a watch and its unread changes.
     pub fn remove(&mut self, id: u64) {
         self.detach(id);
         self.detached.remove(&id);
