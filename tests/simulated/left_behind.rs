@@ -1,10 +1,15 @@
-//! After its disk fills, a replica needs entries that its leader has truncated and has no space for
-//! a snapshot, so it would lag forever. These tests check in a simulated cluster that PD replaces it.
+//! A replica needs entries that its leader has truncated, but is quarantined or has no space for a
+//! snapshot, so it would lag forever. These tests check in a simulated cluster that PD replaces it.
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
+use crate::ranges::RIGHT;
+use std::time::Duration;
+use troupe_actors::runtime::env::FaultPoint;
 use troupe_storage::engine::KvEngine;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::command::RawChange;
+use troupe_types::pd::schedule::{ScheduleRequest, Scheduler};
+use troupe_types::pd::{OperatorRequest, PdRequest};
 use troupe_types::{NodeId, Peer, RegionId, StoreId};
 
 /// Writes a 200-byte value for each of `numbers`, all in one Region.
@@ -70,5 +75,39 @@ fn a_replica_without_space_is_rebuilt_in_place() {
         let (region, old) = leave_behind(&cluster).await;
         let stores = until_replaced(&cluster, region, old).await;
         assert!(stores.contains(&old.store), "{stores:?}");
+    });
+}
+
+/// Regression: PD waited for the child's new replica, which waited for the parent's keys to be removed.
+#[test]
+fn a_quarantined_parent_is_rebuilt_while_a_replica_of_its_child_is_arriving() {
+    // The panics are planted at a tick, and a replica that sleeps gets none.
+    let plan = Plan { has_full_disks: true, sleep_after: Duration::MAX, ..plan(1_503) };
+    in_cluster(plan, |cluster| async move {
+        let (world, node, store) = (&cluster.world, NodeId(3), StoreId(3));
+        let ask = async |request: PdRequest| {
+            let is_accepted = || async { world.ask_pd(NodeId(1), request.clone()).await.is_some() };
+            world.until("PD to accept", 60 * SECOND, is_accepted).await;
+        };
+        let repair = |is_on| {
+            ask(ScheduleRequest::SwitchScheduler { scheduler: Scheduler::MissingReplicas, is_on }
+                .into())
+        };
+        repair(false).await;
+        let parent = cluster.region_of(KEY).await;
+        let old = cluster.peer(node, parent);
+        world.with_node(node, |node| node.planted.plan(FaultPoint::PeerTick, parent, 4));
+        let is_out = || world.with_node(node, |node| node.planted.left() == 0);
+        cluster.until("the quarantine", 30 * SECOND, is_out).await;
+        let (_, region) = cluster.split(&World::key(RIGHT)).await;
+        for value in 0..600 {
+            cluster.put(NodeId(1), KEY, value).await;
+        }
+        for request in [OperatorRequest::RemovePeer { store }, OperatorRequest::AddPeer { store }] {
+            ask(PdRequest::AddOperator { region, request }).await;
+        }
+        repair(true).await;
+        until_replaced(&cluster, parent, old).await;
+        cluster.converge().await;
     });
 }

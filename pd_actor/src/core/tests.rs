@@ -38,7 +38,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{
-    NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
+    NodeInfo, Orphan, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions,
+    StoreStats,
 };
 use troupe_types::{
     ClusterId, Key, KeyRange, Merge, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId,
@@ -94,6 +95,8 @@ struct Bench {
     held: VecDeque<HeldWrite>,
     /// Overrides for the statistics that Stores report.
     stats: BTreeMap<StoreId, StoreStats>,
+    /// The replicas that their Stores report as halted.
+    halted: Vec<Orphan>,
     /// The Regions that PD has asked for a report.
     woken: BTreeSet<RegionId>,
     /// The Stores that were asked for all their reports, in order.
@@ -149,6 +152,7 @@ impl Bench {
             holds_writes: false,
             held: VecDeque::new(),
             stats: BTreeMap::new(),
+            halted: Vec::new(),
             woken: BTreeSet::new(),
             polled: Vec::new(),
             copied: Vec::new(),
@@ -289,16 +293,24 @@ impl Bench {
         assert_eq!(registered, Ok(PdReply::Done));
     }
 
-    fn heartbeat(&mut self, store: u64, bootstrapped: bool) -> StoreInstructions {
+    /// Halts the replica of `region` on `store`, and returns its id.
+    fn halt(&mut self, region: &Region, store: u64) -> PeerId {
+        let (peer, start) = (region.peer_on(StoreId(store)).unwrap(), region.range.start.clone());
+        self.halted.push(Orphan { region: region.id, peer, start, version: region.epoch.version });
+        peer.id
+    }
+
+    fn try_heartbeat(&mut self, store: u64, bootstrapped: bool) -> PdResult {
         let store = StoreId(store);
-        let request = PdRequest::StoreHeartbeat {
-            store,
-            stats: self.stats.get(&store).copied().unwrap_or_default(),
-            bootstrapped,
-            orphans: Vec::new(),
-            directory: 0,
-        };
-        match self.ask(request) {
+        let orphans =
+            Vec::from_iter(self.halted.iter().filter(|it| it.peer.store == store).cloned());
+        let mut stats = self.stats.get(&store).copied().unwrap_or_default();
+        stats.halted = orphans.len() as u64;
+        self.ask(PdRequest::StoreHeartbeat { store, stats, bootstrapped, orphans, directory: 0 })
+    }
+
+    fn heartbeat(&mut self, store: u64, bootstrapped: bool) -> StoreInstructions {
+        match self.try_heartbeat(store, bootstrapped) {
             Ok(PdReply::StoreHeartbeat(instructions)) => instructions,
             other => panic!("unexpected {other:?}"),
         }

@@ -1,5 +1,6 @@
 //! The read-only view of the cluster that schedulers and checkers work on.
 use super::PdOptions;
+use super::heartbeats::Orphans;
 use super::operators::Operators;
 use super::plan::LeaderCost;
 use super::routes::Routes;
@@ -30,6 +31,7 @@ pub struct View<'a> {
     pub(super) rules: &'a Rules,
     pub(super) layout: &'a Layout,
     pub(super) heard: &'a StoreReports,
+    pub(super) orphans: &'a Orphans,
     pub(super) routes: &'a Routes,
     pub(super) troubles: &'a Troubles,
     pub(super) operators: &'a Operators,
@@ -46,6 +48,7 @@ impl Serving {
             rules,
             layout,
             heard,
+            orphans,
             routes,
             troubles,
             operators,
@@ -61,6 +64,7 @@ impl Serving {
             rules,
             layout,
             heard,
+            orphans,
             routes,
             troubles,
             operators,

@@ -7,7 +7,7 @@ use troupe_pd_actor::core::Input;
 use troupe_pd_actor::{BootstrapPlan, PdOptions};
 use troupe_types::key::raw_key;
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
-use troupe_types::pd::{PdReply, PdRequest, RegionInstruction, RegionReport, StoreStats};
+use troupe_types::pd::{Orphan, PdReply, PdRequest, RegionInstruction, RegionReport, StoreStats};
 use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{
@@ -281,8 +281,14 @@ impl Cluster {
                 let halted = store.quarantined.len() as u64;
                 let stats =
                     StoreStats { capacity_bytes, available_bytes, halted, ..StoreStats::default() };
+                let orphan = |region: &RegionId| {
+                    let shape = &self.regions.get(region)?.region;
+                    let (start, version) = (shape.range.start.clone(), shape.epoch.version);
+                    Some(Orphan { region: *region, peer: shape.peer_on(id)?, start, version })
+                };
+                let orphans = store.quarantined.iter().filter_map(orphan).collect();
                 // PD sends no list of nodes to a Store that has the current one.
-                let (orphans, directory) = (Vec::new(), self.pd.directory);
+                let directory = self.pd.directory;
                 self.pd
                     .ask(PdRequest::StoreHeartbeat {
                         store: id,

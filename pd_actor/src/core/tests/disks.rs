@@ -1,8 +1,6 @@
 //! Tests automatic placement when disks are full.
 use super::operators::{Group, cluster, views};
-use super::placement::{
-    begin_move, data, send_heartbeats, settle, settle_after, with_halted_replica,
-};
+use super::placement::{begin_move, data, send_heartbeats, settle, settle_after};
 use super::*;
 use std::collections::BTreeSet;
 use troupe_types::PeerRole;
@@ -175,7 +173,7 @@ fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
     let mut pd = cluster(3);
     pd.stats.insert(StoreId(3), full_disk());
     let mut groups = [data(10, &[1, 2, 3], 1)];
-    let old = groups[0].region.peer_on(StoreId(3)).unwrap().id;
+    let old = pd.halt(&groups[0].region, 3);
     groups[0].down = vec![old];
     settle(&mut pd, &mut groups);
     settle_after(1801, &mut pd, &mut groups);
@@ -186,10 +184,9 @@ fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
 #[test]
 fn a_halted_replica_on_a_draining_store_stays_until_it_can_move() {
     let mut pd = cluster(4);
-    pd.stats.insert(StoreId(3), with_halted_replica());
     pd.stats.insert(StoreId(4), full_disk());
     let mut groups = [data(10, &[1, 2, 3], 1)];
-    groups[0].down = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
+    groups[0].down = vec![pd.halt(&groups[0].region, 3)];
     settle(&mut pd, &mut groups);
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
     settle_after(1801, &mut pd, &mut groups);
@@ -203,13 +200,12 @@ fn a_halted_replica_on_a_draining_store_stays_until_it_can_move() {
 #[test]
 fn a_learner_without_space_does_not_block_rebuilding_a_halted_replica() {
     let mut pd = cluster(4);
-    pd.stats.insert(StoreId(3), with_halted_replica());
     pd.stats.insert(StoreId(4), full_disk());
     let learner = Peer::learner(PeerId(999), StoreId(4));
     let mut groups = [data(10, &[1, 2, 3], 1)];
     groups[0].region.peers.push(learner);
     groups[0].pending = vec![learner.id];
-    let old = groups[0].region.peer_on(StoreId(3)).unwrap().id;
+    let old = pd.halt(&groups[0].region, 3);
     groups[0].down = vec![old];
     settle(&mut pd, &mut groups);
     settle_after(1801, &mut pd, &mut groups);

@@ -10,12 +10,7 @@ use troupe_types::{PeerRole, ids::SYSTEM_REGION};
 pub(super) fn settle(pd: &mut Bench, groups: &mut [Group]) {
     for _ in 0..200 {
         for store in 1..=5 {
-            let store = StoreId(store);
-            let stats = pd.stats.get(&store).copied().unwrap_or_default();
-            let (bootstrapped, orphans, directory) = (true, Vec::new(), 0);
-            let heartbeat =
-                PdRequest::StoreHeartbeat { store, stats, bootstrapped, orphans, directory };
-            let _ = pd.ask(heartbeat);
+            let _ = pd.try_heartbeat(store, true);
         }
         let told: Vec<_> = groups.iter_mut().map(|group| group.report(pd)).collect();
         pd.tick(true);
@@ -30,10 +25,6 @@ pub(super) fn settle(pd: &mut Bench, groups: &mut [Group]) {
 /// Sends a heartbeat from each of `stores`.
 pub(super) fn send_heartbeats(pd: &mut Bench, stores: std::ops::RangeInclusive<u64>) {
     stores.for_each(|store| drop(pd.heartbeat(store, true)));
-}
-
-pub(super) fn with_halted_replica() -> StoreStats {
-    StoreStats { halted: 1, ..StoreStats::default() }
 }
 
 /// Advances time by `seconds`, then calls [`settle`].
@@ -426,10 +417,28 @@ fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     settle(&mut pd, &mut groups);
     settle_after(1801, &mut pd, &mut groups);
     assert!(groups[0].region.peer(old).is_some(), "it may only be cut off from its leader");
-    pd.stats.insert(StoreId(3), with_halted_replica());
+    pd.halt(&groups[0].region, 3);
     settle(&mut pd, &mut groups);
     assert_eq!(groups[0].stores(), [1, 2, 3]);
     assert_eq!(groups[0].region.peer(old), None, "a new replica");
+}
+
+/// Regression: a Region split while one replica was halted. PD rebuilt the child's replica first, which
+/// could not get a snapshot while the parent's held its keys.
+#[test]
+fn only_the_halted_replica_of_a_store_is_rebuilt() {
+    let mut pd = cluster(3);
+    let mut groups = [data(10, &[1, 2, 3], 1), data(11, &[1, 2, 3], 1)];
+    let [parent, child] = groups.each_mut().map(|group| {
+        let old = group.region.peer_on(StoreId(3)).unwrap().id;
+        (group.down, group.pending) = (vec![old], vec![old]);
+        old
+    });
+    pd.halt(&groups[0].region, 3);
+    settle(&mut pd, &mut groups);
+    settle_after(1801, &mut pd, &mut groups);
+    assert_eq!(groups[0].region.peer(parent), None);
+    assert!(groups[1].region.peer(child).is_some(), "it starts once the parent's keys are gone");
 }
 
 /// Regression: PD cancelled the rebuild in favour of a Store that the rule excludes.
@@ -438,8 +447,7 @@ fn a_rebuild_in_place_continues_if_no_other_store_meets_the_rule() {
     let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3], 1)]);
     super::schedule::set_zone(&mut pd, 4, "far");
     pd.schedule(ScheduleRequest::SetRule(super::schedule::whole_space(3, "zone!=far")));
-    pd.stats.insert(StoreId(3), with_halted_replica());
-    let halted = groups[0].region.peer_on(StoreId(3)).unwrap().id;
+    let halted = pd.halt(&groups[0].region, 3);
     for _ in 0..1900 {
         send_heartbeats(&mut pd, 1..=4);
         let on_3 = groups[0].region.peer_on(StoreId(3)).map(|peer| peer.id);

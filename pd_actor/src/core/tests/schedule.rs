@@ -379,8 +379,7 @@ fn a_rule_for_the_system_region_lowers_the_number_that_nodes_wait_for() {
 #[test]
 fn a_replica_whose_store_has_just_returned_is_not_rebuilt() {
     let (mut pd, mut group) = (cluster(3), data(10, &[1, 2, 3], 1));
-    pd.stats.insert(StoreId(3), super::placement::with_halted_replica());
-    group.down = vec![group.region.peers[2].id];
+    group.down = vec![pd.halt(&group.region, 3)];
     for _ in 0..2 {
         pd.pass(Duration::from_secs(1801));
         pd.tick(true);

@@ -52,8 +52,13 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     if view.routes.reported(report.region.id) < known_from || has_successor(draft, report, peer) {
         return false;
     }
-    // A replica that is only cut off from its leader is healthy, and a new one could get no snapshot.
-    let may_be_halted = view.heard.stats(store).is_some_and(|stats| stats.halted > 0);
+    // A new replica could get no snapshot either if the old one is only cut off from its leader, or
+    // is missing because a halted replica has not applied the split that creates it.
+    let may_be_halted = view.heard.stats(store).is_some_and(|stats| stats.halted > 0)
+        && view
+            .orphans
+            .get(&store)
+            .is_some_and(|all| all.contains_key(&(report.region.id, peer.id)));
     if !may_be_halted && !report.without_room.contains(&peer.id) {
         return false;
     }
@@ -78,7 +83,9 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
         && candidate.has_room(bytes.saturating_sub(freed))
         // Other lagging replicas on the Store compete for the space as soon as it is freed.
         && candidate.has_room(behind.lacking(store))
-        && candidate.tally.arriving == 0
+        // An arriving replica may be waiting for the keys that a halted one holds.
+        && (candidate.tally.arriving == 0
+            || (may_be_halted && candidate.has_room(bytes + behind.lacking(store))))
 }
 
 /// A rebuild temporarily costs a voter, so it is avoided while a learner could take over.
