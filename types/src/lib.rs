@@ -8,6 +8,7 @@
 //! | [`ids`] | newtypes for every id and quantity |
 //! | [`moment`] | points on a monotonic clock |
 //! | [`key`] | keys, key ranges and the mode prefixes of the spaces |
+//! | [`range_set`] | sets of key ranges |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
 //! | [`range_change`] | the steps of splits and merges |
 //! | [`check`] | consistency checks: requests, checksums and results |
@@ -36,6 +37,7 @@ pub mod moment;
 pub mod pd;
 pub mod raft_message;
 pub mod range_change;
+pub mod range_set;
 pub mod raw_value;
 pub mod region;
 pub mod request;
@@ -54,5 +56,6 @@ pub use ids::{
 pub use key::{Key, KeyRange};
 pub use moment::{Moment, to_millis};
 pub use range_change::Merge;
+pub use range_set::RangeSet;
 pub use region::{Peer, PeerRole, Region, RegionEpoch};
 pub use trace::TraceTags;

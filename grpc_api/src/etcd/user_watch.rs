@@ -24,6 +24,8 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 const KV: &[u8] = b"/troupe/kv/";
 const RAW: &[u8] = b"/troupe/raw/";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a watch checks whether a commit has ended. Nothing wakes it if the rest goes to other watches.
+const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// About what a watch and its task take.
 const WATCH_BYTES: usize = 4 << 10;
 const MAX_COMMIT_BYTES: u64 = 64 << 20;
@@ -119,7 +121,9 @@ impl UserWatch {
     ) {
         let mut reported_at = self.client.shared.env().now();
         loop {
-            self.watch.ready(PROGRESS_INTERVAL).await;
+            let wait =
+                if self.pending.is_empty() { PROGRESS_INTERVAL } else { COMMIT_CHECK_INTERVAL };
+            self.watch.ready(wait).await;
             while let Some(pause) = self.pause() {
                 self.client.shared.env().spawner.sleep(pause).await;
             }

@@ -183,6 +183,8 @@ fn a_large_response_is_refused_without_effect_if_memory_is_short() {
 
 #[test]
 fn a_watch_of_user_keys_gets_each_commit_in_one_response() {
+    use troupe_actors::client::kv_service::WatchOptions;
+    use troupe_types::KeyRange;
     use troupe_types::txn::session::{OneShot, TxnOp};
     with_wire(async |wire| {
         let watch = async |space: &str, start_revision| {
@@ -232,6 +234,22 @@ fn a_watch_of_user_keys_gets_each_commit_in_one_response() {
             (event.r#type, new.key, new.mod_revision, old.value),
             (1, "/troupe/kv/a7".into(), second, "v".into())
         );
+
+        // Regression: if the rest of a commit went to other watches, this one slept for five seconds.
+        live.next::<WatchResponse>().await.unwrap();
+        let other = |i: u32| troupe_types::key::txn_key(0, format!("c{i}").as_bytes());
+        let (service, range) = (wire.service(NodeId(2)), KeyRange::new(other(0), other(9)));
+        let options = wire.options(NodeId(2), SECOND);
+        let request = WatchOptions { range, from: None, with_old: false, with_rows: false };
+        let mut neighbour = service.watch(request, &options).await.unwrap();
+        for _ in 0..2 {
+            neighbour.next(&options).await.unwrap();
+        }
+        let put = |key| TxnOp::Put { key, value: vec![b'v'; 600 << 10].into(), ttl_ms: None };
+        commit([key(1), other(1), other(2), other(3)].map(put).into()).await;
+        let began = tokio::time::Instant::now();
+        assert_eq!(live.next::<WatchResponse>().await.unwrap().events.len(), 1);
+        assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
 
         let is_compacted = || async {
             watch("kv", second).await.1.next::<WatchResponse>().await.unwrap().compact_revision

@@ -114,7 +114,7 @@ impl Journal {
     /// Adds the changes in `range` to `listing`. Returns the parts of `range` that may have others.
     pub fn list(&self, range: &KeyRange, listing: &mut Listing) -> Vec<KeyRange> {
         let first = listing.window().start.ts;
-        if !self.is_running || first <= self.forgotten {
+        if !self.reaches(first) {
             return vec![range.clone()];
         }
         for segment in self.segments.iter().filter(|it| first <= *it.times.end()) {
@@ -125,7 +125,21 @@ impl Journal {
                 ids.cloned().for_each(|(key, ts)| listing.add(ChangeId { ts, key }));
             }
         }
-        let gaps = self.gaps.iter().filter(|gap| gap.until.is_none_or(|until| first <= until));
-        gaps.filter_map(|gap| gap.range.intersect(range)).collect()
+        self.gaps_in(range, first).collect()
+    }
+
+    /// Returns whether the journal has every change in `range` from `first` on.
+    #[must_use]
+    pub fn is_complete(&self, range: &KeyRange, first: Timestamp) -> bool {
+        self.reaches(first) && self.gaps_in(range, first).next().is_none()
+    }
+
+    fn reaches(&self, first: Timestamp) -> bool {
+        self.is_running && first > self.forgotten
+    }
+
+    fn gaps_in(&self, range: &KeyRange, first: Timestamp) -> impl Iterator<Item = KeyRange> {
+        let gaps = self.gaps.iter().filter(move |gap| gap.until.is_none_or(|until| first <= until));
+        gaps.filter_map(|gap| gap.range.intersect(range))
     }
 }

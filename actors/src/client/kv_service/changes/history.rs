@@ -1,5 +1,4 @@
 //! The requests that read the history of keys.
-use super::core::RangeSet;
 use crate::client::kv_service::region_client::{
     Causes, RegionClient, RequestOutcome, remaining_range,
 };
@@ -19,7 +18,9 @@ use troupe_types::key::successor;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::gc::Coverage;
 use troupe_types::txn::{ReadView, TxnError};
-use troupe_types::{Code, Footprint, Key, KeyRange, Moment, RegionEpoch, SYSTEM_REGION, Timestamp};
+use troupe_types::{
+    Code, Footprint, Key, KeyRange, Moment, RangeSet, RegionEpoch, SYSTEM_REGION, Timestamp,
+};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(600);
 /// A poll names at most this many ranges, which may include keys that nobody wants.

@@ -3,7 +3,7 @@
 //! A round asks every Store what has changed, settles the uncertain keys with their Regions, and fetches the
 //! values. It never waits long for a Region: the watches that need it are detached, and the others go on.
 use super::History;
-use super::core::{RangeSet, Subscribers};
+use super::core::Subscribers;
 use super::history::{PAGE_IDS, POLL_BYTES};
 use crate::client::kv_service::CallOptions;
 use crate::client::kv_service::oracle::Oracle;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use troupe_types::changes::{ChangeId, Listing};
-use troupe_types::{Key, KeyRange, TraceTags};
+use troupe_types::{Key, KeyRange, RangeSet, TraceTags};
 
 /// The pause between rounds. After a slow round it is longer, which limits the load.
 const MIN_PAUSE: Duration = Duration::from_millis(50);

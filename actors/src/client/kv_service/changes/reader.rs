@@ -1,6 +1,5 @@
 //! Reads the changes of some ranges in order, a page at a time.
 use super::History;
-use super::core::RangeSet;
 use super::history::PAGE_IDS;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use crate::client::memory::{MemoryShare, SMALL};
@@ -8,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use troupe_types::changes::{Change, ChangeId, Listing};
 use troupe_types::command::SMALL_READ;
-use troupe_types::{KeyRange, Timestamp};
+use troupe_types::{KeyRange, RangeSet, Timestamp};
 
 /// A pass polls the Stores once it has made this many requests to Regions, and again each time that doubles.
 const READS_BEFORE_POLL: u32 = 4;

@@ -7,6 +7,7 @@ use crate::replica::store::StoreHandle;
 use crate::runtime::cell::ReplyTo;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use troupe_storage::engine::KvSnapshot;
 use troupe_storage::{StorageError, changes, failure};
 use troupe_types::changes::{
@@ -16,13 +17,16 @@ use troupe_types::command::SMALL_READ;
 use troupe_types::error::{BusyReason, NotReadyReason};
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::{LockInfo, ReadView};
-use troupe_types::{Footprint, KeyRange, Moment, RegionError, RegionId};
+use troupe_types::{Footprint, KeyRange, Moment, RangeSet, RegionError, RegionId};
 
 /// How long a poll waits for writes in flight, and how long a read of their Region does.
 const POLL_PATIENCE: Duration = Duration::from_millis(50);
 const READ_PATIENCE: Duration = Duration::from_secs(1);
-/// Beyond this size, a poll calls all of its ranges uncertain.
+/// How long a scan waits for its turn. Otherwise most would start too late to meet their deadlines.
+const SCAN_PATIENCE: Duration = Duration::from_millis(500);
+/// Beyond this size, a poll merges its uncertain ranges into a few.
 const MAX_UNCERTAIN_BYTES: u64 = 96 << 10;
+const MERGED_RANGES: usize = 16;
 /// A range with more replicas than this is assumed to include a leader.
 const MAX_CHECKED_REPLICAS: usize = 16;
 
@@ -54,12 +58,38 @@ impl StoreHandle {
             return Err(RegionError::KeyNotInRegion { region });
         }
         let (oldest, max_bytes, store) = (read.oldest(), read.max_bytes, self.clone());
-        let work = move || changes::read(&*snapshot, &read, store.list_from_journal(&read));
         let reply = match published {
             Some(lock) => HistoryReply::Locked(vec![lock]),
-            None => self.on_read_pool(region, max_bytes, deadline, work).await?,
+            None => {
+                let turn = self.turn_to_scan(&read).await?;
+                let work = move || {
+                    let _held = turn;
+                    changes::read(&*snapshot, &read, store.list_from_journal(&read))
+                };
+                self.on_read_pool(region, max_bytes, deadline, work).await?
+            }
         };
         self.check_read(target, Some(oldest), RegionReply::History(Box::new(reply)))
+    }
+
+    /// Waits for a turn if `read` needs a scan. Each may be slow, and all other reads would queue behind them.
+    async fn turn_to_scan(
+        &self,
+        read: &HistoryRead,
+    ) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
+        let needs_scan = match &read.query {
+            HistoryQuery::Fetch { .. } => false,
+            HistoryQuery::List(window) => {
+                !self.apply_stats.journal.lock().is_complete(&read.range, window.start.ts)
+            }
+            HistoryQuery::Diff { .. } | HistoryQuery::RawRows => true,
+        };
+        if !needs_scan {
+            return Ok(None);
+        }
+        let turn =
+            self.env.timeout(SCAN_PATIENCE, self.history_scans.clone().acquire_owned()).await;
+        turn.and_then(Result::ok).map(Some).ok_or(busy(BusyReason::ReadPool))
     }
 
     /// Keeps new writes above the read's timestamp, and waits for earlier ones. Returns the lock of a commit
@@ -137,14 +167,14 @@ impl StoreHandle {
         let writing = self.await_raw_writes(POLL_PATIENCE, |_| has_raw).await.into_iter();
         let writing =
             writing.filter_map(|id| Some(self.ranges.lock().get(id)?.region.range.clone()));
-        let in_flight = writing
+        let in_flight: Vec<_> = writing
             .chain(self.concurrency.keys_blocking(ts).iter().map(KeyRange::single))
             .collect();
         let store = self.clone();
         let work = move || {
             let before = store.router.tenures(store.env.now());
             let (listing, uncertain) =
-                store.list_all(&*store.engine.snapshot(), poll, in_flight)?;
+                store.list_all(&*store.engine.snapshot(), poll, &in_flight)?;
             let led = Some(store.router.tenures(store.env.now()))
                 .filter(|it| *it == before)
                 .unwrap_or_default();
@@ -160,21 +190,23 @@ impl StoreHandle {
         &self,
         snapshot: &dyn KvSnapshot,
         poll: ChangePoll,
-        mut uncertain: Vec<KeyRange>,
+        in_flight: &[KeyRange],
     ) -> Result<(Listing, Vec<KeyRange>), StorageError> {
         let view = ReadView::at(poll.window.end.newest_before());
         let mut listing = Listing::new(poll.window, SMALL_READ / 2);
         let journal = self.apply_stats.journal.lock().clone();
+        let mut uncertain = Vec::new();
         for range in &poll.ranges {
+            uncertain.extend(in_flight.iter().filter_map(|it| it.intersect(range)));
             let (locks, rest) = changes::blocking_locks(snapshot, range, &view)?;
             uncertain.extend(locks.iter().map(|lock| KeyRange::single(&lock.key)).chain(rest));
             uncertain.extend(journal.list(range, &mut listing));
         }
         uncertain.retain(|range| self.may_lead_in(range));
-        Ok((
-            listing,
-            if uncertain.footprint() > MAX_UNCERTAIN_BYTES { poll.ranges } else { uncertain },
-        ))
+        if uncertain.footprint() > MAX_UNCERTAIN_BYTES {
+            uncertain = RangeSet::new(uncertain).hulls(MERGED_RANGES);
+        }
+        Ok((listing, uncertain))
     }
 
     fn may_lead_in(&self, range: &KeyRange) -> bool {

@@ -1,5 +1,6 @@
 //! Tests against a complete single-replica Store, from the gateway interface down to the engine. This
 //! file uses a small model of the commands; `real.rs` uses the real ones.
+mod changes;
 mod clients;
 mod election;
 mod full_disk;

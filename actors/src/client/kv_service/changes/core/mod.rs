@@ -2,7 +2,7 @@
 mod ranges;
 mod subscribers;
 
-pub(super) use ranges::{RangeIndex, RangeSet};
+use ranges::RangeIndex;
 pub(super) use subscribers::{Subscribers, Taken};
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 //!
 //! A round touches only the watches that get a change. One that cannot be served is *detached*: it is told
 //! where it stands, and reads on by itself.
-use super::{RangeIndex, RangeSet};
+use super::RangeIndex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
 use troupe_types::changes::{Change, ChangeId};
-use troupe_types::{Footprint, KeyRange};
+use troupe_types::{Footprint, KeyRange, RangeSet};
 
 /// The limit for all queues together. A change counts once, however many watches get it.
 const MAX_QUEUED_BYTES: u64 = 64 << 20;

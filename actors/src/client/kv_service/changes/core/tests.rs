@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
-use troupe_types::{KeyRange, Timestamp};
+use troupe_types::{KeyRange, RangeSet, Timestamp};
 
 fn ranges() -> impl Strategy<Value = Vec<KeyRange>> {
     let range = (0..40_u8, 1..12_u8)
