@@ -81,28 +81,21 @@ impl Archive {
         }
     }
 
-    /// Reads the first and last files. With `needs_all`, also checks that none between them is missing.
+    /// Reads the first and last files. With `needs_all`, also checks that none between them is missing, which
+    /// may take minutes.
     pub(crate) async fn inspect(&self, needs_all: bool) -> Result<BackupInfo> {
-        let ((count, last), name) = (self.location.count().await?, &self.location.name);
-        if count == 0 {
+        let name = &self.location.name;
+        let Some(last) = self.location.last().await? else {
             return fail(
                 Code::BackupInvalid,
                 format!(
                     "there is no backup at {name}; a folder must be below this node's jobs.directory"
                 ),
             );
-        }
+        };
         let manifest: Manifest = self.read(0).await?;
-        // A listing can miss a file that was created meanwhile, so look twice.
-        if needs_all
-            && count <= last
-            && let (count, last) = self.location.count().await?
-            && count <= last
-        {
-            return fail(
-                Code::BackupInvalid,
-                format!("{name} is missing {} of its files", last + 1 - count),
-            );
+        if needs_all && let missing @ 1.. = self.location.count_missing(last).await? {
+            return fail(Code::BackupInvalid, format!("{name} is missing {missing} of its files"));
         }
         let end = if last == 0 { None } else { Some(self.batch(manifest.job, last).await?.end) };
         match end.and_then(|end| Some((end.position.resolved()?, end))) {

@@ -53,7 +53,8 @@ impl Jobs {
         let planned = async {
             match &new.task {
                 Task::Restore { from, key, .. } => {
-                    plan_restore(&mut job, &self.inspect(from, *key).await?, new.at)?;
+                    let archive = Archive::open(from, &self.parts.directory, *key)?;
+                    plan_restore(&mut job, &archive.inspect(false).await?, new.at)?;
                     self.check_no_keys(&job, options).await
                 }
                 _ => self.plan_read(&mut job, new.range.is_some()).await,
@@ -61,7 +62,7 @@ impl Jobs {
         };
         let timed_out = fail(
             Code::LocationUnavailable,
-            "the deadline passed while the job's location was being checked",
+            "the deadline passed while the job's location and range were being checked; try a longer timeout",
         );
         self.service().env().within(options.deadline, planned).await.unwrap_or(timed_out)?;
         self.make_room(&job, options).await?;

@@ -5,19 +5,23 @@ use crate::format::MAX_FILE_BYTES;
 use crate::http::{Connector, root_cause};
 use crate::{Result, fail};
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::stream::BoxStream;
+use futures::{Stream, TryStreamExt, future};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Code;
 
+/// The name of a file has ten digits.
+const MAX_FILES: u64 = 10_000_000_000;
+
 pub(crate) struct Location {
     pub name: String,
-    store: Box<dyn ObjectStore>,
+    pub store: Box<dyn ObjectStore>,
     folder: Path,
     extension: &'static str,
 }
@@ -131,19 +135,49 @@ impl Location {
         }
     }
 
-    /// Returns how many numbered files there are, and the highest number.
-    pub(crate) async fn count(&self) -> Result<(u64, u64)> {
-        let (mut files, mut count, mut last) = (self.store.list(Some(&self.folder)), 0, 0);
-        while let Some(file) =
-            files.try_next().await.map_err(|error| unavailable(&self.name, &error))?
-        {
+    /// Returns the numbers of the files in `listing`.
+    fn numbers(
+        &self,
+        listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
+    ) -> impl Stream<Item = Result<u64>> {
+        let number = |file: ObjectMeta| {
             let number =
                 file.location.filename().and_then(|name| name.split('.').next()?.parse().ok());
-            if let Some(number) = number.filter(|number| self.path(*number) == file.location) {
-                (count, last) = (count + 1, last.max(number));
-            }
+            future::ok(number.filter(|number| self.path(*number) == file.location))
+        };
+        listing.try_filter_map(number).map_err(|error| unavailable(&self.name, &error))
+    }
+
+    async fn exists(&self, number: u64) -> Result<bool> {
+        match self.store.head(&self.path(number)).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(unavailable(&self.name, &error)),
         }
-        Ok((count, last))
+    }
+
+    /// Returns the highest number of any file. Listing all files of a large backup would take minutes.
+    pub(crate) async fn last(&self) -> Result<Option<u64>> {
+        let (mut present, mut absent) = (0, 1);
+        while absent < MAX_FILES && self.exists(absent).await? {
+            (present, absent) = (absent, absent * 2);
+        }
+        while present + 1 < absent {
+            let middle = present.midpoint(absent);
+            *(if self.exists(middle).await? { &mut present } else { &mut absent }) = middle;
+        }
+        // The search stops early if it meets a gap.
+        let later = self.store.list_with_offset(Some(&self.folder), &self.path(present));
+        let last = self.numbers(later).try_fold(present, |a, b| future::ok(a.max(b))).await?;
+        Ok((last > 0 || self.exists(0).await?).then_some(last))
+    }
+
+    /// Returns how many files up to number `last` are missing.
+    pub(crate) async fn count_missing(&self, last: u64) -> Result<u64> {
+        let numbers = self.numbers(self.store.list(Some(&self.folder)));
+        let count =
+            |missing: u64, number| future::ok(missing.saturating_sub(u64::from(number <= last)));
+        numbers.try_fold(last.saturating_add(1), count).await
     }
 
     /// Creates a file durably. Returns `false` if it exists.

@@ -3,6 +3,8 @@ use crate::archive::Archive;
 use crate::job::{Batch, Checkpoint, Position, Rename, Task};
 use crate::location::Location;
 use crate::{barrier, format, sink, source};
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::time::Duration;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
@@ -86,6 +88,25 @@ async fn a_repeated_batch_yields_to_the_one_that_was_written() {
             sink::append_file(&files, b"{}\n".to_vec(), &batch.end).await.ok().as_ref(),
             expected
         );
+    }
+}
+
+/// Regression: creating a restore listed all files, which timed out for a week of a continuous backup.
+#[tokio::test(start_paused = true)]
+async fn the_last_file_is_found_without_listing_the_others() {
+    let root = tempfile::tempdir().unwrap();
+    for (gap, limit) in [(None, 1), (Some(1024), 10)] {
+        let mut location = Location::open("backup", root.path(), "backup").unwrap();
+        let slow =
+            ThrottleConfig { wait_list_per_entry: Duration::from_millis(1), ..Default::default() };
+        location.store = Box::new(ThrottledStore::new(InMemory::new(), slow));
+        assert_eq!(location.last().await.unwrap(), None);
+        for number in (0..=3000).filter(|it| Some(*it) != gap) {
+            location.create(number, "".into()).await.unwrap();
+        }
+        let last = tokio::time::timeout(Duration::from_secs(limit), location.last()).await;
+        assert_eq!(last.unwrap().unwrap(), Some(3000));
+        assert_eq!(location.count_missing(2999).await.unwrap(), u64::from(gap.is_some()));
     }
 }
 

@@ -194,7 +194,10 @@ async fn inspect(call: Call, body: Body) -> HandlerResult {
     let found =
         parts.env.within(call.deadline(), parts.jobs.inspect(&body.from, secret(body.key)?)).await;
     ok(&BackupOut::from(found.ok_or_else(|| {
-        Problem::new(Code::LocationUnavailable, "the backup could not be read before the deadline")
+        Problem::new(
+            Code::LocationUnavailable,
+            "the backup's files could not be listed before the deadline; try a longer timeout",
+        )
     })??))
 }
 
