@@ -7,6 +7,7 @@
 DIR takes the data, and needs about five times GB of free space.
 """
 import base64
+import concurrent.futures
 import contextlib
 import http.client
 import json
@@ -26,6 +27,7 @@ import time
 
 VALUE_BYTES = 4000
 ROWS_PER_PUT = 200
+PROBE_KEYS = 1000
 
 
 def free_port():
@@ -44,7 +46,7 @@ class Node:
     def __enter__(self):
         while self.process.poll() is None:
             with contextlib.suppress(OSError, AssertionError):
-                self.call("PUT", "/v1/kv/keys/ready", b"")
+                self.call("POST", "/v1/kv/put", {"items": [{"key": f"probe/{i}", "value": ""} for i in range(PROBE_KEYS)]})
                 return self
             self.local = threading.local()
             time.sleep(0.1)
@@ -110,29 +112,32 @@ def schedule(rate):
 
 
 def beside_clients(node, title, size, work):
-    """Times `work` while one client writes and one reads, each 50 times a second."""
+    """Times `work` beside 50 puts and 50 gets a second. A slow request does not hold up the next ones."""
     done, latencies, errors = threading.Event(), {"PUT": [], "GET": []}, []
 
-    def client(method):
-        for due in schedule(50):
-            try:
-                node.call(method, "/v1/kv/keys/ready" if method == "GET" else "/v1/kv/keys/probe")
-            except AssertionError as error:
-                errors.append(error)
-            latencies[method].append(time.monotonic() - due)
-            if done.is_set():
-                return
+    def request(method, number, due):
+        try:
+            node.call(method, f"/v1/kv/keys/probe/{number % PROBE_KEYS}")
+        except (AssertionError, OSError) as error:
+            errors.append(error)
+        latencies[method].append(time.monotonic() - due)
 
-    threads = [threading.Thread(target=client, args=[method], daemon=True) for method in latencies]
-    for thread in threads:
-        thread.start()
+    def clients():
+        with concurrent.futures.ThreadPoolExecutor(256) as pool:
+            for number, due in enumerate(schedule(100)):
+                if done.is_set():
+                    return
+                pool.submit(request, "GET" if number % 2 else "PUT", number // 2 + number % 2 * PROBE_KEYS // 2, due)
+
+    thread = threading.Thread(target=clients, daemon=True)
+    thread.start()
     began = time.monotonic()
     work()
     took = time.monotonic() - began
     done.set()
-    for thread in threads:
-        thread.join()
-    row(title, round(took), round(size / 1e6 / took) or "", *(percentile(it, 0.99) for it in latencies.values()), len(errors))
+    thread.join()
+    figures = (percentile(it, share) for it in latencies.values() for share in (0.5, 0.99))
+    row(title, round(took), round(size / 1e6 / took) or "", *figures, len(errors))
 
 
 def backup(folder, gigabytes):
@@ -147,7 +152,7 @@ def backup(folder, gigabytes):
             node.call("POST", "/v1/kv/put?timeout=60s", b'{"items":[%s]}' % b",".join(items))
         expected = node.checksum()
         os.sync()
-        head("", "seconds", "MB/s", "put p99 ms", "get p99 ms", "errors")
+        head("", "seconds", "MB/s", "put p50 ms", "put p99 ms", "get p50 ms", "get p99 ms", "errors")
         beside_clients(node, "idle", 0, lambda: time.sleep(10))
 
         # Links keep the files from being compacted away during the copy.
