@@ -23,6 +23,7 @@ GIB ?= 0.1
 CASES ?= 20000
 PLANS ?= 10000
 NAME ?= hello
+SCENARIO_JOBS ?= 4
 ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
@@ -56,7 +57,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -69,15 +70,22 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-test: setup fmt-check ## check formatting, then run clippy, all tests and all scenarios
-	@# Building the tests of the two binaries builds the binaries too.
-	$(INTEGRATION) --test command_line --no-run
+test: setup ## check formatting, then run clippy, all tests and all scenarios
+	@.ci/beside test-binaries test-sources
 	@.ci/beside test-foreground test-background
+
+# Building the tests of the two binaries builds the binaries too.
+test-binaries:
+	$(INTEGRATION) --test command_line --no-run
+
+# This needs no lock on the target directory, so it can use the core that the first crates leave idle.
+test-sources: fmt-check
+	tests/clients/run --build rust
 
 # The scenarios use the binaries that `test` has built. They come first, because cargo would have to
 # wait for the builds in the background.
 test-foreground:
-	"$(TROUPE)" scenario run all
+	"$(TROUPE)" scenario run all --jobs $(SCENARIO_JOBS)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run rust
 	tests/instructions/count.py "$(TROUPE)"
 	$(MAKE) test-unit
@@ -113,8 +121,7 @@ test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn)
 	$(BUILD)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
 
-instructions: setup ## count the instructions for each kind of request, and compare with the expected counts
-	$(INTEGRATION) --test command_line --no-run
+instructions: setup test-binaries ## count the instructions for each kind of request, and compare with the expected counts
 	tests/instructions/count.py "$(TROUPE)"
 
 check: ## quickly check that everything compiles
@@ -156,7 +163,7 @@ test-ui: ## test the dashboard in Chromium against live clusters, and take its p
 
 scenarios: ## run every scenario, each against a fresh cluster
 	$(BUILD_WITH_BENCH)
-	"$(TROUPE)" scenario run all
+	"$(TROUPE)" scenario run all --jobs $(SCENARIO_JOBS)
 
 scenario: ## run one scenario: make scenario NAME=cas-race
 	$(BUILD_WITH_BENCH)

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 8
 # timeout: 2m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 begin_with_lock() {

@@ -4,6 +4,7 @@
 # regions: 4
 # options: --set cluster.raw-history=true
 # timeout: 180s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 KEY=(--key-file "$TROUPE_SCRATCH/key")
 openssl rand -hex 32 >"$TROUPE_SCRATCH/key"
@@ -50,6 +51,8 @@ fails_with "can restore timestamps from $started" restore full "${KEY[@]}" --at 
 file=$folder/full/0000000002.backup
 mv "$file" "$TROUPE_SCRATCH/intact"
 fails_with "missing 1 of its files" backup inspect full "${KEY[@]}"
+fails_with "missing 1 of its files" restore full "${KEY[@]}" --name incomplete
+troupe job delete incomplete
 
 step "a damaged file stops the restore, which resumes once the file is repaired"
 head -c 1000 "$TROUPE_SCRATCH/intact" >"$file"

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 1
 # timeout: 120s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 check() { request POST "/v1/regions/$1/consistency-check" && expect_status 200; }

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 1
 # timeout: 2m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 debug() { "$TROUPE_BIN" --url "$BASE" debug "$@"; }

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 4
 # timeout: 2m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 step "eight candidates compete to lead; each winner dies and its 3 s lease expires"

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 4
 # timeout: 180s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 step "write two versions of a key, and a value with a time to live"

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 4
 # timeout: 60s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 step "the cluster has three nodes, three Stores and four Regions"

@@ -3,6 +3,7 @@
 # nodes: 1
 # regions: 1
 # timeout: 60s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 curl() { command curl --noproxy '*' --http2-prior-knowledge "$@"; }

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 8
 # timeout: 4m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 CLIENTS="$(dirname "$0")/transactions.py"
 

@@ -4,6 +4,7 @@
 # regions: 8
 # options: --fixed-regions
 # timeout: 5m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 ROWS=20000

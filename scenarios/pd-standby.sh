@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 1
 # timeout: 3m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 # EXPRESSION: checks the Region that starts at far/.

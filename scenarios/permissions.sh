@@ -4,6 +4,7 @@
 # regions: 2
 # options: --tls --log-level debug
 # timeout: 2m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 export TROUPE_URL=$BASE
 auth() { "$TROUPE_BIN" auth "$@"; }

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 1
 # timeout: 4m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 # KEY EXPRESSION: checks the Region that holds the key.

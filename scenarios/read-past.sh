@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 8
 # timeout: 90s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 step "write 200 rows and take a timestamp"

@@ -3,6 +3,7 @@
 # nodes: 1
 # regions: 1
 # timeout: 3m
+# parallel: yes
 #
 # Each host is a network namespace with an address of its own. The runner's cluster is not used.
 if [ -z "${IN_NAMESPACE:-}" ]; then

@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 4
 # timeout: 3m
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 uses() { grep -c "^used" "$TROUPE_SCRATCH/sessions" || true; }

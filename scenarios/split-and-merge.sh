@@ -4,6 +4,7 @@
 # regions: 1
 # options: --set regions.merge-after=2s
 # timeout: 90s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 show() { "$TROUPE_BIN" ctl "$@" --url "$BASE"; }

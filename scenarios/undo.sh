@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 2
 # timeout: 120s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 export TROUPE_URL=$BASE
 

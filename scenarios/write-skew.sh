@@ -3,6 +3,7 @@
 # nodes: 3
 # regions: 8
 # timeout: 60s
+# parallel: yes
 source "$(dirname "$0")/lib.sh"
 
 # Two doctors are on call, and each may leave if the other one stays. Both ask at the same time.

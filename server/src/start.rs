@@ -11,7 +11,7 @@ use troupe_config::{Config, Layers, Origin};
 use troupe_http_api::json::joining::JoinToken;
 
 pub(crate) const HTTP_PORT: u16 = 20180;
-const GRPC_PORT: u16 = 20160;
+pub(crate) const GRPC_PORT: u16 = 20160;
 
 /// Runs a node until it receives a stop signal.
 ///

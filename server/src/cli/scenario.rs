@@ -28,6 +28,9 @@ pub struct ScenarioRunArgs {
     /// Script names or paths, or `all`
     #[arg(required = true)]
     pub names: Vec<String>,
+    /// Run this many scripts at a time, if they are marked `# parallel: yes`
+    #[arg(long, short, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub jobs: u16,
     /// Keep data and logs even when a script passes
     #[arg(long)]
     pub keep: bool,

@@ -129,6 +129,17 @@ impl Cluster {
         }
     }
 
+    /// Kills the cluster, which is faster than stopping it, and waits until its files can be deleted.
+    pub(super) async fn discard(mut self) {
+        let nodes = self.pids();
+        self.kill();
+        let _ = self.demo.wait().await;
+        let started = now();
+        while nodes.iter().any(|pid| self.is_ours(*pid)) && started.elapsed() < STOP_TIMEOUT {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Kills the demo's process group, and any node that a script restarted outside it.
     fn kill(&self) {
         signal_group(self.group, libc::SIGKILL);

@@ -14,6 +14,8 @@ pub struct Header {
     pub options: Vec<String>,
     /// Time limit for the script, excluding cluster startup.
     pub timeout: Duration,
+    /// Whether the script needs little CPU time, so that others may run beside it.
+    pub is_parallel: bool,
 }
 
 impl Header {
@@ -39,6 +41,7 @@ impl Header {
             regions: count("regions")?,
             options: options.flat_map(str::split_whitespace).map(str::to_owned).collect(),
             timeout: troupe_config::units::duration::from_text(field("timeout")?)?,
+            is_parallel: field("parallel") == Ok("yes"),
         })
     }
 }

@@ -2,7 +2,8 @@
 //! processes, under a time limit.
 //!
 //! A script starts with its purpose and requirements (`# title: `, `# nodes: `, `# regions: `,
-//! `# timeout: `). It receives these environment variables:
+//! `# timeout: `). With `# parallel: yes`, `--jobs` may run it beside other such scripts. It receives
+//! these environment variables:
 //!
 //! | variable | value |
 //! |---|---|
@@ -27,7 +28,10 @@ use crate::clock::now;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Cell, column, print_list, write_line};
+use crate::start::{GRPC_PORT, HTTP_PORT};
+use futures::future::try_join_all;
 use serde_json::json;
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -74,27 +78,45 @@ fn list(scenarios: &[Scenario]) -> Result<ExitCode, CliError> {
 }
 
 async fn run_all(scenarios: &[Scenario], args: &ScenarioRunArgs) -> Result<ExitCode, CliError> {
-    let (mut passed, mut failed) = (0, 0);
-    for scenario in scenarios {
-        let started = now();
-        let outcome = tokio::select! {
-            outcome = run_one(scenario, args) => outcome,
-            exit = stopped() => return Err(CliError::Signal(exit?)),
-        };
-        let took = format!("{:.1} s", started.elapsed().as_secs_f64());
-        match outcome {
-            Ok(()) => {
-                passed += 1;
-                write_line(&format!("PASS {} ({took})\n", scenario.name))?;
-            }
-            Err(error) => {
-                failed += 1;
-                write_line(&format!("FAIL {} ({took}): {error}\n", scenario.name))?;
+    let (parallel, serial): (Vec<_>, Vec<_>) =
+        scenarios.iter().partition(|it| it.header.is_parallel && args.jobs > 1);
+    let run = async {
+        let first = run_queue(parallel, args.jobs, args).await?;
+        Ok::<_, CliError>(first + run_queue(serial, 1, args).await?)
+    };
+    let failed = tokio::select! {
+        failed = run => failed?,
+        exit = stopped() => return Err(CliError::Signal(exit?)),
+    };
+    write_line(&format!("{} passed, {failed} failed", scenarios.len() - failed))?;
+    Ok(if failed == 0 { ExitCode::SUCCESS } else { Exit::Failed.into() })
+}
+
+/// Runs `jobs` of `scenarios` at a time, and returns how many failed.
+async fn run_queue(
+    scenarios: Vec<&Scenario>,
+    jobs: u16,
+    args: &ScenarioRunArgs,
+) -> Result<usize, CliError> {
+    let queue = RefCell::new(scenarios.into_iter());
+    let next = || queue.borrow_mut().next();
+    let work = async |job| {
+        let mut failed = 0;
+        while let Some(scenario) = next() {
+            let prefix =
+                if jobs > 1 { format!("     {}: ", scenario.name) } else { "     ".to_owned() };
+            let (started, name) = (now(), &scenario.name);
+            let outcome = run_one(scenario, job, &prefix, args).await;
+            let took = format!("{:.1} s", started.elapsed().as_secs_f64());
+            failed += usize::from(outcome.is_err());
+            match outcome {
+                Ok(()) => write_line(&format!("PASS {name} ({took})\n"))?,
+                Err(error) => write_line(&format!("FAIL {name} ({took}): {error}\n"))?,
             }
         }
-    }
-    write_line(&format!("{passed} passed, {failed} failed"))?;
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { Exit::Failed.into() })
+        Ok::<_, CliError>(failed)
+    };
+    Ok(try_join_all((0..jobs).map(work)).await?.into_iter().sum())
 }
 
 /// Waits for SIGINT or SIGTERM and returns the matching exit code.
@@ -109,7 +131,13 @@ pub async fn stopped() -> Result<Exit, CliError> {
     })
 }
 
-async fn run_one(scenario: &Scenario, args: &ScenarioRunArgs) -> Result<(), CliError> {
+/// Runs a scenario in a fresh cluster. Its lines of output begin with `prefix`.
+async fn run_one(
+    scenario: &Scenario,
+    job: u16,
+    prefix: &str,
+    args: &ScenarioRunArgs,
+) -> Result<(), CliError> {
     let header = &scenario.header;
     write_line(&format!(
         "RUN  {}: {} ({} nodes, {} regions, timeout {})",
@@ -120,26 +148,32 @@ async fn run_one(scenario: &Scenario, args: &ScenarioRunArgs) -> Result<(), CliE
         seconds(header.timeout),
     ))?;
     let folder = folder(&scenario.name, args.work_dir.as_deref())?;
-    let outcome = in_cluster(scenario, folder.path()).await;
+    let program =
+        std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
+    let options = [header.options.clone(), ports(job)].concat();
+    // Dropping the cluster kills it, also if a signal cancels this future.
+    let mut cluster =
+        Cluster::start(program, (header.nodes, header.regions), &options, folder.path())?;
+    let outcome = match cluster.ready().await {
+        Ok(()) => script::run(scenario, &cluster, folder.path(), prefix).await,
+        Err(error) => Err(error),
+    };
     if outcome.is_err() || args.keep {
-        let path = folder.keep();
-        write_line(&format!("     data and logs: {}", path.display()))?;
+        cluster.stop().await;
+        write_line(&format!("{prefix}data and logs: {}", folder.keep().display()))?;
+    } else {
+        cluster.discard().await;
     }
     outcome
 }
 
-/// Runs a scenario in a fresh cluster. The cluster is stopped even if a signal drops this future.
-async fn in_cluster(scenario: &Scenario, folder: &Path) -> Result<(), CliError> {
-    let program =
-        std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
-    let size = (scenario.header.nodes, scenario.header.regions);
-    let mut cluster = Cluster::start(program, size, &scenario.header.options, folder)?;
-    let outcome = match cluster.ready().await {
-        Ok(()) => script::run(scenario, &cluster, folder).await,
-        Err(error) => Err(error),
-    };
-    cluster.stop().await;
-    outcome
+/// Gives each job its own ports. Otherwise a new cluster could take those of a node that is restarting.
+fn ports(job: u16) -> Vec<String> {
+    let offset = job * 100;
+    vec![
+        format!("--http-port={}", HTTP_PORT + offset),
+        format!("--grpc-port={}", GRPC_PORT + offset),
+    ]
 }
 
 fn folder(name: &str, work_dir: Option<&Path>) -> Result<tempfile::TempDir, CliError> {

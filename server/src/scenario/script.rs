@@ -28,6 +28,7 @@ pub(super) async fn run(
     scenario: &Scenario,
     cluster: &Cluster,
     folder: &Path,
+    prefix: &str,
 ) -> Result<(), CliError> {
     let failed = |source| CliError::io("cannot run the script", source);
     let scratch = folder.join("scratch");
@@ -37,7 +38,7 @@ pub(super) async fn run(
     let group = Group(script.id().unwrap_or_default());
     let output = script.stdout.take().expect("invariant: stdout is piped");
 
-    let shown = show(output, &mut log);
+    let shown = show(output, prefix, &mut log);
     let ended = tokio::time::timeout(scenario.header.timeout, async {
         let mut shown = std::pin::pin!(shown);
         // A node restarted in the background may keep the pipe open after the script exits.
@@ -87,12 +88,16 @@ fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Res
         .spawn()
 }
 
-async fn show(output: impl AsyncRead + Unpin, log: &mut File) -> Result<(), CliError> {
+async fn show(
+    output: impl AsyncRead + Unpin,
+    prefix: &str,
+    log: &mut File,
+) -> Result<(), CliError> {
     let mut lines = BufReader::new(output).split(b'\n');
     let failed = |source| CliError::io("cannot read the script's output", source);
     while let Some(line) = lines.next_segment().await.map_err(failed)? {
         let line = String::from_utf8_lossy(&line);
-        write_line(&format!("     {line}"))?;
+        write_line(&format!("{prefix}{line}"))?;
         writeln!(log, "{line}").map_err(failed)?;
     }
     Ok(())

@@ -15,6 +15,8 @@ fn a_header_is_read_from_the_opening_comment() {
     assert_eq!((header.nodes, header.regions), (3, 8));
     assert_eq!(header.options, ["--set", "a=1", "--b"]);
     assert_eq!(header.timeout, Duration::from_secs(90));
+    assert!(!header.is_parallel);
+    assert!(Header::parse(&format!("# parallel: yes\n{SCRIPT}")).unwrap().is_parallel);
 }
 
 #[test]
