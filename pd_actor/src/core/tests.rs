@@ -97,6 +97,8 @@ struct Bench {
     stats: BTreeMap<StoreId, StoreStats>,
     /// The replicas that their Stores report as halted.
     halted: Vec<Orphan>,
+    /// The replicas that their Stores report as having no leader.
+    leaderless: Vec<Orphan>,
     /// The Regions that PD has asked for a report.
     woken: BTreeSet<RegionId>,
     /// The Stores that were asked for all their reports, in order.
@@ -153,6 +155,7 @@ impl Bench {
             held: VecDeque::new(),
             stats: BTreeMap::new(),
             halted: Vec::new(),
+            leaderless: Vec::new(),
             woken: BTreeSet::new(),
             polled: Vec::new(),
             copied: Vec::new(),
@@ -295,17 +298,15 @@ impl Bench {
 
     /// Halts the replica of `region` on `store`, and returns its id.
     fn halt(&mut self, region: &Region, store: u64) -> PeerId {
-        let (peer, start) = (region.peer_on(StoreId(store)).unwrap(), region.range.start.clone());
-        self.halted.push(Orphan { region: region.id, peer, start, version: region.epoch.version });
-        peer.id
+        self.halted.push_mut(orphan(region, store)).peer.id
     }
 
     fn try_heartbeat(&mut self, store: u64, bootstrapped: bool) -> PdResult {
         let store = StoreId(store);
-        let orphans =
-            Vec::from_iter(self.halted.iter().filter(|it| it.peer.store == store).cloned());
+        let is_own = |it: &&Orphan| it.peer.store == store;
+        let orphans = self.halted.iter().chain(&self.leaderless).filter(is_own).cloned().collect();
         let mut stats = self.stats.get(&store).copied().unwrap_or_default();
-        stats.halted = orphans.len() as u64;
+        stats.halted = self.halted.iter().filter(is_own).count() as u64;
         self.ask(PdRequest::StoreHeartbeat { store, stats, bootstrapped, orphans, directory: 0 })
     }
 
@@ -322,6 +323,11 @@ fn region(id: u64, range: KeyRange, stores: &[u64]) -> Region {
     let peers = stores.iter().map(|s| Peer::voter(PeerId(id * 1000 + s * 10), StoreId(*s)));
     let (epoch, peers) = (RegionEpoch::INITIAL, peers.collect());
     Region { id: RegionId(id), range, epoch, peers, merge: Merge::None }
+}
+
+fn orphan(region: &Region, store: u64) -> Orphan {
+    let (peer, start) = (region.peer_on(StoreId(store)).unwrap(), region.range.start.clone());
+    Orphan { region: region.id, peer, start, version: region.epoch.version }
 }
 
 fn report(region: &Region, leader: u64) -> RegionReport {

@@ -414,9 +414,11 @@ fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     let mut groups = [data(10, &[1, 2, 3], 1)];
     let old = groups[0].region.peer_on(StoreId(3)).unwrap().id;
     groups[0].down = vec![old];
+    pd.leaderless.push(orphan(&groups[0].region, 3));
     settle(&mut pd, &mut groups);
     settle_after(1801, &mut pd, &mut groups);
-    assert!(groups[0].region.peer(old).is_some(), "it may only be cut off from its leader");
+    assert!(groups[0].region.peer(old).is_some(), "it is only cut off from its leader");
+    pd.leaderless.clear();
     pd.halt(&groups[0].region, 3);
     settle(&mut pd, &mut groups);
     assert_eq!(groups[0].stores(), [1, 2, 3]);
@@ -439,6 +441,25 @@ fn only_the_halted_replica_of_a_store_is_rebuilt() {
     settle_after(1801, &mut pd, &mut groups);
     assert_eq!(groups[0].region.peer(parent), None);
     assert!(groups[1].region.peer(child).is_some(), "it starts once the parent's keys are gone");
+}
+
+/// PD cannot tell which of them are only cut off, and each rebuild removes a voter.
+#[test]
+fn replicas_that_may_be_healthy_are_rebuilt_one_at_a_time() {
+    let mut pd = cluster(3);
+    let mut groups = [data(10, &[1, 2, 3], 1), data(11, &[1, 2, 3], 1)];
+    pd.halt(&data(12, &[1, 2, 3], 1).region, 3);
+    pd.leaderless.extend(groups.iter().map(|group| orphan(&group.region, 3)));
+    for _ in 0..1900 {
+        send_heartbeats(&mut pd, 1..=3);
+        for group in &mut groups {
+            group.down = Vec::from_iter(group.region.peer_on(StoreId(3)).map(|peer| peer.id));
+            group.pending.clone_from(&group.down);
+            group.report(&mut pd);
+        }
+        pd.pass(Duration::from_secs(1));
+    }
+    assert_eq!(views(&mut pd).len(), 1);
 }
 
 /// Regression: PD cancelled the rebuild in favour of a Store that the rule excludes.

@@ -52,13 +52,13 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     if view.routes.reported(report.region.id) < known_from || has_successor(draft, report, peer) {
         return false;
     }
-    // A new replica could get no snapshot either if the old one is only cut off from its leader, or
-    // is missing because a halted replica has not applied the split that creates it.
-    let may_be_halted = view.heard.stats(store).is_some_and(|stats| stats.halted > 0)
-        && view
-            .orphans
-            .get(&store)
-            .is_some_and(|all| all.contains_key(&(report.region.id, peer.id)));
+    // Rebuilding does not help a replica that is cut off from its leader, or whose parent has not
+    // applied the split. A Store lists halted and leaderless replicas together, and counts the halted ones.
+    let halted = view.heard.stats(store).map_or(0, |stats| stats.halted);
+    let listed =
+        view.orphans.get(&store).filter(|all| all.contains_key(&(report.region.id, peer.id)));
+    let may_be_halted = halted > 0 && listed.is_some();
+    let is_halted = listed.is_some_and(|all| all.len() as u64 <= halted);
     if !may_be_halted && !report.without_room.contains(&peer.id) {
         return false;
     }
@@ -85,7 +85,7 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
         && candidate.has_room(behind.lacking(store))
         // An arriving replica may be waiting for the keys that a halted one holds.
         && (candidate.tally.arriving == 0
-            || (may_be_halted && candidate.has_room(bytes + behind.lacking(store))))
+            || (is_halted && candidate.has_room(bytes + behind.lacking(store))))
 }
 
 /// A rebuild temporarily costs a voter, so it is avoided while a learner could take over.
