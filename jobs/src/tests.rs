@@ -95,7 +95,7 @@ async fn a_repeated_batch_yields_to_the_one_that_was_written() {
 #[tokio::test(start_paused = true)]
 async fn the_last_file_is_found_without_listing_the_others() {
     let root = tempfile::tempdir().unwrap();
-    for (gap, limit) in [(None, 1), (Some(1024), 10)] {
+    for (gap, limit) in [(None, 100), (Some(1024), 10_000)] {
         let mut location = Location::open("backup", root.path(), "backup").unwrap();
         let slow =
             ThrottleConfig { wait_list_per_entry: Duration::from_millis(1), ..Default::default() };
@@ -104,7 +104,7 @@ async fn the_last_file_is_found_without_listing_the_others() {
         for number in (0..=3000).filter(|it| Some(*it) != gap) {
             location.create(number, "".into()).await.unwrap();
         }
-        let last = tokio::time::timeout(Duration::from_secs(limit), location.last()).await;
+        let last = tokio::time::timeout(Duration::from_millis(limit), location.last()).await;
         assert_eq!(last.unwrap().unwrap(), Some(3000));
         assert_eq!(location.count_missing(2999).await.unwrap(), u64::from(gap.is_some()));
     }

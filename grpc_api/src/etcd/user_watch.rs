@@ -24,7 +24,8 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 const KV: &[u8] = b"/troupe/kv/";
 const RAW: &[u8] = b"/troupe/raw/";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a watch checks whether a commit has ended. Nothing wakes it if the rest goes to other watches.
+/// How often a watch checks whether a commit has ended. The hub does not wake it if the commit's
+/// remaining changes belong to other watches.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// About what a watch and its task take.
 const WATCH_BYTES: usize = 4 << 10;

@@ -187,8 +187,10 @@ pub struct StoreHandle {
     pub read_pool: Arc<dyn Worker>,
     /// One permit for each checksum that may be queued or run at the same time.
     pub checksums: Arc<Semaphore>,
-    /// Lets one scan of the history use `read_pool` at a time.
-    pub history_scans: Arc<Semaphore>,
+    /// Runs scans of the history, which would delay the scans on `read_pool`.
+    pub history_scans: Arc<dyn Worker>,
+    /// Admits one of them at a time, so that the others can give up waiting.
+    pub history_turn: Arc<Semaphore>,
     /// Runs the tasks of queries.
     pub(crate) queries: Arc<QueryPools>,
     /// Runs point reads that may wait for the disk.
@@ -448,7 +450,8 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log: disks.log.clone(),
         read_pool: thread("read", options.read_threads),
         checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
-        history_scans: Arc::new(Semaphore::new(1)),
+        history_scans: thread("history", 1),
+        history_turn: Arc::new(Semaphore::new(1)),
         queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
         point_reads: thread("get", options.read_threads),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),

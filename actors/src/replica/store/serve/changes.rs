@@ -5,6 +5,7 @@
 use super::{Outcome, busy, check_version};
 use crate::replica::store::StoreHandle;
 use crate::runtime::cell::ReplyTo;
+use crate::runtime::env::Worker;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -22,7 +23,7 @@ use troupe_types::{Footprint, KeyRange, Moment, RangeSet, RegionError, RegionId}
 /// How long a poll waits for writes in flight, and how long a read of their Region does.
 const POLL_PATIENCE: Duration = Duration::from_millis(50);
 const READ_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a scan waits for its turn. Otherwise most would start too late to meet their deadlines.
+/// How long a scan waits for its turn. One that waits longer would probably miss its deadline.
 const SCAN_PATIENCE: Duration = Duration::from_millis(500);
 /// Beyond this size, a poll merges its uncertain ranges into a few.
 const MAX_UNCERTAIN_BYTES: u64 = 96 << 10;
@@ -62,17 +63,18 @@ impl StoreHandle {
             Some(lock) => HistoryReply::Locked(vec![lock]),
             None => {
                 let turn = self.turn_to_scan(&read).await?;
+                let pool = if turn.is_some() { &self.history_scans } else { &self.read_pool };
                 let work = move || {
                     let _held = turn;
                     changes::read(&*snapshot, &read, store.list_from_journal(&read))
                 };
-                self.on_read_pool(region, max_bytes, deadline, work).await?
+                self.run_on(&**pool, region, max_bytes, deadline, work).await?
             }
         };
         self.check_read(target, Some(oldest), RegionReply::History(Box::new(reply)))
     }
 
-    /// Waits for a turn if `read` needs a scan. Each may be slow, and all other reads would queue behind them.
+    /// Waits for a turn if `read` needs a scan.
     async fn turn_to_scan(
         &self,
         read: &HistoryRead,
@@ -87,8 +89,7 @@ impl StoreHandle {
         if !needs_scan {
             return Ok(None);
         }
-        let turn =
-            self.env.timeout(SCAN_PATIENCE, self.history_scans.clone().acquire_owned()).await;
+        let turn = self.env.timeout(SCAN_PATIENCE, self.history_turn.clone().acquire_owned()).await;
         turn.and_then(Result::ok).map(Some).ok_or(busy(BusyReason::ReadPool))
     }
 
@@ -181,7 +182,8 @@ impl StoreHandle {
             let uncertain = if led.count == 0 { Vec::new() } else { uncertain };
             Ok(StoreChanges { listing, uncertain, led: led.ranges, led_raw: led.raw_ranges })
         };
-        let found = self.on_read_pool(target.region, SMALL_READ, deadline, work).await?;
+        let found =
+            self.run_on(&*self.read_pool, target.region, SMALL_READ, deadline, work).await?;
         Ok(RegionReply::StoreChanges(Box::new(found)))
     }
 
@@ -221,8 +223,9 @@ impl StoreHandle {
             || regions.into_iter().any(|id| self.router.get(id).is_some_and(|it| it.is_leader()))
     }
 
-    async fn on_read_pool<T: Send + 'static>(
+    async fn run_on<T: Send + 'static>(
         &self,
+        pool: &dyn Worker,
         region: RegionId,
         bytes: u64,
         deadline: Moment,
@@ -234,7 +237,7 @@ impl StoreHandle {
             .try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         let (room, (reply, answer)) =
             (room.map_err(|_| busy(BusyReason::ReadPool))?, ReplyTo::channel());
-        self.read_pool.run(Box::new(move || {
+        pool.run(Box::new(move || {
             let _held = room;
             if !reply.is_abandoned() {
                 reply.send(work().map_err(failure::malformed_or_fatal));

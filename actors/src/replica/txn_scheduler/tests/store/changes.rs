@@ -7,13 +7,17 @@ fn window() -> std::ops::Range<ChangeId> {
     ChangeId::after(Timestamp::ZERO)..ChangeId::after(Timestamp(500))
 }
 
+async fn now(world: &World) -> ChangeId {
+    ChangeId::after(world.store.oracle_time.timestamp().await.unwrap())
+}
+
 /// Regression: hundreds of watches that were catching up filled the read pool, and all scans timed out.
 #[test]
 fn scans_of_the_history_take_turns() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
         let pool = InlineWorker::stalled();
-        world.store.read_pool = pool.clone();
+        world.store.history_scans = pool.clone();
         let stores = LocalStores::new([world.store.clone()]);
         let deadline = world.env.now().after(Duration::from_secs(20));
         let ask = |query| {
@@ -30,12 +34,11 @@ fn scans_of_the_history_take_turns() {
         assert_eq!(ask(HistoryQuery::List(window())).await.unwrap(), Err(busy));
 
         let waiting = ask(HistoryQuery::Diff { from: Timestamp(1) });
-        let fetch = ask(HistoryQuery::Fetch { ids: Vec::new(), with_old: false });
-        until("a read that needs no scan is queued", || pool.queued() == 2).await;
+        let is_served = |result| matches!(result, Ok(Ok(RegionReply::History(_))));
+        let recent = now(&world).await..now(&world).await;
+        assert!(is_served(ask(HistoryQuery::List(recent)).await), "the journal needs no turn");
         pool.resume();
-        for read in [first, waiting, fetch] {
-            assert!(matches!(read.await.unwrap(), Ok(RegionReply::History(_))));
-        }
+        assert!(is_served(first.await) && is_served(waiting.await));
     });
 }
 
@@ -52,8 +55,7 @@ fn a_large_commit_makes_only_its_own_keys_uncertain() {
             }
         };
         poll("a", window()).await;
-        let now = async || ChangeId::after(world.store.oracle_time.timestamp().await.unwrap());
-        let recent = now().await..now().await;
+        let recent = now(&world).await..now(&world).await;
         let names = Vec::from_iter((0..2000).map(|i| format!("row/{i:04}")));
         world.store.concurrency.publish(names.iter().map(|name| lock_on(name, 1)));
 
