@@ -8,7 +8,6 @@
 # Set FLOOD_SECONDS=30 P99_FACTOR=2 on a quiet machine to check the goal. With SEPARATE_CORES=1, the
 # attackers get one core and everything else gets the others, as if the attack came from another machine.
 source "$(dirname "$0")/lib.sh"
-export TROUPE_URL=$BASE
 HELPER="$(dirname "$0")/floods.py"
 seconds=${FLOOD_SECONDS:-4}
 

@@ -97,7 +97,6 @@ expect_status 421
 expect_json .code BAD_HOST
 
 step "the CLI sees the same data"
-export TROUPE_URL=$BASE
 [ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "troupe kv get printed the wrong value"
 code=0
 "$TROUPE_BIN" kv get no-such-key 2>/dev/null || code=$?

@@ -7,7 +7,6 @@
 #
 # Set FLOOD_SECONDS=30 P99_FACTOR=2 on a quiet machine to check the goal.
 source "$(dirname "$0")/lib.sh"
-export TROUPE_URL=$BASE
 HERE=$(dirname "$0")
 seconds=${FLOOD_SECONDS:-2}
 

@@ -39,7 +39,6 @@ openapi-python-client generate --path "$TROUPE_SCRATCH/openapi.json" --meta none
 skipped=$(grep '^WARNING' "$TROUPE_SCRATCH/generator.log" | grep -cEv '/(import|diff) within' || true)
 [ "$skipped" = 0 ] || fail "the generator left something out: $(cat "$TROUPE_SCRATCH/generator.log")"
 
-export TROUPE_URL=$BASE
 "$TROUPE_BIN" auth user set fuzzer --role admin
 TROUPE_TOKEN=$("$TROUPE_BIN" auth token create fuzzer)
 export TROUPE_TOKEN

@@ -6,7 +6,6 @@
 # timeout: 2m
 # parallel: yes
 source "$(dirname "$0")/lib.sh"
-export TROUPE_URL=$BASE
 auth() { "$TROUPE_BIN" auth "$@"; }
 as_admin() { use_certs "$TROUPE_CERTS"; }
 as_token() { IDENTITY=(-H "Authorization: Bearer $1"); }

@@ -5,7 +5,6 @@
 # timeout: 120s
 # parallel: yes
 source "$(dirname "$0")/lib.sh"
-export TROUPE_URL=$BASE
 
 step "store users, start a continuous backup, and keep writing"
 post /v1/kv/put "$(jq -nc '{items: [range(300) | {key: "user/\(.)", value: "name \(.)"}]}')"

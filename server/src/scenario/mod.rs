@@ -8,6 +8,7 @@
 //! | variable | value |
 //! |---|---|
 //! | `TROUPE_URLS` | space-separated HTTP addresses of the nodes |
+//! | `TROUPE_URL` | the first of them, which `troupe` uses by default |
 //! | `TROUPE_CONTROL` | JSON file that describes the nodes: id, pid, addresses, data, command |
 //! | `TROUPE_CERTS` | the administrator's certificates, with `# options: --tls` |
 //! | `TROUPE_BIN` | path to this program |
@@ -100,13 +101,13 @@ async fn run_queue(
 ) -> Result<usize, CliError> {
     let queue = RefCell::new(scenarios.into_iter());
     let next = || queue.borrow_mut().next();
-    let work = async |job| {
+    let work = async |slot| {
         let mut failed = 0;
         while let Some(scenario) = next() {
             let prefix =
                 if jobs > 1 { format!("     {}: ", scenario.name) } else { "     ".to_owned() };
             let (started, name) = (now(), &scenario.name);
-            let outcome = run_one(scenario, job, &prefix, args).await;
+            let outcome = run_one(scenario, slot, &prefix, args).await;
             let took = format!("{:.1} s", started.elapsed().as_secs_f64());
             failed += usize::from(outcome.is_err());
             match outcome {
@@ -134,7 +135,7 @@ pub async fn stopped() -> Result<Exit, CliError> {
 /// Runs a scenario in a fresh cluster. Its lines of output begin with `prefix`.
 async fn run_one(
     scenario: &Scenario,
-    job: u16,
+    slot: u16,
     prefix: &str,
     args: &ScenarioRunArgs,
 ) -> Result<(), CliError> {
@@ -150,7 +151,7 @@ async fn run_one(
     let folder = folder(&scenario.name, args.work_dir.as_deref())?;
     let program =
         std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
-    let options = [header.options.clone(), ports(job)].concat();
+    let options = [header.options.clone(), ports(slot)].concat();
     // Dropping the cluster kills it, also if a signal cancels this future.
     let mut cluster =
         Cluster::start(program, (header.nodes, header.regions), &options, folder.path())?;
@@ -167,9 +168,9 @@ async fn run_one(
     outcome
 }
 
-/// Gives each job its own ports. Otherwise a new cluster could take those of a node that is restarting.
-fn ports(job: u16) -> Vec<String> {
-    let offset = job * 100;
+/// Gives each slot its own ports. Otherwise a new cluster could take the ports of a restarting node.
+fn ports(slot: u16) -> Vec<String> {
+    let offset = slot * 100;
     vec![
         format!("--http-port={}", HTTP_PORT + offset),
         format!("--grpc-port={}", GRPC_PORT + offset),

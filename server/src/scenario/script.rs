@@ -67,17 +67,18 @@ pub(super) async fn run(
 }
 
 fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Result<Child> {
+    let urls = cluster.urls();
     Command::new("bash")
         // Merge stderr into stdout to keep steps and messages in order.
         .arg("-c")
         .arg("exec bash \"$0\" 2>&1")
         .arg(&scenario.path)
         .env_remove("TROUPE_CONFIG")
-        .env_remove("TROUPE_URL")
         .env_remove("TROUPE_TOKEN")
         .env_remove("TROUPE_JOIN_TOKEN")
         .env("TROUPE_CERTS", cluster.certs.clone().unwrap_or_default())
-        .env("TROUPE_URLS", cluster.urls().join(" "))
+        .env("TROUPE_URL", urls.first().map_or("", String::as_str))
+        .env("TROUPE_URLS", urls.join(" "))
         .env("TROUPE_CONTROL", &cluster.control)
         .env("TROUPE_BIN", &cluster.program)
         .env("TROUPE_SCRATCH", scratch)

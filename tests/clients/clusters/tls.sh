@@ -5,7 +5,6 @@
 # options: --tls
 # timeout: 3m
 source "$(dirname "$0")/lib.sh"
-export TROUPE_URL=$BASE
 "$TROUPE_BIN" auth role set shop --write kv:shop/ --read raw:prices/
 "$TROUPE_BIN" auth user set ann --role shop
 "$TROUPE_BIN" cert client ann --out ann
