@@ -161,7 +161,8 @@ fn read_context_reused_is_caught() {
 /// Needs a read between an election and the term's first commit.
 #[test]
 fn noop_skipped_is_caught() {
-    is_caught(
+    is_caught_from(
+        5,
         Mutant::NoopSkipped,
         World::Random(&[Kind::Transfer, Kind::Heal, Kind::SlowDisk]),
         150,
@@ -207,13 +208,23 @@ fn max_ts_not_synced_is_caught() {
 /// Needs part of a transaction to arrive after its locks expired and another client rolled it back.
 #[test]
 fn rollback_unprotected_is_caught() {
-    is_caught(Mutant::RollbackUnprotected, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
+    is_caught_from(
+        7,
+        Mutant::RollbackUnprotected,
+        World::Random(&[Kind::Heal, Kind::NetConditions]),
+        25,
+    );
 }
 
 /// Needs a reader to push a transaction that has its commit timestamp but has not yet committed.
 #[test]
 fn commit_below_min_is_caught() {
-    is_caught(Mutant::CommitBelowMin, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
+    is_caught_from(
+        4,
+        Mutant::CommitBelowMin,
+        World::Random(&[Kind::Heal, Kind::NetConditions]),
+        25,
+    );
 }
 
 /// Needs a leader to be deposed with several entries in flight, be re-elected before all of them are
@@ -275,13 +286,13 @@ fn files_unchecked_is_caught() {
 /// append to the list first.
 #[test]
 fn reads_forgotten_is_caught() {
-    is_caught(Mutant::ReadsForgotten, World::Random(&[Kind::Heal]), 25);
+    is_caught_from(4, Mutant::ReadsForgotten, World::Random(&[Kind::Heal]), 25);
 }
 
 /// Needs a prewrite to be repeated after its commit, while another transaction holds the key.
 #[test]
 fn commit_overlooked_is_caught() {
-    is_caught(Mutant::CommitOverlooked, World::Random(&[Kind::Heal]), 25);
+    is_caught_from(4, Mutant::CommitOverlooked, World::Random(&[Kind::Heal]), 25);
 }
 
 /// Needs a coordinator to lose the reply to a prewrite, and to be cut off until the commit record
@@ -301,7 +312,7 @@ fn no_lease_grace_is_caught() {
 /// appends to both.
 #[test]
 fn readers_unvalidated_is_caught() {
-    is_caught(Mutant::ReadersUnvalidated, World::Random(&[Kind::Heal]), 25);
+    is_caught_from(4, Mutant::ReadersUnvalidated, World::Random(&[Kind::Heal]), 25);
 }
 
 /// Needs the leader's apply thread to hang until the child has a leader elsewhere.
@@ -344,7 +355,8 @@ fn child_log_reset_is_caught() {
 /// Needs a crash to undo a step that the Store cannot learn of again from its leader.
 #[test]
 fn parent_commit_volatile_is_caught() {
-    is_caught(
+    is_caught_from(
+        7,
         Mutant::ParentCommitVolatile,
         raw(&[Move::SplitThenMerge], &[Blow::Crash, Blow::PowerCut]),
         10,
