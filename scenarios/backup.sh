@@ -50,15 +50,13 @@ fails_with "cannot be decrypted" restore full --key-file <(openssl rand -hex 32)
 fails_with "can restore timestamps from $started" restore full "${KEY[@]}" --at $((started - 1))
 file=$folder/full/0000000002.backup
 mv "$file" "$TROUPE_SCRATCH/intact"
-fails_with "missing 1 of its files" backup inspect full "${KEY[@]}"
-fails_with "missing 1 of its files" restore full "${KEY[@]}" --name incomplete
-troupe job delete incomplete
+fails_with "0000000002.backup is missing" backup inspect full "${KEY[@]}"
 
 step "a damaged file stops the restore, which resumes once the file is repaired"
 head -c 1000 "$TROUPE_SCRATCH/intact" >"$file"
 fails_with "checksum does not match" restore full "${KEY[@]}" --name first --at "$started"
 mv "$TROUPE_SCRATCH/intact" "$file"
-fails_with "job first is still writing" flashback --prefix k --to -1ms --yes
+fails_with "job first has not finished writing" flashback --prefix k --to -1ms --yes
 troupe job resume first
 troupe job wait first
 [ "$(everything)" = "$at_start" ] || fail "expected $at_start, got $(everything)"
@@ -73,10 +71,18 @@ troupe restore full "${KEY[@]}" --at "$latest"
 expect '.bytes == .total_bytes'
 [ "$(everything)" = "$at_end" ] || fail "expected $at_end, got $(everything)"
 
-step "a backup that has lost a file does not finish, and a command shows no secret"
+step "a backup that has lost a file does not finish, and restores only the time before that file"
 troupe backup create holed --name holed --prefix k --continuous --interval 100ms
-rm "$folder/holed/0000000001.backup"
-fails_with "missing 1 of its files" job finish holed
+created=$(jq -r .created.ts <<<"$BODY")
+wait_until 20 "the backup has four batches" job_is holed '.batches >= 4'
+rm "$folder/holed/0000000003.backup"
+fails_with "0000000003.backup is missing; without it, the backup ends at" job finish holed
+fails_with "0000000003.backup is missing" restore holed --prefix k --new-prefix late/ --name late
+job_is late '.rows == 0'
+troupe restore holed --prefix k --new-prefix early/ --at "$created"
+expect '.rows == 499'
+
+step "a command shows no secret"
 troupe --show-curl restore full "${KEY[@]}"
 [[ $BODY == *'"key":"KEY"'* ]] || fail "the key was printed"
 

@@ -305,7 +305,7 @@ const fn advice_on(code: Code) -> Advice {
         }
         Code::JobConflict => advice(
             "The job's name is taken, its destination is not empty, there are too many jobs, or the job is already done.",
-            "See the message. `troupe job list` shows the jobs.",
+            "List the jobs with `troupe job list`.",
         ),
         Code::BackupInvalid => advice(
             "The backup is missing, incomplete or damaged, or the encryption key is wrong.",

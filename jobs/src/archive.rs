@@ -81,30 +81,51 @@ impl Archive {
         }
     }
 
-    /// Reads the first and last files. With `needs_all`, also checks that none between them is missing, which
-    /// may take minutes.
-    pub(crate) async fn inspect(&self, needs_all: bool) -> Result<BackupInfo> {
+    /// Reads the first and last files.
+    pub(crate) async fn inspect(&self) -> Result<BackupInfo> {
         let name = &self.location.name;
         let Some(last) = self.location.last().await? else {
-            return fail(
-                Code::BackupInvalid,
-                format!(
-                    "there is no backup at {name}; a folder must be below this node's jobs.directory"
-                ),
-            );
+            let hint = if name.contains("://") {
+                ""
+            } else {
+                "; a folder must be below this node's jobs.directory"
+            };
+            return fail(Code::BackupInvalid, format!("there is no backup at {name}{hint}"));
         };
-        let manifest: Manifest = self.read(0).await?;
-        if needs_all && let missing @ 1.. = self.location.count_missing(last).await? {
-            return fail(Code::BackupInvalid, format!("{name} is missing {missing} of its files"));
-        }
-        let end = if last == 0 { None } else { Some(self.batch(manifest.job, last).await?.end) };
-        match end.and_then(|end| Some((end.position.resolved()?, end))) {
-            Some((latest, end)) => Ok(BackupInfo { manifest, latest, end }),
+        match self.ending_at(self.read(0).await?, last).await? {
+            Some(info) => Ok(info),
             None => fail(
                 Code::BackupInvalid,
                 format!("the backup at {name} has not copied all rows yet"),
             ),
         }
+    }
+
+    /// Describes the files up to number `last`. Returns `None` if they do not hold all rows.
+    async fn ending_at(&self, manifest: Manifest, last: u64) -> Result<Option<BackupInfo>> {
+        if last == 0 {
+            return Ok(None);
+        }
+        let end = self.batch(manifest.job, last).await?.end;
+        Ok(end.position.resolved().map(|latest| BackupInfo { manifest, latest, end }))
+    }
+
+    /// Like [`Self::inspect`], but also checks that no file is missing, which may take minutes. If `until` is
+    /// set and precedes the first missing file, the backup ends before that file.
+    pub(crate) async fn verify(&self, until: Option<Timestamp>) -> Result<BackupInfo> {
+        let info = self.inspect().await?;
+        let missing = self.location.first_missing().await?;
+        if missing > info.end.batches {
+            return Ok(info);
+        }
+        let problem = match self.ending_at(info.manifest, missing.saturating_sub(1)).await? {
+            Some(intact) if until.is_some_and(|until| until <= intact.latest) => return Ok(intact),
+            Some(intact) => {
+                format!("is missing; without it, the backup ends at timestamp {}", intact.latest)
+            }
+            None => "is missing".to_owned(),
+        };
+        Err(self.location.invalid(missing, &problem))
     }
 
     /// Returns the number of the first file from `low` on that ends after `position`.

@@ -35,7 +35,7 @@ pub(crate) fn user_keys() -> [KeyRange; 2] {
 impl Jobs {
     /// Describes the backup at `location`.
     pub async fn inspect(&self, location: &str, key: Option<Secret>) -> Result<BackupInfo> {
-        Archive::open(location, &self.parts.directory, key)?.inspect(true).await
+        Archive::open(location, &self.parts.directory, key)?.verify(None).await
     }
 
     /// Creates a job, which this node then runs.
@@ -54,7 +54,7 @@ impl Jobs {
             match &new.task {
                 Task::Restore { from, key, .. } => {
                     let archive = Archive::open(from, &self.parts.directory, *key)?;
-                    plan_restore(&mut job, &archive.inspect(false).await?, new.at)?;
+                    plan_restore(&mut job, &archive.inspect().await?, new.at)?;
                     self.check_no_keys(&job, options).await
                 }
                 _ => self.plan_read(&mut job, new.range.is_some()).await,
@@ -184,7 +184,7 @@ impl Jobs {
             return fail(
                 Code::JobConflict,
                 format!(
-                    "job {} is still writing to this range; wait for it or delete it",
+                    "job {} has not finished writing to this range; wait for it, resume it or delete it",
                     other.name
                 ),
             );

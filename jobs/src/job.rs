@@ -138,7 +138,8 @@ impl Task {
 
     /// Returns whether another node may take over without being asked to. It might not see the same folder,
     /// and nothing stops a hung node from writing old values to this cluster when it wakes.
-    pub(crate) fn may_move(&self) -> bool {
+    #[must_use]
+    pub fn may_move(&self) -> bool {
         match self {
             Self::Backup { to, .. } | Self::Feed { to: Destination::Files(to), .. } => {
                 to.contains("://")

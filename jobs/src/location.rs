@@ -27,10 +27,11 @@ pub(crate) struct Location {
 }
 
 fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> ServiceError {
-    ServiceError::new(
-        Code::LocationUnavailable,
-        format!("cannot use {name}: {:.400}", root_cause(error).to_string()),
-    )
+    let cause = root_cause(error).to_string();
+    // Object stores describe their errors in XML.
+    let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
+    let cause = message.map_or(cause.as_str(), |(message, _)| message);
+    ServiceError::new(Code::LocationUnavailable, format!("cannot use {name}: {cause:.400}"))
 }
 
 fn is_plain(path: &str) -> bool {
@@ -172,12 +173,12 @@ impl Location {
         Ok((last > 0 || self.exists(0).await?).then_some(last))
     }
 
-    /// Returns how many files up to number `last` are missing.
-    pub(crate) async fn count_missing(&self, last: u64) -> Result<u64> {
-        let numbers = self.numbers(self.store.list(Some(&self.folder)));
-        let count =
-            |missing: u64, number| future::ok(missing.saturating_sub(u64::from(number <= last)));
-        numbers.try_fold(last.saturating_add(1), count).await
+    /// Returns the lowest number that has no file. This lists all files.
+    pub(crate) async fn first_missing(&self) -> Result<u64> {
+        let mut numbers: Vec<u64> =
+            self.numbers(self.store.list(Some(&self.folder))).try_collect().await?;
+        numbers.sort_unstable();
+        Ok(numbers.iter().zip(0..).take_while(|(number, place)| *number == place).count() as u64)
     }
 
     /// Creates a file durably. Returns `false` if it exists.

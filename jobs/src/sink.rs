@@ -72,7 +72,7 @@ impl Sink {
     /// Checks that none of a backup's files has disappeared while it was being written.
     pub(crate) async fn check_complete(&self) -> Result<()> {
         if let Target::Backup(archive) = &self.target {
-            archive.inspect(true).await?;
+            archive.verify(None).await?;
         }
         Ok(())
     }

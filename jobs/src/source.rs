@@ -27,7 +27,7 @@ impl Source {
         let mut backup = None;
         if let Task::Restore { from, key, .. } = &job.task {
             let archive = Archive::open(from, &jobs.parts.directory, *key)?;
-            let info = archive.inspect(job.checkpoint.batches == 0).await?;
+            let info = archive.verify(job.until).await?;
             if info.manifest.base != job.base || Some(info.latest) < job.until {
                 return fail(
                     Code::BackupInvalid,

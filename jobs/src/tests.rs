@@ -106,7 +106,7 @@ async fn the_last_file_is_found_without_listing_the_others() {
         }
         let last = tokio::time::timeout(Duration::from_millis(limit), location.last()).await;
         assert_eq!(last.unwrap().unwrap(), Some(3000));
-        assert_eq!(location.count_missing(2999).await.unwrap(), u64::from(gap.is_some()));
+        assert_eq!(location.first_missing().await.unwrap(), gap.unwrap_or(3001));
     }
 }
 

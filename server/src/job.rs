@@ -76,11 +76,14 @@ async fn wait(connection: &Client, mut job: Value, goal: Goal) -> Result<Value, 
     while !has_reached(&job) {
         match (job["state"].as_str(), job["error"].as_str()) {
             (Some("running"), Some(error)) if job["error"] != reported => {
-                eprintln!("troupe: job {name} is waiting: {error}")
+                eprintln!("troupe: job {name} is waiting: {error}");
+                eprintln!("  it keeps retrying after Ctrl-C; `troupe job delete {name}` stops it");
             }
             (Some("running"), _) => {}
             (Some("failed"), Some(error)) => {
-                return Err(CliError::Failed(format!("job {name} has failed: {error}")));
+                return Err(CliError::Failed(format!(
+                    "job {name} has failed: {error}\n  fix the cause and run `troupe job resume {name}`, or delete the job"
+                )));
             }
             _ => {
                 return Err(CliError::Undecided(format!(

@@ -234,8 +234,13 @@ impl JobOut {
         let (position, node) = (&job.checkpoint.position, job.node.get());
         let follows =
             job.state != State::Done && matches!(job.task, Task::Backup { .. } | Task::Feed { .. });
-        let silence =
-            jobs.is_silent(&job).then(|| format!("node {node} has stopped reporting progress"));
+        let remedy = match job.task.may_move() {
+            true => "another node will take over",
+            false => "restart it, or stop it and run `troupe job resume --here` on another node",
+        };
+        let silence = jobs
+            .is_silent(&job)
+            .then(|| format!("node {node} has stopped reporting progress; {remedy}"));
         Self {
             kind: job.task.kind(),
             state: match job.state {

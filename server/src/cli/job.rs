@@ -107,7 +107,7 @@ pub struct FeedArgs {
         conflicts_with = "to_cluster"
     )]
     pub to: Option<String>,
-    /// Replicate to the cluster with these nodes, separated by commas
+    /// Replicate to the cluster with these nodes, e.g. https://b1:20180,https://b2:20180
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub to_cluster: Option<Vec<String>>,
     /// Read the destination's token from this file
