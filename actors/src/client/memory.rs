@@ -293,7 +293,7 @@ impl MemoryShare {
         env: &Env,
         deadline: Moment,
     ) -> Result<(), String> {
-        if self.bytes() > MAX_WAITER_BYTES {
+        if self.bytes() > MAX_WAITER_BYTES || self.holder == Holder::Node {
             return self.grow(bytes);
         }
         let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_wait());

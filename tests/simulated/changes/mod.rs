@@ -125,6 +125,24 @@ fn large_commits_and_values_arrive_whole_on_every_path() {
     });
 }
 
+/// Each needs several polls, for which they take turns.
+#[test]
+fn many_watches_catch_up_at_once() {
+    in_cluster(with_history(), |cluster| async move {
+        let all = txn_range(0, b"", b"");
+        let from = cluster.open(all.clone(), None).await.resolved();
+        let end =
+            cluster.commit_all((0..12_000_u16).map(|i| put(txn_key(0, &i.to_le_bytes()), 1))).await;
+        let count = async |_| {
+            let mut watch = cluster.open(all.clone(), Some(from)).await;
+            let changes = cluster.read_to(&mut watch, end).await.unwrap();
+            assert!(changes.is_sorted_by(|a, b| a.id < b.id));
+            changes.len()
+        };
+        assert_eq!(join_all((0..8).map(count)).await, [12_000; 8]);
+    });
+}
+
 #[test]
 fn a_watch_that_waits_for_a_lock_does_not_hold_up_the_others() {
     in_cluster(with_history(), |cluster| async move {

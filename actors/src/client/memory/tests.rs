@@ -81,6 +81,12 @@ async fn small_shares_overtake_a_large_waiter_for_a_limited_time() {
             tokio::time::sleep(Duration::from_millis(1200)).await;
             let late = small.wait_for(MAX_WAITER_BYTES / 2, &env, after(50)).await;
             assert!(late.is_err(), "the large share now has priority");
+            // Regression: the hub of the watches queued too, which stalled all of them.
+            limit
+                .own_share()
+                .wait_for(MAX_WAITER_BYTES, &env, after(50))
+                .await
+                .expect("it never waits");
             drop(held);
         });
     waited.unwrap();

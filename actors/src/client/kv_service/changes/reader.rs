@@ -84,7 +84,7 @@ impl ChangeReader {
         });
         let half_time = self.history.client.half_time(options);
         while !pass.unlisted.is_empty() {
-            pass.list_more(&self.history, options).await?;
+            pass.list_more(&self.history, &self.memory, options).await?;
             if !self.memory.try_grow(pass.listing.bytes()) {
                 pass.listing.limit(self.memory.bytes().max(SMALL));
             }
@@ -110,11 +110,12 @@ impl Pass {
     async fn list_more(
         &mut self,
         history: &History,
+        memory: &MemoryShare,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         self.reads += 1;
         if !self.has_polled && self.reads >= READS_BEFORE_POLL && self.reads.is_power_of_two() {
-            self.poll(history, options).await;
+            self.poll(history, memory, options).await;
             return Ok(());
         }
         let (mut range, from) = self.unlisted[0].clone();
@@ -136,20 +137,32 @@ impl Pass {
         Ok(())
     }
 
-    /// Lists as much as possible by asking the Stores instead of the Regions.
-    async fn poll(&mut self, history: &History, options: &CallOptions) {
+    /// Lists as much as possible by asking the Stores instead of the Regions. Without a turn or enough memory,
+    /// it ends the window early.
+    async fn poll(&mut self, history: &History, memory: &MemoryShare, options: &CallOptions) {
         let (ranges, start) = (
             RangeSet::new(self.unlisted.iter().map(|it| it.0.clone())),
             self.listing.window().start.clone(),
         );
         let (mut reached, mut uncertain) = (start.clone(), RangeSet::default());
-        while reached < self.listing.window().end
-            && let Some((found, more)) = history
-                .poll(&ranges, reached.clone()..self.listing.window().end.clone(), options)
-                .await
+        let (client, mut turn) = (&history.client, None);
+        while let Some((found, more)) =
+            history.poll(&ranges, reached.clone()..self.listing.window().end.clone(), options).await
         {
             reached = self.listing.add_all(found);
             uncertain = RangeSet::new(uncertain.iter().chain(more.iter()).cloned());
+            if reached >= self.listing.window().end || !memory.try_grow(self.listing.bytes()) {
+                break;
+            }
+            if turn.is_none() {
+                turn = client
+                    .env
+                    .within(client.half_time(options), history.long_polls.acquire())
+                    .await;
+            }
+            if turn.is_none() {
+                break;
+            }
         }
         if reached > start {
             self.listing.shorten(&reached);

@@ -79,17 +79,18 @@ impl StoreHandle {
         &self,
         read: &HistoryRead,
     ) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
-        let needs_scan = match &read.query {
-            HistoryQuery::Fetch { .. } => false,
-            HistoryQuery::List(window) => {
-                !self.apply_stats.journal.lock().is_complete(&read.range, window.start.ts)
+        let is_in_journal = |first| self.apply_stats.journal.lock().is_complete(&read.range, first);
+        let turn = match &read.query {
+            HistoryQuery::Fetch { .. } => return Ok(None),
+            HistoryQuery::List(window) if is_in_journal(window.start.ts) => return Ok(None),
+            HistoryQuery::List(_) if read.range != KeyRange::single(&read.range.start) => {
+                &self.catch_up_turn
             }
-            HistoryQuery::Diff { .. } | HistoryQuery::RawRows => true,
+            HistoryQuery::List(_) | HistoryQuery::Diff { .. } | HistoryQuery::RawRows => {
+                &self.history_turn
+            }
         };
-        if !needs_scan {
-            return Ok(None);
-        }
-        let turn = self.env.timeout(SCAN_PATIENCE, self.history_turn.clone().acquire_owned()).await;
+        let turn = self.env.timeout(SCAN_PATIENCE, turn.clone().acquire_owned()).await;
         turn.and_then(Result::ok).map(Some).ok_or(busy(BusyReason::ReadPool))
     }
 

@@ -33,12 +33,14 @@ fn scans_of_the_history_take_turns() {
         let busy = RegionError::ServerIsBusy { what: BusyReason::ReadPool, backoff_ms: 10 };
         assert_eq!(ask(HistoryQuery::List(window())).await.unwrap(), Err(busy));
 
-        let waiting = ask(HistoryQuery::Diff { from: Timestamp(1) });
+        let diff = ask(HistoryQuery::Diff { from: Timestamp(1) });
+        until("a diff has a turn of its own", || pool.queued() == 2).await;
+        let waiting = ask(HistoryQuery::List(window()));
         let is_served = |result| matches!(result, Ok(Ok(RegionReply::History(_))));
         let recent = now(&world).await..now(&world).await;
         assert!(is_served(ask(HistoryQuery::List(recent)).await), "the journal needs no turn");
         pool.resume();
-        assert!(is_served(first.await) && is_served(waiting.await));
+        assert!(is_served(first.await) && is_served(diff.await) && is_served(waiting.await));
     });
 }
 
