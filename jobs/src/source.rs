@@ -27,7 +27,13 @@ impl Source {
         let mut backup = None;
         if let Task::Restore { from, key, .. } = &job.task {
             let archive = Archive::open(from, &jobs.parts.directory, *key)?;
-            let info = archive.verify(job.until).await?;
+            let info = match archive.verify(job.until).await {
+                // The missing file may have been restored already. If not, reading it fails.
+                Err(error) if error.code == Code::BackupInvalid && job.checkpoint.batches > 0 => {
+                    archive.inspect().await?
+                }
+                verified => verified?,
+            };
             if info.manifest.base != job.base || Some(info.latest) < job.until {
                 return fail(
                     Code::BackupInvalid,

@@ -282,7 +282,8 @@ impl MemoryShare {
     }
 
     /// Grows the share to at least `bytes`, waiting for memory until `deadline`. A share that is
-    /// already large does not wait, because other requests may be waiting for its memory.
+    /// already large does not wait, because other requests may be waiting for its memory. Neither does
+    /// a share from [`MemoryLimit::own_share`].
     ///
     /// # Errors
     /// Fails if the memory is not available in time, or is held by other waiters. Fails at once if the

@@ -236,7 +236,9 @@ impl JobOut {
             job.state != State::Done && matches!(job.task, Task::Backup { .. } | Task::Feed { .. });
         let remedy = match job.task.may_move() {
             true => "another node will take over",
-            false => "restart it, or stop it and run `troupe job resume --here` on another node",
+            false => {
+                "restart that node, or shut it down and then run `troupe job resume --here` on another"
+            }
         };
         let silence = jobs
             .is_silent(&job)

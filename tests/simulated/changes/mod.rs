@@ -125,7 +125,7 @@ fn large_commits_and_values_arrive_whole_on_every_path() {
     });
 }
 
-/// Each needs several polls, for which they take turns.
+/// Each watch needs several polls, and must wait for a turn.
 #[test]
 fn many_watches_catch_up_at_once() {
     in_cluster(with_history(), |cluster| async move {

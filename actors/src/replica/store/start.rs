@@ -189,10 +189,10 @@ pub struct StoreHandle {
     pub checksums: Arc<Semaphore>,
     /// Runs scans of the history, which would delay the scans on `read_pool`.
     pub history_scans: Arc<dyn Worker>,
-    /// Admits one scan for the watches and feeds of ranges at a time, so that the others can give up waiting.
-    pub catch_up_turn: Arc<Semaphore>,
-    /// The same for all other scans of the history.
-    pub history_turn: Arc<Semaphore>,
+    /// Admits one scan for the changes of a range at a time. Waiting scans can then time out.
+    pub range_list_turn: Arc<Semaphore>,
+    /// Admits one diff, page of raw rows, or scan of a single key at a time.
+    pub other_scan_turn: Arc<Semaphore>,
     /// Runs the tasks of queries.
     pub(crate) queries: Arc<QueryPools>,
     /// Runs point reads that may wait for the disk.
@@ -453,8 +453,8 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         read_pool: thread("read", options.read_threads),
         checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
         history_scans: thread("history", 1),
-        catch_up_turn: Arc::new(Semaphore::new(1)),
-        history_turn: Arc::new(Semaphore::new(1)),
+        range_list_turn: Arc::new(Semaphore::new(1)),
+        other_scan_turn: Arc::new(Semaphore::new(1)),
         queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
         point_reads: thread("get", options.read_threads),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),

@@ -443,7 +443,7 @@ fn only_the_halted_replica_of_a_store_is_rebuilt() {
     assert!(groups[1].region.peer(child).is_some(), "it starts once the parent's keys are gone");
 }
 
-/// PD cannot tell which of them are only cut off, and each rebuild removes a voter.
+/// PD cannot tell which replicas are only cut off, and each rebuild removes a voter.
 #[test]
 fn replicas_that_may_be_healthy_are_rebuilt_one_at_a_time() {
     let mut pd = cluster(3);

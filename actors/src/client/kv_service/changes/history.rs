@@ -27,7 +27,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(600);
 /// A poll names at most this many ranges, which may include keys that nobody wants.
 const POLL_RANGES: usize = 16;
 pub(super) const POLL_BYTES: u64 = 4 << 20;
-const MAX_LONG_POLLS: usize = 2;
+const POLL_TURNS: usize = 2;
 /// A listing waits for a live lock this often, which takes about 100 ms. Others may be waiting for its caller.
 const MAX_LOCK_WAITS: u32 = 7;
 /// For this long after a poll, the Stores' journals are assumed to be running.
@@ -50,7 +50,7 @@ pub(crate) struct History {
     resolver: Arc<LockResolver>,
     last_poll: Mutex<Option<Moment>>,
     /// Turns for readers that need many polls in a row. Hundreds at once would keep the gateway's thread busy.
-    pub(super) long_polls: Semaphore,
+    pub(super) poll_turns: Semaphore,
 }
 
 impl History {
@@ -59,7 +59,7 @@ impl History {
             client: client.clone(),
             resolver: resolver.clone(),
             last_poll: Mutex::default(),
-            long_polls: Semaphore::new(MAX_LONG_POLLS),
+            poll_turns: Semaphore::new(POLL_TURNS),
         })
     }
 

@@ -157,7 +157,7 @@ impl Pass {
             if turn.is_none() {
                 turn = client
                     .env
-                    .within(client.half_time(options), history.long_polls.acquire())
+                    .within(client.half_time(options), history.poll_turns.acquire())
                     .await;
             }
             if turn.is_none() {

@@ -84,10 +84,10 @@ impl StoreHandle {
             HistoryQuery::Fetch { .. } => return Ok(None),
             HistoryQuery::List(window) if is_in_journal(window.start.ts) => return Ok(None),
             HistoryQuery::List(_) if read.range != KeyRange::single(&read.range.start) => {
-                &self.catch_up_turn
+                &self.range_list_turn
             }
             HistoryQuery::List(_) | HistoryQuery::Diff { .. } | HistoryQuery::RawRows => {
-                &self.history_turn
+                &self.other_scan_turn
             }
         };
         let turn = self.env.timeout(SCAN_PATIENCE, turn.clone().acquire_owned()).await;
