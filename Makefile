@@ -46,8 +46,8 @@ UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 SMALL := $(foreach crate,config jobs http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
 # The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
 CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
-# Line tables slow the compiler down, and panics name their line without them. The `debug` scenario needs those of `actors` and `http_api`.
-NO_LINES := $(foreach crate,types config storage coprocessor pd-actor jobs grpc-api server tests simulated real bench,--config profile.dev.package.troupe-$(crate).debug=false)
+# Line tables slow the compiler down, and panics name their line without them. The `debug` scenario needs those of `actors`, `http_api` and `server`.
+NO_LINES := $(foreach crate,types config storage coprocessor pd-actor jobs grpc-api tests simulated real bench,--config profile.dev.package.troupe-$(crate).debug=false)
 TEST_BUILD := $(SMALL) $(CLIENTS) $(NO_LINES) $(INLINED)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(TEST_BUILD)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.

@@ -148,7 +148,7 @@ step "with a certificate from another authority"
 issue_node other/ca forged 4
 cat admin/ca.crt other/ca.crt >forged/ca.crt
 is_refused "comes from an authority that it does not trust" --data empty --certs forged "${AT_4[@]}" "${JOIN[@]}"
-has_logged 1 "was not signed by an authority" || fail "node 1 did not log the refusal"
+wait_until 10 "node 1 logs the refusal" has_logged 1 "was not signed by an authority"
 step "with a certificate for another host"
 "$TROUPE_BIN" cert node 10.0.0.9 --out elsewhere 2>/dev/null
 is_refused "node.crt names 10.0.0.9" --data empty --certs elsewhere "${JOIN[@]}"
@@ -156,8 +156,8 @@ step "with an expired certificate"
 issue_node admin/ca expired 4 0
 cp admin/ca.crt expired
 has_expired() { ! openssl verify -CAfile admin/ca.crt expired/node.crt && ! curl -sS --cert expired/node.crt --key expired/node.key "$BASE/livez"; }
-wait_until 10 "node 1 refuses the certificate" has_expired
-has_logged 1 "its certificate has expired" || fail "node 1 did not log the refusal"
+is_logged_as_expired() { has_expired && has_logged 1 "its certificate has expired"; }
+wait_until 10 "node 1 refuses the certificate, and logs why" is_logged_as_expired
 is_refused "node.crt has expired" --data empty --certs expired "${AT_4[@]}" "${JOIN[@]}"
 
 step "certificates renew themselves"
