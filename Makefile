@@ -37,17 +37,17 @@ BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
 # Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
-CRATES := types config storage coprocessor actors pd-actor jobs http-api grpc-api server tests real bench
+CRATES := types config storage coprocessor tidb actors pd-actor jobs http-api grpc-api server tests real bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
 # clap checks the definition of a command line only if it has debug assertions.
 CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
 UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
 # Tests spend little time in these crates, and optimising for size halves their build.
 SMALL := $(foreach crate,config jobs http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
-# The clients of the real crashes and of the one short benchmark need no optimising, nor does the gRPC gateway.
-CLIENTS := $(foreach crate,real bench grpc-api,--config profile.dev.package.troupe-$(crate).opt-level=0)
+# The clients of the real crashes and of the one short benchmark need no optimising, nor do the gRPC gateway and TiDB's coprocessor.
+CLIENTS := $(foreach crate,real bench grpc-api tidb,--config profile.dev.package.troupe-$(crate).opt-level=0)
 # Line tables slow the compiler down, and panics name their line without them. The `debug` scenario needs those of `actors`, `http_api` and `server`.
-NO_LINES := $(foreach crate,types config storage coprocessor pd-actor jobs grpc-api tests simulated real bench,--config profile.dev.package.troupe-$(crate).debug=false)
+NO_LINES := $(foreach crate,types config storage coprocessor tidb pd-actor jobs grpc-api tests simulated real bench,--config profile.dev.package.troupe-$(crate).debug=false)
 TEST_BUILD := $(SMALL) $(CLIENTS) $(NO_LINES) $(INLINED)
 INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(TEST_BUILD)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
@@ -108,7 +108,7 @@ test-unit:
 	$(call unit_of,golden)
 	$(call unit_of,types)
 	$(call unit_of,config tidy)
-	$(call unit_of,storage coprocessor actors)
+	$(call unit_of,storage coprocessor tidb actors)
 	$(call unit_of,pd-actor jobs) $(MUTANTS)
 	$(call unit_of,http-api grpc-api) $(MUTANTS)
 	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS)

@@ -4,8 +4,15 @@ use std::path::Path;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let files =
-        ["tikvpb.proto", "keyspacepb.proto", "etcdserverpb.proto", "health.proto", "meta.proto"];
+    let files = [
+        "tikvpb.proto",
+        "keyspacepb.proto",
+        "meta_storagepb.proto",
+        "resource_manager.proto",
+        "etcdserverpb.proto",
+        "health.proto",
+        "meta.proto",
+    ];
     let descriptors = protox::compile(files, ["proto"])?;
     std::fs::write(
         Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin"),

@@ -282,6 +282,15 @@ impl Call {
         self.options.deadline.since(self.shared().env().now())
     }
 
+    /// Replaces the default deadline with `limits.deadline-max`.
+    pub(crate) fn allow_longest_deadline(&mut self) {
+        if self.client.timeout.is_none() {
+            let shared = self.shared();
+            self.options.deadline =
+                shared.env().now().after(shared.parts.config.limits.deadline_max);
+        }
+    }
+
     /// Reserves memory for a response, which its client may be slow to read.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Status> {
         self.options.memory.grow(bytes as u64).map_err(busy)

@@ -60,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
     pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
+    pub(crate) budgets: parking_lot::Mutex<pd::resource_groups::Budgets>,
     /// Starts at a random value, because it also identifies traces.
     pub(crate) next_request_id: AtomicU64,
     pub(crate) users: parking_lot::Mutex<BTreeMap<String, Arc<Usage>>>,
@@ -103,6 +104,7 @@ impl Gateway {
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),
             recent_stores: Default::default(),
+            budgets: Default::default(),
             next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
             users: Default::default(),
             exchanges: Semaphore::new(MAX_EXCHANGES).into(),
@@ -235,6 +237,12 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
         ("/tikvpb.Tikv", method) => tikv::serve(method, exchange).await,
         ("/pdpb.PD" | "/keyspacepb.Keyspace", method) => {
             Box::pin(pd::serve(method, exchange)).await
+        }
+        ("/meta_storagepb.MetaStorage", method) => {
+            Box::pin(pd::meta_storage::serve(method, exchange)).await
+        }
+        ("/resource_manager.ResourceManager", method) => {
+            Box::pin(pd::resource_groups::serve(method, exchange)).await
         }
         (service, method) if service.starts_with("/etcdserverpb.") => {
             Box::pin(etcd::serve(method, exchange)).await

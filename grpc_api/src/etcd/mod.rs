@@ -16,8 +16,8 @@ mod user_watch;
 mod watch;
 
 pub(crate) use draft::Draft;
-pub(crate) use store::{MetaStore, POLL_INTERVAL};
-pub(crate) use watch::Watcher;
+pub(crate) use store::MetaStore;
+pub(crate) use watch::watch_one;
 
 use crate::call::Call;
 use crate::exchange::Exchange;
@@ -53,7 +53,7 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
     }
 }
 
-fn as_admin<Q, R: Message>(
+pub(crate) fn as_admin<Q, R: Message>(
     work: fn(&mut Draft<'_>, &Q) -> Result<R, Status>,
 ) -> impl AsyncFn(&Call, Q) -> Result<R, Status> {
     async move |call, request| {

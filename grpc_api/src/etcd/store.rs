@@ -23,7 +23,7 @@ use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, Txn
 use troupe_types::{Key, KeyRange, Moment, Timestamp};
 
 /// How often a node with watchers reads the log.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PAGE: ScanOptions =
     ScanOptions { limit: 1024, max_bytes: 1 << 20, reverse: false, keys_only: false };
 
@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Updates the copy for a watcher, unless someone else just has. Only a lost permission is an error.
-    pub(crate) async fn poll_meta(self: &Rc<Self>) -> Result<(), Status> {
+    pub(super) async fn poll_meta(self: &Rc<Self>) -> Result<(), Status> {
         self.check_admin()?;
         let is_due = self
             .shared

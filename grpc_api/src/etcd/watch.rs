@@ -1,7 +1,7 @@
 //! Watchers read this node's copy of the log. One that falls behind it is cancelled, as in etcd.
-use super::POLL_INTERVAL;
 use super::draft::COMPACTED;
 use super::state::is_in;
+use super::store::POLL_INTERVAL;
 use super::user_watch::{Update, UserWatch, user_keys};
 use crate::call::Client;
 use crate::exchange::{Exchange, busy};
@@ -26,7 +26,7 @@ const MAX_UPDATES: usize = 8;
 /// The id in a response that concerns no single watcher.
 const NO_WATCHER: i64 = -1;
 
-pub(crate) struct Watcher {
+struct Watcher {
     /// Its `start_revision` advances as the watcher reads.
     request: WatchCreateRequest,
     /// Whether the start revision was already compacted when the watcher was created. A later
@@ -36,10 +36,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(crate) async fn start(
-        client: &Rc<Client>,
-        mut request: WatchCreateRequest,
-    ) -> Result<Self, Status> {
+    async fn start(client: &Rc<Client>, mut request: WatchCreateRequest) -> Result<Self, Status> {
         client.check_admin()?;
         let memory = client.shared.watchers.share();
         let filters = request.filters.capacity() * size_of::<i32>();
@@ -63,7 +60,7 @@ impl Watcher {
     }
 
     /// Returns the events of the next revision that has any, or the watcher's cancellation.
-    pub(crate) fn next(&mut self, client: &Client) -> Option<WatchResponse> {
+    fn next(&mut self, client: &Client) -> Option<WatchResponse> {
         let state = client.shared.meta.state.read();
         let last = state.log.back()?;
         if self.is_too_late || self.request.start_revision <= last.dropped_revision {
@@ -88,6 +85,28 @@ impl Watcher {
             (!events.is_empty()).then(|| WatchResponse { events, ..self.response(client) })
         })
     }
+}
+
+/// Serves a stream with a single watcher, whose updates `convert` turns into the messages of another service.
+pub(crate) async fn watch_one<R: Message>(
+    exchange: &mut Exchange,
+    wanted: WatchCreateRequest,
+    convert: impl Fn(WatchResponse) -> R,
+) -> Result<(), Status> {
+    exchange.close_input();
+    let client = exchange.client.clone();
+    let mut watcher = Watcher::start(&client, wanted).await?;
+    exchange.start_stream();
+    while client.shared.env().timeout(POLL_INTERVAL, exchange.closed()).await.is_none() {
+        client.poll_meta().await?;
+        while let Some(update) = watcher.next(&client) {
+            if update.canceled {
+                return exchange.send(&convert(update)).await;
+            }
+            exchange.send_event(&convert(update)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The task of a [`UserWatch`], which ends when this is dropped.

@@ -84,9 +84,11 @@ pub(super) async fn stores(call: &Call) -> Result<Vec<metapb::Store>, Status> {
             StoreState::Leaving => (metapb::StoreState::Offline, metapb::NodeState::Removing),
             StoreState::Removed => (metapb::StoreState::Tombstone, metapb::NodeState::Removed),
         };
+        let address = &nodes.get(&store.info.node)?.grpc_address;
         Some(metapb::Store {
             id: store.info.id.get(),
-            address: nodes.get(&store.info.node)?.grpc_address.clone(),
+            address: address.clone(),
+            status_address: address.clone(),
             state: state.into(),
             node_state: node_state.into(),
             labels: store

@@ -7,12 +7,18 @@
 //! | `regions` | routes, splits and scattering |
 //! | `gc` | safe points and barriers |
 //! | `records` | keyspaces, the global configuration and the external timestamp |
+//! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
 //! | `rest`, `reports` | PD's HTTP paths, and the JSON that they return |
+//! | `placement`, `labels` | the rules behind those paths |
 mod gc;
+mod labels;
 mod members;
+pub(crate) mod meta_storage;
+mod placement;
 mod records;
 mod regions;
 mod reports;
+pub(crate) mod resource_groups;
 mod rest;
 
 pub(crate) use members::{cluster, members};

@@ -1,7 +1,7 @@
 //! What PD keeps in its etcd: keyspaces, the global configuration and the external timestamp.
 use super::refusal;
 use crate::call::Call;
-use crate::etcd::{Draft, POLL_INTERVAL, Watcher};
+use crate::etcd::{Draft, watch_one};
 use crate::exchange::Exchange;
 use crate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest,
@@ -21,14 +21,14 @@ const EXTERNAL_TIMESTAMP: &str = "/pd/external_timestamp";
 type Result<T> = std::result::Result<T, Status>;
 
 impl Draft<'_> {
-    fn get(&self, key: &str) -> Result<Option<KeyValue>> {
+    pub(super) fn get(&self, key: &str) -> Result<Option<KeyValue>> {
         Ok(self
             .range(&RangeRequest { key: key.to_owned().into(), ..Default::default() })?
             .kvs
             .pop())
     }
 
-    fn list(&self, prefix: &str) -> Result<Vec<KeyValue>> {
+    pub(super) fn list(&self, prefix: &str) -> Result<Vec<KeyValue>> {
         Ok(self
             .range(&RangeRequest {
                 key: prefix.to_owned().into(),
@@ -38,13 +38,18 @@ impl Draft<'_> {
             .kvs)
     }
 
-    fn set(&mut self, key: &str, value: impl Into<Bytes>) -> Result<()> {
+    pub(super) fn set(&mut self, key: &str, value: impl Into<Bytes>) -> Result<()> {
         self.put(&PutRequest {
             key: key.to_owned().into(),
             value: value.into(),
             ..Default::default()
         })
         .map(drop)
+    }
+
+    pub(super) fn unset(&mut self, key: &str) -> Result<()> {
+        self.delete(&DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() })
+            .map(drop)
     }
 
     /// Returns the keyspaces in the order of their ids.
@@ -210,9 +215,7 @@ pub(super) async fn store_config(
             match item.kind() {
                 EventType::Put if item.value.is_empty() => draft.set(&key, item.payload.clone())?,
                 EventType::Put => draft.set(&key, item.value.clone())?,
-                EventType::Delete => drop(
-                    draft.delete(&DeleteRangeRequest { key: key.into(), ..Default::default() })?,
-                ),
+                EventType::Delete => draft.unset(&key)?,
             }
         }
         Ok(Default::default())
@@ -222,9 +225,7 @@ pub(super) async fn store_config(
 
 pub(super) async fn watch_config(exchange: &mut Exchange) -> Result<()> {
     let (WatchGlobalConfigRequest { config_path, revision }, _memory) = exchange.request().await?;
-    exchange.close_input();
-    let (client, key) =
-        (exchange.client.clone(), Bytes::from(config_prefix(&config_path).to_owned()));
+    let key = Bytes::from(config_prefix(&config_path).to_owned());
     let wanted = WatchCreateRequest {
         range_end: prefix_end(&key),
         key,
@@ -232,35 +233,22 @@ pub(super) async fn watch_config(exchange: &mut Exchange) -> Result<()> {
         prev_kv: true,
         ..Default::default()
     };
-    let mut watcher = Watcher::start(&client, wanted).await?;
-    exchange.start_stream();
-    while client.shared.env().timeout(POLL_INTERVAL, exchange.closed()).await.is_none() {
-        client.poll_meta().await?;
-        while let Some(update) = watcher.next(&client) {
-            if update.canceled {
-                let header = refusal(ErrorType::DataCompacted, update.cancel_reason);
-                return exchange
-                    .send(&WatchGlobalConfigResponse {
-                        header,
-                        revision: update.compact_revision,
-                        changes: Vec::new(),
-                    })
-                    .await;
-            }
-            // Both protocols number the kinds of events alike. A deletion carries the last value.
-            let changes = update.events.into_iter().filter_map(|event| {
-                let record = event.kv.filter(|it| it.version > 0).or(event.prev_kv)?;
-                Some(GlobalConfigItem { kind: event.r#type, ..config_item(record) })
-            });
-            let revision = update.header.unwrap_or_default().revision;
-            exchange
-                .send_event(&WatchGlobalConfigResponse {
-                    changes: changes.collect(),
-                    revision,
-                    header: None,
-                })
-                .await?;
+    watch_one(exchange, wanted, |update| {
+        if update.canceled {
+            let header = refusal(ErrorType::DataCompacted, update.cancel_reason);
+            return WatchGlobalConfigResponse {
+                header,
+                revision: update.compact_revision,
+                changes: Vec::new(),
+            };
         }
-    }
-    Ok(())
+        // Both protocols number the kinds of events alike. A deletion carries the last value.
+        let changes = update.events.into_iter().filter_map(|event| {
+            let record = event.kv.filter(|it| it.version > 0).or(event.prev_kv)?;
+            Some(GlobalConfigItem { kind: event.r#type, ..config_item(record) })
+        });
+        let revision = update.header.unwrap_or_default().revision;
+        WatchGlobalConfigResponse { changes: changes.collect(), revision, header: None }
+    })
+    .await
 }

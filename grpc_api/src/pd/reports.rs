@@ -5,18 +5,17 @@ use crate::call::Call;
 use crate::proto::keyspacepb::KeyspaceMeta;
 use crate::proto::metapb::{Peer, Region, Store};
 use crate::proto::pdpb::{GetRegionByIdRequest, Member};
-use crate::view::{self, Space};
+use crate::view;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::pd::rules::{Constraint, PlacementRule};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Switch};
 use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
 use troupe_types::range_change::RegionLoad;
-use troupe_types::{PeerRole, to_millis};
+use troupe_types::to_millis;
 
 const HOT_REGIONS: u32 = 100;
 /// Estimated memory for a Region as JSON, apart from its keys.
@@ -24,7 +23,10 @@ const REGION_BYTES: u64 = 4 << 10;
 
 type Report = Result<Value, Status>;
 
-async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleReply, Status> {
+pub(super) async fn schedule(
+    call: &Call,
+    request: ScheduleRequest,
+) -> Result<ScheduleReply, Status> {
     match call.pd(PdRequest::Schedule(request.into())).await? {
         PdReply::Schedule(reply) => Ok(reply),
         other => Err(ServiceError::unexpected(&other).into()),
@@ -162,65 +164,6 @@ pub(super) async fn schedulers(call: &Call) -> Report {
     Ok(all.iter().filter(|it| it.switch != Switch::Off).map(|it| it.scheduler.name()).collect())
 }
 
-/// PD has one rule for each set of replicas.
-pub(super) async fn rules(call: &Call) -> Result<Vec<Value>, Status> {
-    let reply = schedule(call, ScheduleRequest::Rules).await?;
-    let ScheduleReply::Rules(all) = reply else {
-        return Err(ServiceError::unexpected(&reply).into());
-    };
-    Ok(all.iter().flat_map(|it| rule_parts(it, call.view())).collect())
-}
-
-/// Returns the part of `rules` that a `path` below `config/` names. A group exists while it has rules.
-pub(super) fn select_rules(rules: &[Value], path: &[&str]) -> Option<Value> {
-    let mut groups = BTreeMap::<&str, Vec<&Value>>::new();
-    for rule in rules {
-        groups.entry(rule["group_id"].as_str()?).or_default().push(rule);
-    }
-    let rules_of = |group: &str| groups.get(group).cloned().unwrap_or_default();
-    let bundle = |id: &str| json!({ "group_id": id, "group_index": 0, "group_override": false, "rules": rules_of(id) });
-    match *path {
-        ["rules"] => Some(json!(rules)),
-        ["rules", "group", group] => Some(json!(rules_of(group))),
-        ["rule", group, id] => rules_of(group).into_iter().find(|it| it["id"] == id).cloned(),
-        ["rule_groups"] => Some(groups.keys().map(|id| json!({ "id": id })).collect()),
-        ["rule_group", id] => groups.contains_key(id).then(|| json!({ "id": id })),
-        ["placement-rule"] => Some(groups.keys().copied().map(bundle).collect()),
-        ["placement-rule", group] => Some(bundle(group)),
-        _ => None,
-    }
-}
-
-fn rule_parts(rule: &PlacementRule, view: view::View) -> impl Iterator<Item = Value> {
-    let [start, end] =
-        [&rule.range.start, &rule.range.end].map(|key| hex::encode(view.shown_bound(key.clone())));
-    let is_visible = [Space::Raw, Space::Txn]
-        .into_iter()
-        .filter_map(|it| view.keys(it))
-        .any(|it| it.intersect(&rule.range).is_some());
-    rule.replicas.iter().filter(move |_| is_visible).enumerate().map(move |(i, set)| {
-        json!({
-            "group_id": rule.name.group,
-            "id": if i == 0 { rule.name.id.clone() } else { format!("{}.{i}", rule.name.id) },
-            "index": rule.priority, "start_key": start, "end_key": end,
-            "role": if set.role == PeerRole::Learner { "learner" } else { "voter" },
-            "count": set.count,
-            "label_constraints": Vec::from_iter(set.constraints.iter().map(constraint)),
-            "isolation_level": rule.isolation.as_deref().unwrap_or_default(),
-        })
-    })
-}
-
-fn constraint(constraint: &Constraint) -> Value {
-    let op = match (constraint.values.is_empty(), constraint.is_negated) {
-        (false, false) => "in",
-        (false, true) => "notIn",
-        (true, false) => "exists",
-        (true, true) => "notExists",
-    };
-    json!({ "key": constraint.label, "op": op, "values": constraint.values })
-}
-
 fn member(member: Member) -> Value {
     json!({ "name": member.name, "member_id": member.member_id, "client_urls": member.client_urls, "peer_urls": member.peer_urls })
 }
@@ -229,7 +172,8 @@ fn store(store: Store) -> Value {
     let labels =
         Vec::from_iter(store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })));
     json!({ "store": {
-        "id": store.id, "address": store.address, "labels": labels, "version": store.version,
+        "id": store.id, "address": store.address, "status_address": store.status_address,
+        "labels": labels, "version": store.version,
         "state": store.state, "state_name": store.state().as_str_name(),
     } })
 }

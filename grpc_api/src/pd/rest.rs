@@ -1,5 +1,6 @@
-//! The paths of PD's HTTP API that clients and simple tools read. They are for administrators.
-use super::{VERSION, records, reports};
+//! The paths of PD's and TiKV's HTTP APIs that TiDB, clients and simple tools use. They are for administrators.
+use super::placement::{self, items};
+use super::{VERSION, labels, records, reports};
 use crate::call::{Call, Client};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -10,7 +11,9 @@ use tonic::body::Body;
 use tonic::codegen::http::{self, StatusCode, header};
 use tonic::{Code, Status};
 
-const MAX_BODY_BYTES: usize = 4 << 10;
+const MAX_BODY_BYTES: usize = 1 << 20;
+/// How many times larger JSON can become when it is parsed.
+const JSON_GROWTH: usize = 32;
 
 pub(crate) async fn serve_http(
     client: Result<Rc<Client>, Status>,
@@ -85,23 +88,31 @@ fn parameter(uri: &http::Uri, name: &str) -> Bytes {
 
 async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Status> {
     let (request, body) = request.into_parts();
-    let path =
-        Vec::from_iter(request.uri.path().strip_prefix("/pd/api/").unwrap_or_default().split('/'));
-    let missing = || {
-        Status::not_found(
-            "not found; this port serves TiKV's protocol, and docs/COMPATIBILITY.md lists its HTTP paths",
-        )
+    let path = match request.uri.path().strip_prefix("/pd/api/") {
+        Some(path) => Vec::from_iter(path.split('/')),
+        None => {
+            return store_report(request.uri.path())
+                .filter(|_| request.method == "GET")
+                .ok_or_else(missing);
+        }
     };
     let key = |name| parameter(&request.uri, name);
     let id = |text: &str| text.parse::<u64>().map_err(|_| missing());
     match (request.method.as_str(), &path[..]) {
         ("GET", ["v1", "status" | "version"]) => Ok(json!({ "version": format!("v{VERSION}") })),
         ("GET", ["v1", "config"]) => reports::config(call).await,
-        // Regions have no labels.
-        ("GET", ["v1", "config", "region-label", "rules"])
-        | ("GET", ["v1", "config", "region-label", "rules", "ids"]) => Ok(json!([])),
+        ("GET", ["v1", "config", "replicate"]) => {
+            Ok(reports::config(call).await?["replication"].take())
+        }
+        (method, ["v1", "config", "region-label", rest @ ..]) => {
+            label_rules(call, method, rest, body).await
+        }
         ("GET", ["v1", "config", rest @ ..]) => {
-            reports::select_rules(&reports::rules(call).await?, rest).ok_or_else(missing)
+            placement::select_rules(&placement::rules(call).await?, rest).ok_or_else(missing)
+        }
+        (method, ["v1", "config", "placement-rule", group @ ..]) => {
+            let bundles = bundles_in(call, (method, group), key("partial") == "true", body).await?;
+            placement::set_bundles(call, &bundles).await.map(|()| json!("OK"))
         }
         ("GET", ["v1", "members"]) => reports::all_members(call).await,
         ("GET", ["v1", "health"]) => reports::health(call).await,
@@ -127,16 +138,86 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
             let all = records::all_keyspaces(call, Default::default()).await?.keyspaces;
             Ok(json!({ "keyspaces": Vec::from_iter(all.into_iter().map(reports::keyspace)) }))
         }
-        ("POST", ["v2", "keyspaces"]) => create_keyspace(call, body).await,
+        ("POST", ["v2", "keyspaces"]) => {
+            let body = json_in(call, body).await?;
+            Ok(reports::keyspace(
+                records::create_keyspace(call, body["name"].as_str().unwrap_or_default()).await?,
+            ))
+        }
         _ => Err(missing()),
     }
 }
 
-async fn create_keyspace(call: &Call, body: Body) -> Result<Value, Status> {
+fn missing() -> Status {
+    Status::not_found(
+        "not found; this port serves TiKV's protocol, and docs/COMPATIBILITY.md lists its HTTP paths",
+    )
+}
+
+/// Serves the paths at a Store's status address. TiDB checks the engine before it deletes a dropped table's data.
+fn store_report(path: &str) -> Option<Value> {
+    match path {
+        "/status" => Some(json!({ "version": VERSION })),
+        "/config" => Some(json!({ "storage": { "engine": "raft-kv" } })),
+        _ => None,
+    }
+}
+
+async fn json_in(call: &Call, body: Body) -> Result<Value, Status> {
     let body = Limited::new(body, MAX_BODY_BYTES).collect();
-    let body = call.shared().env().within(call.options.deadline, body).await;
-    let body: Value =
-        body.and_then(|it| serde_json::from_slice(&it.ok()?.to_bytes()).ok()).unwrap_or_default();
-    let name = body["name"].as_str().unwrap_or_default();
-    Ok(reports::keyspace(records::create_keyspace(call, name).await?))
+    let body = call.shared().env().within(call.options.deadline, body).await.and_then(Result::ok);
+    let body = body.map(|it| it.to_bytes()).unwrap_or_default();
+    call.reserve(body.len() * JSON_GROWTH)?;
+    serde_json::from_slice(&body).map_err(|_| {
+        Status::invalid_argument(format!("the body must be JSON of at most {MAX_BODY_BYTES} bytes"))
+    })
+}
+
+async fn bundles_in(
+    call: &Call,
+    route: (&str, &[&str]),
+    is_partial: bool,
+    body: Body,
+) -> Result<Vec<Value>, Status> {
+    match route {
+        ("POST", []) if is_partial => match json_in(call, body).await? {
+            Value::Array(bundles) => Ok(bundles),
+            _ => Err(Status::invalid_argument("the body must be an array of bundles")),
+        },
+        ("POST", []) => {
+            Err(Status::invalid_argument("replacing all rules is not supported; add ?partial=true"))
+        }
+        ("POST", [group]) => match json_in(call, body).await? {
+            bundle if bundle["group_id"] == *group => Ok(vec![bundle]),
+            _ => Err(Status::invalid_argument("`group_id` must name the group in the path")),
+        },
+        ("DELETE", [group]) => Ok(vec![json!({ "group_id": group })]),
+        _ => Err(missing()),
+    }
+}
+
+async fn label_rules(
+    call: &Call,
+    method: &str,
+    path: &[&str],
+    body: Body,
+) -> Result<Value, Status> {
+    let id = |text| [Value::from(percent_encoding::percent_decode_str(text).decode_utf8_lossy())];
+    match (method, path) {
+        ("GET", ["rules"]) => return Ok(labels::list(call, None).await?.into()),
+        ("GET", ["rules", "ids"]) => {
+            return Ok(labels::list(call, Some(items(&json_in(call, body).await?))).await?.into());
+        }
+        ("GET", ["rule", text]) => {
+            return labels::list(call, Some(&id(text))).await?.pop().ok_or_else(missing);
+        }
+        ("PATCH", ["rules"]) => {
+            let patch = json_in(call, body).await?;
+            labels::change(call, items(&patch["sets"]), items(&patch["deletes"])).await?
+        }
+        ("POST", ["rule"]) => labels::change(call, &[json_in(call, body).await?], &[]).await?,
+        ("DELETE", ["rule", text]) => labels::change(call, &[], &id(text)).await?,
+        _ => return Err(missing()),
+    }
+    Ok(json!("OK"))
 }

@@ -99,6 +99,9 @@ impl RegionCall {
         call.check_reader()?;
         call.check_cluster(context.cluster_id).map_err(invalid)?;
         at_most(context.resolved_locks.len(), MAX_RESOLVED_LOCKS, "the number of resolved locks")?;
+        if access == Access::Query {
+            call.allow_longest_deadline();
+        }
         if context.max_execution_duration_ms > 0 {
             let end = call
                 .shared()
@@ -107,7 +110,7 @@ impl RegionCall {
                 .after(Duration::from_millis(context.max_execution_duration_ms));
             call.options.deadline = call.options.deadline.min(end);
         }
-        if access == Access::Read && (context.replica_read || context.stale_read) {
+        if access != Access::Write && (context.replica_read || context.stale_read) {
             call.options.consistency = Consistency::Follower;
         }
         let (region_id, epoch) = (context.region_id, context.region_epoch.unwrap_or_default());

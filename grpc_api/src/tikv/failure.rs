@@ -1,7 +1,7 @@
 //! Errors in the form that TiKV's clients expect. They match some of these texts. Pure.
 use crate::proto::deadlock::WaitForEntry;
-use crate::proto::errorpb;
 use crate::proto::kvrpcpb::*;
+use crate::proto::{coprocessor, errorpb};
 use crate::view::View;
 use troupe_actors::client::kv_service::{ServiceError, WriteOutcome};
 use troupe_types::key::keyspace_of;
@@ -108,6 +108,23 @@ fallible!(error = text; RawGetResponse, RawGetKeyTtlResponse, RawChecksumRespons
     MvccGetByKeyResponse, MvccGetByStartTsResponse, DeleteRangeResponse, UnsafeDestroyRangeResponse, Unsupported);
 fallible!(region_error = final_region_error; RawBatchGetResponse, RawScanResponse, RawBatchScanResponse,
     SplitRegionResponse);
+
+impl Fallible for coprocessor::Response {
+    fn with_region_error(error: Box<errorpb::Error>) -> Self {
+        Self { region_error: Some(error), ..Self::default() }
+    }
+
+    fn with_key_error(error: KeyError) -> Self {
+        match error.locked {
+            Some(lock) => Self { locked: Some(lock), ..Self::default() },
+            // TiDB retries a statement if it finds "write conflict" in this text.
+            None if error.conflict.is_some() => {
+                Self { other_error: error.retryable, ..Self::default() }
+            }
+            None => Self { other_error: text(error), ..Self::default() },
+        }
+    }
+}
 
 fn text(error: KeyError) -> String {
     if error.abort.is_empty() { format!("{error:?}") } else { error.abort }

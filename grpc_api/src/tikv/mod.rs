@@ -9,8 +9,10 @@
 //! | `failure` | errors in the form that clients expect |
 //! | `record` | latencies, traces and slow requests |
 //! | `raw`, `read`, `write`, `locks`, `store` | the methods |
+//! | `coprocessor` | TiDB's pushed-down requests |
 mod batch;
 mod context;
+mod coprocessor;
 mod failure;
 mod locks;
 mod puts;
@@ -39,6 +41,8 @@ use troupe_actors::client::kv_service::ServiceError;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
     Read,
+    /// A read that may take as long as any request can.
+    Query,
     Write,
 }
 
@@ -61,6 +65,7 @@ macro_rules! methods {
             }
             match method {
                 $($name => Box::pin(unary(exchange, $serve)),)*
+                "CoprocessorStream" => Box::pin(coprocessor::stream(exchange)),
                 "BatchCommands" => Box::pin(batch::serve(exchange)),
                 _ => Box::pin(store::serve(method, exchange)),
             }
@@ -110,6 +115,7 @@ methods! {
     "KvCleanup" Cleanup (CleanupRequest) => Txn Write locks::clean_up,
     "KvResolveLock" ResolveLock (ResolveLockRequest) => Txn Write locks::resolve,
     "KvScanLock" ScanLock (ScanLockRequest) => Txn Read locks::scan,
+    "Coprocessor" Coprocessor (crate::proto::coprocessor::Request) => Txn Query coprocessor::unary,
 }
 
 /// A request to one Region.

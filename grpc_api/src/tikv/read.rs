@@ -13,7 +13,7 @@ use troupe_types::{Key, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
-enum Wanted {
+pub(super) enum Wanted {
     Keys(Vec<Key>),
     Range(ExternalScan),
 }
@@ -39,7 +39,7 @@ impl RegionCall {
     }
 
     /// With `RCCheckTS`, a read fails if a lock blocks it, or if it would now return something else.
-    async fn pairs(&self, wanted: Wanted, version: u64) -> Result<Vec<KvPair>> {
+    pub(super) async fn pairs(&self, wanted: Wanted, version: u64) -> Result<Vec<KvPair>> {
         let pairs = self.pairs_at(&wanted, Timestamp(version)).await?;
         if self.context.isolation_level() != IsolationLevel::RcCheckTs {
             return Ok(pairs);
@@ -100,8 +100,14 @@ pub(super) async fn scan(call: &RegionCall, request: ScanRequest) -> Result<Scan
     let Some(range) = call.range(start_key, end_key, reverse)? else {
         return Ok(Default::default());
     };
-    let scan =
-        ExternalScan { range, limit, reverse, keys_only: key_only, step: sample_step.max(1) };
+    let scan = ExternalScan {
+        range,
+        limit,
+        reverse,
+        keys_only: key_only,
+        step: sample_step.max(1),
+        page_bytes: None,
+    };
     Ok(ScanResponse {
         pairs: call.pairs(Wanted::Range(scan), version).await?,
         ..Default::default()

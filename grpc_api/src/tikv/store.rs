@@ -8,7 +8,7 @@ use crate::gateway::unimplemented;
 use crate::pd;
 use crate::proto::deadlock::WaitForEntry;
 use crate::proto::kvrpcpb::*;
-use crate::proto::tikvpb::{BatchCommandsEmptyResponse, UnsupportedCoprocessor};
+use crate::proto::tikvpb::BatchCommandsEmptyResponse;
 use crate::view::Space;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -35,8 +35,7 @@ pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
 
 /// Answers the requests in a batch that need no work. A status would end the whole stream.
 pub(super) fn answer(request: Request) -> Result<Response, Status> {
-    let error = ServiceError::new(Code::NotSupported, unimplemented().message());
-    let (other_error, failure) = (error.to_string(), Failure::from(error));
+    let failure = Failure::from(ServiceError::new(Code::NotSupported, unimplemented().message()));
     Ok(match request {
         Request::Empty(it) => Response::Empty(BatchCommandsEmptyResponse { test_id: it.test_id }),
         Request::GetHealthFeedback(it) => Response::GetHealthFeedback(it),
@@ -48,7 +47,7 @@ pub(super) fn answer(request: Request) -> Result<Response, Status> {
         Request::PrepareFlashbackToVersion(_) => {
             Response::PrepareFlashbackToVersion(failure.into_response()?)
         }
-        _ => Response::Coprocessor(UnsupportedCoprocessor { other_error }),
+        _ => return Err(unimplemented()),
     })
 }
 

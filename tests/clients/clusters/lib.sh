@@ -25,15 +25,18 @@ run_python() {
     PYTHONPATH=$CLIENT_BUILD/python python3 "$here/python/test_client.py" -v ${ONLY:-${tests[$TIKV_API]}}
 }
 
+junit() {
+    java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.logFile=client.log \
+        -cp "$CLIENT_BUILD/java:$(<"$CLIENT_BUILD/java/classpath")" org.junit.runner.JUnitCore "$@"
+}
+
 run_java() {
     local -A tests=([v2]="RawTest TxnTest" [v1-raw]=RawTest [v1-txn]=TxnTest)
-    java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.logFile=client.log \
-        -cp "$CLIENT_BUILD/java:$(<"$CLIENT_BUILD/java/classpath")" \
-        org.junit.runner.JUnitCore ${ONLY:-${tests[$TIKV_API]}}
+    junit ${ONLY:-${tests[$TIKV_API]}}
 }
 
 run_suite() {
-    TIKV_PD=$(control '[.nodes[].grpc] | join(",")')
-    export TIKV_PD TIKV_API=$1 TROUPE_ACT=$here/act
+    TROUPE_PD=$(control '[.nodes[].grpc] | join(",")')
+    export TROUPE_PD TIKV_API=$1 TROUPE_ACT=$here/act
     "run_${CLIENT:?run me with tests/clients/run}"
 }

@@ -3,6 +3,7 @@ package clients
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -20,7 +21,7 @@ import (
 
 var (
 	ctx       = context.Background()
-	endpoints = strings.Split(os.Getenv("TIKV_PD"), ",")
+	endpoints = strings.Split(os.Getenv("TROUPE_PD"), ",")
 	ok        = require.NoError
 	equal     = require.EqualValues
 )
@@ -28,6 +29,10 @@ var (
 type b = []byte
 
 func TestMain(m *testing.M) {
+	if os.Getenv("CANDIDATE") != "" {
+		fmt.Println(campaign())
+		return
+	}
 	logger, settings, err := log.InitLogger(&log.Config{File: log.FileLogConfig{Filename: "client.log"}})
 	if err != nil {
 		panic(err)

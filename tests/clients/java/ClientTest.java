@@ -11,7 +11,7 @@ import org.tikv.shade.com.google.protobuf.ByteString;
 
 /** A session for each test, and helpers. */
 public abstract class ClientTest {
-  static final String ENDPOINTS = System.getenv("TIKV_PD");
+  static final String ENDPOINTS = System.getenv("TROUPE_PD");
   final TiSession session;
 
   ClientTest(TiConfiguration config) {

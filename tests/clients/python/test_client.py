@@ -10,7 +10,7 @@ import unittest
 from tikv_client import RawClient, TransactionClient
 
 ACT = os.environ["TROUPE_ACT"]
-ENDPOINTS = os.environ["TIKV_PD"].split(",")
+ENDPOINTS = os.environ["TROUPE_PD"].split(",")
 asyncio.set_event_loop(asyncio.new_event_loop())
 
 

@@ -108,7 +108,14 @@ fn a_read_does_not_ask_about_a_live_transaction_for_each_key() {
         let node = wire.others(wire.locate(&keys[0]).await.1)[0];
         let (service, options) = (wire.service(node), wire.options(node, 10 * SECOND));
         let (view, range) = (ReadView::at(wire.timestamp().await), wire.shape(&keys[0]).range);
-        let scan = ExternalScan { range, limit: 999, reverse: false, keys_only: false, step: 1 };
+        let scan = ExternalScan {
+            range,
+            limit: 999,
+            reverse: false,
+            keys_only: false,
+            step: 1,
+            page_bytes: None,
+        };
         let counts = [
             count(service.external_get(&keys, &view, &options).await.unwrap()),
             count(service.external_scan(scan, &view, &options).await.unwrap()),

@@ -75,7 +75,9 @@ fn is_test_code(source: &Source) -> bool {
 #[must_use]
 pub fn is_core(source: &Source) -> bool {
     let named = source.name() == "core.rs" || source.path.contains("/core/");
-    let by_crate = ["types/src/", "coprocessor/src/"].iter().any(|it| source.path.starts_with(it));
+    let by_crate = ["types/src/", "coprocessor/src/", "coprocessor/tidb/src/"]
+        .iter()
+        .any(|it| source.path.starts_with(it));
     let by_path = ["storage/src/apply", "storage/src/read"].iter().any(|path| {
         let rest = source.path.strip_prefix(path);
         rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))

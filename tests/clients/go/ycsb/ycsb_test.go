@@ -23,7 +23,7 @@ func TestYCSB(t *testing.T) {
 		}
 	}
 	settings := properties.LoadMap(map[string]string{
-		"tikv.pd":   os.Getenv("TIKV_PD"),
+		"tikv.pd":   os.Getenv("TROUPE_PD"),
 		"tikv.type": strings.TrimPrefix(os.Getenv("TIKV_API"), "v1-"),
 		// The driver's scans have no end, so the table sorts after the keys of all other tests.
 		"table":                     "zzz",

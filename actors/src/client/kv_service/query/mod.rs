@@ -39,6 +39,7 @@ use troupe_types::{Code, KeyRange, RegionId, Timestamp, codec, to_millis};
 const PAGE_BYTES: u64 = 1 << 20;
 /// With two, one long sort does not hold up all other queries.
 const MERGE_THREADS: usize = 2;
+const PUSH_DOWN_THREADS: usize = 4;
 /// An estimate covers at most this many Regions, and is skipped if PD takes longer than this.
 const ESTIMATE_REGIONS: u32 = 1000;
 const ESTIMATE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -138,6 +139,8 @@ pub(crate) struct Queries {
     module_threads: Offload,
     /// The same for modules that have recently trapped.
     penalty_threads: Offload,
+    /// For TiDB's requests.
+    pub(super) push_down_threads: Offload,
     /// Counts the queries in progress; each holds a clone.
     active: Arc<()>,
 }
@@ -159,6 +162,7 @@ impl Queries {
             merge_threads: Offload::new(Priority::Low, "merge", MERGE_THREADS),
             module_threads: Offload::new(Priority::Low, "merge-wasm", MERGE_THREADS),
             penalty_threads: Offload::new(Priority::Idle, "merge-penalty", MERGE_THREADS),
+            push_down_threads: Offload::new(Priority::Low, "push-down", PUSH_DOWN_THREADS),
             active: Arc::default(),
         })
     }
@@ -250,7 +254,7 @@ impl Queries {
     }
 
     /// Waits until the user is within its limit on bytes, which includes those that its queries scan.
-    async fn pace(&self, options: &CallOptions) -> Result<(), ServiceError> {
+    pub(super) async fn pace(&self, options: &CallOptions) -> Result<(), ServiceError> {
         let Caller::User(account) = &options.caller else { return Ok(()) };
         let (now, env) = (self.client.now(), &self.client.env);
         let pause = account.pause(now);

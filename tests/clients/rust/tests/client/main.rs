@@ -18,7 +18,7 @@ fn env(name: &str) -> String {
 }
 
 fn endpoints() -> Vec<String> {
-    env("TIKV_PD").split(',').map(str::to_owned).collect()
+    env("TROUPE_PD").split(',').map(str::to_owned).collect()
 }
 
 fn config() -> Config {

@@ -86,6 +86,19 @@ impl KvService {
         self.client.local.count_writes(region, keys);
     }
 
+    /// Runs a step of a client's query on a thread with low priority. It first waits until the
+    /// user is within its limit on bytes, towards which the `scanned_bytes` then count.
+    pub async fn run_pushed_down<T: Send + 'static>(
+        &self,
+        scanned_bytes: u64,
+        options: &CallOptions,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        self.queries.pace(options).await?;
+        options.caller.charge_bytes(scanned_bytes, self.client.now());
+        self.queries.push_down_threads.run(&self.client.env, options.deadline, step).await
+    }
+
     /// Counts `bytes` more towards a response that cannot be paged, of which `total` is the size so far.
     pub fn grow_response(
         &self,

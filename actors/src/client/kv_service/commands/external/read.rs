@@ -18,7 +18,7 @@ pub(super) const PAGE_ROWS: u32 = 1024;
 /// The number of values to fetch with a command that has no limit in bytes.
 const FEW_VALUES: usize = 4;
 
-/// A scan that returns fewer than `limit` items only at the end of `range`.
+/// A scan that returns fewer than `limit` items only at the end of `range`, or because of `page_bytes`.
 #[derive(Clone, Debug)]
 pub struct ExternalScan {
     pub range: KeyRange,
@@ -27,6 +27,8 @@ pub struct ExternalScan {
     pub keys_only: bool,
     /// Returns the first of every `step` rows; at least 1.
     pub step: u32,
+    /// If set, the scan also ends after a lock, or once its values have this size.
+    pub page_bytes: Option<usize>,
 }
 
 /// A part of a scan that is still to be done.
@@ -129,20 +131,22 @@ impl KvService {
         view: &ReadView,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
-        let ExternalScan { range, limit, reverse, keys_only, step } = scan;
+        let ExternalScan { range, limit, reverse, keys_only, step, page_bytes } = scan;
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("external_scan", options);
         self.check_issued(view.ts, options).await?;
         let mut context = self.external_context(view, view.ts);
         let (mut pending, met) = (vec![Pending::Range(range)], &mut BTreeSet::new());
         let (mut values, mut bytes, mut seen, mut max_bytes) = (Vec::new(), 0, 0_u64, SMALL_READ);
-        while values.len() < limit as usize {
+        let mut room = page_bytes;
+        while values.len() < limit as usize && room != Some(0) {
             let range = match pending.pop() {
                 None => break,
                 Some(Pending::Range(range)) => range,
                 Some(Pending::Lock(lock)) => {
                     self.grow_response(&mut bytes, lock.footprint(), options)?;
                     values.push(TxnValue::Locked(lock));
+                    room = room.and(Some(0));
                     continue;
                 }
             };
@@ -167,7 +171,11 @@ impl KvService {
             for row in part.rows {
                 if seen.is_multiple_of(step.into()) {
                     self.grow_response(&mut bytes, row.footprint(), options)?;
+                    room = room.map(|it| it.saturating_sub(row.value.len()));
                     values.push(TxnValue::Row(Some(row)));
+                    if room == Some(0) {
+                        return Ok(values);
+                    }
                 } else {
                     options.caller.charge_bytes(row.footprint(), self.client.now());
                 }

@@ -1,0 +1,16 @@
+//! MySQL's types and values, as TiDB defines them.
+mod collation;
+mod decimal;
+mod duration;
+mod field;
+mod json;
+mod time;
+mod value;
+
+pub(crate) use collation::Collation;
+pub(crate) use decimal::{Decimal, Loss, MAX_SCALE};
+pub(crate) use duration::Duration;
+pub(crate) use field::{FieldType, Kind, code, flag};
+pub(crate) use json::Json;
+pub(crate) use time::{Time, TimeType};
+pub(crate) use value::Value;

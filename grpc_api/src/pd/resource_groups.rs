@@ -1,0 +1,214 @@
+//! The service `resource_manager.ResourceManager`. Each TiDB server measures its own requests in
+//! *request units*, and gets a budget of them for each group from the node that leads PD.
+use crate::call::Call;
+use crate::etcd::Draft;
+use crate::exchange::Exchange;
+use crate::gateway::unimplemented;
+use crate::proto::resource_manager::*;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tonic::Status;
+use troupe_types::{Moment, to_millis};
+
+/// PD's client watches this prefix for changed groups.
+const GROUPS: &str = "resource_group/settings/";
+const DEFAULT_GROUP: &str = "default";
+const MAX_NAME_BYTES: usize = 32;
+const MEDIUM_PRIORITY: u32 = 8;
+/// Limits on how far ahead a client may get its budget.
+const MIN_PERIOD: Duration = Duration::from_secs(1);
+const MAX_PERIOD: Duration = Duration::from_secs(60);
+
+type Result<T> = std::result::Result<T, Status>;
+
+/// The unused request units of each group that has a limit. They start over on a new leader.
+pub(crate) type Budgets = BTreeMap<String, Budget>;
+
+pub(crate) struct Budget {
+    /// Negative if units have been granted ahead of time.
+    units: f64,
+    at: Moment,
+}
+
+impl Budget {
+    /// Returns the units for a client, and the time over which it must spread them.
+    fn grant(
+        &mut self,
+        wanted: f64,
+        limits: TokenLimitSettings,
+        period: Duration,
+        now: Moment,
+    ) -> (f64, Duration) {
+        let rate = limits.fill_rate as f64;
+        let earned = rate * now.since(std::mem::replace(&mut self.at, now)).as_secs_f64();
+        self.units = (self.units + earned).min(rate.max(limits.burst_limit as f64));
+        // A client gets half of what is left for two periods, so that others still get their share.
+        let share = (self.units / 2.0 + rate * period.as_secs_f64()).max(0.0);
+        let granted = if wanted <= self.units {
+            (wanted, Duration::ZERO)
+        } else {
+            (wanted.min(share), period)
+        };
+        self.units -= granted.0;
+        granted
+    }
+}
+
+pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<()> {
+    match method {
+        "ListResourceGroups" => exchange.unary(list).await,
+        "GetResourceGroup" => exchange.unary(get).await,
+        "AddResourceGroup" => {
+            exchange.unary(async |call, request| put(call, request, false).await).await
+        }
+        "ModifyResourceGroup" => {
+            exchange.unary(async |call, request| put(call, request, true).await).await
+        }
+        "DeleteResourceGroup" => exchange.unary(delete).await,
+        "AcquireTokenBuckets" => exchange.each(acquire).await,
+        _ => Err(unimplemented()),
+    }
+}
+
+fn default_group() -> ResourceGroup {
+    let settings = Some(TokenLimitSettings { fill_rate: i32::MAX as u64, burst_limit: -1 });
+    ResourceGroup {
+        name: DEFAULT_GROUP.to_owned(),
+        mode: GroupMode::RuMode.into(),
+        r_u_settings: Some(GroupRequestUnitSettings {
+            r_u: Some(TokenBucket { settings, tokens: 0.0 }),
+        }),
+        priority: MEDIUM_PRIORITY,
+        ..Default::default()
+    }
+}
+
+fn limits_of(group: &ResourceGroup) -> Option<TokenLimitSettings> {
+    group.r_u_settings?.r_u?.settings
+}
+
+impl Draft<'_> {
+    fn resource_group(&self, name: &str) -> Result<Option<ResourceGroup>> {
+        let stored = self
+            .get(&format!("{GROUPS}{name}"))?
+            .and_then(|it| ResourceGroup::decode(it.value).ok());
+        Ok(stored.or_else(|| (name == DEFAULT_GROUP).then(default_group)))
+    }
+}
+
+fn missing(name: &str) -> Status {
+    // TiDB matches this text.
+    Status::not_found(format!(
+        "[PD:resourcemanager:ErrGroupNotExists]the {name:.64} resource group does not exist"
+    ))
+}
+
+fn done() -> ChangeResponse {
+    ChangeResponse { body: "Success!".to_owned() }
+}
+
+async fn list(call: &Call, _: ListResourceGroupsRequest) -> Result<ListResourceGroupsResponse> {
+    call.client.check_admin()?;
+    let stored = call.with_meta(|draft| draft.list(GROUPS)).await?;
+    let stored = stored.into_iter().filter_map(|it| ResourceGroup::decode(it.value).ok());
+    let by_name = BTreeMap::from_iter(
+        [default_group()].into_iter().chain(stored).map(|it| (it.name.clone(), it)),
+    );
+    Ok(ListResourceGroupsResponse { groups: by_name.into_values().collect() })
+}
+
+async fn get(
+    call: &Call,
+    ResourceGroupRequest { resource_group_name: name }: ResourceGroupRequest,
+) -> Result<GetResourceGroupResponse> {
+    call.client.check_admin()?;
+    let group =
+        call.with_meta(|draft| draft.resource_group(&name)?.ok_or_else(|| missing(&name))).await?;
+    Ok(GetResourceGroupResponse { group: Some(group) })
+}
+
+/// Adding a group that exists replaces it, so that TiDB can repeat the step.
+async fn put(
+    call: &Call,
+    request: PutResourceGroupRequest,
+    must_exist: bool,
+) -> Result<ChangeResponse> {
+    call.administer()?;
+    let group = request.group.unwrap_or_default();
+    if !(1..=MAX_NAME_BYTES).contains(&group.name.len()) {
+        return Err(Status::invalid_argument(format!(
+            "a resource group's name must have 1 to {MAX_NAME_BYTES} bytes"
+        )));
+    } else if group.mode() != GroupMode::RuMode || limits_of(&group).is_none() {
+        return Err(Status::invalid_argument("a resource group needs a rate in request units"));
+    }
+    call.with_meta(|draft| {
+        if must_exist && draft.resource_group(&group.name)?.is_none() {
+            return Err(missing(&group.name));
+        }
+        draft.set(&format!("{GROUPS}{}", group.name), group.encode_to_vec()).map(|()| done())
+    })
+    .await
+}
+
+async fn delete(
+    call: &Call,
+    ResourceGroupRequest { resource_group_name: name }: ResourceGroupRequest,
+) -> Result<ChangeResponse> {
+    call.administer()?;
+    if name == DEFAULT_GROUP {
+        return Err(Status::invalid_argument("the default resource group cannot be deleted"));
+    }
+    call.with_meta(|draft| draft.unset(&format!("{GROUPS}{name}")).map(|()| done())).await
+}
+
+/// Leaves out the groups that do not exist, as PD does.
+async fn acquire(call: &Call, request: TokenBucketsRequest) -> Result<TokenBucketsResponse> {
+    call.client.check_admin()?;
+    let names = || request.requests.iter().map(|it| &it.resource_group_name);
+    let groups: Vec<_> = call
+        .with_meta(|draft| {
+            call.shared()
+                .budgets
+                .lock()
+                .retain(|name, _| draft.resource_group(name).is_ok_and(|it| it.is_some()));
+            names()
+                .map(|name| Ok(draft.resource_group(name)?.as_ref().and_then(limits_of)))
+                .collect()
+        })
+        .await?;
+    let period =
+        Duration::from_millis(request.target_request_period_ms).clamp(MIN_PERIOD, MAX_PERIOD);
+    let responses = request.requests.into_iter().zip(groups).filter_map(|(request, limits)| {
+        let (name, limits) = (request.resource_group_name, limits?);
+        let wanted = request.ru_items.unwrap_or_default().request_r_u.into_iter();
+        let granted_r_u_tokens =
+            wanted.map(|it| grant(call, &name, limits, it.value.max(0.0), period)).collect();
+        Some(TokenBucketResponse { resource_group_name: name, granted_r_u_tokens })
+    });
+    Ok(TokenBucketsResponse { responses: responses.collect() })
+}
+
+fn grant(
+    call: &Call,
+    name: &str,
+    limits: TokenLimitSettings,
+    wanted: f64,
+    period: Duration,
+) -> GrantedRuTokenBucket {
+    let now = call.shared().env().now();
+    let (tokens, spread) = if limits.burst_limit < 0 {
+        (wanted, Duration::ZERO)
+    } else {
+        let mut budgets = call.shared().budgets.lock();
+        let full = Budget { units: f64::MAX, at: now };
+        budgets.entry(name.to_owned()).or_insert(full).grant(wanted, limits, period, now)
+    };
+    // The client would add a rate here to what it is granted.
+    let settings = Some(TokenLimitSettings { fill_rate: 0, ..limits });
+    GrantedRuTokenBucket {
+        granted_tokens: Some(TokenBucket { settings, tokens }),
+        trickle_time_ms: to_millis(spread).cast_signed(),
+    }
+}

@@ -1,0 +1,312 @@
+//! TiDB's pushed-down requests. The node that the client has chosen reads the Region page by page,
+//! as it does for `KvScan`, and runs a [`Task`] over each page on another thread. ADR 28 explains why.
+use super::context::{RegionCall, check_count};
+use super::failure::{Failure, Fallible};
+use super::read::Wanted;
+use super::run;
+use crate::exchange::Exchange;
+use crate::proto::coprocessor::{self, Request, Response};
+use crate::proto::kvrpcpb::KvPair;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+use troupe_actors::client::kv_service::{ExternalScan, ServiceError};
+use troupe_actors::client::memory::MemoryShare;
+use troupe_tidb::{Environment, Error, Row, Task, is_single_row};
+use troupe_types::key::successor;
+use troupe_types::{Code, KeyRange, Moment, Timestamp};
+
+/// Reads start small, so that a query with a low limit reads little, and meets no distant lock.
+const FIRST_READ_ROWS: usize = 32;
+const MAX_READ_ROWS: usize = 4096;
+const READ_BYTES: usize = 1 << 20;
+const STREAM_MESSAGE_ROWS: usize = 1024;
+
+/// Why a request ends early.
+enum Stop {
+    /// With a response that reports a lock or an SQL error.
+    Respond(Box<Response>),
+    Fail(ServiceError),
+}
+
+impl From<ServiceError> for Stop {
+    fn from(error: ServiceError) -> Self {
+        Self::Fail(error)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Refused(code, detail) => Self::Fail(ServiceError::new(code, detail)),
+            Error::Sql(..) => Self::Respond(
+                Response { data: error.response().into(), ..Default::default() }.into(),
+            ),
+        }
+    }
+}
+
+impl Stop {
+    fn into_result(self) -> Result<Response, ServiceError> {
+        match self {
+            Self::Respond(response) => Ok(*response),
+            Self::Fail(error) => Err(error),
+        }
+    }
+}
+
+/// Reads the ranges of a request in the order that its task wants.
+struct Reader {
+    ranges: VecDeque<KeyRange>,
+    ts: Timestamp,
+    is_reverse: bool,
+    keys_only: bool,
+    max_rows: usize,
+}
+
+fn value_bytes(pairs: &[KvPair]) -> usize {
+    pairs.iter().map(|it| it.value.len()).sum()
+}
+
+impl Reader {
+    /// Returns the next rows. A locked key comes as a pair with an error.
+    async fn read(&mut self, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
+        let (mut pairs, mut bytes) = (Vec::new(), 0);
+        while !self.ranges.is_empty() && pairs.len() < self.max_rows && bytes < READ_BYTES {
+            let room = self.max_rows - pairs.len();
+            let is_single = |range: &&KeyRange| is_single_row(&range.start, &range.end);
+            let more = match self.ranges.iter().take(room).take_while(is_single).count() {
+                0 => self.scan(room, call).await?,
+                count => self.look_up(count, call).await?,
+            };
+            let is_blocked = more.iter().any(|it| it.error.is_some());
+            bytes += value_bytes(&more);
+            pairs.extend(more);
+            if is_blocked {
+                break;
+            }
+        }
+        self.max_rows = MAX_READ_ROWS.min(self.max_rows * 4);
+        Ok(pairs)
+    }
+
+    async fn scan(&mut self, limit: usize, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
+        let Some(range) = self.ranges.pop_front() else { return Ok(Vec::new()) };
+        let scan = ExternalScan {
+            range: range.clone(),
+            limit: limit as u32,
+            reverse: self.is_reverse,
+            keys_only: self.keys_only,
+            step: 1,
+            page_bytes: Some(READ_BYTES),
+        };
+        let pairs = call.pairs(Wanted::Range(scan), self.ts.get()).await?;
+        if let Some(last) = pairs.last()
+            && (pairs.len() == limit || value_bytes(&pairs) >= READ_BYTES || last.error.is_some())
+        {
+            let last = call.view().stored(last.key.clone());
+            let rest = match self.is_reverse {
+                true => KeyRange::new(range.start, last),
+                false => KeyRange::new(successor(&last), range.end),
+            };
+            if !rest.is_empty() {
+                self.ranges.push_front(rest);
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Reads up to `count` ranges of one row each. TiDB sends thousands after it has read an index.
+    async fn look_up(
+        &mut self,
+        mut count: usize,
+        call: &RegionCall,
+    ) -> Result<Vec<KvPair>, ServiceError> {
+        loop {
+            let keys = self.ranges.iter().take(count).map(|it| it.start.clone()).collect();
+            match call.pairs(Wanted::Keys(keys), self.ts.get()).await {
+                Err(error) if error.code == Code::TooLarge && count > 1 => {
+                    count = count.div_ceil(8);
+                    self.max_rows = count;
+                }
+                result => {
+                    self.ranges.drain(..count);
+                    return result;
+                }
+            }
+        }
+    }
+}
+
+/// The part of a request that moves to another thread for each step.
+struct Work {
+    task: Task,
+    /// Rows that the task has not seen yet.
+    unseen: VecDeque<KvPair>,
+    /// The last key that it has seen.
+    position: Bytes,
+    memory: Arc<MemoryShare>,
+}
+
+impl Work {
+    /// Feeds the task for a short time. Returns a response once there is one, and whether it is the last.
+    fn step(
+        &mut self,
+        has_read_all: bool,
+        took: Duration,
+    ) -> Result<Option<(Vec<u8>, bool)>, Stop> {
+        if let Some(lock) = self.unseen.front_mut().and_then(|it| it.error.take()) {
+            return Err(Stop::Respond(Response::with_key_error(*lock).into()));
+        }
+        let rows = self.unseen.iter().take_while(|it| it.error.is_none());
+        let count = self.task.add(rows.map(|it| Row {
+            key: &it.key,
+            value: &it.value,
+            commit_ts: it.commit_ts,
+        }))?;
+        if let Some(last) = self.unseen.drain(..count).next_back() {
+            self.position = last.key;
+        }
+        // Encoding a response needs a second copy.
+        let bytes = 2 * self.task.bytes() as u64;
+        self.memory.resize(bytes).map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
+        let is_last = self.task.is_done() || (has_read_all && self.unseen.is_empty());
+        let is_ready = is_last || self.task.has_full_page();
+        Ok(is_ready.then(|| self.task.respond(took)).transpose()?.map(|data| (data, is_last)))
+    }
+}
+
+/// A request in progress.
+struct Execution<'a> {
+    call: &'a RegionCall,
+    reader: Reader,
+    work: Option<Work>,
+    /// The keys that no response has covered yet, as the client knows them.
+    rest: coprocessor::KeyRange,
+    began: Moment,
+}
+
+impl<'a> Execution<'a> {
+    async fn start(call: &'a RegionCall, request: Request, is_stream: bool) -> Result<Self, Stop> {
+        let Request { tp, data, ranges, start_ts, paging_size, .. } = request;
+        check_count(ranges.len())?;
+        let rest = coprocessor::KeyRange {
+            start: ranges.first().map(|it| it.start.clone()).unwrap_or_default(),
+            end: ranges.last().map(|it| it.end.clone()).unwrap_or_default(),
+        };
+        let ranges =
+            ranges.into_iter().filter_map(|it| call.range(it.start, it.end, false).transpose());
+        let mut ranges = ranges.collect::<Result<VecDeque<_>, _>>()?;
+        // All pages must come from one snapshot.
+        let ts = match Timestamp(start_ts) {
+            Timestamp::MAX => call.service().timestamp(&call.options).await?,
+            ts => ts,
+        };
+        let environment = Environment {
+            read_ts: ts,
+            max_bytes: call.shared().parts.config.limits.read_bytes.as_usize(),
+            page_rows: if is_stream {
+                Some(STREAM_MESSAGE_ROWS)
+            } else {
+                Some(paging_size as usize).filter(|it| *it > 0)
+            },
+            is_stream,
+        };
+        let began = call.shared().env().now();
+        let task = call
+            .service()
+            .run_pushed_down(0, &call.options, move || Task::new(tp, data, environment))
+            .await??;
+        if task.is_reverse() {
+            ranges.make_contiguous().reverse();
+        }
+        let reader = Reader {
+            ranges,
+            ts,
+            is_reverse: task.is_reverse(),
+            keys_only: !task.needs_values(),
+            max_rows: FIRST_READ_ROWS,
+        };
+        let work = Work {
+            task,
+            unseen: VecDeque::new(),
+            position: Bytes::new(),
+            memory: call.options.memory.sibling(),
+        };
+        Ok(Self { call, reader, work: Some(work), rest, began })
+    }
+
+    /// Returns the next response, and whether it is the last.
+    async fn next(&mut self) -> Result<(Response, bool), Stop> {
+        loop {
+            let (mut work, mut scanned_bytes) =
+                (self.work.take().expect("invariant: no step has failed"), 0);
+            if work.unseen.is_empty() {
+                work.unseen = self.reader.read(self.call).await?.into();
+                scanned_bytes =
+                    work.unseen.iter().map(|it| (it.key.len() + it.value.len()) as u64).sum();
+            }
+            let (has_read_all, took) =
+                (self.reader.ranges.is_empty(), self.call.shared().env().now().since(self.began));
+            let step = move || work.step(has_read_all, took).map(|ready| (work, ready));
+            let (work, ready) = self
+                .call
+                .service()
+                .run_pushed_down(scanned_bytes, &self.call.options, step)
+                .await??;
+            let position = &self.work.insert(work).position.clone();
+            if let Some((data, is_last)) = ready {
+                let range = if is_last { self.rest.clone() } else { self.cover(position) };
+                return Ok((
+                    Response { data: data.into(), range: Some(range), ..Default::default() },
+                    is_last,
+                ));
+            }
+        }
+    }
+
+    /// Takes the keys up to and including `position` out of `rest`.
+    fn cover(&mut self, position: &Bytes) -> coprocessor::KeyRange {
+        let mut covered = self.rest.clone();
+        if self.reader.is_reverse {
+            (covered.start, self.rest.end) = (position.clone(), position.clone());
+        } else {
+            (covered.end, self.rest.start) = (successor(position), successor(position));
+        }
+        covered
+    }
+}
+
+pub(super) async fn unary(call: &RegionCall, request: Request) -> Result<Response, ServiceError> {
+    match async { Execution::start(call, request, false).await?.next().await }.await {
+        // A range tells the client to ask for the rest.
+        Ok((response, is_last)) => {
+            Ok(Response { range: response.range.clone().filter(|_| !is_last), ..response })
+        }
+        Err(stop) => stop.into_result(),
+    }
+}
+
+pub(super) async fn stream(exchange: &mut Exchange) -> Result<(), Status> {
+    let (request, memory) = exchange.request::<Request>().await?;
+    let call = exchange.client.begin(Some(memory));
+    exchange.close_input();
+    exchange.start_stream();
+    let send_all_but_last = async |call: &RegionCall, request| {
+        let last = async {
+            let mut execution = Execution::start(call, request, true).await?;
+            loop {
+                let (response, is_last) = execution.next().await?;
+                if is_last || exchange.send(&response).await.is_err() {
+                    return Ok(response);
+                }
+            }
+        };
+        last.await.or_else(Stop::into_result)
+    };
+    let last: Response =
+        run(call, request, send_all_but_last).await.or_else(Failure::into_response)?;
+    exchange.send(&last).await
+}
