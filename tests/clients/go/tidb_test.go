@@ -169,7 +169,8 @@ func TestTiDBGarbageCollector(t *testing.T) {
 	holdBack("backup", 0, 0)
 	equal(t, target, holdBack("gc_worker", math.MaxInt64, target))
 	equal(t, target, must(s.GC(ctx, target))(t))
+	equal(t, 0, s.locks("worker"))
+	s.write("worker/a", "new")
 	require.Error(t, abandoned.Commit(ctx))
-	ok(t, s.pessimistic("worker/a worker/b").Rollback())
-	equal(t, "worker/a=old", s.scan("worker"))
+	equal(t, "worker/a=new", s.scan("worker"))
 }

@@ -119,7 +119,7 @@ pub(crate) fn put(value: &Value, ty: &FieldType, output: &mut Vec<u8>) {
         Value::Int(number) => put_int(*number as i64, ty.is_unsigned(), output),
         Value::Real(number) => {
             output.push(REAL);
-            output.put_u64(if *number >= 0.0 {
+            output.put_u64(if number.is_sign_positive() {
                 number.to_bits() | SIGN
             } else {
                 !number.to_bits()

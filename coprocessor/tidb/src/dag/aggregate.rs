@@ -75,12 +75,6 @@ impl Aggregate {
         if !has_valid_type {
             return Err(Error::invalid(format!("{name} cannot return {:?}", ty.kind)));
         }
-        let function = match function {
-            Function::Extreme(order, _) if ty.kind == Kind::Enum => {
-                Function::Extreme(order, Collation::with_id(ty.collation_id)?)
-            }
-            other => other,
-        };
         Ok(Self { function, argument, ty })
     }
 
@@ -94,13 +88,19 @@ impl Aggregate {
         match (self.function, &state.value, &value) {
             (Function::Count, ..) => {}
             _ if is_first => state.value = value,
+            // Unlike `+`, this overflows to infinity.
+            (Function::Sum | Function::Average, Value::Real(sum), Value::Real(more))
+                if !(sum + more).is_nan() =>
+            {
+                state.value = Value::Real(sum + more);
+            }
             (Function::Sum | Function::Average, sum, _) => {
                 state.value = expr::add(sum, &value, self.ty.is_unsigned(), session)?
             }
             (Function::Extreme(wanted, collation), old, new) => {
                 let order = match (old, new) {
                     (Value::Int(old), Value::Int(new)) if self.ty.kind == Kind::Enum => {
-                        collation.compare(&self.ty.member(*new), &self.ty.member(*old))
+                        self.ty.member(*new).cmp(&self.ty.member(*old))
                     }
                     _ => new.compare(old, collation),
                 };

@@ -2,7 +2,7 @@
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::types::{
-    Decimal, Duration, FieldType, Json, Kind, Loss, MAX_SCALE, Time, TimeType, Value, code, flag,
+    Decimal, Duration, FieldType, Json, Kind, Loss, MAX_SCALE, Time, Value, code, flag,
 };
 use bytes::Bytes;
 
@@ -105,9 +105,10 @@ impl Cast {
             Value::Real(number) => {
                 Time::from_number(&(number + 0.0).to_string(), ty, precision, session)
             }
-            Value::Int(_) | Value::Null => {
-                Time::from_number(&value.to_string(), ty, precision, session)
+            Value::Int(number) => {
+                Time::from_number(&(*number as i64).to_string(), ty, precision, session)
             }
+            Value::Null => return Ok(None),
             Value::String(text) => {
                 Time::parse(&String::from_utf8_lossy(text), ty, precision, session)
             }
@@ -150,11 +151,8 @@ impl Cast {
                     .ok_or_else(Error::json_too_deep)?
             }
             Value::String(text) => Json::String(text[..].into()),
-            Value::Time(mut time) => {
-                time.precision = if time.ty == TimeType::Date { 0 } else { 6 };
-                Json::Time(time)
-            }
-            Value::Duration(duration) => Json::Duration(Duration { precision: 6, ..duration }),
+            Value::Time(time) => Json::Time(time),
+            Value::Duration(duration) => Json::Duration(duration),
         }))
     }
 }

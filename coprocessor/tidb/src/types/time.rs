@@ -197,6 +197,7 @@ fn number_parts(number: i128) -> Option<Parts> {
         101000000..=691231235959 => number + 20000000 * MIDNIGHT,
         700101000000..=991231235959 => number + 19000000 * MIDNIGHT,
         1000000000000..=99999999999999 => number,
+        100000000000000.. => return Some([10000, 1, 1, 0, 0, 0, 0]),
         _ => return None,
     };
     compact_parts(&format!("{number:014}"))
@@ -221,32 +222,26 @@ impl Time {
         session: &mut Session,
     ) -> Option<Self> {
         let [year, month, day, hour, minute, second, _] = parts;
-        let zero = |session: &mut Session| Self::new([0; 7], ty, precision, session);
-        let has_zeros = month == 0 || day == 0;
+        let is_lenient = session.has_mode(ALLOW_INVALID_DATES);
+        let last_day = if is_lenient { 31 } else { days_in_month(year, month) };
+        let is_valid_date = year <= 9999 && month <= 12 && day <= last_day;
         let forbidden =
             if parts == [0; 7] { NO_ZERO_DATE | NO_ZERO_IN_DATE } else { NO_ZERO_IN_DATE };
-        if has_zeros && session.has_mode(forbidden) {
+        if is_valid_date && (month == 0 || day == 0) && session.has_mode(forbidden) {
             if session.rejects_zero_dates() {
                 return None;
             }
             session.warn(Error::truncated());
             return Some(Self::unchecked([0; 7], ty, precision));
         }
-        let is_lenient = session.has_mode(ALLOW_INVALID_DATES);
-        let last_day = if is_lenient { 31 } else { days_in_month(year, month) };
-        let is_valid = year <= 9999
-            && month <= 12
-            && day <= last_day
-            && hour < 24
-            && minute < 60
-            && second < 60;
+        let is_valid = is_valid_date && hour < 24 && minute < 60 && second < 60;
         let offset = match ty {
             TimeType::Timestamp if parts != [0; 7] => timestamp_offset(parts, &session.zone),
             _ => Some(Offset::UTC),
         };
         match offset.filter(|_| is_valid) {
             Some(offset) => Some(Self { offset, ..Self::unchecked(parts, ty, precision) }),
-            None if is_lenient => zero(session),
+            None if is_lenient => Self::new([0; 7], ty, precision, session),
             None => None,
         }
     }
@@ -324,7 +319,7 @@ impl Time {
         session: &mut Session,
     ) -> Option<Self> {
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let number = whole.parse().ok().filter(|_| !whole.starts_with('-'))?;
+        let number = (!whole.starts_with('-')).then(|| whole.parse().unwrap_or(i128::MAX))?;
         let time = Self::new(number_parts(number)?, ty, precision, session)?;
         if fraction.is_empty() || whole.len() < 9 || time.packed == 0 {
             return Some(time);

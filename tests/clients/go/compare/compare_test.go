@@ -107,7 +107,7 @@ type mode struct {
 
 // run sends a request to each Region of ranges, as TiDB would, and passes on each response with the keys that it covers.
 func (s *server) run(r request, ranges []kv.KeyRange, how mode, visit func(msg, []kv.KeyRange)) {
-	backoff := tikv.NewBackoffer(ctx, 60000)
+	backoff := tikv.NewBackoffer(ctx, 20000)
 	for len(ranges) > 0 {
 		region, err := s.GetRegionCache().LocateKey(backoff, ranges[0].StartKey)
 		if r.isReverse {
@@ -115,9 +115,11 @@ func (s *server) run(r request, ranges []kv.KeyRange, how mode, visit func(msg, 
 		}
 		require.NoError(s.t, err)
 		for _, response := range s.send(backoff, r, region, within(ranges, region.StartKey, region.EndKey), how) {
-			require.Empty(s.t, response.OtherError, r.text)
+			if response.OtherError != "" {
+				s.t.Errorf("%s%s", r.text, response.OtherError)
+			}
 			if response.RegionError != nil || response.Locked != nil {
-				s.retry(backoff, region, response)
+				s.retry(backoff, region, r.text+response.String())
 				break
 			}
 			start, end := region.StartKey, region.EndKey
@@ -137,10 +139,10 @@ func (s *server) run(r request, ranges []kv.KeyRange, how mode, visit func(msg, 
 }
 
 // retry has no locks to resolve: they belong to the commit of a table, which is still finishing.
-func (s *server) retry(backoff *tikv.Backoffer, region *tikv.KeyLocation, response *coprocessor.Response) {
+func (s *server) retry(backoff *tikv.Backoffer, region *tikv.KeyLocation, why string) {
 	s.retries++
 	s.GetRegionCache().InvalidateCachedRegion(region.Region)
-	require.NoError(s.t, backoff.Backoff(tikv.BoRegionMiss(), errors.New(response.String())))
+	require.NoError(s.t, backoff.Backoff(tikv.BoRegionMiss(), errors.New(why)), why)
 }
 
 func (s *server) send(backoff *tikv.Backoffer, r request, region *tikv.KeyLocation, ranges []kv.KeyRange, how mode) []*coprocessor.Response {

@@ -285,7 +285,7 @@ func (s scope) aggregate() (expr, []sqlType) {
 	case "BitAnd", "BitOr", "BitXor":
 		t = counter
 	case "SumInt":
-		argument = s.expr(kInt, 1)
+		argument = s.cast(s.expr(kInt, 1), kInt)
 		t = sqlType{kInt, tBigint, argument.flags & fUnsigned, -1, -1, cBinary}
 	}
 	of := map[string]int64{"Count": 3001, "Sum": 3002, "Avg": 3003, "Min": 3004, "Max": 3005, "First": 3006,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/tikv/client-go/v2/kv"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -133,7 +134,12 @@ func (r random) dag(t *table, mayUseChunks bool) request {
 	p := plan{scope: scope{random: r}}
 	p.scan(t)
 	if r.oneIn(2) {
-		body, texts := list(nil, 1, []expr{p.condition(r.IntN(4)), p.any(1)}[:1+r.IntN(5)/4])
+		conditions := []expr{p.condition(r.IntN(4))}
+		// TiKV takes every JSON constant for false.
+		if other := p.any(1); r.oneIn(5) && !strings.HasPrefix(other.text, "json:") {
+			conditions = append(conditions, other)
+		}
+		body, texts := list(nil, 1, conditions)
 		p.add(2, 4, body, "selection", texts)
 	}
 	switch r.IntN(8) {
@@ -164,7 +170,8 @@ func (r random) dag(t *table, mayUseChunks bool) request {
 	p.describe = func(response msg) []string { return describeSelect(response, p.types, p.isUnordered) }
 	if !p.isUnordered && r.oneIn(6) {
 		unlimited := p.request
-		p.add(5, 7, msg{}.int(1, pick[int64](r, 0, 1, 10, 100)), "limit")
+		// A limit of 0 crashes TiKV.
+		p.add(5, 7, msg{}.int(1, pick[int64](r, 1, 10, 100)), "limit")
 		p.data, p.unlimited = settings.bytes(2, p.executors...), &unlimited
 	}
 	return p.request

@@ -3,6 +3,7 @@ package compare
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -17,6 +18,8 @@ type column struct {
 	// Set for a column that the rows predate.
 	fallback []byte
 }
+
+func (c column) String() string { return fmt.Sprint(c.id, c.sqlType) }
 
 func (c column) message() []byte {
 	m := msg{}.int(1, c.id).int(2, c.code).int(3, c.collation).int(4, c.length).int(5, c.scale).int(6, c.flags)

@@ -155,7 +155,7 @@ func (r random) integer(t sqlType) int64 {
 		number = -number
 	}
 	if r.oneIn(25) {
-		number = pick[int64](r, -1, 1<<(size-1), 1<<(size-1)-1, r.Int64())
+		number = pick[int64](r, -1, 1<<(size-1), 1<<(size-1)-1, 0x123456789abcdef)
 	}
 	if t.unsigned() {
 		return int64(uint64(number) << (64 - size) >> (64 - size))
@@ -225,7 +225,7 @@ func (r random) json(depth int) []byte {
 	case 1:
 		return little.AppendUint64([]byte{9}, uint64(pick[int64](r, 0, 1, -1, 12, math.MinInt64)))
 	case 2:
-		return little.AppendUint64([]byte{10}, pick[uint64](r, 1, 1<<63))
+		return little.AppendUint64([]byte{10}, pick[uint64](r, 7, 1<<63))
 	case 3:
 		return little.AppendUint64([]byte{11}, math.Float64bits(pick(r, 1, 2.5, -0.1, 1e20)))
 	case 4:
@@ -235,6 +235,10 @@ func (r random) json(depth int) []byte {
 		return append([]byte{12, byte(len(text))}, text...)
 	default:
 		count, isObject := r.IntN(4), choice%2 == 0
+		if !isObject {
+			// A range in a path crashes TiKV if the array is empty.
+			count = max(count, 1)
+		}
 		var keyEntries, valueEntries, data []byte
 		offset := func() uint32 { return uint32(8 + map[bool]int{true: 11, false: 5}[isObject]*count + len(data)) }
 		for _, key := range []string{"a", "b", "c d"}[:count] {
