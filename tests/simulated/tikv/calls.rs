@@ -173,7 +173,7 @@ fn a_key_written_with_api_v1_ttl_expires() {
 #[test]
 fn an_unserved_call_is_unimplemented_but_does_not_end_a_batch_stream() {
     with_wire(async |wire| {
-        for path in ["/tikvpb.Tikv/KvGC", "/tikvpb.Tikv/Coprocessor", "/pdpb.PD/Bootstrap"] {
+        for path in ["/tikvpb.Tikv/KvGC", "/tikvpb.Tikv/BatchCoprocessor", "/pdpb.PD/Bootstrap"] {
             let status = wire.call::<()>(N1, path, &()).await.unwrap_err();
             assert_eq!(status.code(), Code::Unimplemented, "{path}");
         }
@@ -184,7 +184,7 @@ fn an_unserved_call_is_unimplemented_but_does_not_end_a_batch_stream() {
             stream.input.unbounded_send(frame(&batch.encode_to_vec())).unwrap();
             stream.next::<BatchCommandsResponse>().await.unwrap().responses.remove(0).cmd.unwrap()
         };
-        for cmd in [Cmd::Gc, Cmd::Import, Cmd::Coprocessor, Cmd::RawCoprocessor] {
+        for cmd in [Cmd::Gc, Cmd::Import, Cmd::RawCoprocessor] {
             let reply = format!("{:?}", send(cmd(Ignored {})).await);
             assert!(reply.contains("NOT_SUPPORTED"), "{reply}");
         }

@@ -24,7 +24,7 @@ pub(super) const HTTP_PATHS: &str = "v1/status v1/version v1/config v1/members v
     v1/replication_mode/status v1/config/rules v1/config/rules/group/default
     v1/config/rule/default/data v1/config/rule_groups v1/config/rule_group/default
     v1/config/placement-rule v1/config/placement-rule/default v1/config/region-label/rules
-    v1/config/region-label/rules/ids v2/keyspaces";
+    v1/config/region-label/rules/ids v1/config/region-label/rule v1/config/replicate v2/keyspaces";
 
 thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });
 

@@ -1,5 +1,6 @@
 //! TiKV's protocol, message by message, in situations that the real clients in `tests/clients` cannot arrange.
 mod calls;
+mod coprocessor;
 mod etcd;
 mod fuzz;
 mod gc;
@@ -10,6 +11,7 @@ mod permissions;
 mod protocol;
 mod puts;
 mod reads;
+mod resource_groups;
 mod rest;
 mod routes;
 mod shared_locks;

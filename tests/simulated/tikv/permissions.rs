@@ -11,7 +11,7 @@ use troupe_actors::transport::tls::secrets::digest;
 use troupe_types::access::{Access, ClusterLevel, Grant, Level, Limits, Role, Token, User};
 
 /// The calls that refuse other users with a status, by service.
-const ADMIN_CALLS: [(&str, &str); 7] = [
+const ADMIN_CALLS: [(&str, &str); 9] = [
     ("tikvpb.Tikv", "UnsafeDestroyRange GetLockWaitInfo"),
     (
         "pdpb.PD",
@@ -22,6 +22,12 @@ const ADMIN_CALLS: [(&str, &str); 7] = [
          SetExternalTimestamp",
     ),
     ("keyspacepb.Keyspace", "GetAllKeyspaces"),
+    ("meta_storagepb.MetaStorage", "Get Put Delete Watch"),
+    (
+        "resource_manager.ResourceManager",
+        "ListResourceGroups GetResourceGroup AddResourceGroup ModifyResourceGroup DeleteResourceGroup
+         AcquireTokenBuckets",
+    ),
     ("etcdserverpb.KV", "Range Put DeleteRange Txn Compact"),
     ("etcdserverpb.Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases"),
     ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo"),

@@ -85,7 +85,7 @@ fn the_http_paths_find_members_stores_and_regions() {
 }
 
 #[test]
-fn rules_are_listed_by_group_and_cannot_be_changed() {
+fn rules_are_listed_by_group() {
     with_wire(async |wire| {
         let get = async |path: &str| wire.pd_report(&format!("config/{path}")).await;
         let rules = get("rules").await;
@@ -100,16 +100,87 @@ fn rules_are_listed_by_group_and_cannot_be_changed() {
         );
         assert_eq!(get("rule_groups").await, json!([{ "id": "default" }]));
         assert_eq!(get("rule_group/default").await["id"], "default");
-        assert_eq!(get("region-label/rules").await, json!([]));
-        assert_eq!(get("region-label/rules/ids").await, json!([]));
-        for (method, path) in [
-            ("GET", "v1/config/rule/default/other"),
-            ("GET", "v1/config/rule_group/other"),
-            ("POST", "v1/config/placement-rule"),
-            ("PATCH", "v1/config/region-label/rules"),
-        ] {
-            assert_eq!(wire.pd_http(method, path, b"[]").await.0, 404, "{path}");
+        for path in ["v1/config/rule/default/other", "v1/config/rule_group/other"] {
+            assert_eq!(wire.pd_http("GET", path, b"").await.0, 404, "{path}");
         }
+    });
+}
+
+fn rule(id: &str, keys: [u8; 2], role: &str, count: u32) -> Value {
+    let hex = |number| {
+        String::from_iter(
+            troupe_types::key::encode_ordered(&key(number)).iter().map(|it| format!("{it:02x}")),
+        )
+    };
+    json!({ "id": id, "start_key": hex(keys[0]), "end_key": hex(keys[1]), "role": role, "count": count })
+}
+
+#[test]
+fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
+    with_wire(async |wire| {
+        let set = async |rules: Value| {
+            let bundles =
+                json!([{ "group_id": "table", "group_index": 40, "rules": rules }]).to_string();
+            wire.pd_http("POST", "v1/config/placement-rule?partial=true", bundles.as_bytes()).await
+        };
+        let current = async || {
+            let all = wire.pd_report("config/rules/group/table").await;
+            Vec::from_iter(
+                all.as_array().unwrap().iter().map(|it| format!("{} {}", it["id"], it["count"])),
+            )
+        };
+        let two_ranges = json!([
+            rule("a", [0, 1], "leader", 1),
+            rule("b", [0, 1], "follower", 2),
+            rule("c", [1, 2], "voter", 3)
+        ]);
+        assert_eq!(set(two_ranges).await.0, 200);
+        let before = current().await;
+        assert_eq!(before, [r#""a" 1"#, r#""a.1" 2"#, r#""c" 3"#]);
+        for bad in [
+            rule("e", [1, 2], "learner", 1),
+            rule("e", [2, 1], "voter", 1),
+            rule("d", [1, 2], "voter", 1),
+            rule("e", [1, 2], "x", 1),
+        ] {
+            let (status, why) = set(json!([rule("d", [0, 1], "voter", 2), bad])).await;
+            assert_eq!((status, current().await), (400, before.clone()), "{why}");
+        }
+        assert_eq!(set(json!([rule("d", [0, 1], "voter", 2)])).await.0, 200);
+        assert_eq!(current().await, [r#""d" 2"#]);
+        assert_eq!(wire.pd_http("DELETE", "v1/config/placement-rule/default", b"").await.0, 400);
+        assert_eq!(wire.pd_http("DELETE", "v1/config/placement-rule/table", b"").await.0, 200);
+        assert!(current().await.is_empty());
+    });
+}
+
+#[test]
+fn label_rules_change_together() {
+    with_wire(async |wire| {
+        let send = async |method, path: &str, body: Value| {
+            wire.pd_http(
+                method,
+                &format!("v1/config/region-label/{path}"),
+                body.to_string().as_bytes(),
+            )
+            .await
+        };
+        let (a, b) = (json!({ "id": "schema/a" }), json!({ "id": "schema/b", "index": 2 }));
+        assert_eq!(send("POST", "rule", a.clone()).await.0, 200);
+        assert_eq!(
+            send("PATCH", "rules", json!({ "sets": [b, {}], "deletes": ["schema/a"] })).await.0,
+            400
+        );
+        assert_eq!(send("GET", "rule/schema%2Fa", Value::Null).await.1, a);
+        assert_eq!(
+            send("PATCH", "rules", json!({ "sets": [b], "deletes": ["schema/a", "other"] }))
+                .await
+                .0,
+            200
+        );
+        assert_eq!(send("GET", "rules/ids", json!(["schema/a", "schema/b"])).await.1, json!([b]));
+        assert_eq!(send("DELETE", "rule/schema%2Fb", Value::Null).await.0, 200);
+        assert_eq!(send("GET", "rules", Value::Null).await.1, json!([]));
     });
 }
 

@@ -38,7 +38,11 @@ impl DistinctSketch {
 
     pub(super) fn add(&mut self, value: &[u8]) {
         let hash = hash(value).0;
-        if hash & self.mask == 0 && self.hashes.insert(hash) && self.hashes.len() > self.limit {
+        if hash & self.mask != 0 {
+            return;
+        }
+        self.hashes.insert(hash);
+        if self.hashes.len() > self.limit {
             self.mask = self.mask << 1 | 1;
             self.hashes.retain(|it| it & self.mask == 0);
         }

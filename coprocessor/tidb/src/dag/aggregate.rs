@@ -87,6 +87,10 @@ impl Aggregate {
         state.count += 1;
         match (self.function, &state.value, &value) {
             (Function::Count, ..) => {}
+            // A sum starts at 0, and so is never -0.
+            (Function::Sum | Function::Average, Value::Null, Value::Real(first)) => {
+                state.value = Value::Real(0.0 + first)
+            }
             _ if is_first => state.value = value,
             // Unlike `+`, this overflows to infinity.
             (Function::Sum | Function::Average, Value::Real(sum), Value::Real(more))

@@ -52,7 +52,9 @@ impl Cast {
             }
             _ => {}
         }
-        if is_to_number && to.is_unsigned() && self.is_in_union && is_negative(&value) {
+        // TiDB and TiKV also do this from a real to any decimal.
+        let clips = to.is_unsigned() || (self.from.kind, to.kind) == (Kind::Real, Kind::Decimal);
+        if is_to_number && clips && self.is_in_union && is_negative(&value) {
             value = Value::Int(0);
         }
         Ok(match to.kind {

@@ -158,7 +158,7 @@ func (s scope) result(k kind) sqlType {
 func (s scope) cast(from expr, to kind) expr {
 	t := s.result(to)
 	switch {
-	case to == kString && s.oneIn(3):
+	case to == kString && s.oneIn(3) && (t.collation != cBinary || from.kind != kString && from.kind != kEnum):
 		t.code, t.length = pick[int64](s.random, tChar, tVarchar), pick[int64](s.random, 0, 2, 8)
 	case to == kJSON && from.kind == kString && s.oneIn(6):
 		t.flags = fParseToJSON

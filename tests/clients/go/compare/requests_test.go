@@ -104,11 +104,19 @@ func (p *plan) aggregation() {
 		function, results := p.aggregate()
 		functions, types = append(functions, function), append(types, results...)
 	}
-	keys, kind := p.exprs(p.IntN(3), p.IntN(2)), pick[int64](p.random, 3, 3, 6)
+	keys, executor := p.exprs(p.IntN(3), p.IntN(2)), pick[int64](p.random, 3, 3, 6)
+	for i, key := range keys {
+		// TiKV gives a key the declared precision of its type, and puts 0 and -0 in different groups.
+		if key.kind == kReal {
+			keys[i] = call(plain(kReal, tDouble), "PlusReal", key, call(plain(kReal, tDouble), "CastIntAsReal", number(0)))
+		} else if key.text[0] != '#' && slices.Contains([]kind{kDecimal, kTime, kDuration}, key.kind) {
+			keys[i] = p.cast(key, key.kind)
+		}
+	}
 	body, keyTexts := list(nil, 1, keys)
 	body, texts := list(body, 2, functions)
-	p.add(kind, 5, body, "aggregation", kind, texts, "by", keyTexts)
-	p.types, p.isUnordered = append(types, typesOf(keys)...), kind == 3
+	p.add(executor, 5, body, "aggregation", executor, texts, "by", keyTexts)
+	p.types, p.isUnordered = append(types, typesOf(keys)...), executor == 3
 }
 
 // topN outputs only its keys, since rows that tie may come in any order. So may strings that are equal
@@ -180,7 +188,8 @@ func (r random) dag(t *table, mayUseChunks bool) request {
 // other returns a request for a checksum or for statistics. Samples are large enough to hold all rows.
 func (r random) other(t *table) request {
 	ix := pick(r, t.indexes...)
-	buckets, sketch := pick[int64](r, 1, 4, 255), pick[int64](r, 8, 1000)
+	// With one bucket, TiKV loses rows.
+	buckets, sketch := pick[int64](r, 2, 5, 256), pick[int64](r, 8, 1000)
 	keys := func(columns []column) msg {
 		return msg{}.int(1, buckets).int(2, int64(len(columns))).int(3, 3).int(4, 16).int(6, sketch).int(7, 3).int(8, pick[int64](r, 1, 2))
 	}

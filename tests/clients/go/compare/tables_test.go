@@ -171,6 +171,10 @@ func (t *table) entry(ix index, values row, handle []byte, isUnique bool) []byte
 	} else if options == nil {
 		return []byte("0")
 	}
+	if !t.isClustered() {
+		// A value with options needs ten bytes.
+		tail = append(tail, make([]byte, max(0, 9-len(options)-len(tail)))...)
+	}
 	return slices.Concat([]byte{byte(len(tail))}, options, tail)
 }
 

@@ -146,7 +146,8 @@ func (r random) integer(t sqlType) int64 {
 	case tYear:
 		return pick[int64](r, 0, 1901, 2024, 2155)
 	case tBit:
-		return r.Int64N(1 << t.length)
+		// TiKV takes strings for equal from the first byte that is not UTF-8.
+		return r.Int64N(1<<t.length) &^ 0x80
 	case tEnum, tSet:
 		return r.Int64N(int64(len(members)) + 1)
 	}
@@ -195,11 +196,13 @@ func groups(precision, scale int) []int {
 func (r random) decimal(precision, scale int) value {
 	digits := []byte(strings.Repeat("0", precision))
 	whole := precision - scale
-	from, to := max(0, whole-pick(r, 0, 1, 1, 3, 8, 14)), min(precision, whole+pick(r, 0, 1, 2, scale))
+	from, to := max(0, whole-pick(r, 0, 1, 1, 3, 8)), min(precision, whole+pick(r, 0, 1, 2, scale))
 	for i := from; i < to; i++ {
 		digits[i] = pick(r, '0', '5', '9', byte('0'+r.IntN(10)))
 	}
-	if r.oneIn(25) {
+	if whole >= 14 && r.oneIn(8) {
+		copy(digits[whole-14:], "20240229235959")
+	} else if r.oneIn(25) {
 		digits = []byte(strings.Repeat("9", precision))
 	}
 	v := value{payload: []byte{byte(precision), byte(scale)}, text: string(digits[:whole]) + "." + string(digits[whole:])}

@@ -1,0 +1,173 @@
+//! How TiDB's requests read a Region: pages, streams, single rows and locks.
+use super::*;
+use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response};
+use troupe_tidb::tipb;
+use troupe_types::txn::session::{OneShot, TxnOp};
+
+fn row_key(handle: u64) -> Key {
+    txn_key(0, &[&b"t\x80\0\0\0\0\0\0\x01_r"[..], &(handle | 1 << 63).to_be_bytes()].concat())
+}
+
+fn rows(handles: std::ops::Range<u64>) -> KeyRange {
+    KeyRange { start: row_key(handles.start), end: row_key(handles.end) }
+}
+
+/// Returns the handle of each row. It reads a second column too, so that the size of the rows matters.
+fn scan(ranges: Vec<KeyRange>, desc: bool, limit: u64) -> Request {
+    let columns = [(1, 8, true), (2, 15, false)].map(|(column_id, tp, pk_handle)| {
+        tipb::ColumnInfo { column_id, tp, pk_handle, ..Default::default() }.encode_to_vec().into()
+    });
+    let tbl_scan = Some(tipb::TableScan { columns: columns.into(), desc, ..Default::default() });
+    let limit = Some(tipb::Limit { limit, ..Default::default() });
+    let executors = [
+        tipb::Executor { tbl_scan, ..Default::default() },
+        tipb::Executor { tp: tipb::ExecType::TypeLimit.into(), limit, ..Default::default() },
+    ];
+    let executors = executors.iter().map(|it| it.encode_to_vec().into()).collect();
+    let dag = tipb::DagRequest { executors, output_offsets: vec![0], ..Default::default() };
+    Request { tp: 103, data: dag.encode_to_vec().into(), ranges, ..Default::default() }
+}
+
+fn handles_in(response: &Response) -> Vec<u64> {
+    assert_eq!(
+        (&response.region_error, &response.locked, &*response.other_error),
+        (&None, &None, "")
+    );
+    // A message of a stream has its chunk in the same field.
+    let chunks = tipb::SelectResponse::decode(response.data.clone()).unwrap().chunks;
+    let datums = chunks.iter().flat_map(|it| it.rows_data.chunks(9));
+    datums.map(|it| u64::from_be_bytes(it[1..].try_into().unwrap()) ^ 1 << 63).collect()
+}
+
+impl Wire {
+    /// Writes rows in format 1, whose second column has `bytes`.
+    async fn insert(&self, count: u64, bytes: usize) {
+        let mut value = vec![8, 4, 2];
+        prost::encoding::encode_varint(2 * bytes as u64, &mut value);
+        value.resize(value.len() + bytes, b'v');
+        let value = Bytes::from(value);
+        for handles in Vec::from_iter(0..count).chunks(((1 << 20) / bytes).min(500)) {
+            let put = |handle: &u64| TxnOp::Put {
+                key: row_key(*handle),
+                value: value.clone(),
+                ttl_ms: None,
+            };
+            let request = OneShot { then: handles.iter().map(put).collect(), ..OneShot::default() };
+            self.once(N1, request, 5 * SECOND).await.unwrap();
+        }
+    }
+
+    async fn push_down(&self, method: &str, request: &Request) -> Stream {
+        let (node, context) = self.route(&row_key(0)).await;
+        let request = Request { context, start_ts: self.now().await, ..request.clone() };
+        self.open(node, &format!("/tikvpb.Tikv/{method}"), frame(&request.encode_to_vec()), true)
+            .await
+    }
+
+    async fn select(&self, request: &Request) -> Response {
+        self.push_down("Coprocessor", request).await.next().await.unwrap()
+    }
+}
+
+fn in_order(handles: impl DoubleEndedIterator<Item = u64>, desc: bool) -> Vec<u64> {
+    if desc { handles.rev().collect() } else { handles.collect() }
+}
+
+#[test]
+fn pages_cover_each_row_once() {
+    with_wire(async |wire| {
+        wire.insert(300, 10).await;
+        for desc in [false, true] {
+            let ranges = vec![rows(0..100), rows(150..151), rows(152..153), rows(200..400)];
+            let mut request = Request { paging_size: 32, ..scan(ranges, desc, u64::MAX) };
+            let mut pages = Vec::new();
+            loop {
+                let response = wire.select(&request).await;
+                pages.push(handles_in(&response));
+                let Some(covered) = response.range else { break };
+                for range in &mut request.ranges {
+                    if desc {
+                        range.end = range.end.clone().min(covered.start.clone());
+                    } else {
+                        range.start = range.start.clone().max(covered.end.clone());
+                    }
+                }
+                request.ranges.retain(|it| it.start < it.end);
+            }
+            assert_eq!(pages.len(), 7);
+            assert_eq!(pages.concat(), in_order((0..100).chain([150, 152]).chain(200..300), desc));
+        }
+    });
+}
+
+#[test]
+fn large_rows_are_read_in_parts() {
+    with_wire(async |wire| {
+        // Together they exceed `limits.read-bytes`.
+        wire.insert(70, 500_000).await;
+        let single_rows = Vec::from_iter((0..70).map(|it| rows(it..it + 1)));
+        for (ranges, desc) in
+            [(vec![rows(0..70)], false), (vec![rows(0..70)], true), (single_rows, true)]
+        {
+            assert_eq!(
+                handles_in(&wire.select(&scan(ranges, desc, u64::MAX)).await),
+                in_order(0..70, desc)
+            );
+        }
+    });
+}
+
+#[test]
+fn the_messages_of_a_stream_share_one_limit() {
+    with_wire(async |wire| {
+        wire.insert(2600, 10).await;
+        let mut stream =
+            wire.push_down("CoprocessorStream", &scan(vec![rows(0..9999)], false, 2500)).await;
+        let (mut handles, mut covered) = (Vec::new(), row_key(0));
+        while let Ok(response) = stream.next::<Response>().await {
+            handles.push(handles_in(&response));
+            let range = response.range.unwrap();
+            assert_eq!(std::mem::replace(&mut covered, range.end), range.start);
+        }
+        assert_eq!(
+            (handles.len(), handles.concat(), covered),
+            (3, Vec::from_iter(0..2500), row_key(9999))
+        );
+    });
+}
+
+#[test]
+fn a_lock_stops_only_the_requests_that_need_its_row() {
+    with_wire(async |wire| {
+        wire.insert(100, 10).await;
+        wire.hold_gc().await;
+        // Its second key is never written, so the transaction stays undecided.
+        wire.prewrite_async(&row_key(20), wire.now().await, vec![row_key(500)]).await;
+        for ranges in [vec![rows(0..100)], Vec::from_iter((0..100).map(|it| rows(it..it + 1)))] {
+            assert_eq!(handles_in(&wire.select(&scan(ranges.clone(), false, 20)).await).len(), 20);
+            assert_eq!(handles_in(&wire.select(&scan(ranges.clone(), true, 79)).await).len(), 79);
+            for (desc, limit) in [(false, 21), (true, 80)] {
+                let response = wire.select(&scan(ranges.clone(), desc, limit)).await;
+                assert_eq!(
+                    (response.locked.map(|it| it.key), response.data.len()),
+                    (Some(row_key(20)), 0)
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn a_request_needs_permission_to_read_its_rows() {
+    with_wire(async |wire| {
+        wire.insert(3, 10).await;
+        permissions::create_users(wire);
+        for ranges in [vec![rows(0..3)], vec![rows(1..2)]] {
+            wire.token.set("troupe_owner");
+            assert_ne!(handles_in(&wire.select(&scan(ranges.clone(), false, 9)).await), []);
+            wire.token.set("troupe_nobody");
+            let error = wire.select(&scan(ranges, false, 9)).await.other_error;
+            assert!(error.contains("FORBIDDEN"), "{error}");
+        }
+    });
+}

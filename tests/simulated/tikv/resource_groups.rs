@@ -1,0 +1,50 @@
+//! The budgets of TiDB's resource groups.
+use super::*;
+use troupe_grpc_api::proto::resource_manager::*;
+
+impl Wire {
+    async fn resources<R: Message + Default>(
+        &self,
+        method: &str,
+        request: impl Message,
+    ) -> Result<R, Status> {
+        self.call(N1, &format!("/resource_manager.ResourceManager/{method}"), &request).await
+    }
+
+    /// Returns the units that a client gets for the next five seconds, if the group exists.
+    async fn acquire(&self, group: &str, value: f64) -> Option<f64> {
+        let ru_items =
+            Some(token_bucket_request::RequestRu { request_r_u: vec![RequestUnitItem { value }] });
+        let requests = vec![TokenBucketRequest { resource_group_name: group.into(), ru_items }];
+        let request = TokenBucketsRequest { requests, target_request_period_ms: 5000 };
+        let mut granted: TokenBucketsResponse =
+            self.resources("AcquireTokenBuckets", request).await.unwrap();
+        Some(granted.responses.pop()?.granted_r_u_tokens[0].granted_tokens?.tokens)
+    }
+}
+
+#[test]
+fn clients_share_the_rate_of_their_group() {
+    with_wire(async |wire| {
+        let settings = Some(TokenLimitSettings { fill_rate: 100, burst_limit: 100 });
+        let r_u_settings =
+            Some(GroupRequestUnitSettings { r_u: Some(TokenBucket { settings, tokens: 0.0 }) });
+        let group = Some(ResourceGroup {
+            name: "a".into(),
+            mode: GroupMode::RuMode.into(),
+            r_u_settings,
+            ..Default::default()
+        });
+        wire.resources::<()>("AddResourceGroup", PutResourceGroupRequest { group }).await.unwrap();
+        let mut totals = [0.0; 2];
+        for turn in 0..80 {
+            totals[turn % 2] += wire.acquire("a", 1e9).await.unwrap();
+            sleep(millis(2500)).await;
+        }
+        assert!(totals.iter().all(|it| (9500.0..11_000.0).contains(it)), "{totals:?} in 200 s");
+        assert_eq!(wire.acquire("default", 1e12).await, Some(1e12));
+        let request = ResourceGroupRequest { resource_group_name: "a".into() };
+        wire.resources::<()>("DeleteResourceGroup", request).await.unwrap();
+        assert_eq!(wire.acquire("a", 1.0).await, None);
+    });
+}
