@@ -59,7 +59,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -122,6 +122,9 @@ test-simulated:
 test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn): make test-clients [ARGS=go]
 	$(BUILD)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
+
+test-tidb: ## test what TiDB needs, at full size, and compare with a running TiKV: make test-tidb [TIKV_PD=host:port]
+	$(MAKE) test-clients ARGS="go java" CLUSTERS=tidb ROWS=1000000 ELECTION=5m
 
 instructions: setup test-binaries ## count the instructions for each kind of request, and compare with the expected counts
 	tests/instructions/count.py "$(TROUPE)"

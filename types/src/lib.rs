@@ -23,6 +23,7 @@
 //! | [`raft_message`] | Raft messages between Stores |
 //! | [`trace`] | trace context carried by messages |
 //! | [`footprint`] | memory use estimates |
+//! | [`plain_json`] | parses JSON of any shape from a client |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod access;
 pub mod changes;
@@ -35,6 +36,7 @@ pub mod ids;
 pub mod key;
 pub mod moment;
 pub mod pd;
+pub mod plain_json;
 pub mod raft_message;
 pub mod range_change;
 pub mod range_set;

@@ -109,7 +109,7 @@ impl Session {
         let limit = self.environment.max_bytes;
         if bytes > limit {
             return Err(Error::too_costly(format!(
-                "the result for one Region needs more than {limit} bytes (limits.read-bytes); turn on paging, or split the Region"
+                "the result for one Region needs more than {limit} bytes; raise limits.in-flight-bytes, or lower tidb_index_lookup_size"
             )));
         }
         Ok(())

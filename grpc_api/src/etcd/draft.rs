@@ -189,7 +189,7 @@ impl<'a> Draft<'a> {
         Ok(PutResponse { header: self.header(), prev_kv: previous.filter(|_| request.prev_kv) })
     }
 
-    pub(super) fn remove(&mut self, record: &KeyValue) {
+    pub(crate) fn remove(&mut self, record: &KeyValue) {
         let tombstone = KeyValue {
             key: record.key.clone(),
             mod_revision: self.change.revision + 1,

@@ -4,6 +4,7 @@ use crate::call::Call;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
+use troupe_types::plain_json::PlainJson;
 
 const RULES: &str = "/pd/region_label/";
 
@@ -16,7 +17,7 @@ pub(super) async fn list(call: &Call, ids: Option<&[Value]>) -> Result<Vec<Value
     };
     Ok(stored
         .filter(|it| is_wanted(&it.key))
-        .filter_map(|it| serde_json::from_slice(&it.value).ok())
+        .filter_map(|it| PlainJson::parse(&it.value))
         .collect())
 }
 
@@ -27,18 +28,18 @@ pub(super) async fn change(call: &Call, sets: &[Value], deletes: &[Value]) -> Re
         Some(id) if !id.is_empty() => Ok(format!("{RULES}{id}")),
         _ => Err(Status::invalid_argument("a label rule needs an `id`")),
     };
-    let mut changes = BTreeMap::new();
-    for id in deletes {
-        changes.insert(key(id)?, None);
-    }
-    for rule in sets {
-        changes.insert(key(&rule["id"])?, Some(rule.to_string()));
-    }
+    let sets = sets.iter().map(|rule| Ok((key(&rule["id"])?, rule.to_string())));
+    let sets = sets.collect::<Result<BTreeMap<_, _>, Status>>()?;
+    let mut deletes = deletes.iter().map(key).collect::<Result<BTreeSet<_>, _>>()?;
+    deletes.retain(|key| !sets.contains_key(key));
     call.with_meta(|draft| {
-        changes.iter().try_for_each(|(key, rule)| match rule {
-            Some(rule) => draft.set(key, rule.clone()),
-            None => draft.unset(key),
-        })
+        // `DROP DATABASE` names each of its tables, which can be more than a draft may look up.
+        for record in draft.list(RULES)? {
+            if deletes.contains(&*String::from_utf8_lossy(&record.key)) {
+                draft.remove(&record);
+            }
+        }
+        sets.iter().try_for_each(|(key, rule)| draft.set(key, rule.clone()))
     })
     .await
 }

@@ -1,5 +1,7 @@
 //! Placement rules in PD's form. There, the rules for a range add up, and each names one set of
 //! replicas. A *bundle* holds all rules of a group, which for TiDB is a table or a partition.
+use super::members;
+use super::regions::MAX_REGIONS;
 use super::reports::schedule;
 use crate::call::Call;
 use crate::view::{Space, View};
@@ -15,6 +17,8 @@ use troupe_types::{KeyRange, PeerRole, codec};
 
 /// The rules of this group follow from the cluster's settings.
 const DEFAULT_GROUP: &str = "default";
+/// How the groups of TiDB's tables and partitions begin.
+const TABLE_GROUP: &str = "TiDB_DDL_";
 
 async fn stored_rules(call: &Call) -> Result<Vec<PlacementRule>, Status> {
     match schedule(call, ScheduleRequest::Rules).await? {
@@ -101,13 +105,14 @@ fn constraint_in(from: &Value) -> Option<Constraint> {
     Some(Constraint { label: from["key"].as_str()?.to_owned(), values, is_negated })
 }
 
-fn range_in(rule: &Value, view: View) -> Option<KeyRange> {
+/// Converts two bounds in hexadecimal.
+fn range_in(start: &[u8], end: &[u8], view: View) -> Option<KeyRange> {
     let all = view.keys(Space::Txn).or(view.keys(Space::Raw))?;
-    let bound = |name, default| {
-        let key = hex::decode(rule[name].as_str().unwrap_or_default()).ok()?;
+    let bound = |text, default| {
+        let key = hex::decode(text).ok()?;
         Some(if key.is_empty() { default } else { view.stored_bound(&key.into()) })
     };
-    Some(KeyRange::new(bound("start_key", all.start)?, bound("end_key", all.end)?))
+    Some(KeyRange::new(bound(start, all.start)?, bound(end, all.end)?))
 }
 
 /// Converts one of PD's rules, as if it were the only one for its range.
@@ -125,9 +130,11 @@ fn rule_in(group: &str, priority: u64, from: &Value, view: View) -> Result<Place
     let count =
         from["count"].as_u64().and_then(|it| it.try_into().ok()).ok_or("a rule needs a `count`")?;
     let priority = if priority > 0 { priority } else { from["index"].as_u64().unwrap_or(0) };
+    let bound = |name| from[name].as_str().unwrap_or_default().as_bytes();
     Ok(PlacementRule {
         name: format!("{group}/{}", from["id"].as_str().unwrap_or_default()).parse()?,
-        range: range_in(from, view).ok_or("`start_key` and `end_key` must be in hexadecimal")?,
+        range: range_in(bound("start_key"), bound("end_key"), view)
+            .ok_or("`start_key` and `end_key` must be in hexadecimal")?,
         priority: priority.try_into().unwrap_or(u32::MAX),
         isolation: from["isolation_level"].as_str().filter(|it| !it.is_empty()).map(str::to_owned),
         leaders: if from["role"] == "leader" { constraints.clone() } else { Vec::new() },
@@ -183,26 +190,72 @@ fn bundles_in(
     Ok((groups, rules))
 }
 
+async fn location_labels(call: &Call) -> Result<Vec<String>, Status> {
+    let settings = match schedule(call, ScheduleRequest::Settings).await? {
+        ScheduleReply::Settings(settings) => settings.values,
+        other => return Err(ServiceError::unexpected(&other).into()),
+    };
+    Ok(match settings.get("schedule.location-labels") {
+        Some(list) => list.split(',').map(|it| it.trim().to_owned()).collect(),
+        None => call.shared().parts.config.schedule.location_labels.clone(),
+    })
+}
+
+/// Refuses a policy that would be accepted but never met.
+async fn check_possible(
+    call: &Call,
+    bundles: &[Value],
+    rules: &[PlacementRule],
+) -> Result<(), Status> {
+    let levels = location_labels(call).await?;
+    for rule in bundles.iter().flat_map(|it| items(&it["rules"])) {
+        let mut rest = levels.iter();
+        if !items(&rule["location_labels"]).iter().all(|label| rest.any(|it| label == it)) {
+            return Err(Status::invalid_argument(format!(
+                "`location_labels` must follow schedule.location-labels: {}",
+                levels.join(", ")
+            )));
+        }
+    }
+    let stores = members::cluster(call).await?.stores;
+    let has_store = |set: &ReplicaSet| {
+        stores.iter().any(|it| Constraint::all_hold(&set.constraints, &it.info.labels))
+    };
+    match rules.iter().find(|it| !it.replicas.iter().all(has_store)) {
+        Some(rule) => Err(Status::invalid_argument(format!(
+            "no Store meets the label constraints of rule {}",
+            rule.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Replaces the rules of each bundle's group, and leaves other groups alone. PD checks all rules
 /// before any changes, and then changes them one at a time.
 pub(super) async fn set_bundles(call: &Call, bundles: &[Value]) -> Result<(), Status> {
     call.administer()?;
     let (groups, rules) = bundles_in(bundles, call.view()).map_err(Status::invalid_argument)?;
-    let mut old = stored_rules(call).await?;
-    let others =
-        old.iter().filter(|it| it.name.group != DEFAULT_GROUP && !groups.contains(&*it.name.group));
-    if others.count() + rules.len() > MAX_PLACEMENT_RULES {
+    check_possible(call, bundles, &rules).await?;
+    let is_replaced =
+        |it: &PlacementRule| groups.contains(&*it.name.group) && is_visible(it, call.view());
+    let (old, others): (Vec<_>, Vec<_>) =
+        stored_rules(call).await?.into_iter().partition(is_replaced);
+    let kept = others.iter().filter(|it| it.name.group != DEFAULT_GROUP);
+    if kept.count() + rules.len() > MAX_PLACEMENT_RULES {
         return Err(Status::invalid_argument(format!(
             "there can be at most {MAX_PLACEMENT_RULES} rules"
         )));
     }
-    old.retain(|it| groups.contains(&*it.name.group) && is_visible(it, call.view()));
-    // PD refuses two rules for one range and priority, so the old one has to go first.
+    // PD refuses two rules for one range and priority, so the old one has to go first. It can be
+    // in another group if a table has got a new id, as by `ALTER TABLE … PARTITION BY`.
     let rival = |rule: &PlacementRule| {
         let is_rival = |it: &&PlacementRule| {
             (&it.range, it.priority) == (&rule.range, rule.priority) && it.name != rule.name
         };
-        old.iter().find(is_rival).map(|it| it.name.clone())
+        let of_tables = others
+            .iter()
+            .filter(|it| [it, rule].iter().all(|it| it.name.group.starts_with(TABLE_GROUP)));
+        old.iter().chain(of_tables).find(is_rival).map(|it| it.name.clone())
     };
     let changed = Vec::from_iter(rules.iter().filter(|it| !old.contains(it)));
     for rule in &changed {
@@ -220,4 +273,35 @@ pub(super) async fn set_bundles(call: &Call, bundles: &[Value]) -> Result<(), St
         schedule(call, ScheduleRequest::SetRule(rule.clone())).await?;
     }
     Ok(())
+}
+
+/// Returns how far the Regions between two bounds are from meeting their rules, for `SHOW PLACEMENT`.
+pub(super) async fn progress(
+    call: &Call,
+    start: &[u8],
+    end: &[u8],
+) -> Result<&'static str, Status> {
+    let range = range_in(start, end, call.view()).ok_or_else(|| {
+        Status::invalid_argument("`startKey` and `endKey` must be in hexadecimal")
+    })?;
+    let (mut rest, mut examined) = (Some(range), 0);
+    while let Some(range) = rest {
+        if examined > MAX_REGIONS as u64 {
+            return Err(Status::invalid_argument(format!(
+                "the range has more than {MAX_REGIONS} Regions"
+            )));
+        }
+        let check =
+            match schedule(call, ScheduleRequest::CheckRules { range, set: None, remove: None })
+                .await?
+            {
+                ScheduleReply::RuleCheck(check) => check,
+                other => return Err(ServiceError::unexpected(&other).into()),
+            };
+        if let Some(misfit) = check.misfits.first() {
+            return Ok(if misfit.obstacle.is_some() { "PENDING" } else { "INPROGRESS" });
+        }
+        (rest, examined) = (check.rest, examined + check.examined);
+    }
+    Ok("REPLICATED")
 }

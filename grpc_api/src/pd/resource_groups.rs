@@ -89,11 +89,10 @@ fn limits_of(group: &ResourceGroup) -> Option<TokenLimitSettings> {
 }
 
 impl Draft<'_> {
-    fn resource_group(&self, name: &str) -> Result<Option<ResourceGroup>> {
-        let stored = self
-            .get(&format!("{GROUPS}{name}"))?
-            .and_then(|it| ResourceGroup::decode(it.value).ok());
-        Ok(stored.or_else(|| (name == DEFAULT_GROUP).then(default_group)))
+    fn resource_groups(&self) -> Result<BTreeMap<String, ResourceGroup>> {
+        let stored = self.list(GROUPS)?.into_iter();
+        let stored = stored.filter_map(|it| ResourceGroup::decode(it.value).ok());
+        Ok([default_group()].into_iter().chain(stored).map(|it| (it.name.clone(), it)).collect())
     }
 }
 
@@ -110,11 +109,7 @@ fn done() -> ChangeResponse {
 
 async fn list(call: &Call, _: ListResourceGroupsRequest) -> Result<ListResourceGroupsResponse> {
     call.client.check_admin()?;
-    let stored = call.with_meta(|draft| draft.list(GROUPS)).await?;
-    let stored = stored.into_iter().filter_map(|it| ResourceGroup::decode(it.value).ok());
-    let by_name = BTreeMap::from_iter(
-        [default_group()].into_iter().chain(stored).map(|it| (it.name.clone(), it)),
-    );
+    let by_name = call.with_meta(|draft| draft.resource_groups()).await?;
     Ok(ListResourceGroupsResponse { groups: by_name.into_values().collect() })
 }
 
@@ -123,9 +118,8 @@ async fn get(
     ResourceGroupRequest { resource_group_name: name }: ResourceGroupRequest,
 ) -> Result<GetResourceGroupResponse> {
     call.client.check_admin()?;
-    let group =
-        call.with_meta(|draft| draft.resource_group(&name)?.ok_or_else(|| missing(&name))).await?;
-    Ok(GetResourceGroupResponse { group: Some(group) })
+    let group = call.with_meta(|draft| draft.resource_groups()).await?.remove(&name);
+    Ok(GetResourceGroupResponse { group: Some(group.ok_or_else(|| missing(&name))?) })
 }
 
 /// Adding a group that exists replaces it, so that TiDB can repeat the step.
@@ -144,7 +138,7 @@ async fn put(
         return Err(Status::invalid_argument("a resource group needs a rate in request units"));
     }
     call.with_meta(|draft| {
-        if must_exist && draft.resource_group(&group.name)?.is_none() {
+        if must_exist && !draft.resource_groups()?.contains_key(&group.name) {
             return Err(missing(&group.name));
         }
         draft.set(&format!("{GROUPS}{}", group.name), group.encode_to_vec()).map(|()| done())
@@ -166,22 +160,13 @@ async fn delete(
 /// Leaves out the groups that do not exist, as PD does.
 async fn acquire(call: &Call, request: TokenBucketsRequest) -> Result<TokenBucketsResponse> {
     call.client.check_admin()?;
-    let names = || request.requests.iter().map(|it| &it.resource_group_name);
-    let groups: Vec<_> = call
-        .with_meta(|draft| {
-            call.shared()
-                .budgets
-                .lock()
-                .retain(|name, _| draft.resource_group(name).is_ok_and(|it| it.is_some()));
-            names()
-                .map(|name| Ok(draft.resource_group(name)?.as_ref().and_then(limits_of)))
-                .collect()
-        })
-        .await?;
+    let groups = call.with_meta(|draft| draft.resource_groups()).await?;
+    call.shared().budgets.lock().retain(|name, _| groups.contains_key(name));
     let period =
         Duration::from_millis(request.target_request_period_ms).clamp(MIN_PERIOD, MAX_PERIOD);
-    let responses = request.requests.into_iter().zip(groups).filter_map(|(request, limits)| {
-        let (name, limits) = (request.resource_group_name, limits?);
+    let responses = request.requests.into_iter().filter_map(|request| {
+        let name = request.resource_group_name;
+        let limits = limits_of(groups.get(&name)?)?;
         let wanted = request.ru_items.unwrap_or_default().request_r_u.into_iter();
         let granted_r_u_tokens =
             wanted.map(|it| grant(call, &name, limits, it.value.max(0.0), period)).collect();

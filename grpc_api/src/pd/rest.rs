@@ -10,6 +10,7 @@ use std::rc::Rc;
 use tonic::body::Body;
 use tonic::codegen::http::{self, StatusCode, header};
 use tonic::{Code, Status};
+use troupe_types::plain_json::PlainJson;
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 /// How many times larger JSON can become when it is parsed.
@@ -122,6 +123,9 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
             let limit = String::from_utf8_lossy(&key("limit")).parse().unwrap_or(0);
             reports::regions_in(call, key("key"), &key("end_key"), limit).await
         }
+        ("GET", ["v1", "regions", "replicated"]) => {
+            placement::progress(call, &key("startKey"), &key("endKey")).await.map(Value::from)
+        }
         ("GET", ["v1", "regions", "store", store]) => reports::regions_on(call, id(store)?).await,
         ("GET", ["v1", "region", "id", region]) => reports::one_region(call, id(region)?).await,
         ("GET", ["v1", "stats", "region"]) => {
@@ -168,7 +172,7 @@ async fn json_in(call: &Call, body: Body) -> Result<Value, Status> {
     let body = call.shared().env().within(call.options.deadline, body).await.and_then(Result::ok);
     let body = body.map(|it| it.to_bytes()).unwrap_or_default();
     call.reserve(body.len() * JSON_GROWTH)?;
-    serde_json::from_slice(&body).map_err(|_| {
+    PlainJson::parse(&body).ok_or_else(|| {
         Status::invalid_argument(format!("the body must be JSON of at most {MAX_BODY_BYTES} bytes"))
     })
 }

@@ -64,16 +64,24 @@ struct Reader {
     is_reverse: bool,
     keys_only: bool,
     max_rows: usize,
+    /// The call's share of memory without any rows.
+    request_bytes: u64,
 }
 
-fn value_bytes(pairs: &[KvPair]) -> usize {
-    pairs.iter().map(|it| it.value.len()).sum()
+fn busy(detail: String) -> ServiceError {
+    ServiceError::new(Code::ServerBusy, detail)
+}
+
+fn bytes_of(pairs: &[KvPair]) -> usize {
+    pairs.iter().map(|it| it.key.len() + it.value.len()).sum()
 }
 
 impl Reader {
     /// Returns the next rows. A locked key comes as a pair with an error.
     async fn read(&mut self, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
+        // The previous rows are gone.
+        call.options.memory.hold(self.request_bytes);
         while !self.ranges.is_empty() && pairs.len() < self.max_rows && bytes < READ_BYTES {
             let room = self.max_rows - pairs.len();
             let is_single = |range: &&KeyRange| is_single_row(&range.start, &range.end);
@@ -82,7 +90,8 @@ impl Reader {
                 count => self.look_up(count, call).await?,
             };
             let is_blocked = more.iter().any(|it| it.error.is_some());
-            bytes += value_bytes(&more);
+            bytes += bytes_of(&more);
+            call.options.memory.grow(self.request_bytes + bytes as u64).map_err(busy)?;
             pairs.extend(more);
             if is_blocked {
                 break;
@@ -103,8 +112,10 @@ impl Reader {
             page_bytes: Some(READ_BYTES),
         };
         let pairs = call.pairs(Wanted::Range(scan), self.ts.get()).await?;
+        // The scan has counted the stored keys, which can be a little longer.
+        let is_full = pairs.len() == limit || bytes_of(&pairs) >= READ_BYTES / 2;
         if let Some(last) = pairs.last()
-            && (pairs.len() == limit || value_bytes(&pairs) >= READ_BYTES || last.error.is_some())
+            && (is_full || last.error.is_some())
         {
             let last = call.view().stored(last.key.clone());
             let rest = match self.is_reverse {
@@ -169,12 +180,19 @@ impl Work {
         if let Some(last) = self.unseen.drain(..count).next_back() {
             self.position = last.key;
         }
-        // Encoding a response needs a second copy.
-        let bytes = 2 * self.task.bytes() as u64;
-        self.memory.resize(bytes).map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
+        self.reserve(0)?;
         let is_last = self.task.is_done() || (has_read_all && self.unseen.is_empty());
-        let is_ready = is_last || self.task.has_full_page();
-        Ok(is_ready.then(|| self.task.respond(took)).transpose()?.map(|data| (data, is_last)))
+        if !is_last && !self.task.has_full_page() {
+            return Ok(None);
+        }
+        let data = self.task.respond(took)?;
+        self.reserve(data.len())?;
+        Ok(Some((data, is_last)))
+    }
+
+    /// Encoding a response needs a second copy.
+    fn reserve(&self, response_bytes: usize) -> Result<(), ServiceError> {
+        self.memory.resize(2 * (self.task.bytes() + response_bytes) as u64).map_err(busy)
     }
 }
 
@@ -204,9 +222,11 @@ impl<'a> Execution<'a> {
             Timestamp::MAX => call.service().timestamp(&call.options).await?,
             ts => ts,
         };
+        // TiDB does not page everything, so a result may use what the node can spare.
+        let limits = &call.shared().parts.config.limits;
         let environment = Environment {
             read_ts: ts,
-            max_bytes: call.shared().parts.config.limits.read_bytes.as_usize(),
+            max_bytes: limits.read_bytes.as_usize().max(limits.in_flight_bytes.as_usize() / 3),
             page_rows: if is_stream {
                 Some(STREAM_MESSAGE_ROWS)
             } else {
@@ -215,25 +235,24 @@ impl<'a> Execution<'a> {
             is_stream,
         };
         let began = call.shared().env().now();
-        let task = call
-            .service()
-            .run_pushed_down(0, &call.options, move || Task::new(tp, data, environment))
-            .await??;
-        if task.is_reverse() {
+        let memory = call.options.memory.sibling();
+        let compile = move || {
+            let task = Task::new(tp, data, environment)?;
+            let work = Work { task, unseen: VecDeque::new(), position: Bytes::new(), memory };
+            work.reserve(0)?;
+            Ok::<_, Stop>(work)
+        };
+        let work = call.service().run_pushed_down(0, &call.options, compile).await??;
+        if work.task.is_reverse() {
             ranges.make_contiguous().reverse();
         }
         let reader = Reader {
             ranges,
             ts,
-            is_reverse: task.is_reverse(),
-            keys_only: !task.needs_values(),
+            is_reverse: work.task.is_reverse(),
+            keys_only: !work.task.needs_values(),
             max_rows: FIRST_READ_ROWS,
-        };
-        let work = Work {
-            task,
-            unseen: VecDeque::new(),
-            position: Bytes::new(),
-            memory: call.options.memory.sibling(),
+            request_bytes: call.options.memory.bytes(),
         };
         Ok(Self { call, reader, work: Some(work), rest, began })
     }
@@ -244,9 +263,8 @@ impl<'a> Execution<'a> {
             let (mut work, mut scanned_bytes) =
                 (self.work.take().expect("invariant: no step has failed"), 0);
             if work.unseen.is_empty() {
-                work.unseen = self.reader.read(self.call).await?.into();
-                scanned_bytes =
-                    work.unseen.iter().map(|it| (it.key.len() + it.value.len()) as u64).sum();
+                let pairs = self.reader.read(self.call).await?;
+                (scanned_bytes, work.unseen) = (bytes_of(&pairs) as u64, pairs.into());
             }
             let (has_read_all, took) =
                 (self.reader.ranges.is_empty(), self.call.shared().env().now().since(self.began));

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use troupe_types::pd::settings::SettingChange;
+use troupe_types::plain_json::PlainJson;
 use utoipa::ToSchema;
 
 /// Changes to the cluster's settings. They take effect together or not at all.
@@ -15,7 +16,7 @@ pub struct SettingsBody {
     /// New values by `section.key`. Null unsets a key, so that each node uses its own value. Keys that
     /// are not listed stay as they are.
     #[schema(value_type = Object)]
-    pub settings: BTreeMap<String, Value>,
+    pub settings: BTreeMap<String, PlainJson>,
     /// Only if the settings still have this `revision`.
     pub revision: Option<u64>,
 }
@@ -37,7 +38,7 @@ impl SettingsBody {
                 Err(Problem::bad_parameter("settings", detail))
             }
         };
-        let change = |(key, value): (String, Value)| {
+        let change = |(key, PlainJson(value)): (String, PlainJson)| {
             let text = match value {
                 Value::Null => return Ok((key, None)),
                 Value::Array(items) => items

@@ -74,6 +74,13 @@ async fn bad_requests_change_nothing() {
         ("PUT", "/v1/schedulers/balance", json!({"enabled": true}), "NOT_FOUND"),
         ("PUT", "/v1/config", json!({"settings": {"schedule.balanse": true}}), "BAD_PARAMETER"),
         ("PUT", "/v1/config", json!({"settings": {"schedule.balanse": null}}), "BAD_PARAMETER"),
+        // `serde_json::Value` would parse the string, however deep that leads.
+        (
+            "PUT",
+            "/v1/config",
+            json!({"settings": {"schedule.balance": {"$serde_json::private::RawValue": "true"}}}),
+            "BAD_PARAMETER",
+        ),
         (
             "PUT",
             "/v1/config",

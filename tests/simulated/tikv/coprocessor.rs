@@ -46,7 +46,7 @@ impl Wire {
         prost::encoding::encode_varint(2 * bytes as u64, &mut value);
         value.resize(value.len() + bytes, b'v');
         let value = Bytes::from(value);
-        for handles in Vec::from_iter(0..count).chunks(((1 << 20) / bytes).min(500)) {
+        for handles in Vec::from_iter(0..count).chunks(((1 << 20) / bytes).clamp(1, 500)) {
             let put = |handle: &u64| TxnOp::Put {
                 key: row_key(*handle),
                 value: value.clone(),
@@ -117,6 +117,29 @@ fn large_rows_are_read_in_parts() {
     });
 }
 
+/// Regression: TiDB does not page the rows that it looks up after an index, and they had to fit into `limits.read-bytes`.
+#[test]
+fn a_result_may_be_larger_than_a_read() {
+    with_wire(async |wire| {
+        wire.insert(1, 500_000).await;
+        let mut request = scan(vec![rows(0..1); 70], false, u64::MAX);
+        let dag = tipb::DagRequest::decode(request.data).unwrap();
+        request.data = tipb::DagRequest { output_offsets: vec![1], ..dag }.encode_to_vec().into();
+        let response = wire.select(&request).await;
+        assert!(response.data.len() > 70 * 500_000, "{}", response.other_error);
+    });
+}
+
+/// Regression: the memory of each read was kept until the request ended.
+#[test]
+fn rows_that_have_been_processed_hold_no_memory() {
+    with_wire(async |wire| {
+        wire.insert(1, 1 << 20).await;
+        let response = wire.select(&scan(vec![rows(0..1); 300], false, u64::MAX)).await;
+        assert_eq!(handles_in(&response).len(), 300);
+    });
+}
+
 #[test]
 fn the_messages_of_a_stream_share_one_limit() {
     with_wire(async |wire| {
@@ -164,7 +187,7 @@ fn a_request_needs_permission_to_read_its_rows() {
         permissions::create_users(wire);
         for ranges in [vec![rows(0..3)], vec![rows(1..2)]] {
             wire.token.set("troupe_owner");
-            assert_ne!(handles_in(&wire.select(&scan(ranges.clone(), false, 9)).await), []);
+            assert!(!handles_in(&wire.select(&scan(ranges.clone(), false, 9)).await).is_empty());
             wire.token.set("troupe_nobody");
             let error = wire.select(&scan(ranges, false, 9)).await.other_error;
             assert!(error.contains("FORBIDDEN"), "{error}");

@@ -48,3 +48,15 @@ fn clients_share_the_rate_of_their_group() {
         assert_eq!(wire.acquire("a", 1.0).await, None);
     });
 }
+
+/// Regression: each group was looked up by itself, and a request may have only 512 lookups.
+#[test]
+fn a_request_may_name_many_groups() {
+    with_wire(async |wire| {
+        let one = TokenBucketRequest { resource_group_name: "default".into(), ru_items: None };
+        let request = TokenBucketsRequest { requests: vec![one; 600], target_request_period_ms: 0 };
+        let granted: TokenBucketsResponse =
+            wire.resources("AcquireTokenBuckets", request).await.unwrap();
+        assert_eq!(granted.responses.len(), 600);
+    });
+}

@@ -137,11 +137,21 @@ fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
         assert_eq!(set(two_ranges).await.0, 200);
         let before = current().await;
         assert_eq!(before, [r#""a" 1"#, r#""a.1" 2"#, r#""c" 3"#]);
+        let with = |field: &str, value| {
+            let mut rule = rule("e", [1, 2], "voter", 1);
+            rule[field] = value;
+            rule
+        };
         for bad in [
             rule("e", [1, 2], "learner", 1),
             rule("e", [2, 1], "voter", 1),
             rule("d", [1, 2], "voter", 1),
             rule("e", [1, 2], "x", 1),
+            with(
+                "label_constraints",
+                json!([{ "key": "zone", "op": "in", "values": ["nowhere"] }]),
+            ),
+            with("location_labels", json!(["zone", "region"])),
         ] {
             let (status, why) = set(json!([rule("d", [0, 1], "voter", 2), bad])).await;
             assert_eq!((status, current().await), (400, before.clone()), "{why}");
@@ -151,6 +161,42 @@ fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
         assert_eq!(wire.pd_http("DELETE", "v1/config/placement-rule/default", b"").await.0, 400);
         assert_eq!(wire.pd_http("DELETE", "v1/config/placement-rule/table", b"").await.0, 200);
         assert!(current().await.is_empty());
+    });
+}
+
+/// Regression: `ALTER TABLE … PARTITION BY` could not finish on a table with a policy.
+#[test]
+fn a_table_with_a_new_id_takes_over_its_rules() {
+    with_wire(async |wire| {
+        let set = async |group: &str| {
+            let rules = [rule("a", [0, 1], "voter", 3)];
+            let bundle =
+                json!({ "group_id": group, "group_index": 40, "rules": rules }).to_string();
+            wire.pd_http("POST", &format!("v1/config/placement-rule/{group}"), bundle.as_bytes())
+                .await
+                .0
+        };
+        assert_eq!(
+            [set("TiDB_DDL_1").await, set("TiDB_DDL_2").await, set("other").await],
+            [200, 200, 400]
+        );
+        let groups = wire.pd_report("config/rule_groups").await;
+        assert_eq!(groups, json!([{ "id": "TiDB_DDL_2" }, { "id": "default" }]));
+    });
+}
+
+#[test]
+fn placement_is_pending_while_there_are_too_few_stores() {
+    with_wire(async |wire| {
+        assert_eq!(wire.pd_report("regions/replicated").await, "REPLICATED");
+        let rules = [json!({ "id": "a", "role": "voter", "count": 7 })];
+        let bundle = json!({ "group_id": "all", "rules": rules }).to_string();
+        assert_eq!(
+            wire.pd_http("POST", "v1/config/placement-rule/all", bundle.as_bytes()).await.0,
+            200
+        );
+        assert_eq!(wire.pd_report("regions/replicated?startKey=&endKey=").await, "PENDING");
+        assert_eq!(wire.pd_http("GET", "v1/regions/replicated?startKey=x", b"").await.0, 400);
     });
 }
 
@@ -172,12 +218,9 @@ fn label_rules_change_together() {
             400
         );
         assert_eq!(send("GET", "rule/schema%2Fa", Value::Null).await.1, a);
-        assert_eq!(
-            send("PATCH", "rules", json!({ "sets": [b], "deletes": ["schema/a", "other"] }))
-                .await
-                .0,
-            200
-        );
+        // `DROP DATABASE` names every table, with or without a rule.
+        let deletes = Vec::from_iter((0..1000).map(|it| it.to_string()).chain(["schema/a".into()]));
+        assert_eq!(send("PATCH", "rules", json!({ "sets": [b], "deletes": deletes })).await.0, 200);
         assert_eq!(send("GET", "rules/ids", json!(["schema/a", "schema/b"])).await.1, json!([b]));
         assert_eq!(send("DELETE", "rule/schema%2Fb", Value::Null).await.0, 200);
         assert_eq!(send("GET", "rules", Value::Null).await.1, json!([]));

@@ -2,6 +2,7 @@
 //! parts have table-driven tests (`tables.rs`).
 mod fake;
 mod layout;
+mod offload;
 mod range_changes;
 mod raw_cas;
 mod stale;

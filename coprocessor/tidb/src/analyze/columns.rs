@@ -80,7 +80,7 @@ impl Columns {
                     count,
                     session,
                 )?,
-                samples: Heaviest::new(request.sample_size),
+                samples: Heaviest::new(request.sample_size, count, session),
             })
         };
         let key_columns = request.primary_column_ids.len();
@@ -115,7 +115,7 @@ impl Job for Columns {
             values.iter().zip(&self.reader.columns).skip(first).zip(&mut self.collectors)
         {
             let mut counted = Vec::new();
-            match sort_key(value, &column.ty) {
+            match sort_key(value, &column.ty, session)? {
                 Some(key) => datum::put_string(&key, &mut counted),
                 None => counted = datum::shortened(value),
             }

@@ -38,7 +38,11 @@ impl Keys {
                 1,
                 session,
             )?,
-            most_frequent: Heaviest::new(if is_version_2 { request.top_n_size.into() } else { 0 }),
+            most_frequent: Heaviest::new(
+                if is_version_2 { request.top_n_size.into() } else { 0 },
+                1,
+                session,
+            ),
             current: (0, Vec::new()),
         })
     }

@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::task::Job;
 use crate::tipb::analyze_req::AnalyzeType;
 use crate::tipb::{AnalyzeColumnsReq, AnalyzeReq};
-use crate::types::{FieldType, Kind};
+use crate::types::{Collation, FieldType, Kind};
 
 pub(crate) fn job(request: AnalyzeReq, session: &mut Session) -> Result<Box<dyn Job>> {
     let (index, table) = (request.idx_req.unwrap_or_default(), request.col_req.unwrap_or_default());
@@ -54,8 +54,12 @@ fn datums(reader: &TableReader, row: Row<'_>, session: &mut Session) -> Result<V
 
 /// Returns the sort key of a string, by which it is counted. Without its collation, a column's
 /// strings are counted as bytes: statistics are only estimates, and the table should still get some.
-fn sort_key(value: &[u8], ty: &FieldType) -> Option<Vec<u8>> {
-    let (text, mut key) = (datum::string(value).filter(|_| ty.kind == Kind::String)?, Vec::new());
-    ty.collation().unwrap_or(crate::types::Collation::Padded).append_key(&text, &mut key);
-    Some(key)
+fn sort_key(value: &[u8], ty: &FieldType, session: &mut Session) -> Result<Option<Vec<u8>>> {
+    let Some(text) = datum::string(value).filter(|_| ty.kind == Kind::String) else {
+        return Ok(None);
+    };
+    let (collation, mut key) = (ty.collation().unwrap_or(Collation::Padded), Vec::new());
+    session.spend(text.len() * collation.work_per_byte())?;
+    collation.append_key(&text, &mut key);
+    Ok(Some(key))
 }

@@ -53,7 +53,11 @@ impl Rows {
             reader,
             groups: groups.into_iter().map(group).collect(),
             count: 0,
-            samples: Heaviest::new(if has_rate { u64::MAX } else { request.sample_size }),
+            samples: Heaviest::new(
+                if has_rate { u64::MAX } else { request.sample_size },
+                1,
+                session,
+            ),
             rate_limit: has_rate.then_some(request.sample_rate * i64::MAX as f64),
         })
     }
@@ -62,9 +66,11 @@ impl Rows {
 impl Job for Rows {
     fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
         let (values, mut counted) = (datums(&self.reader, row, session)?, Vec::new());
-        let keys = Vec::from_iter(
-            values.iter().zip(&self.reader.columns).map(|(it, column)| sort_key(it, &column.ty)),
-        );
+        let keys = values.iter().zip(&self.reader.columns);
+        let keys = keys
+            .map(|(it, column)| sort_key(it, &column.ty, session))
+            .collect::<Result<Vec<_>>>()?;
+        session.spend(VALUE_WORK * self.groups.len())?;
         for group in &mut self.groups {
             if matches!(group.positions[..], [only] if values[only] == [datum::NULL]) {
                 group.nulls += 1;
@@ -73,7 +79,7 @@ impl Job for Rows {
             counted.clear();
             for position in &group.positions {
                 let key = keys[*position].as_ref().unwrap_or(&values[*position]);
-                session.spend(VALUE_WORK + key.len())?;
+                session.spend(size_of_val(key) + key.len())?;
                 counted.extend(key);
                 group.value_bytes += values[*position].len().saturating_sub(1) as u64;
             }

@@ -171,15 +171,19 @@ impl Histogram {
 }
 
 /// Keeps the items with the highest weights. With random weights, that is a uniform sample.
+/// It keeps fewer than were asked for if they would fill half the memory: worse statistics are better than none.
 pub(super) struct Heaviest<W, T> {
     items: BinaryHeap<Reverse<(W, T, usize)>>,
     limit: usize,
+    max_bytes: usize,
     pub(super) bytes: usize,
 }
 
 impl<W: Ord, T: Ord> Heaviest<W, T> {
-    pub(super) fn new(limit: u64) -> Self {
-        Self { items: BinaryHeap::new(), limit: limit as usize, bytes: 0 }
+    /// `copies` is the number of such samples in the request.
+    pub(super) fn new(limit: u64, copies: usize, session: &Session) -> Self {
+        let max_bytes = session.environment.max_bytes / 2 / copies;
+        Self { items: BinaryHeap::new(), limit: limit as usize, max_bytes, bytes: 0 }
     }
 
     pub(super) fn add(&mut self, weight: W, item: T, bytes: usize) {
@@ -190,8 +194,9 @@ impl<W: Ord, T: Ord> Heaviest<W, T> {
         }
         self.bytes += ENTRY_BYTES + bytes;
         self.items.push(Reverse((weight, item, ENTRY_BYTES + bytes)));
-        if self.items.len() > self.limit {
+        while self.items.len() > self.limit || self.bytes > self.max_bytes {
             self.bytes -= self.items.pop().map_or(0, |Reverse((.., bytes))| bytes);
+            self.limit = self.items.len().max(1).min(self.limit);
         }
     }
 

@@ -104,7 +104,9 @@ impl Aggregate {
             (Function::Extreme(wanted, collation), old, new) => {
                 let order = match (old, new) {
                     (Value::Int(old), Value::Int(new)) if self.ty.kind == Kind::Enum => {
-                        self.ty.member(*new).cmp(&self.ty.member(*old))
+                        let (old, new) = (self.ty.member(*old), self.ty.member(*new));
+                        session.spend(new.len())?;
+                        new.cmp(&old)
                     }
                     _ => new.compare(old, collation),
                 };
@@ -202,6 +204,7 @@ impl Aggregation {
         let key_values = Expr::eval_all(&mut self.keys, row, session)?;
         self.key.clear();
         for (value, collation) in key_values.iter().zip(&self.collations) {
+            session.spend(value.key_work(*collation))?;
             value.append_group_key(*collation, &mut self.key);
         }
         let mut ended = None;

@@ -80,7 +80,9 @@ impl TopN {
 
     pub(super) fn push(&mut self, row: Vec<Value>, session: &mut Session) -> Result<()> {
         let keys = self.keys.iter_mut().map(|(expr, collation, is_descending)| {
-            Ok((expr.eval(&row, session)?.into_sort_key(*collation), *is_descending))
+            let value = expr.eval(&row, session)?;
+            session.spend(value.key_work(*collation))?;
+            Ok((value.into_sort_key(*collation), *is_descending))
         });
         let candidate =
             Candidate { keys: keys.collect::<Result<_>>()?, arrival: self.arrivals, row };

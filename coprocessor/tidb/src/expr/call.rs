@@ -5,7 +5,11 @@ use super::{arithmetic, json_path, like};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::types::{Collation, FieldType, Value};
+use md5::{Digest, Md5};
 use std::mem::take;
+
+static CRC32: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC);
+const HASH_BYTE_WORK: usize = 3;
 
 pub(super) struct Call {
     pub(super) operation: Operation,
@@ -72,6 +76,15 @@ fn unquote(text: &bytes::Bytes) -> Result<Value> {
     unquoted.map(|it| Value::String(it.into())).map_err(|_| Error::invalid_json())
 }
 
+/// Leaves out the parts that are NULL.
+fn join(separator: &[u8], parts: &[Value], session: &mut Session) -> Result<Value> {
+    session.spend(separator.len() * parts.len())?;
+    let texts = parts
+        .iter()
+        .filter_map(|it| if let Value::String(text) = it { Some(&text[..]) } else { None });
+    Ok(Value::String(Vec::from_iter(texts).join(separator).into()))
+}
+
 impl Call {
     pub(super) fn apply(&self, arguments: &mut [Value], session: &mut Session) -> Result<Value> {
         let result = match &self.operation {
@@ -79,6 +92,7 @@ impl Call {
             _ if arguments[0].is_null() => Value::Null,
             Operation::Cast(cast) => cast.apply(take(&mut arguments[0]), &self.ty, session)?,
             Operation::InConstants(list) => {
+                session.spend(arguments[0].key_work(self.collation))?;
                 let key = take(&mut arguments[0]).into_sort_key(self.collation);
                 session.spend(key.bytes() * list.len().max(1).ilog2() as usize)?;
                 let is_found =
@@ -113,6 +127,7 @@ impl Call {
                 let is_found = list.iter().any(|it| a.compare(it, self.collation).is_eq());
                 membership(is_found, list.iter().any(Value::is_null))
             }
+            (Function::Join, [String(separator), parts @ ..]) => join(separator, parts, session)?,
             (_, all) if all.iter().any(Value::is_null) => Null,
             (Function::Compare(holds), [a, b]) => holds(a.compare(b, self.collation)).into(),
             (Function::Like, [String(text), String(pattern), Int(escape)]) => {
@@ -134,6 +149,14 @@ impl Call {
             }
             (Function::JsonType, [Json(json)]) => String(json.type_name().into()),
             (Function::JsonUnquote, [String(text)]) => unquote(text)?,
+            (Function::Md5, [String(text)]) => {
+                session.spend(HASH_BYTE_WORK * text.len())?;
+                String(hex::encode(Md5::digest(text)).into())
+            }
+            (Function::Crc32, [String(text)]) => {
+                session.spend(HASH_BYTE_WORK * text.len())?;
+                Int(CRC32.checksum(text).into())
+            }
             _ => return Err(Error::wrong_types()),
         })
     }

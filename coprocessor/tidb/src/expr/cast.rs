@@ -44,6 +44,7 @@ impl Cast {
         match &value {
             Value::Int(number) if self.from.kind == Kind::Enum && !is_to_number => {
                 value = Value::String(self.from.member(*number));
+                session.spend(value.bytes())?;
             }
             Value::String(bytes)
                 if self.is_binary_literal && matches!(to.kind, Kind::Int | Kind::Real) =>

@@ -34,6 +34,10 @@ pub(super) enum Function {
     JsonExtract,
     JsonUnquote,
     JsonType,
+    /// `CONCAT_WS`.
+    Join,
+    Md5,
+    Crc32,
 }
 
 #[derive(Clone, Copy)]
@@ -66,6 +70,10 @@ fn by_whole_name(name: &str) -> Option<(Function, Kind)> {
         "JsonExtractSig" => return Some((Function::JsonExtract, Kind::Json)),
         "JsonTypeSig" => return Some((Function::JsonType, Kind::Json)),
         "JsonUnquoteSig" => return Some((Function::JsonUnquote, Kind::String)),
+        // `ADMIN CHECK TABLE` uses these three.
+        "ConcatWS" => return Some((Function::Join, Kind::String)),
+        "MD5" => return Some((Function::Md5, Kind::String)),
+        "CRC32" => return Some((Function::Crc32, Kind::String)),
         "LogicalAnd" => Function::And,
         "LogicalOr" => Function::Or,
         "LogicalXor" => Function::Xor,
@@ -145,11 +153,20 @@ impl Signature {
     pub(super) fn arity(self) -> RangeInclusive<usize> {
         use Function::*;
         match self.function {
-            Not | IsNull | Is { .. } | Negate | Invert | Cast | JsonUnquote | JsonType => 1..=1,
+            Not
+            | IsNull
+            | Is { .. }
+            | Negate
+            | Invert
+            | Cast
+            | JsonUnquote
+            | JsonType
+            | Md5
+            | Crc32 => 1..=1,
             Compare(_) | NullSafeEqual | And | Or | Xor | Arithmetic(_) | Bitwise(_) => 2..=2,
             Like | If => 3..=3,
             In | Case | Coalesce => 1..=usize::MAX,
-            JsonExtract => 2..=usize::MAX,
+            JsonExtract | Join => 2..=usize::MAX,
         }
     }
 
@@ -170,7 +187,7 @@ impl Signature {
         match self.function {
             Arithmetic(super::arithmetic::Arithmetic::DivideToInt) => Kind::Int,
             Arithmetic(_) | Negate | If | Case | Coalesce | Cast | JsonExtract => self.kind,
-            JsonUnquote | JsonType => Kind::String,
+            JsonUnquote | JsonType | Join | Md5 => Kind::String,
             Compare(_)
             | NullSafeEqual
             | In
@@ -182,7 +199,8 @@ impl Signature {
             | IsNull
             | Is { .. }
             | Bitwise(_)
-            | Invert => Kind::Int,
+            | Invert
+            | Crc32 => Kind::Int,
         }
     }
 

@@ -48,7 +48,7 @@ fn a_result_is_limited_even_within_one_row() {
     assert_refused(
         run_on(request, &[string_datum(&[0; 100_000])]),
         Code::PlanTooCostly,
-        "limits.read-bytes",
+        "limits.in-flight-bytes",
     );
 }
 
@@ -65,7 +65,7 @@ fn the_rows_that_are_held_back_are_limited() {
         assert_refused(
             run_on(dag(code::BIGINT, [executor]), &rows),
             Code::PlanTooCostly,
-            "limits.read-bytes",
+            "limits.in-flight-bytes",
         );
     }
 }
@@ -79,4 +79,47 @@ fn json_whose_items_share_their_bytes_is_refused() {
     });
     let result = run_on(dag(245, []), &[[&[10, 3], &doubled[..]].concat()]);
     assert_refused(result, Code::QueryFailed, "cannot decode");
+}
+
+/// Regression: serde_json parsed the string under its private key too, until the stack overflowed.
+#[test]
+fn no_key_hides_more_levels_of_json() {
+    let document = r#"{"$serde_json::private::RawValue": "[1]"}"#;
+    let mut parsed = call("CastStringAsJson", 245, [text(document)]);
+    parsed.field_type.as_mut().unwrap().flag = crate::types::flag::PARSE_TO_JSON;
+    assert_eq!(evaluate(call("JsonTypeSig", code::VARCHAR, [parsed])).unwrap(), "'OBJECT'");
+}
+
+#[test]
+fn the_names_of_an_enum_count_as_work() {
+    let mut member = leaf(ExprType::MysqlEnum, 247, &1_u64.to_be_bytes());
+    member.field_type.as_mut().unwrap().elems = vec![vec![b'a'; 1 << 20].into()];
+    let many = vec![encoded(call("CastIntAsTime", 12, [column()])); 200];
+    let projection_of_many = tipb::Executor {
+        projection: Some(tipb::Expressions { exprs: many }),
+        ..projection(column())
+    };
+    let request = dag(code::BIGINT, [projection(member), projection_of_many]);
+    assert_refused(run_on(request, &[vec![datum::NULL]]), Code::PlanTooCostly, "work limit");
+}
+
+/// Regression: `ANALYZE` failed for a Region whose samples did not fit.
+#[test]
+fn a_sample_shrinks_to_fit() {
+    let column = tipb::ColumnInfo { column_id: 1, tp: code::VARCHAR.into(), ..Default::default() };
+    let table = tipb::AnalyzeColumnsReq {
+        columns_info: vec![encoded(column)],
+        sample_rate: 1.0,
+        ..Default::default()
+    };
+    let tp = tipb::analyze_req::AnalyzeType::TypeFullSampling.into();
+    let request = tipb::AnalyzeReq { tp, col_req: Some(table), ..Default::default() };
+    let row = |handle: u64| {
+        let key = [&b"t\x80\0\0\0\0\0\0\x01_r"[..], &handle.to_be_bytes()].concat();
+        (key, [&[8, 2], &string_datum(&[b'a'; 1000])[..]].concat())
+    };
+    let rows = Vec::from_iter((0..2000).map(row));
+    let response = run(104, encoded(request), rows.iter().collect()).unwrap();
+    let collector = tipb::AnalyzeColumnsResp::decode(&response[..]).unwrap().row_collector.unwrap();
+    assert_eq!((collector.count, collector.samples.len() / 100), (2000, 4));
 }

@@ -97,6 +97,10 @@ impl Collation {
         }
     }
 
+    pub(crate) fn work_per_byte(self) -> usize {
+        if self.weights().is_some() { 8 } else { 1 }
+    }
+
     fn trim(self, text: &[u8]) -> &[u8] {
         let is_padded = matches!(self, Self::Padded | Self::General);
         &text[..text.len() - text.iter().rev().take_while(|it| is_padded && **it == b' ').count()]

@@ -1,8 +1,8 @@
 //! MySQL's `JSON`, which also has types for times and binary strings.
 use super::{Duration, Time, TimeType};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use std::cmp::Ordering;
 use std::fmt;
+use troupe_types::plain_json::PlainJson;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Json {
@@ -22,9 +22,21 @@ pub(crate) enum Json {
     Duration(Duration),
 }
 
-/// Compares exactly, although most large integers are not floats.
-fn compare_with_real(int: i128, real: f64) -> Ordering {
-    int.cmp(&(real as i128)).then(0.0_f64.total_cmp(&(real.fract() + 0.0)))
+/// Appends bytes that sort as `text` does, even if others follow them.
+fn append_text_key(text: &[u8], key: &mut Vec<u8>) {
+    key.extend(troupe_types::key::encode_ordered(text));
+}
+
+fn append_int_key(number: i64, key: &mut Vec<u8>) {
+    key.extend((number ^ i64::MIN).to_be_bytes());
+}
+
+/// Most large integers are not floats, so the key has the nearest float and the `difference` to it.
+fn append_number_key(nearest: f64, difference: i64, key: &mut Vec<u8>) {
+    // Adding zero turns -0 into 0. The bits of negative floats sort in reverse.
+    let bits = (nearest + 0.0).to_bits().cast_signed();
+    append_int_key(if bits < 0 { bits ^ i64::MAX } else { bits }, key);
+    append_int_key(difference, key);
 }
 
 impl Json {
@@ -42,7 +54,7 @@ impl Json {
     }
 
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
-        Self::from_parsed(serde_json::from_slice(text).ok()?)
+        Self::from_parsed(PlainJson::parse(text)?)
     }
 
     fn from_parsed(value: serde_json::Value) -> Option<Self> {
@@ -125,33 +137,33 @@ impl Json {
     }
 
     pub(crate) fn is_zero(&self) -> bool {
-        self.compare(&Self::Int(0)).is_eq()
+        matches!(self, Self::Int(0) | Self::Uint(0) | Self::Real(0.0))
     }
 
-    pub(crate) fn compare(&self, other: &Self) -> Ordering {
-        let encoded = |json: &Self| {
-            let mut bytes = Vec::new();
-            json.encode(&mut bytes);
-            bytes
-        };
-        self.rank().cmp(&other.rank()).then_with(|| match (self, other) {
-            (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
-            (Self::Real(a), Self::Real(b)) => (a + 0.0).total_cmp(&(b + 0.0)),
-            (Self::Real(_), _) => other.compare(self).reverse(),
-            (_, Self::Real(b)) => compare_with_real(self.as_int().unwrap_or_default(), *b),
-            (Self::String(a), Self::String(b)) | (Self::Opaque(_, a), Self::Opaque(_, b)) => {
-                a.cmp(b)
+    /// Appends bytes that sort as the value does.
+    pub(crate) fn append_key(&self, key: &mut Vec<u8>) {
+        key.push(self.rank());
+        match self {
+            Self::Null => {}
+            Self::Bool(value) => key.push((*value).into()),
+            Self::Int(_) | Self::Uint(_) => {
+                let number = self.as_int().unwrap_or_default();
+                append_number_key(number as f64, (number - number as f64 as i128) as i64, key);
             }
-            (Self::Array(a), Self::Array(b)) => {
-                let mut orders = a.iter().zip(b).map(|(a, b)| a.compare(b));
-                orders.find(|it| it.is_ne()).unwrap_or(a.len().cmp(&b.len()))
+            Self::Real(number) => append_number_key(*number, 0, key),
+            Self::String(text) | Self::Opaque(_, text) => append_text_key(text, key),
+            Self::Array(items) => {
+                for item in items {
+                    key.push(1);
+                    item.append_key(key);
+                }
+                key.push(0);
             }
-            // MySQL defines only equality for objects. TiKV orders them by their encoding.
-            (Self::Object(_), Self::Object(_)) => encoded(self).cmp(&encoded(other)),
-            (Self::Time(a), Self::Time(b)) => a.packed.cmp(&b.packed),
-            (Self::Duration(a), Self::Duration(b)) => a.nanos.cmp(&b.nanos),
-            _ => self.as_int().cmp(&other.as_int()),
-        })
+            // MySQL defines only equality for objects. TiKV orders them by their encoding, which starts with its size.
+            Self::Object(_) => self.encode(key),
+            Self::Time(time) => key.extend(time.packed.to_be_bytes()),
+            Self::Duration(duration) => append_int_key(duration.nanos, key),
+        }
     }
 }
 

@@ -64,16 +64,27 @@ impl Value {
             (Self::String(a), Self::String(b)) => collation.compare(a, b),
             (Self::Time(a), Self::Time(b)) => a.packed.cmp(&b.packed),
             (Self::Duration(a), Self::Duration(b)) => a.nanos.cmp(&b.nanos),
-            (Self::Json(a), Self::Json(b)) => a.compare(b),
+            (Self::Json(_), Self::Json(_)) => {
+                let key = |it: &Self| it.clone().into_sort_key(collation);
+                key(self).compare(&key(other), Collation::Binary)
+            }
             _ => other.is_null().cmp(&self.is_null()),
         }
     }
 
+    /// Estimates the work of making a key for sorting or grouping. It also bounds the key's size.
+    pub(crate) fn key_work(&self, collation: Collation) -> usize {
+        self.bytes() * collation.work_per_byte()
+    }
+
     /// Returns a value that sorts with the binary collation as this one does with `collation`.
     pub(crate) fn into_sort_key(self, collation: Collation) -> Self {
-        let Self::String(text) = &self else { return self };
         let mut key = Vec::new();
-        collation.append_key(text, &mut key);
+        match &self {
+            Self::String(text) => collation.append_key(text, &mut key),
+            Self::Json(json) => json.append_key(&mut key),
+            _ => return self,
+        }
         Self::String(key.into_boxed_slice().into())
     }
 

@@ -130,12 +130,18 @@ func (s scope) expr(k kind, depth int) expr {
 		return s.control(k, depth-1)
 	case k == kInt && choice < 8:
 		return s.condition(depth)
+	case k == kInt && s.oneIn(12):
+		return call(bigint, "CRC32", s.expr(kString, depth-1))
 	case k == kInt, k == kReal, k == kDecimal:
 		return s.arithmetic(k, depth-1)
 	case k == kJSON:
 		paths := []string{"$", "$.a", `$."c d"`, "$[0]", "$[last]", "$[1 to 2]", "$.*", "$[*]", "$**.a", "$.b[0].a", "$[last-1]"}
 		arguments := []expr{s.expr(kJSON, depth-1), text(pick(s.random, paths...)), text(pick(s.random, paths...))}
 		return call(plain(kJSON, tJSON), "JsonExtractSig", arguments[:2+s.IntN(2)]...)
+	case k == kString && s.oneIn(3):
+		return call(s.sqlType(k), "ConcatWS", s.several(k, 2+s.IntN(3), depth-1)...)
+	case k == kString && s.oneIn(4):
+		return call(s.sqlType(k), "MD5", s.expr(k, depth-1))
 	case k == kString && s.oneIn(2):
 		return call(s.sqlType(k), "JsonTypeSig", s.expr(kJSON, depth-1))
 	case k == kString:
@@ -166,6 +172,10 @@ func (s scope) cast(from expr, to kind) expr {
 		t.flags, t.length, t.scale = pick[int64](s.random, 0, fUnsigned), 8, 2
 	case to == kDecimal && s.oneIn(6):
 		t.flags = fUnsigned
+	}
+	if from.kind == kJSON && (to == kTime || to == kDuration) && strings.Contains(from.text, "CastStringAsJson") {
+		// The string may hold a backslash, which TiKV would take for an escape.
+		from = s.leaf(kJSON)
 	}
 	if from.code == tBit && to == kString {
 		t.length = 2

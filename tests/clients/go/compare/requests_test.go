@@ -106,11 +106,13 @@ func (p *plan) aggregation() {
 	}
 	keys, executor := p.exprs(p.IntN(3), p.IntN(2)), pick[int64](p.random, 3, 3, 6)
 	for i, key := range keys {
-		// TiKV gives a key the declared precision of its type, and puts 0 and -0 in different groups.
+		// TiKV puts 0 and -0 in different groups. It also gives a key the declared precision of its type,
+		// which a value that has come through a string has too.
 		if key.kind == kReal {
 			keys[i] = call(plain(kReal, tDouble), "PlusReal", key, call(plain(kReal, tDouble), "CastIntAsReal", number(0)))
 		} else if key.text[0] != '#' && slices.Contains([]kind{kDecimal, kTime, kDuration}, key.kind) {
-			keys[i] = p.cast(key, key.kind)
+			t := p.result(key.kind)
+			keys[i] = call(t, "CastStringAs"+key.kind, call(plain(kString, tVarchar), "Cast"+key.kind+"AsString", key))
 		}
 	}
 	body, keyTexts := list(nil, 1, keys)

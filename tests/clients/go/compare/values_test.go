@@ -201,7 +201,8 @@ func (r random) decimal(precision, scale int) value {
 		digits[i] = pick(r, '0', '5', '9', byte('0'+r.IntN(10)))
 	}
 	if whole >= 14 && r.oneIn(8) {
-		copy(digits[whole-14:], "20240229235959")
+		// TiKV rounds the microseconds of a time wrongly if more digits follow and the first is 0.
+		copy(digits[whole-14:], "202402292359595")
 	} else if r.oneIn(25) {
 		digits = []byte(strings.Repeat("9", precision))
 	}
@@ -230,7 +231,8 @@ func (r random) json(depth int) []byte {
 	case 2:
 		return little.AppendUint64([]byte{10}, pick[uint64](r, 7, 1<<63))
 	case 3:
-		return little.AppendUint64([]byte{11}, math.Float64bits(pick(r, 1, 2.5, -0.1, 1e20)))
+		// None equals an integer here: TiKV's two kinds of aggregation disagree on whether such numbers form one group.
+		return little.AppendUint64([]byte{11}, math.Float64bits(pick(r, 3, 2.5, -0.1, 1e20)))
 	case 4:
 		text := pick(r, texts...)
 		// TiKV removes a second level of escapes from a JSON string that it casts to a time.

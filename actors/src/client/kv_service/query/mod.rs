@@ -16,7 +16,7 @@ use self::core::Parts;
 use self::index::Indexes;
 use super::indexes::CatalogCache;
 use super::modules::Modules;
-use super::offload::Offload;
+use super::offload::{FairOffload, Offload};
 use super::reader::SnapshotReader;
 use super::region_client::RegionClient;
 use super::resolver::LockResolver;
@@ -140,7 +140,7 @@ pub(crate) struct Queries {
     /// The same for modules that have recently trapped.
     penalty_threads: Offload,
     /// For TiDB's requests.
-    pub(super) push_down_threads: Offload,
+    pub(super) push_down_threads: FairOffload,
     /// Counts the queries in progress; each holds a clone.
     active: Arc<()>,
 }
@@ -162,7 +162,7 @@ impl Queries {
             merge_threads: Offload::new(Priority::Low, "merge", MERGE_THREADS),
             module_threads: Offload::new(Priority::Low, "merge-wasm", MERGE_THREADS),
             penalty_threads: Offload::new(Priority::Idle, "merge-penalty", MERGE_THREADS),
-            push_down_threads: Offload::new(Priority::Low, "push-down", PUSH_DOWN_THREADS),
+            push_down_threads: FairOffload::new(Priority::Low, "push-down", PUSH_DOWN_THREADS),
             active: Arc::default(),
         })
     }

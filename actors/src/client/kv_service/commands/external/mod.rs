@@ -96,7 +96,7 @@ impl KvService {
     ) -> Result<T, ServiceError> {
         self.queries.pace(options).await?;
         options.caller.charge_bytes(scanned_bytes, self.client.now());
-        self.queries.push_down_threads.run(&self.client.env, options.deadline, step).await
+        self.queries.push_down_threads.run(&self.client.env, options, step).await
     }
 
     /// Counts `bytes` more towards a response that cannot be paged, of which `total` is the size so far.

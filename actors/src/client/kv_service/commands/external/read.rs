@@ -27,7 +27,7 @@ pub struct ExternalScan {
     pub keys_only: bool,
     /// Returns the first of every `step` rows; at least 1.
     pub step: u32,
-    /// If set, the scan also ends after a lock, or once its values have this size.
+    /// If set, the scan also ends after a lock, or once its keys and values have this size.
     pub page_bytes: Option<usize>,
 }
 
@@ -171,7 +171,7 @@ impl KvService {
             for row in part.rows {
                 if seen.is_multiple_of(step.into()) {
                     self.grow_response(&mut bytes, row.footprint(), options)?;
-                    room = room.map(|it| it.saturating_sub(row.value.len()));
+                    room = room.map(|it| it.saturating_sub(row.value.len() + row.key.len()));
                     values.push(TxnValue::Row(Some(row)));
                     if room == Some(0) {
                         return Ok(values);

@@ -1,0 +1,65 @@
+//! Parses JSON of any shape from a client.
+//!
+//! `serde_json::Value` must not be used for that. If an object has a certain private key, it parses
+//! the member's string as JSON too, with a fresh limit on depth, and so can overflow the stack.
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+use std::fmt;
+
+/// A value in which no key has a special meaning.
+#[derive(Debug)]
+pub struct PlainJson(pub Value);
+
+impl PlainJson {
+    /// Returns `None` if `text` is not JSON, or has more than 127 levels.
+    #[must_use]
+    pub fn parse(text: &[u8]) -> Option<Value> {
+        serde_json::from_slice(text).ok().map(|Self(value)| value)
+    }
+}
+
+impl<'de> Deserialize<'de> for PlainJson {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Builder).map(Self)
+    }
+}
+
+struct Builder;
+
+macro_rules! scalars {
+    ($($method:ident($of:ty))*) => {$(
+        fn $method<E: Error>(self, value: $of) -> Result<Value, E> {
+            Ok(value.into())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Builder {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    scalars! { visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str) }
+
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(PlainJson(item)) = from.next_element()? {
+            items.push(item);
+        }
+        Ok(items.into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
+        let mut members = Map::new();
+        while let Some((key, PlainJson(value))) = from.next_entry()? {
+            members.insert(key, value);
+        }
+        Ok(members.into())
+    }
+}
