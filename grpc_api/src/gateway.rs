@@ -60,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
     pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
+    pub(crate) recent_scatters: parking_lot::Mutex<(Moment, troupe_types::range_set::RangeSet)>,
     pub(crate) budgets: parking_lot::Mutex<pd::resource_groups::Budgets>,
     /// Starts at a random value, because it also identifies traces.
     pub(crate) next_request_id: AtomicU64,
@@ -104,6 +105,7 @@ impl Gateway {
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),
             recent_stores: Default::default(),
+            recent_scatters: Default::default(),
             budgets: Default::default(),
             next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
             users: Default::default(),

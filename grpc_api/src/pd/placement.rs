@@ -182,9 +182,7 @@ fn bundles_in(
     let names = BTreeSet::from_iter(rules.iter().map(|it| &it.name));
     let places =
         BTreeSet::from_iter(rules.iter().map(|it| (&it.range.start, &it.range.end, it.priority)));
-    if rules.len() > MAX_PLACEMENT_RULES {
-        return Err(format!("there can be at most {MAX_PLACEMENT_RULES} rules"));
-    } else if names.len().min(places.len()) < rules.len() {
+    if names.len().min(places.len()) < rules.len() {
         return Err("two rules have the same id, or the same range and index".into());
     }
     Ok((groups, rules))
@@ -240,8 +238,8 @@ pub(super) async fn set_bundles(call: &Call, bundles: &[Value]) -> Result<(), St
         |it: &PlacementRule| groups.contains(&*it.name.group) && is_visible(it, call.view());
     let (old, others): (Vec<_>, Vec<_>) =
         stored_rules(call).await?.into_iter().partition(is_replaced);
-    let kept = others.iter().filter(|it| it.name.group != DEFAULT_GROUP);
-    if kept.count() + rules.len() > MAX_PLACEMENT_RULES {
+    let all = others.iter().chain(&old).chain(&rules).filter(|it| it.name.group != DEFAULT_GROUP);
+    if BTreeSet::from_iter(all.map(|it| &it.name)).len() > MAX_PLACEMENT_RULES {
         return Err(Status::invalid_argument(format!(
             "there can be at most {MAX_PLACEMENT_RULES} rules"
         )));
@@ -262,15 +260,17 @@ pub(super) async fn set_bundles(call: &Call, bundles: &[Value]) -> Result<(), St
         let (range, set, remove) = (rule.range.clone(), Some((*rule).clone()), rival(rule));
         schedule(call, ScheduleRequest::CheckRules { range, set, remove }).await?;
     }
-    let stale = old
-        .iter()
-        .filter(|it| rules.iter().all(|rule| rule.name != it.name))
-        .map(|it| it.name.clone());
-    for name in BTreeSet::from_iter(stale.chain(changed.iter().filter_map(|it| rival(it)))) {
-        schedule(call, ScheduleRequest::RemoveRule(name)).await?;
-    }
+    // A range keeps its old rule until just before it gets its new one.
+    let mut done = BTreeSet::new();
     for rule in changed {
+        if let Some(name) = rival(rule).filter(|it| !done.contains(it)) {
+            schedule(call, ScheduleRequest::RemoveRule(name)).await?;
+        }
         schedule(call, ScheduleRequest::SetRule(rule.clone())).await?;
+        done.insert(rule.name.clone());
+    }
+    for stale in old.iter().filter(|it| rules.iter().all(|rule| rule.name != it.name)) {
+        schedule(call, ScheduleRequest::RemoveRule(stale.name.clone())).await?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::view::{self, Space};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::access::Level;
 use troupe_types::footprint::ITEM_BYTES;
@@ -16,11 +17,15 @@ use troupe_types::pd::schedule::{
 };
 use troupe_types::pd::{OperatorRequest, OperatorState, PdReply, PdRequest, RegionRoute};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
+use troupe_types::range_set::RangeSet;
 use troupe_types::{Class, Code, Key};
 
 const PAGE: usize = 256;
 /// Clients continue a scan from the last Region that they get.
 pub(super) const MAX_REGIONS: usize = 10_240;
+/// Requests to scatter belong together if they are at most this far apart.
+const SCATTER_SERIES_GAP: Duration = Duration::from_secs(10);
+const MAX_SCATTER_SERIES: usize = 256;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -281,6 +286,17 @@ pub(super) async fn split_and_scatter(
     })
 }
 
+/// Clients scatter one Region after another, and a single Region is already spread evenly. So each
+/// request also covers the adjacent ranges of those before it.
+fn with_recent_neighbours(call: &Call, span: troupe_types::KeyRange) -> troupe_types::KeyRange {
+    let (now, (last, recent)) =
+        (call.shared().env().now(), &mut *call.shared().recent_scatters.lock());
+    let is_fresh = now.since(std::mem::replace(last, now)) < SCATTER_SERIES_GAP
+        && recent.iter().count() < MAX_SCATTER_SERIES;
+    *recent = RangeSet::new(recent.iter().filter(|_| is_fresh).chain([&span]).cloned());
+    recent.iter().find(|it| it.contains(&span.start)).cloned().unwrap_or(span)
+}
+
 /// Starts to scatter the range from the first to the last of the Regions, in each key space.
 pub(super) async fn scatter(
     call: &Call,
@@ -301,7 +317,7 @@ pub(super) async fn scatter(
             (range.start.min(span.start.clone()), range.end.max(span.end.clone()));
     }
     for span in spans.into_values() {
-        call.pd(ScheduleRequest::Scatter(span).into()).await?;
+        call.pd(ScheduleRequest::Scatter(with_recent_neighbours(call, span)).into()).await?;
     }
     Ok(ScatterRegionResponse { header: None, finished_percentage: 100 })
 }

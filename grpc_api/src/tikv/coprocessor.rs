@@ -5,7 +5,7 @@ use super::failure::{Failure, Fallible};
 use super::read::Wanted;
 use super::run;
 use crate::exchange::Exchange;
-use crate::proto::coprocessor::{self, Request, Response};
+use crate::proto::coprocessor::{self, ExecDetails, Request, Response, ScanDetail};
 use crate::proto::kvrpcpb::KvPair;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -64,24 +64,21 @@ struct Reader {
     is_reverse: bool,
     keys_only: bool,
     max_rows: usize,
-    /// The call's share of memory without any rows.
-    request_bytes: u64,
 }
 
 fn busy(detail: String) -> ServiceError {
     ServiceError::new(Code::ServerBusy, detail)
 }
 
-fn bytes_of(pairs: &[KvPair]) -> usize {
-    pairs.iter().map(|it| it.key.len() + it.value.len()).sum()
+fn bytes_of<'a>(pairs: impl IntoIterator<Item = &'a KvPair>) -> usize {
+    pairs.into_iter().map(|it| it.key.len() + it.value.len()).sum()
 }
 
 impl Reader {
     /// Returns the next rows. A locked key comes as a pair with an error.
     async fn read(&mut self, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
-        // The previous rows are gone.
-        call.options.memory.hold(self.request_bytes);
+        let task_bytes = call.options.memory.bytes();
         while !self.ranges.is_empty() && pairs.len() < self.max_rows && bytes < READ_BYTES {
             let room = self.max_rows - pairs.len();
             let is_single = |range: &&KeyRange| is_single_row(&range.start, &range.end);
@@ -91,7 +88,7 @@ impl Reader {
             };
             let is_blocked = more.iter().any(|it| it.error.is_some());
             bytes += bytes_of(&more);
-            call.options.memory.grow(self.request_bytes + bytes as u64).map_err(busy)?;
+            call.options.memory.grow(task_bytes + bytes as u64).map_err(busy)?;
             pairs.extend(more);
             if is_blocked {
                 break;
@@ -158,6 +155,9 @@ struct Work {
     unseen: VecDeque<KvPair>,
     /// The last key that it has seen.
     position: Bytes,
+    /// The rows that it has seen since the last response.
+    seen: ScanDetail,
+    /// The call's share.
     memory: Arc<MemoryShare>,
 }
 
@@ -167,7 +167,7 @@ impl Work {
         &mut self,
         has_read_all: bool,
         took: Duration,
-    ) -> Result<Option<(Vec<u8>, bool)>, Stop> {
+    ) -> Result<Option<(Response, bool)>, Stop> {
         if let Some(lock) = self.unseen.front_mut().and_then(|it| it.error.take()) {
             return Err(Stop::Respond(Response::with_key_error(*lock).into()));
         }
@@ -177,8 +177,10 @@ impl Work {
             value: &it.value,
             commit_ts: it.commit_ts,
         }))?;
-        if let Some(last) = self.unseen.drain(..count).next_back() {
-            self.position = last.key;
+        for pair in self.unseen.drain(..count) {
+            self.seen.processed_versions += 1;
+            self.seen.processed_versions_size += bytes_of([&pair]) as u64;
+            self.position = pair.key;
         }
         self.reserve(0)?;
         let is_last = self.task.is_done() || (has_read_all && self.unseen.is_empty());
@@ -187,12 +189,15 @@ impl Work {
         }
         let data = self.task.respond(took)?;
         self.reserve(data.len())?;
-        Ok(Some((data, is_last)))
+        let exec_details_v2 =
+            Some(ExecDetails { scan_detail_v2: Some(std::mem::take(&mut self.seen)) });
+        Ok(Some((Response { data: data.into(), exec_details_v2, ..Default::default() }, is_last)))
     }
 
     /// Encoding a response needs a second copy.
     fn reserve(&self, response_bytes: usize) -> Result<(), ServiceError> {
-        self.memory.resize(2 * (self.task.bytes() + response_bytes) as u64).map_err(busy)
+        let bytes = 2 * (self.task.bytes() + response_bytes) + bytes_of(&self.unseen);
+        self.memory.resize(bytes as u64).map_err(busy)
     }
 }
 
@@ -222,11 +227,10 @@ impl<'a> Execution<'a> {
             Timestamp::MAX => call.service().timestamp(&call.options).await?,
             ts => ts,
         };
-        // TiDB does not page everything, so a result may use what the node can spare.
-        let limits = &call.shared().parts.config.limits;
         let environment = Environment {
             read_ts: ts,
-            max_bytes: limits.read_bytes.as_usize().max(limits.in_flight_bytes.as_usize() / 3),
+            // TiDB does not page everything, so this is as much as fits with a copy and a page of rows.
+            max_bytes: call.shared().parts.config.limits.in_flight_bytes.as_usize() / 3,
             page_rows: if is_stream {
                 Some(STREAM_MESSAGE_ROWS)
             } else {
@@ -235,10 +239,16 @@ impl<'a> Execution<'a> {
             is_stream,
         };
         let began = call.shared().env().now();
-        let memory = call.options.memory.sibling();
+        let memory = call.options.memory.clone();
         let compile = move || {
             let task = Task::new(tp, data, environment)?;
-            let work = Work { task, unseen: VecDeque::new(), position: Bytes::new(), memory };
+            let work = Work {
+                task,
+                unseen: VecDeque::new(),
+                position: Bytes::new(),
+                seen: ScanDetail::default(),
+                memory,
+            };
             work.reserve(0)?;
             Ok::<_, Stop>(work)
         };
@@ -252,7 +262,6 @@ impl<'a> Execution<'a> {
             is_reverse: work.task.is_reverse(),
             keys_only: !work.task.needs_values(),
             max_rows: FIRST_READ_ROWS,
-            request_bytes: call.options.memory.bytes(),
         };
         Ok(Self { call, reader, work: Some(work), rest, began })
     }
@@ -275,12 +284,9 @@ impl<'a> Execution<'a> {
                 .run_pushed_down(scanned_bytes, &self.call.options, step)
                 .await??;
             let position = &self.work.insert(work).position.clone();
-            if let Some((data, is_last)) = ready {
+            if let Some((response, is_last)) = ready {
                 let range = if is_last { self.rest.clone() } else { self.cover(position) };
-                return Ok((
-                    Response { data: data.into(), range: Some(range), ..Default::default() },
-                    is_last,
-                ));
+                return Ok((Response { range: Some(range), ..response }, is_last));
             }
         }
     }

@@ -122,11 +122,23 @@ fn large_rows_are_read_in_parts() {
 fn a_result_may_be_larger_than_a_read() {
     with_wire(async |wire| {
         wire.insert(1, 500_000).await;
-        let mut request = scan(vec![rows(0..1); 70], false, u64::MAX);
+        // A user with limits must not be refused for what the same request holds.
+        permissions::create_users(wire);
+        let (node, context) = wire.route(&row_key(0)).await;
+        let mut request = Request {
+            context,
+            start_ts: wire.now().await,
+            ..scan(vec![rows(0..1); 100], false, u64::MAX)
+        };
+        wire.token.set("troupe_limited");
         let dag = tipb::DagRequest::decode(request.data).unwrap();
         request.data = tipb::DagRequest { output_offsets: vec![1], ..dag }.encode_to_vec().into();
-        let response = wire.select(&request).await;
-        assert!(response.data.len() > 70 * 500_000, "{}", response.other_error);
+        let response: Response =
+            wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
+        assert_eq!((response.region_error, &*response.other_error), (None, ""));
+        let read = response.exec_details_v2.unwrap().scan_detail_v2.unwrap();
+        assert_eq!([read.processed_versions, read.processed_versions_size / 500_000], [100; 2]);
+        assert_eq!(response.data.len() / 500_000, 100);
     });
 }
 

@@ -68,6 +68,26 @@ fn only_scattering_spreads_the_leaders_of_new_regions() {
     });
 }
 
+/// Regression: the Regions stayed together if PD finished each request before the next one arrived.
+#[test]
+fn regions_can_be_scattered_one_at_a_time() {
+    with_wire(async |wire| {
+        let request = SplitRegionsRequest { header: None, split_keys: [1, 2, 3].map(bound).into() };
+        let ids = wire.pd::<SplitRegionsResponse>("SplitRegions", request).await.regions_id;
+        sleep(15 * SECOND).await;
+        for region_id in ids.clone() {
+            wire.pd::<()>(
+                "ScatterRegion",
+                ScatterRegionRequest { region_id, ..Default::default() },
+            )
+            .await;
+            sleep(3 * SECOND).await;
+        }
+        let leader = |id| wire.newest_leader(troupe_types::RegionId(id)).unwrap();
+        assert_eq!(BTreeSet::from_iter(ids.into_iter().map(leader)).len(), 3);
+    });
+}
+
 #[test]
 fn pd_issues_ids_and_timestamps() {
     with_wire(async |wire| {

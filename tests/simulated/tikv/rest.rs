@@ -156,6 +156,9 @@ fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
             let (status, why) = set(json!([rule("d", [0, 1], "voter", 2), bad])).await;
             assert_eq!((status, current().await), (400, before.clone()), "{why}");
         }
+        let swapped = json!([rule("c", [0, 1], "voter", 1), rule("a", [1, 2], "voter", 2)]);
+        assert_eq!(set(swapped).await.0, 200);
+        assert_eq!(current().await, [r#""a" 2"#, r#""c" 1"#]);
         assert_eq!(set(json!([rule("d", [0, 1], "voter", 2)])).await.0, 200);
         assert_eq!(current().await, [r#""d" 2"#]);
         assert_eq!(wire.pd_http("DELETE", "v1/config/placement-rule/default", b"").await.0, 400);

@@ -73,7 +73,7 @@ impl Columns {
                 nulls: 0,
                 values: 0,
                 value_bytes: 0,
-                distinct: DistinctSketch::new(request.sketch_size),
+                distinct: DistinctSketch::new(request.sketch_size, count, session),
                 frequencies: FrequencySketch::new(
                     request.cmsketch_depth,
                     request.cmsketch_width,

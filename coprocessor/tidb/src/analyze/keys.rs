@@ -31,7 +31,7 @@ impl Keys {
             is_clustered,
             columns: request.num_columns,
             histogram: Histogram::new(request.bucket_size, is_version_2),
-            distinct: DistinctSketch::new(request.sketch_size),
+            distinct: DistinctSketch::new(request.sketch_size, 1, session),
             frequencies: FrequencySketch::new(
                 request.cmsketch_depth,
                 request.cmsketch_width,

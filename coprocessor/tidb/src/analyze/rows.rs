@@ -25,7 +25,8 @@ pub(super) struct Rows {
     /// One for each column, and then those of the request.
     groups: Vec<Group>,
     count: u64,
-    samples: Heaviest<i64, Vec<Vec<u8>>>,
+    /// Already encoded, which takes the least memory.
+    samples: Heaviest<i64, Vec<u8>>,
     /// Set if the request has a rate instead of a size: a row is sampled if its weight is lower.
     rate_limit: Option<f64>,
 }
@@ -42,11 +43,12 @@ impl Rows {
             }
             groups.push(offsets.into_iter().map(|it| it as usize).collect());
         }
+        let count = groups.len();
         let group = |positions| Group {
             positions,
             nulls: 0,
             value_bytes: 0,
-            distinct: DistinctSketch::new(request.sketch_size),
+            distinct: DistinctSketch::new(request.sketch_size, count, session),
         };
         let has_rate = request.sample_size == 0;
         Ok(Self {
@@ -88,8 +90,10 @@ impl Job for Rows {
         self.count += 1;
         let weight = random_weight(row.key, session);
         if self.rate_limit.is_none_or(|limit| (weight as f64) < limit) {
-            let bytes = values.iter().map(|it| size_of_val(it) + it.len()).sum();
-            self.samples.add(weight, values, bytes);
+            let row = values.into_iter().map(Into::into).collect();
+            let sample =
+                RowSample { row, weight: if self.rate_limit.is_some() { 0 } else { weight } };
+            self.samples.add(weight, sample.encode_to_vec(), sample.encoded_len());
         }
         Ok(())
     }
@@ -99,12 +103,8 @@ impl Job for Rows {
     }
 
     fn respond(&mut self, _: Duration, _: &mut Session) -> Result<Vec<u8>> {
-        let sample = |(weight, row): (i64, Vec<Vec<u8>>)| RowSample {
-            row: row.into_iter().map(Into::into).collect(),
-            weight: if self.rate_limit.is_some() { 0 } else { weight },
-        };
         let collector = RowSampleCollector {
-            samples: self.samples.take().into_iter().map(sample).collect(),
+            samples: self.samples.take().into_iter().map(|(_, it)| it.into()).collect(),
             null_counts: self.groups.iter().map(|it| it.nulls).collect(),
             count: self.count,
             fm_sketch: self.groups.iter().map(|it| it.distinct.message()).collect(),

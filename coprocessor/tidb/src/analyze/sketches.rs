@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 pub(super) const VALUE_WORK: usize = 200;
 /// Estimated memory of a bucket or a sample, apart from its values.
 const ENTRY_BYTES: usize = 96;
+const HASH_BYTES: usize = 16;
 const MAX_DEPTH: u32 = 1024;
 
 fn hash(value: &[u8]) -> (u64, u64) {
@@ -32,8 +33,10 @@ pub(super) struct DistinctSketch {
 }
 
 impl DistinctSketch {
-    pub(super) fn new(limit: u64) -> Self {
-        Self { mask: 0, hashes: BTreeSet::new(), limit: limit as usize }
+    /// All `copies` of such a sketch in a request share a quarter of its memory.
+    pub(super) fn new(limit: u64, copies: usize, session: &Session) -> Self {
+        let room = session.environment.max_bytes / 4 / HASH_BYTES / copies;
+        Self { mask: 0, hashes: BTreeSet::new(), limit: room.min(limit as usize) }
     }
 
     pub(super) fn add(&mut self, value: &[u8]) {
@@ -49,7 +52,7 @@ impl DistinctSketch {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        16 * self.hashes.len()
+        HASH_BYTES * self.hashes.len()
     }
 
     pub(super) fn message(&self) -> tipb::FmSketch {

@@ -11,6 +11,8 @@ use std::cmp::Ordering;
 
 /// Estimated memory of a group, apart from its key and values.
 const GROUP_BYTES: usize = 96;
+/// The buffer for keys is not counted, so it must stay small between rows.
+const SPARE_KEY_BYTES: usize = 256;
 
 #[derive(Clone, Copy)]
 enum Function {
@@ -202,7 +204,6 @@ impl Aggregation {
         session: &mut Session,
     ) -> Result<Option<Vec<Value>>> {
         let key_values = Expr::eval_all(&mut self.keys, row, session)?;
-        self.key.clear();
         for (value, collation) in key_values.iter().zip(&self.collations) {
             session.spend(value.key_work(*collation))?;
             value.append_group_key(*collation, &mut self.key);
@@ -212,6 +213,8 @@ impl Aggregation {
             ended = self.is_sorted.then(|| self.take_rows().pop()).flatten();
             self.add_group(key_values)
         });
+        self.key.clear();
+        self.key.shrink_to(SPARE_KEY_BYTES);
         for (aggregate, state) in self.aggregates.iter_mut().zip(&mut self.groups[position].states)
         {
             let before = state.value.bytes();

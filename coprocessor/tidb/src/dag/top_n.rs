@@ -8,6 +8,8 @@ use prost::Message;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
+const COMPARISON_WORK: usize = 20;
+
 pub(super) struct TopN {
     keys: Vec<(Expr, Collation, bool)>,
     limit: usize,
@@ -87,6 +89,8 @@ impl TopN {
         let candidate =
             Candidate { keys: keys.collect::<Result<_>>()?, arrival: self.arrivals, row };
         self.arrivals += 1;
+        let depth = 1 + self.kept.len().max(1).ilog2() as usize;
+        session.spend(candidate.bytes() + depth * COMPARISON_WORK)?;
         if self.kept.len() < self.limit {
             self.bytes += candidate.bytes();
             self.kept.push(candidate);

@@ -110,6 +110,9 @@ impl Call {
         session: &mut Session,
     ) -> Result<Value> {
         use Value::{Int, Json, Null, String};
+        if self.collation.work_per_byte() > 1 {
+            session.spend(arguments.iter().map(|it| it.key_work(self.collation)).sum())?;
+        }
         Ok(match (function, &*arguments) {
             (Function::NullSafeEqual, [a, b]) => a.compare(b, self.collation).is_eq().into(),
             (Function::And, _) => connect(arguments, false),
@@ -123,7 +126,7 @@ impl Call {
                 arguments.iter_mut().find(|it| !it.is_null()).map(take).unwrap_or_default()
             }
             (Function::In, [a, list @ ..]) if !a.is_null() => {
-                session.spend(a.bytes() * list.len())?;
+                session.spend(a.key_work(self.collation) * list.len())?;
                 let is_found = list.iter().any(|it| a.compare(it, self.collation).is_eq());
                 membership(is_found, list.iter().any(Value::is_null))
             }

@@ -123,3 +123,13 @@ fn a_sample_shrinks_to_fit() {
     let collector = tipb::AnalyzeColumnsResp::decode(&response[..]).unwrap().row_collector.unwrap();
     assert_eq!((collector.count, collector.samples.len() / 100), (2000, 4));
 }
+
+#[test]
+fn sorting_counts_as_work() {
+    let top_n = Some(tipb::TopN { limit: u64::MAX, ..Default::default() });
+    let sort = tipb::Executor { tp: ExecType::TypeTopN.into(), top_n, ..Default::default() };
+    let rows = vec![vec![datum::NULL]; 7000];
+    let sorts = |count| run_on(dag(code::BIGINT, vec![sort.clone(); count]), &rows);
+    assert!(sorts(2).is_ok());
+    assert_refused(sorts(63), Code::PlanTooCostly, "work limit");
+}

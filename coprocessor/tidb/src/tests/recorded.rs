@@ -69,8 +69,11 @@ fn statistics_in(request: &[u8], response: &[u8]) -> String {
         (all.index_resp.get_or_insert_default(), all.columns_resp.get_or_insert_default());
     index.cms.iter_mut().for_each(|it| it.top_n.sort_by_key(|top| top.data.clone()));
     let rows = columns.row_collector.get_or_insert_default();
-    rows.samples.iter_mut().for_each(|it| it.weight = 0);
-    rows.samples.sort_by_key(|it| it.row.clone());
+    for sample in &mut rows.samples {
+        *sample =
+            encoded(tipb::RowSample { weight: 0, ..Message::decode(sample.clone()).unwrap() });
+    }
+    rows.samples.sort();
     let sketches =
         index.collector.iter_mut().chain(&mut columns.collectors).flat_map(|it| &mut it.fm_sketch);
     sketches.chain(&mut rows.fm_sketch).for_each(|it| it.hashset.sort());
