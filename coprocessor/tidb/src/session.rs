@@ -84,12 +84,12 @@ impl Session {
             (0, MAX_ROW_WORK + self.environment.max_bytes.saturating_mul(4));
     }
 
-    /// Counts work. Call it before doing much.
+    /// Charges work. Call it before the costly operation.
     pub(crate) fn spend(&mut self, work: usize) -> Result<()> {
         self.work = self.work.saturating_add(work);
         if self.work > self.max_work {
             return Err(Error::too_costly(
-                "the request exceeds the work limit for one row or response",
+                "the request exceeds the work limit for one row or response; simplify its expressions",
             ));
         }
         Ok(())

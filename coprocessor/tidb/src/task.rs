@@ -124,7 +124,7 @@ impl Task {
         self.request_bytes + self.session.plan_items * PLAN_ITEM_BYTES + self.job.bytes()
     }
 
-    /// Processes the first `rows`, and returns how many. It stops once it is done, has a full page,
+    /// Processes a prefix of `rows`, and returns its length. It stops once it is done, has a full page,
     /// or has worked for some milliseconds.
     pub fn add<'a>(&mut self, rows: impl IntoIterator<Item = Row<'a>>) -> Result<usize> {
         let (mut count, mut work) = (0, 0);

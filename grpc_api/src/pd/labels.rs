@@ -1,16 +1,26 @@
 //! Rules that label Regions, which is how TiDB keeps `ALTER TABLE … ATTRIBUTES`. They are stored
 //! and returned, but scheduling ignores them.
 use crate::call::Call;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 use troupe_types::plain_json::PlainJson;
 
 const RULES: &str = "/pd/region_label/";
+/// A draft may look up only a few more keys.
+const MAX_SETS: usize = 500;
+
+/// A rule that is in both lists is set.
+#[derive(Deserialize)]
+pub(super) struct Patch {
+    pub(super) sets: Option<Vec<PlainJson>>,
+    pub(super) deletes: Option<Vec<String>>,
+}
 
 /// Returns the rules with the given `ids`, or all.
-pub(super) async fn list(call: &Call, ids: Option<&[Value]>) -> Result<Vec<Value>, Status> {
-    let ids = ids.map(|all| BTreeSet::from_iter(all.iter().filter_map(Value::as_str)));
+pub(super) async fn list(call: &Call, ids: Option<Vec<String>>) -> Result<Vec<Value>, Status> {
+    let ids = ids.map(BTreeSet::from_iter);
     let stored = call.with_meta(|draft| draft.list(RULES)).await?.into_iter();
     let is_wanted = |key: &[u8]| {
         ids.as_ref().is_none_or(|ids| ids.contains(&*String::from_utf8_lossy(&key[RULES.len()..])))
@@ -21,16 +31,22 @@ pub(super) async fn list(call: &Call, ids: Option<&[Value]>) -> Result<Vec<Value
         .collect())
 }
 
-/// Deletes and sets rules in one step. A rule that is in both lists is set.
-pub(super) async fn change(call: &Call, sets: &[Value], deletes: &[Value]) -> Result<(), Status> {
+/// Deletes and sets rules in one step.
+pub(super) async fn change(call: &Call, patch: Patch) -> Result<(), Status> {
     call.administer()?;
-    let key = |id: &Value| match id.as_str() {
-        Some(id) if !id.is_empty() => Ok(format!("{RULES}{id}")),
+    let entry = |PlainJson(rule)| match rule["id"].as_str() {
+        Some(id) if !id.is_empty() => Ok((format!("{RULES}{id}"), rule.to_string())),
         _ => Err(Status::invalid_argument("a label rule needs an `id`")),
     };
-    let sets = sets.iter().map(|rule| Ok((key(&rule["id"])?, rule.to_string())));
-    let sets = sets.collect::<Result<BTreeMap<_, _>, Status>>()?;
-    let mut deletes = deletes.iter().map(key).collect::<Result<BTreeSet<_>, _>>()?;
+    let sets =
+        patch.sets.into_iter().flatten().map(entry).collect::<Result<BTreeMap<_, _>, _>>()?;
+    if sets.len() > MAX_SETS {
+        return Err(Status::invalid_argument(format!(
+            "a request may set at most {MAX_SETS} label rules"
+        )));
+    }
+    let mut deletes =
+        BTreeSet::from_iter(patch.deletes.iter().flatten().map(|id| format!("{RULES}{id}")));
     deletes.retain(|key| !sets.contains_key(key));
     call.with_meta(|draft| {
         // `DROP DATABASE` names each of its tables, which can be more than a draft may look up.

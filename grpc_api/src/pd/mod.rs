@@ -9,7 +9,8 @@
 //! | `records` | keyspaces, the global configuration and the external timestamp |
 //! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
 //! | `rest`, `reports` | PD's HTTP paths, and the JSON that they return |
-//! | `placement`, `labels` | the rules behind those paths |
+//! | `placement`, `bundles`, `labels` | the rules behind those paths |
+mod bundles;
 mod gc;
 mod labels;
 mod members;

@@ -1,9 +1,10 @@
 //! The paths of PD's and TiKV's HTTP APIs that TiDB, clients and simple tools use. They are for administrators.
-use super::placement::{self, items};
-use super::{VERSION, labels, records, reports};
+use super::bundles::Bundle;
+use super::{VERSION, labels, placement, records, reports};
 use crate::call::{Call, Client};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -109,10 +110,15 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
             label_rules(call, method, rest, body).await
         }
         ("GET", ["v1", "config", rest @ ..]) => {
-            placement::select_rules(&placement::rules(call).await?, rest).ok_or_else(missing)
+            let rules = placement::rules(call).await?;
+            placement::select_rules(&rules, rest).ok_or_else(|| match rest {
+                ["rule", _, _] | ["rule_group", _] => no_rule(),
+                _ => missing(),
+            })
         }
         (method, ["v1", "config", "placement-rule", group @ ..]) => {
-            let bundles = bundles_in(call, (method, group), key("partial") == "true", body).await?;
+            let bundles =
+                parse_bundles(call, (method, group), key("partial") == "true", body).await?;
             placement::set_bundles(call, &bundles).await.map(|()| json!("OK"))
         }
         ("GET", ["v1", "members"]) => reports::all_members(call).await,
@@ -143,7 +149,7 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
             Ok(json!({ "keyspaces": Vec::from_iter(all.into_iter().map(reports::keyspace)) }))
         }
         ("POST", ["v2", "keyspaces"]) => {
-            let body = json_in(call, body).await?;
+            let PlainJson(body) = parse(call, body).await?;
             Ok(reports::keyspace(
                 records::create_keyspace(call, body["name"].as_str().unwrap_or_default()).await?,
             ))
@@ -158,6 +164,10 @@ fn missing() -> Status {
     )
 }
 
+fn no_rule() -> Status {
+    Status::not_found("the rule or group does not exist")
+}
+
 /// Serves the paths at a Store's status address. TiDB checks the engine before it deletes a dropped table's data.
 fn store_report(path: &str) -> Option<Value> {
     match path {
@@ -167,35 +177,36 @@ fn store_report(path: &str) -> Option<Value> {
     }
 }
 
-async fn json_in(call: &Call, body: Body) -> Result<Value, Status> {
+async fn parse<T: DeserializeOwned>(call: &Call, body: Body) -> Result<T, Status> {
     let body = Limited::new(body, MAX_BODY_BYTES).collect();
     let body = call.shared().env().within(call.options.deadline, body).await.and_then(Result::ok);
-    let body = body.map(|it| it.to_bytes()).unwrap_or_default();
+    let body = body.map(|it| it.to_bytes()).ok_or_else(|| {
+        Status::invalid_argument(format!(
+            "the body is incomplete, or exceeds {MAX_BODY_BYTES} bytes"
+        ))
+    })?;
     call.reserve(body.len() * JSON_GROWTH)?;
-    PlainJson::parse(&body).ok_or_else(|| {
-        Status::invalid_argument(format!("the body must be JSON of at most {MAX_BODY_BYTES} bytes"))
+    serde_json::from_slice(&body).map_err(|error| {
+        Status::invalid_argument(format!("the JSON body is not valid: {:.300}", error.to_string()))
     })
 }
 
-async fn bundles_in(
+async fn parse_bundles(
     call: &Call,
     route: (&str, &[&str]),
     is_partial: bool,
     body: Body,
-) -> Result<Vec<Value>, Status> {
+) -> Result<Vec<Bundle>, Status> {
     match route {
-        ("POST", []) if is_partial => match json_in(call, body).await? {
-            Value::Array(bundles) => Ok(bundles),
-            _ => Err(Status::invalid_argument("the body must be an array of bundles")),
-        },
+        ("POST", []) if is_partial => Ok(parse::<Option<_>>(call, body).await?.unwrap_or_default()),
         ("POST", []) => {
             Err(Status::invalid_argument("replacing all rules is not supported; add ?partial=true"))
         }
-        ("POST", [group]) => match json_in(call, body).await? {
-            bundle if bundle["group_id"] == *group => Ok(vec![bundle]),
+        ("POST", [group]) => match parse::<Bundle>(call, body).await? {
+            bundle if bundle.group_id == *group => Ok(vec![bundle]),
             _ => Err(Status::invalid_argument("`group_id` must name the group in the path")),
         },
-        ("DELETE", [group]) => Ok(vec![json!({ "group_id": group })]),
+        ("DELETE", [group]) => Ok(vec![Bundle::empty(group)]),
         _ => Err(missing()),
     }
 }
@@ -206,22 +217,22 @@ async fn label_rules(
     path: &[&str],
     body: Body,
 ) -> Result<Value, Status> {
-    let id = |text| [Value::from(percent_encoding::percent_decode_str(text).decode_utf8_lossy())];
-    match (method, path) {
+    let id = |text| vec![percent_encoding::percent_decode_str(text).decode_utf8_lossy().into()];
+    let patch = match (method, path) {
         ("GET", ["rules"]) => return Ok(labels::list(call, None).await?.into()),
         ("GET", ["rules", "ids"]) => {
-            return Ok(labels::list(call, Some(items(&json_in(call, body).await?))).await?.into());
+            let ids = parse::<Option<_>>(call, body).await?.unwrap_or_default();
+            return Ok(labels::list(call, Some(ids)).await?.into());
         }
         ("GET", ["rule", text]) => {
-            return labels::list(call, Some(&id(text))).await?.pop().ok_or_else(missing);
+            return labels::list(call, Some(id(text))).await?.pop().ok_or_else(no_rule);
         }
-        ("PATCH", ["rules"]) => {
-            let patch = json_in(call, body).await?;
-            labels::change(call, items(&patch["sets"]), items(&patch["deletes"])).await?
+        ("PATCH", ["rules"]) => parse(call, body).await?,
+        ("POST", ["rule"]) => {
+            labels::Patch { sets: Some(vec![parse(call, body).await?]), deletes: None }
         }
-        ("POST", ["rule"]) => labels::change(call, &[json_in(call, body).await?], &[]).await?,
-        ("DELETE", ["rule", text]) => labels::change(call, &[], &id(text)).await?,
+        ("DELETE", ["rule", text]) => labels::Patch { sets: None, deletes: Some(id(text)) },
         _ => return Err(missing()),
-    }
-    Ok(json!("OK"))
+    };
+    labels::change(call, patch).await.map(|()| json!("OK"))
 }

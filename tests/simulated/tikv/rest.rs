@@ -136,7 +136,7 @@ fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
         ]);
         assert_eq!(set(two_ranges).await.0, 200);
         let before = current().await;
-        assert_eq!(before, [r#""a" 1"#, r#""a.1" 2"#, r#""c" 3"#]);
+        assert_eq!(before, [r#""a" 1"#, r#""a-1" 2"#, r#""c" 3"#]);
         let with = |field: &str, value| {
             let mut rule = rule("e", [1, 2], "voter", 1);
             rule[field] = value;
@@ -151,11 +151,14 @@ fn a_bundle_replaces_the_rules_of_its_group_or_changes_nothing() {
                 "label_constraints",
                 json!([{ "key": "zone", "op": "in", "values": ["nowhere"] }]),
             ),
+            with("start_key", json!(7480)),
+            with("label_constraints", json!({})),
             with("location_labels", json!(["zone", "region"])),
         ] {
             let (status, why) = set(json!([rule("d", [0, 1], "voter", 2), bad])).await;
             assert_eq!((status, current().await), (400, before.clone()), "{why}");
         }
+        assert_eq!(set(wire.pd_report("config/rules/group/table").await).await.0, 200);
         let swapped = json!([rule("c", [0, 1], "voter", 1), rule("a", [1, 2], "voter", 2)]);
         assert_eq!(set(swapped).await.0, 200);
         assert_eq!(current().await, [r#""a" 2"#, r#""c" 1"#]);
@@ -192,7 +195,8 @@ fn a_table_with_a_new_id_takes_over_its_rules() {
 fn placement_is_pending_while_there_are_too_few_stores() {
     with_wire(async |wire| {
         assert_eq!(wire.pd_report("regions/replicated").await, "REPLICATED");
-        let rules = [json!({ "id": "a", "role": "voter", "count": 7 })];
+        let rules =
+            [json!({ "id": "a", "start_key": "", "end_key": "", "role": "voter", "count": 7 })];
         let bundle = json!({ "group_id": "all", "rules": rules }).to_string();
         assert_eq!(
             wire.pd_http("POST", "v1/config/placement-rule/all", bundle.as_bytes()).await.0,

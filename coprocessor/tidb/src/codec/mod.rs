@@ -47,13 +47,13 @@ fn split_key<'a>(key: &'a [u8], separator: &[u8]) -> Option<(i64, &'a [u8])> {
 
 /// Returns the table's id and the handle.
 pub(crate) fn split_row_key(key: &[u8]) -> Result<(i64, &[u8])> {
-    split_key(key, b"_r").ok_or_else(|| Error::malformed("a key as that of a row"))
+    split_key(key, b"_r").ok_or_else(|| Error::malformed("a row key"))
 }
 
 /// Returns the table's id, and the indexed columns with any handle.
 pub(crate) fn split_index_key(key: &[u8]) -> Result<(i64, &[u8])> {
     let parts = split_key(key, b"_i").and_then(|(table, rest)| Some((table, rest.get(8..)?)));
-    parts.ok_or_else(|| Error::malformed("a key as that of an index entry"))
+    parts.ok_or_else(|| Error::malformed("an index key"))
 }
 
 /// Returns whether a range can hold only the row with the integer handle `start`.

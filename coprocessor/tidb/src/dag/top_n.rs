@@ -13,7 +13,7 @@ const COMPARISON_WORK: usize = 20;
 pub(super) struct TopN {
     keys: Vec<(Expr, Collation, bool)>,
     limit: usize,
-    /// The top is the row that goes first if a better one arrives.
+    /// The top is the worst row, which is evicted first.
     kept: BinaryHeap<Candidate>,
     arrivals: u64,
     pub(super) bytes: usize,

@@ -131,6 +131,7 @@ impl Call {
                 membership(is_found, list.iter().any(Value::is_null))
             }
             (Function::Join, [String(separator), parts @ ..]) => join(separator, parts, session)?,
+            // All functions below return NULL if any argument is NULL.
             (_, all) if all.iter().any(Value::is_null) => Null,
             (Function::Compare(holds), [a, b]) => holds(a.compare(b, self.collation)).into(),
             (Function::Like, [String(text), String(pattern), Int(escape)]) => {

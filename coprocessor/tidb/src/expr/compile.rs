@@ -133,10 +133,7 @@ fn column(position: &Bytes, input: &[FieldType]) -> Result<(Step, FieldType)> {
         position.first_chunk().and_then(|it| usize::try_from(datum::ordered_int(*it)).ok());
     let found = position.and_then(|it| Some((Step::Column(it), input.get(it)?.clone())));
     found.ok_or_else(|| {
-        Error::invalid(format!(
-            "an expression names a column beyond the {} of its input",
-            input.len()
-        ))
+        Error::invalid(format!("a column is out of range; the input has {} columns", input.len()))
     })
 }
 
@@ -174,7 +171,7 @@ impl Expr {
                         Some(value) => (Step::Constant(value), ty),
                         None => {
                             return Err(Error::unsupported(format!(
-                                "this {} as {:?}",
+                                "a {} constant of the type {:?}",
                                 of.as_str_name(),
                                 ty.kind
                             )));

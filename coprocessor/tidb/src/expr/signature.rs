@@ -1,4 +1,5 @@
 //! The scalar functions. TiDB has one *signature* for each type that a function takes, such as `LTInt` and `LTReal`.
+//! `data/signatures.txt` has the number and name of each in the protocol's enum `ScalarFuncSig`.
 use super::arithmetic::Arithmetic;
 use crate::error::{Error, Result};
 use crate::types::Kind;
@@ -44,7 +45,7 @@ pub(super) enum Function {
 pub(super) struct Signature {
     pub(super) name: &'static str,
     pub(super) function: Function,
-    /// The kind of value that the signature is for.
+    /// The kind of its arguments, with the exceptions in [`Signature::parameter`].
     kind: Kind,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Time {
     pub(crate) ty: TimeType,
     /// The number of digits for fractions of a second.
     pub(crate) precision: u8,
-    /// Of a timestamp. The time zone cannot tell it in the hour that repeats when the clocks go back.
+    /// A timestamp's offset from UTC. It resolves the hour that repeats when daylight saving ends.
     offset: Offset,
 }
 
