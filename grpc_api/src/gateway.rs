@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     pub(crate) pd_lists: Semaphore,
     pub(crate) large_timestamp_batches: Mutex<()>,
     pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
-    pub(crate) recent_scatters: parking_lot::Mutex<(Moment, troupe_types::range_set::RangeSet)>,
+    pub(crate) recent_scatters: parking_lot::Mutex<(Moment, Vec<troupe_types::KeyRange>)>,
     pub(crate) budgets: parking_lot::Mutex<pd::resource_groups::Budgets>,
     /// Starts at a random value, because it also identifies traces.
     pub(crate) next_request_id: AtomicU64,

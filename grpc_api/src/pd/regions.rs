@@ -25,6 +25,7 @@ const PAGE: usize = 256;
 pub(super) const MAX_REGIONS: usize = 10_240;
 /// Requests to scatter belong together if they are at most this far apart.
 const SCATTER_SERIES_GAP: Duration = Duration::from_secs(10);
+/// A longer series would keep sending PD back to its first Regions.
 const MAX_SCATTER_SERIES: usize = 256;
 
 type Result<T> = std::result::Result<T, ServiceError>;
@@ -291,10 +292,17 @@ pub(super) async fn split_and_scatter(
 fn with_recent_neighbours(call: &Call, span: troupe_types::KeyRange) -> troupe_types::KeyRange {
     let (now, (last, recent)) =
         (call.shared().env().now(), &mut *call.shared().recent_scatters.lock());
-    let is_fresh = now.since(std::mem::replace(last, now)) < SCATTER_SERIES_GAP
-        && recent.iter().count() < MAX_SCATTER_SERIES;
-    *recent = RangeSet::new(recent.iter().filter(|_| is_fresh).chain([&span]).cloned());
-    recent.iter().find(|it| it.contains(&span.start)).cloned().unwrap_or(span)
+    if now.since(std::mem::replace(last, now)) > SCATTER_SERIES_GAP
+        || recent.len() >= MAX_SCATTER_SERIES
+    {
+        recent.clear();
+    }
+    recent.push(span.clone());
+    RangeSet::new(recent.clone())
+        .iter()
+        .find(|it| it.contains(&span.start))
+        .cloned()
+        .unwrap_or(span)
 }
 
 /// Starts to scatter the range from the first to the last of the Regions, in each key space.

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
+use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{ExternalScan, ServiceError};
 use troupe_actors::client::memory::MemoryShare;
 use troupe_tidb::{Environment, Error, Row, Task, is_single_row};
@@ -78,7 +79,8 @@ impl Reader {
     /// Returns the next rows. A locked key comes as a pair with an error.
     async fn read(&mut self, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
-        let task_bytes = call.options.memory.bytes();
+        // The previous rows are gone.
+        call.options.memory.hold(0);
         while !self.ranges.is_empty() && pairs.len() < self.max_rows && bytes < READ_BYTES {
             let room = self.max_rows - pairs.len();
             let is_single = |range: &&KeyRange| is_single_row(&range.start, &range.end);
@@ -88,7 +90,7 @@ impl Reader {
             };
             let is_blocked = more.iter().any(|it| it.error.is_some());
             bytes += bytes_of(&more);
-            call.options.memory.grow(task_bytes + bytes as u64).map_err(busy)?;
+            call.options.memory.grow(bytes as u64).map_err(busy)?;
             pairs.extend(more);
             if is_blocked {
                 break;
@@ -157,7 +159,7 @@ struct Work {
     position: Bytes,
     /// The rows that it has seen since the last response.
     seen: ScanDetail,
-    /// The call's share.
+    /// Separate from the share for reading, which may not wait for a lock once it is large.
     memory: Arc<MemoryShare>,
 }
 
@@ -196,8 +198,18 @@ impl Work {
 
     /// Encoding a response needs a second copy.
     fn reserve(&self, response_bytes: usize) -> Result<(), ServiceError> {
-        let bytes = 2 * (self.task.bytes() + response_bytes) + bytes_of(&self.unseen);
+        let bytes = 2 * (self.task.bytes() + response_bytes);
         self.memory.resize(bytes as u64).map_err(busy)
+    }
+}
+
+/// TiDB does not page everything, so a result may be as large as fits with a copy and a page of rows.
+/// A user with limits has to fit into a quarter of the budget, or its reads would be refused.
+fn max_result_bytes(call: &RegionCall) -> usize {
+    let budget = call.shared().parts.config.limits.in_flight_bytes.as_usize();
+    match &call.options.caller {
+        Caller::User(account) if account.is_limited() => budget / 10,
+        _ => budget / 3,
     }
 }
 
@@ -229,8 +241,7 @@ impl<'a> Execution<'a> {
         };
         let environment = Environment {
             read_ts: ts,
-            // TiDB does not page everything, so this is as much as fits with a copy and a page of rows.
-            max_bytes: call.shared().parts.config.limits.in_flight_bytes.as_usize() / 3,
+            max_bytes: max_result_bytes(call),
             page_rows: if is_stream {
                 Some(STREAM_MESSAGE_ROWS)
             } else {
@@ -239,7 +250,7 @@ impl<'a> Execution<'a> {
             is_stream,
         };
         let began = call.shared().env().now();
-        let memory = call.options.memory.clone();
+        let memory = call.options.memory.sibling();
         let compile = move || {
             let task = Task::new(tp, data, environment)?;
             let work = Work {

@@ -121,24 +121,32 @@ fn large_rows_are_read_in_parts() {
 #[test]
 fn a_result_may_be_larger_than_a_read() {
     with_wire(async |wire| {
-        wire.insert(1, 500_000).await;
-        // A user with limits must not be refused for what the same request holds.
-        permissions::create_users(wire);
-        let (node, context) = wire.route(&row_key(0)).await;
-        let mut request = Request {
-            context,
-            start_ts: wire.now().await,
-            ..scan(vec![rows(0..1); 100], false, u64::MAX)
+        wire.insert(2, 500_000).await;
+        wire.hold_gc().await;
+        let copies = |ranges| {
+            let request = scan(ranges, false, u64::MAX);
+            let dag = tipb::DagRequest {
+                output_offsets: vec![1],
+                ..Message::decode(request.data).unwrap()
+            };
+            Request { data: dag.encode_to_vec().into(), ..request }
         };
-        wire.token.set("troupe_limited");
-        let dag = tipb::DagRequest::decode(request.data).unwrap();
-        request.data = tipb::DagRequest { output_offsets: vec![1], ..dag }.encode_to_vec().into();
-        let response: Response =
-            wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
-        assert_eq!((response.region_error, &*response.other_error), (None, ""));
+        let response = wire.select(&copies(vec![rows(0..1); 100])).await;
+        assert_eq!(response.data.len() / 500_000, 100, "{}", response.other_error);
         let read = response.exec_details_v2.unwrap().scan_detail_v2.unwrap();
         assert_eq!([read.processed_versions, read.processed_versions_size / 500_000], [100; 2]);
-        assert_eq!(response.data.len() / 500_000, 100);
+
+        // Neither of these may get `SERVER_BUSY`, which every retry would get too.
+        wire.prewrite_async(&row_key(1), wire.now().await, vec![row_key(500)]).await;
+        let up_to_lock = copies([vec![rows(0..1); 100], vec![rows(1..9)]].concat());
+        assert_eq!(wire.select(&up_to_lock).await.locked.unwrap().key, row_key(1));
+        let (node, context) = wire.route(&row_key(0)).await;
+        let request = Request { context, start_ts: wire.now().await, ..up_to_lock };
+        permissions::create_users(wire);
+        wire.token.set("troupe_limited");
+        let response: Response =
+            wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
+        assert!(response.other_error.contains("PLAN_TOO_COSTLY"), "{:?}", response.region_error);
     });
 }
 
