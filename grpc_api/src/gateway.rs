@@ -61,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) large_timestamp_batches: Mutex<()>,
     pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
     pub(crate) recent_scatters: parking_lot::Mutex<(Moment, Vec<troupe_types::KeyRange>)>,
+    pub(crate) lanes: parking_lot::Mutex<tikv::LanesByUser>,
     pub(crate) budgets: parking_lot::Mutex<pd::resource_groups::Budgets>,
     /// Starts at a random value, because it also identifies traces.
     pub(crate) next_request_id: AtomicU64,
@@ -105,6 +106,7 @@ impl Gateway {
             pd_lists: Semaphore::new(MAX_PD_LISTS),
             large_timestamp_batches: Mutex::default(),
             recent_stores: Default::default(),
+            lanes: Default::default(),
             recent_scatters: Default::default(),
             budgets: Default::default(),
             next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),

@@ -18,7 +18,7 @@ const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// Estimated memory of a compiled column or expression node.
 const PLAN_ITEM_BYTES: usize = 256;
 /// [`Task::add`] returns after this much work, so that other requests get their turn.
-const SLICE_WORK: usize = 16 << 20;
+const SLICE_WORK: usize = 2 << 20;
 /// A page ends once its result has this size.
 const PAGE_BYTES: usize = 4 << 20;
 

@@ -22,6 +22,7 @@ mod record;
 mod store;
 mod write;
 
+pub(crate) use coprocessor::lanes::LanesByUser;
 pub(crate) use puts::serve_unary as serve_puts;
 
 use crate::call::Call;

@@ -28,6 +28,14 @@ fn scan(ranges: Vec<KeyRange>, desc: bool, limit: u64) -> Request {
     Request { tp: 103, data: dag.encode_to_vec().into(), ranges, ..Default::default() }
 }
 
+/// Returns the second column of each row.
+fn copies(ranges: Vec<KeyRange>) -> Request {
+    let request = scan(ranges, false, u64::MAX);
+    let dag =
+        tipb::DagRequest { output_offsets: vec![1], ..Message::decode(request.data).unwrap() };
+    Request { data: dag.encode_to_vec().into(), ..request }
+}
+
 fn handles_in(response: &Response) -> Vec<u64> {
     assert_eq!(
         (&response.region_error, &response.locked, &*response.other_error),
@@ -123,14 +131,6 @@ fn a_result_may_be_larger_than_a_read() {
     with_wire(async |wire| {
         wire.insert(2, 500_000).await;
         wire.hold_gc().await;
-        let copies = |ranges| {
-            let request = scan(ranges, false, u64::MAX);
-            let dag = tipb::DagRequest {
-                output_offsets: vec![1],
-                ..Message::decode(request.data).unwrap()
-            };
-            Request { data: dag.encode_to_vec().into(), ..request }
-        };
         let response = wire.select(&copies(vec![rows(0..1); 100])).await;
         assert_eq!(response.data.len() / 500_000, 100, "{}", response.other_error);
         let read = response.exec_details_v2.unwrap().scan_detail_v2.unwrap();
@@ -147,6 +147,24 @@ fn a_result_may_be_larger_than_a_read() {
         let response: Response =
             wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
         assert!(response.other_error.contains("PLAN_TOO_COSTLY"), "{:?}", response.region_error);
+    });
+}
+
+/// Regression: they all grew at once until the memory was full, so that hardly any could finish.
+#[test]
+fn many_large_results_take_turns() {
+    with_wire(async |wire| {
+        wire.insert(1, 500_000).await;
+        // Sorting holds all rows, but only their handles are returned.
+        let mut request = scan(vec![rows(0..9); 8], false, u64::MAX);
+        let mut dag = tipb::DagRequest::decode(request.data).unwrap();
+        let top_n = Some(tipb::TopN { limit: 100, ..Default::default() });
+        let sort =
+            tipb::Executor { tp: tipb::ExecType::TypeTopN.into(), top_n, ..Default::default() };
+        dag.executors.push(sort.encode_to_vec().into());
+        request.data = dag.encode_to_vec().into();
+        let rows_in = async || handles_in(&wire.select(&request).await).len();
+        assert_eq!(futures::future::join_all((0..60).map(|_| rows_in())).await, [8; 60]);
     });
 }
 

@@ -1,29 +1,39 @@
 //! TiDB's pushed-down requests. The node that the client has chosen reads the Region page by page,
 //! as it does for `KvScan`, and runs a [`Task`] over each page on another thread. ADR 28 explains why.
+pub(crate) mod lanes;
+mod reader;
+
 use super::context::{RegionCall, check_count};
 use super::failure::{Failure, Fallible};
-use super::read::Wanted;
 use super::run;
 use crate::exchange::Exchange;
 use crate::proto::coprocessor::{self, ExecDetails, Request, Response, ScanDetail};
 use crate::proto::kvrpcpb::KvPair;
 use bytes::Bytes;
+use lanes::{Lanes, enter};
+use reader::{Reader, bytes_of};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::access::Caller;
-use troupe_actors::client::kv_service::{ExternalScan, ServiceError};
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
-use troupe_tidb::{Environment, Error, Row, Task, is_single_row};
+use troupe_tidb::{Environment, Error, Row, Task};
 use troupe_types::key::successor;
-use troupe_types::{Code, KeyRange, Moment, Timestamp};
+use troupe_types::{Code, Moment, Timestamp};
 
-/// Reads start small, so that a query with a low limit reads little, and meets no distant lock.
-const FIRST_READ_ROWS: usize = 32;
-const MAX_READ_ROWS: usize = 4096;
-const READ_BYTES: usize = 1 << 20;
 const STREAM_MESSAGE_ROWS: usize = 1024;
+/// What a request may do in the short lane. Three steps read up to 672 rows.
+const SHORT_STEPS: usize = 3;
+const SHORT_TASK_BYTES: usize = 1 << 20;
+
+/// A response, and whether it is the last.
+type Ready = (Response, bool);
+
+fn busy(detail: String) -> ServiceError {
+    ServiceError::new(Code::ServerBusy, detail)
+}
 
 /// Why a request ends early.
 enum Stop {
@@ -58,98 +68,6 @@ impl Stop {
     }
 }
 
-/// Reads the ranges of a request in the order that its task wants.
-struct Reader {
-    ranges: VecDeque<KeyRange>,
-    ts: Timestamp,
-    is_reverse: bool,
-    keys_only: bool,
-    max_rows: usize,
-}
-
-fn busy(detail: String) -> ServiceError {
-    ServiceError::new(Code::ServerBusy, detail)
-}
-
-fn bytes_of<'a>(pairs: impl IntoIterator<Item = &'a KvPair>) -> usize {
-    pairs.into_iter().map(|it| it.key.len() + it.value.len()).sum()
-}
-
-impl Reader {
-    /// Returns the next rows. A locked key comes as a pair with an error.
-    async fn read(&mut self, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
-        let (mut pairs, mut bytes) = (Vec::new(), 0);
-        // The previous rows are gone.
-        call.options.memory.hold(0);
-        while !self.ranges.is_empty() && pairs.len() < self.max_rows && bytes < READ_BYTES {
-            let room = self.max_rows - pairs.len();
-            let is_single = |range: &&KeyRange| is_single_row(&range.start, &range.end);
-            let more = match self.ranges.iter().take(room).take_while(is_single).count() {
-                0 => self.scan(room, call).await?,
-                count => self.look_up(count, call).await?,
-            };
-            let is_blocked = more.iter().any(|it| it.error.is_some());
-            bytes += bytes_of(&more);
-            call.options.memory.grow(bytes as u64).map_err(busy)?;
-            pairs.extend(more);
-            if is_blocked {
-                break;
-            }
-        }
-        self.max_rows = MAX_READ_ROWS.min(self.max_rows * 4);
-        Ok(pairs)
-    }
-
-    async fn scan(&mut self, limit: usize, call: &RegionCall) -> Result<Vec<KvPair>, ServiceError> {
-        let Some(range) = self.ranges.pop_front() else { return Ok(Vec::new()) };
-        let scan = ExternalScan {
-            range: range.clone(),
-            limit: limit as u32,
-            reverse: self.is_reverse,
-            keys_only: self.keys_only,
-            step: 1,
-            page_bytes: Some(READ_BYTES),
-        };
-        let pairs = call.pairs(Wanted::Range(scan), self.ts.get()).await?;
-        // The scan has counted the stored keys, which can be a little longer.
-        let is_full = pairs.len() == limit || bytes_of(&pairs) >= READ_BYTES / 2;
-        if let Some(last) = pairs.last()
-            && (is_full || last.error.is_some())
-        {
-            let last = call.view().stored(last.key.clone());
-            let rest = match self.is_reverse {
-                true => KeyRange::new(range.start, last),
-                false => KeyRange::new(successor(&last), range.end),
-            };
-            if !rest.is_empty() {
-                self.ranges.push_front(rest);
-            }
-        }
-        Ok(pairs)
-    }
-
-    /// Reads up to `count` ranges of one row each. TiDB sends thousands after it has read an index.
-    async fn look_up(
-        &mut self,
-        mut count: usize,
-        call: &RegionCall,
-    ) -> Result<Vec<KvPair>, ServiceError> {
-        loop {
-            let keys = self.ranges.iter().take(count).map(|it| it.start.clone()).collect();
-            match call.pairs(Wanted::Keys(keys), self.ts.get()).await {
-                Err(error) if error.code == Code::TooLarge && count > 1 => {
-                    count = count.div_ceil(8);
-                    self.max_rows = count;
-                }
-                result => {
-                    self.ranges.drain(..count);
-                    return result;
-                }
-            }
-        }
-    }
-}
-
 /// The part of a request that moves to another thread for each step.
 struct Work {
     task: Task,
@@ -164,12 +82,8 @@ struct Work {
 }
 
 impl Work {
-    /// Feeds the task for a short time. Returns a response once there is one, and whether it is the last.
-    fn step(
-        &mut self,
-        has_read_all: bool,
-        took: Duration,
-    ) -> Result<Option<(Response, bool)>, Stop> {
+    /// Feeds the task for a short time. Returns a response once there is one.
+    fn step(&mut self, has_read_all: bool, took: Duration) -> Result<Option<Ready>, Stop> {
         if let Some(lock) = self.unseen.front_mut().and_then(|it| it.error.take()) {
             return Err(Stop::Respond(Response::with_key_error(*lock).into()));
         }
@@ -194,6 +108,11 @@ impl Work {
         let exec_details_v2 =
             Some(ExecDetails { scan_detail_v2: Some(std::mem::take(&mut self.seen)) });
         Ok(Some((Response { data: data.into(), exec_details_v2, ..Default::default() }, is_last)))
+    }
+
+    /// Returns whether the last step has finished its page, and left a small result.
+    fn is_cheap(&self) -> bool {
+        self.unseen.is_empty() && self.task.bytes() <= SHORT_TASK_BYTES
     }
 
     /// Encoding a response needs a second copy.
@@ -233,7 +152,7 @@ impl<'a> Execution<'a> {
         };
         let ranges =
             ranges.into_iter().filter_map(|it| call.range(it.start, it.end, false).transpose());
-        let mut ranges = ranges.collect::<Result<VecDeque<_>, _>>()?;
+        let ranges = ranges.collect::<Result<VecDeque<_>, _>>()?;
         // All pages must come from one snapshot.
         let ts = match Timestamp(start_ts) {
             Timestamp::MAX => call.service().timestamp(&call.options).await?,
@@ -264,42 +183,67 @@ impl<'a> Execution<'a> {
             Ok::<_, Stop>(work)
         };
         let work = call.service().run_pushed_down(0, &call.options, compile).await??;
-        if work.task.is_reverse() {
-            ranges.make_contiguous().reverse();
-        }
-        let reader = Reader {
-            ranges,
-            ts,
-            is_reverse: work.task.is_reverse(),
-            keys_only: !work.task.needs_values(),
-            max_rows: FIRST_READ_ROWS,
-        };
+        let reader = Reader::new(ranges, ts, &work.task);
         Ok(Self { call, reader, work: Some(work), rest, began })
     }
 
-    /// Returns the next response, and whether it is the last.
-    async fn next(&mut self) -> Result<(Response, bool), Stop> {
-        loop {
-            let (mut work, mut scanned_bytes) =
-                (self.work.take().expect("invariant: no step has failed"), 0);
-            if work.unseen.is_empty() {
-                let pairs = self.reader.read(self.call).await?;
-                (scanned_bytes, work.unseen) = (bytes_of(&pairs) as u64, pairs.into());
-            }
-            let (has_read_all, took) =
-                (self.reader.ranges.is_empty(), self.call.shared().env().now().since(self.began));
-            let step = move || work.step(has_read_all, took).map(|ready| (work, ready));
-            let (work, ready) = self
-                .call
-                .service()
-                .run_pushed_down(scanned_bytes, &self.call.options, step)
-                .await??;
-            let position = &self.work.insert(work).position.clone();
-            if let Some((response, is_last)) = ready {
-                let range = if is_last { self.rest.clone() } else { self.cover(position) };
-                return Ok((Response { range: Some(range), ..response }, is_last));
+    /// Starts a request, and runs it until its first response.
+    async fn first(
+        call: &'a RegionCall,
+        request: Request,
+        is_stream: bool,
+    ) -> Result<(Self, Ready), Stop> {
+        let lanes = Lanes::of(call);
+        let short = enter(&lanes.short, call).await?;
+        let mut execution = Self::start(call, request.clone(), is_stream).await?;
+        for _ in 0..SHORT_STEPS {
+            match execution.step().await? {
+                Some(ready) => return Ok((execution, ready)),
+                None if execution.work.as_ref().is_some_and(Work::is_cheap) => {}
+                None => break,
             }
         }
+        drop(short);
+        let _long = match lanes.long.try_acquire() {
+            Ok(place) => place,
+            Err(_) => {
+                drop(execution);
+                call.options.memory.hold(0);
+                let place = enter(&lanes.long, call).await?;
+                execution = Self::start(call, request, is_stream).await?;
+                place
+            }
+        };
+        let ready = execution.next().await?;
+        Ok((execution, ready))
+    }
+
+    /// Needs a place in the long lane.
+    async fn next(&mut self) -> Result<Ready, Stop> {
+        loop {
+            if let Some(ready) = self.step().await? {
+                return Ok(ready);
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<Option<Ready>, Stop> {
+        let (mut work, mut scanned_bytes) =
+            (self.work.take().expect("invariant: no step has failed"), 0);
+        if work.unseen.is_empty() {
+            let pairs = self.reader.read(self.call).await?;
+            (scanned_bytes, work.unseen) = (bytes_of(&pairs) as u64, pairs.into());
+        }
+        let (has_read_all, took) =
+            (self.reader.has_read_all(), self.call.shared().env().now().since(self.began));
+        let step = move || work.step(has_read_all, took).map(|ready| (work, ready));
+        let (work, ready) =
+            self.call.service().run_pushed_down(scanned_bytes, &self.call.options, step).await??;
+        let position = &self.work.insert(work).position.clone();
+        Ok(ready.map(|(response, is_last)| {
+            let range = if is_last { self.rest.clone() } else { self.cover(position) };
+            (Response { range: Some(range), ..response }, is_last)
+        }))
     }
 
     /// Takes the keys up to and including `position` out of `rest`.
@@ -315,9 +259,9 @@ impl<'a> Execution<'a> {
 }
 
 pub(super) async fn unary(call: &RegionCall, request: Request) -> Result<Response, ServiceError> {
-    match async { Execution::start(call, request, false).await?.next().await }.await {
+    match Execution::first(call, request, false).await {
         // A range tells the client to ask for the rest.
-        Ok((response, is_last)) => {
+        Ok((_, (response, is_last))) => {
             Ok(Response { range: response.range.clone().filter(|_| !is_last), ..response })
         }
         Err(stop) => stop.into_result(),
@@ -331,13 +275,14 @@ pub(super) async fn stream(exchange: &mut Exchange) -> Result<(), Status> {
     exchange.start_stream();
     let send_all_but_last = async |call: &RegionCall, request| {
         let last = async {
-            let mut execution = Execution::start(call, request, true).await?;
-            loop {
-                let (response, is_last) = execution.next().await?;
-                if is_last || exchange.send(&response).await.is_err() {
-                    return Ok(response);
-                }
+            let (mut execution, (mut response, mut is_last)) =
+                Execution::first(call, request, true).await?;
+            let lanes = Lanes::of(call);
+            while !is_last && exchange.send(&response).await.is_ok() {
+                let _long = enter(&lanes.long, call).await?;
+                (response, is_last) = execution.next().await?;
             }
+            Ok(response)
         };
         last.await.or_else(Stop::into_result)
     };
