@@ -3,10 +3,11 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 16] = [
+const LAYERS: [&str; 17] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
+    "troupe-tidb",
     "troupe-config",
     "troupe-storage",
     "troupe-coprocessor",
@@ -23,8 +24,8 @@ const LAYERS: [&str; 16] = [
 ];
 
 /// Crates that must not depend on an async runtime or the actor library.
-const RUNTIME_FREE: [&str; 4] =
-    ["troupe-types", "troupe-config", "troupe-storage", "troupe-coprocessor"];
+const RUNTIME_FREE: [&str; 5] =
+    ["troupe-types", "troupe-config", "troupe-storage", "troupe-coprocessor", "troupe-tidb"];
 
 /// Dependencies forbidden in [`RUNTIME_FREE`] crates.
 const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];
