@@ -173,6 +173,20 @@ fn the_inputs_that_crash_tikv_have_their_answers() {
 }
 
 #[test]
+fn a_binary_literal_is_fitted_to_the_digits_of_a_float() {
+    let mut literal = text("abcd");
+    let ty = literal.field_type.as_mut().unwrap();
+    (ty.collate, ty.charset) = (-63, "binary".into());
+    let mut cast = call("CastStringAsReal", code::DOUBLE, [literal]);
+    cast.field_type =
+        Some(tipb::FieldType { flen: 8, decimal: 2, ..of_type(code::DOUBLE).unwrap() });
+    let request = dag(code::BIGINT, [projection(call("CastRealAsString", code::VARCHAR, [cast]))]);
+    let response =
+        run_on(tipb::DagRequest { flags: 1 << 1 | 1 << 6, ..request }, &[vec![datum::NULL]]);
+    assert_eq!(values_in(&response.unwrap()), ["'999999.99'"]);
+}
+
+#[test]
 fn a_timestamp_in_the_hour_that_repeats_comes_back_unchanged() {
     // Both 00:30 and 01:30 UTC on 2024-10-27 are 02:30 in Berlin.
     let stored = [0, 1].map(|hour| (2024 * 13 + 10) << 46 | 27 << 41 | hour << 36 | 30 << 30);

@@ -168,6 +168,26 @@ fn many_large_results_take_turns() {
     });
 }
 
+#[test]
+fn requests_that_wait_for_a_lock_hold_up_no_others() {
+    with_wire(async |wire| {
+        wire.insert(2, 10).await;
+        wire.hold_gc().await;
+        wire.prewrite_async(&row_key(1), wire.now().await, vec![row_key(500)]).await;
+        let (locked, free) = (scan(vec![rows(1..9)], false, 9), scan(vec![rows(0..1)], false, 9));
+        let done = Cell::new(0);
+        let waiting = futures::future::join_all((0..32).map(|_| async {
+            assert!(wire.select(&locked).await.locked.is_some());
+            done.update(|it| it + 1);
+        }));
+        let other = async {
+            sleep(millis(20)).await;
+            assert_eq!((handles_in(&wire.select(&free).await), done.get()), (vec![0], 0));
+        };
+        futures::join!(waiting, other);
+    });
+}
+
 /// Regression: the memory of each read was kept until the request ended.
 #[test]
 fn rows_that_have_been_processed_hold_no_memory() {

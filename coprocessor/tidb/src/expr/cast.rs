@@ -50,6 +50,9 @@ impl Cast {
                 if self.is_binary_literal && matches!(to.kind, Kind::Int | Kind::Real) =>
             {
                 value = to.int(literal_to_int(bytes, session)?);
+                if to.kind == Kind::Real {
+                    return Ok(fit_real(to_real(value, to, session)?, to, session)?.into());
+                }
             }
             _ => {}
         }

@@ -6,13 +6,16 @@
 use super::busy;
 use crate::call::Call;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::ServiceError;
 
 const SHORT_REQUESTS: usize = 32;
 const LONG_REQUESTS: usize = 8;
+const SLOW_READ: Duration = Duration::from_millis(50);
 
 /// By the name of the user, which is empty without TLS.
 pub(crate) type LanesByUser = BTreeMap<String, Arc<Lanes>>;
@@ -34,12 +37,40 @@ impl Lanes {
     }
 }
 
-pub(super) async fn enter<'a>(
+/// A request's place in a lane.
+pub(super) struct Place<'a> {
     lane: &'a Semaphore,
-    call: &Call,
-) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let place = call.shared().env().within(call.options.deadline, lane.acquire()).await;
-    place.and_then(Result::ok).ok_or_else(|| {
-        busy("too many of this user's coprocessor requests are running; try again later".into())
-    })
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn if_free(lane: &'a Semaphore) -> Option<Self> {
+        Some(Self { lane, permit: Some(lane.try_acquire().ok()?) })
+    }
+
+    /// Waits for half of the call's time, so that the rest is enough to do something.
+    pub(super) async fn wait_for(lane: &'a Semaphore, call: &Call) -> Result<Self, ServiceError> {
+        match call.shared().env().timeout(call.time_left() / 2, lane.acquire()).await {
+            Some(permit) => Ok(Self { lane, permit: permit.ok() }),
+            None => Err(busy(
+                "too many of this user's coprocessor requests are running; try again later".into(),
+            )),
+        }
+    }
+
+    /// Gives up the place while `read` is slow, so that a lock or a Region that is down holds up nobody else.
+    pub(super) async fn during<T>(
+        &mut self,
+        call: &Call,
+        read: impl Future<Output = Result<T, ServiceError>>,
+    ) -> Result<T, ServiceError> {
+        let mut read = pin!(read);
+        if let Some(result) = call.shared().env().timeout(SLOW_READ, &mut read).await {
+            return result;
+        }
+        drop(self.permit.take());
+        let result = read.await?;
+        *self = Self::wait_for(self.lane, call).await?;
+        Ok(result)
+    }
 }

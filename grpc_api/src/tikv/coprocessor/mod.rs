@@ -10,7 +10,7 @@ use crate::exchange::Exchange;
 use crate::proto::coprocessor::{self, ExecDetails, Request, Response, ScanDetail};
 use crate::proto::kvrpcpb::KvPair;
 use bytes::Bytes;
-use lanes::{Lanes, enter};
+use lanes::{Lanes, Place};
 use reader::{Reader, bytes_of};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -110,9 +110,10 @@ impl Work {
         Ok(Some((Response { data: data.into(), exec_details_v2, ..Default::default() }, is_last)))
     }
 
-    /// Returns whether the last step has finished its page, and left a small result.
+    /// Returns whether the last step has finished its page or reached a lock, and left a small result.
     fn is_cheap(&self) -> bool {
-        self.unseen.is_empty() && self.task.bytes() <= SHORT_TASK_BYTES
+        self.unseen.front().is_none_or(|it| it.error.is_some())
+            && self.task.bytes() <= SHORT_TASK_BYTES
     }
 
     /// Encoding a response needs a second copy.
@@ -194,44 +195,43 @@ impl<'a> Execution<'a> {
         is_stream: bool,
     ) -> Result<(Self, Ready), Stop> {
         let lanes = Lanes::of(call);
-        let short = enter(&lanes.short, call).await?;
+        let mut short = Place::wait_for(&lanes.short, call).await?;
         let mut execution = Self::start(call, request.clone(), is_stream).await?;
         for _ in 0..SHORT_STEPS {
-            match execution.step().await? {
+            match execution.step(&mut short).await? {
                 Some(ready) => return Ok((execution, ready)),
                 None if execution.work.as_ref().is_some_and(Work::is_cheap) => {}
                 None => break,
             }
         }
         drop(short);
-        let _long = match lanes.long.try_acquire() {
-            Ok(place) => place,
-            Err(_) => {
+        let mut long = match Place::if_free(&lanes.long) {
+            Some(place) => place,
+            None => {
                 drop(execution);
                 call.options.memory.hold(0);
-                let place = enter(&lanes.long, call).await?;
+                let place = Place::wait_for(&lanes.long, call).await?;
                 execution = Self::start(call, request, is_stream).await?;
                 place
             }
         };
-        let ready = execution.next().await?;
+        let ready = execution.next(&mut long).await?;
         Ok((execution, ready))
     }
 
-    /// Needs a place in the long lane.
-    async fn next(&mut self) -> Result<Ready, Stop> {
+    async fn next(&mut self, place: &mut Place<'_>) -> Result<Ready, Stop> {
         loop {
-            if let Some(ready) = self.step().await? {
+            if let Some(ready) = self.step(place).await? {
                 return Ok(ready);
             }
         }
     }
 
-    async fn step(&mut self) -> Result<Option<Ready>, Stop> {
+    async fn step(&mut self, place: &mut Place<'_>) -> Result<Option<Ready>, Stop> {
         let (mut work, mut scanned_bytes) =
             (self.work.take().expect("invariant: no step has failed"), 0);
         if work.unseen.is_empty() {
-            let pairs = self.reader.read(self.call).await?;
+            let pairs = place.during(self.call, self.reader.read(self.call)).await?;
             (scanned_bytes, work.unseen) = (bytes_of(&pairs) as u64, pairs.into());
         }
         let (has_read_all, took) =
@@ -279,8 +279,10 @@ pub(super) async fn stream(exchange: &mut Exchange) -> Result<(), Status> {
                 Execution::first(call, request, true).await?;
             let lanes = Lanes::of(call);
             while !is_last && exchange.send(&response).await.is_ok() {
-                let _long = enter(&lanes.long, call).await?;
-                (response, is_last) = execution.next().await?;
+                drop(response);
+                execution.work.as_ref().map(|it| it.reserve(0)).transpose()?;
+                let mut long = Place::wait_for(&lanes.long, call).await?;
+                (response, is_last) = execution.next(&mut long).await?;
             }
             Ok(response)
         };

@@ -177,6 +177,11 @@ func (s scope) cast(from expr, to kind) expr {
 		// The string may hold a backslash, which TiKV would take for an escape.
 		from = s.leaf(kJSON)
 	}
+	if from.kind == kReal && to == kJSON {
+		// TiKV takes JSON numbers for equal if they differ by less than 2.2e-16, so keep them away from 0.
+		double := plain(kReal, tDouble)
+		from = call(double, "PlusReal", from, call(double, "CastStringAsReal", text("4.25")))
+	}
 	if from.code == tBit && to == kString {
 		t.length = 2
 	}
@@ -238,7 +243,7 @@ func (s scope) condition(depth int) expr {
 // or 30 after the point, MySQL's algorithms drop digits of their inputs, and Troupe those of the result.
 func (s scope) factor(depth int) expr {
 	e := s.expr(kDecimal, depth)
-	if e.length < 0 || e.length > 30 {
+	if e.length < 0 || e.length >= 30 {
 		return call(sqlType{kDecimal, tDecimal, 0, 24, 6, cBinary}, "CastDecimalAsDecimal", e)
 	}
 	return e

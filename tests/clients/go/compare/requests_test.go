@@ -178,7 +178,9 @@ func (r random) dag(t *table, mayUseChunks bool) request {
 	p.text += fmt.Sprintln("flags", flags, "mode", mode, "zone", zone)
 	p.kind, p.data = dagRequest, settings.bytes(2, p.executors...)
 	p.describe = func(response msg) []string { return describeSelect(response, p.types, p.isUnordered) }
-	if !p.isUnordered && r.oneIn(6) {
+	// TiKV crashes if a selection fails beyond the limit and a projection lies between them.
+	mayCrash := strings.Contains(p.text, "\nselection") && strings.Contains(p.text, "\nprojection") && !strings.Contains(p.text, "top-N")
+	if !p.isUnordered && !mayCrash && r.oneIn(6) {
 		unlimited := p.request
 		// A limit of 0 crashes TiKV.
 		p.add(5, 7, msg{}.int(1, pick[int64](r, 1, 10, 100)), "limit")
