@@ -254,6 +254,8 @@ func TestTroupeAnswersAsTiKVDoes(t *testing.T) {
 		table := r.table(int64(1000+number), pick(r, 30, 30, 100, 100, 300, 1500))
 		troupe.load(table)
 		reference.load(table)
+		// This waits until the commit has removed all locks. One beyond a limit can crash TiKV.
+		reference.ask(request{kind: checksumRequest}, []kv.KeyRange{whole(table.prefix[:9])})
 		disturbed := troupe.disturb(r, table)
 		for range requestsPerTable {
 			request, how := r.request(table, true), mode{}

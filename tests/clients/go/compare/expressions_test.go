@@ -3,6 +3,7 @@ package compare
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -182,6 +183,10 @@ func (s scope) cast(from expr, to kind) expr {
 		double := plain(kReal, tDouble)
 		from = call(double, "PlusReal", from, call(double, "CastStringAsReal", text("4.25")))
 	}
+	if from.kind == kDecimal && (to == kTime || to == kDuration) && strings.Contains(from.text, "(") {
+		// A computed number is rarely a valid time. If its fraction rounds up, TiKV carries its invalid parts too.
+		from = call(sqlType{kDecimal, tDecimal, 0, 30, 0, cBinary}, "CastDecimalAsDecimal", from)
+	}
 	if from.code == tBit && to == kString {
 		t.length = 2
 	}
@@ -226,6 +231,12 @@ func (s scope) condition(depth int) expr {
 		return call(t, k+"IsNull", s.expr(k, depth-1))
 	case 3:
 		list := append(s.several(k, 1, depth-1), s.constant(k), s.constant(k), s.constant(k), s.leaf(k))
+		for i, item := range list[1:] {
+			// Of a signed and an unsigned constant with the same bits, TiKV forgets the first.
+			if first := slices.IndexFunc(list, func(e expr) bool { return e.text == item.text }); k == kInt {
+				list[i+1] = list[first]
+			}
+		}
 		return call(t, "In"+k, list[:3+s.IntN(3)]...)
 	case 4:
 		t.collation = s.collation()

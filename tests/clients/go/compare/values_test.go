@@ -170,10 +170,11 @@ func (r random) micros(precision int64) int64 {
 }
 
 func (r random) time(t sqlType) int64 {
-	// The first three are in hours in which Berlin's or New York's clocks change.
+	// The first three are in hours in which Berlin's or New York's clocks change. None is in an hour
+	// that comes for the second time, which TiKV would move to the first.
 	choices := [][6]int64{{2024, 10, 27, 0, 30, 0}, {2024, 3, 31, 1, 30, 0}, {2024, 11, 3, 5, 0, 0}, {1970, 1, 2, 0, 0, 1},
 		{1999, 12, 31, 23, 59, 59}, {2024, 2, 29, 12, 0, 0}, {2038, 1, 18, 3, 14, 7}, {},
-		{1971 + r.Int64N(60), 1 + r.Int64N(12), 1 + r.Int64N(28), r.Int64N(24), r.Int64N(60), r.Int64N(60)}}
+		{1971 + r.Int64N(60), 1 + r.Int64N(12), 1 + r.Int64N(28), 7 + r.Int64N(17), r.Int64N(60), r.Int64N(60)}}
 	if t.code != tTimestamp {
 		choices = append(choices, [6]int64{1000, 1, 1}, [6]int64{9999, 12, 31, 23, 59, 58}, [6]int64{2024, 0, 0})
 	}
