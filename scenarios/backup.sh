@@ -82,6 +82,11 @@ job_is late '.rows == 0'
 troupe restore holed --prefix k --new-prefix early/ --at "$created"
 expect '.rows == 499'
 
+step "a restore creates no empty key"
+troupe kv del --keyspace 7 other
+fails_with "the new prefix must not be empty" restore full "${KEY[@]}" --keyspace 7 --prefix other --new-prefix '' --name empty
+troupe job delete empty --yes
+
 step "a command shows no secret"
 troupe --show-curl restore full "${KEY[@]}"
 [[ $BODY == *'"key":"KEY"'* ]] || fail "the key was printed"

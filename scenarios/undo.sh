@@ -37,6 +37,11 @@ expect '.state == "done" and .rows == 113'
 get /v1/kv/keys/order%2F1
 expect_json .value unrelated
 
+step "a flashback deletes large values a few at a time"
+for n in 1 2 3; do head -c 4500000 /dev/zero | troupe kv put "large/$n" -; done
+troupe flashback --prefix large/ --to "$before" --yes
+expect '.rows == 3 and .batches >= 3'
+
 step "the same mistake again, noticed after the old versions are gone"
 troupe kv delete-range --prefix user/1 --yes
 get /v1/gc

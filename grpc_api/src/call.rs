@@ -4,6 +4,7 @@ use crate::connection::{Connection, rate_limited};
 use crate::exchange::busy;
 use crate::gateway::Shared;
 use crate::view::View;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,9 @@ pub(crate) struct Client {
     remote: Arc<Remote>,
     credential: Credential,
     timeout: Option<Duration>,
+    /// Bytes that the next call pays for once it is admitted. If they were charged earlier, a message
+    /// that exceeds a second's worth of the user's limit would be refused for its own size.
+    pub(crate) received: Cell<usize>,
 }
 
 /// Parses a `grpc-timeout` header.
@@ -88,6 +92,7 @@ impl Client {
                 shared.parts.has_tls,
             ),
             timeout: request.headers().get("grpc-timeout").and_then(parse_timeout),
+            received: Cell::new(0),
             remote,
         };
         let admitted = client.caller().and_then(|caller| {
@@ -192,11 +197,13 @@ impl Client {
         let (parts, now) = (&self.shared.parts, self.shared.env().now());
         let (caller, limits, memory) =
             (self.caller()?, &parts.config.limits, parts.service.memory().request());
+        let received = self.received.take();
         if let Caller::User(account) = &caller {
             account
                 .admit(now)
                 .map_err(rate_limited)
                 .inspect_err(|error| self.audit_refusal(error))?;
+            account.charge_bytes(received as u64, now);
             account.charge_memory(&memory);
         }
         // One stream can start thousands of calls, so a quarter is left for the JSON API.

@@ -75,8 +75,12 @@ impl Exchange {
     pub(crate) async fn receive<M: Message + Default>(
         &mut self,
     ) -> Result<Option<Received<M>>, Status> {
+        // A stream of messages that start no call would otherwise never let other tasks run.
+        tokio::task::coop::consume_budget().await;
         let Some(bytes) = self.fill().await? else { return Ok(None) };
-        let (message, memory_bytes) = framing::decode(&self.buffer[HEADER_BYTES..bytes])?;
+        let decoded = framing::decode(&self.buffer[HEADER_BYTES..bytes]);
+        // An invalid message starts no call, so it is charged at once.
+        let (message, memory_bytes) = decoded.inspect_err(|_| drop(self.client.charge(bytes)))?;
         Ok(Some((message, self.consume(bytes, memory_bytes)?)))
     }
 
@@ -123,7 +127,8 @@ impl Exchange {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         self.partial = None;
-        let memory = self.client.charge(bytes);
+        self.client.received.update(|before| before + bytes);
+        let memory = self.client.charge(0);
         memory.grow(memory_bytes).map(|()| memory).map_err(busy)
     }
 

@@ -401,7 +401,7 @@ fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }
 
-/// A code alone says nothing about earlier attempts.
+/// Explains that an error code describes only the last attempt.
 const SENT_BEFORE: &str = "When you retry a commit or a request with an Idempotency-Key, only `outcome` \
      in the response tells you whether it took effect.";
 

@@ -66,18 +66,18 @@ pub fn imported(
             return Err(Problem::bad_parameter("ttl", detail));
         }
     };
-    let latest = after(to_millis(TTL_MAX));
+    // TiKV's clients can set a slightly longer TTL, and clocks differ.
+    let latest = after(to_millis(TTL_MAX + TTL_MAX / 50));
     if expires_at.is_some_and(|end| end > latest) {
         return Err(Problem::bad_parameter(
             "expires_at_ms",
             "`expires_at_ms` must be within the next 100 years",
         ));
     }
-    Ok(RawRow {
-        key: stored_key(call, space, row.key)?,
-        value: value(call, row.value)?,
-        expires_at,
-    })
+    // They can also write the empty key, and an export that holds it must be accepted.
+    let key = row.key.key()?;
+    call.check_key_size(&key)?;
+    Ok(RawRow { key: space.key(call, &key), value: value(call, row.value)?, expires_at })
 }
 
 /// Converts a key from a request body to a stored key.

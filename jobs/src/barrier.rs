@@ -10,8 +10,6 @@ use troupe_types::txn::LockInfo;
 use troupe_types::txn::gc::GcBarrier;
 use troupe_types::{Timestamp, UnixMillis, to_millis};
 
-const NAME_PREFIX: &str = "job.";
-
 impl Jobs {
     /// Keeps the versions that `job` needs from its checkpoint on.
     pub(crate) async fn set_barrier(&self, job: &Job, options: &CallOptions) -> Result<()> {
@@ -67,11 +65,11 @@ pub(crate) fn safe_point_without_jobs(
     let target = Timestamp::compose(now.physical_ms().saturating_sub(to_millis(life_time)), 0);
     barriers
         .iter()
-        .filter(|it| !it.service.starts_with(NAME_PREFIX))
+        .filter(|it| !it.service.starts_with(GcBarrier::JOB_PREFIX))
         .map(|it| it.ts)
         .fold(target, Timestamp::min)
 }
 
 fn barrier_name(job: &Job) -> String {
-    format!("{NAME_PREFIX}{}.{}", job.name, job.id)
+    format!("{}{}.{}", GcBarrier::JOB_PREFIX, job.name, job.id)
 }

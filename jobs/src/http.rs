@@ -73,10 +73,11 @@ pub(crate) struct Sender {
     client: Client,
     urls: Vec<Url>,
     token: Option<String>,
+    is_cluster: bool,
 }
 
 impl Sender {
-    /// `path` replaces the paths of the URLs.
+    /// For another cluster, `path` replaces the paths of the URLs.
     pub(crate) fn new(remote: &Remote, path: Option<&str>) -> Result<Self> {
         let parse = |text: &String| {
             let is_valid = |url: &Url| {
@@ -108,7 +109,9 @@ impl Sender {
         }
         match client(remote.ca.as_deref()) {
             _ if urls.is_empty() => fail(Code::BadParameter, "the feed needs at least one URL"),
-            Ok(client) => Ok(Self { client, urls, token: remote.token.clone() }),
+            Ok(client) => {
+                Ok(Self { client, urls, token: remote.token.clone(), is_cluster: path.is_some() })
+            }
             Err(error) => fail(
                 Code::BadParameter,
                 format!("cannot load the certificate authority: {}", root_cause(&error)),
@@ -135,14 +138,13 @@ impl Sender {
                 }
                 let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
                 // Another cluster will never accept this batch.
-                let refusal = problem["code"]
-                    .as_str()
-                    .and_then(Code::parse)
-                    .filter(|it| matches!(it, Code::JobConflict | Code::TooLarge));
+                let refusal = problem["code"].as_str().and_then(Code::parse).filter(|it| {
+                    self.is_cluster && matches!(it, Code::JobConflict | Code::TooLarge)
+                });
                 code = refusal.unwrap_or(code);
-                problem["detail"]
-                    .as_str()
-                    .map_or(status.to_string(), |detail| format!("{status}: {detail:.300}"))
+                // The text may end up in an administrator's terminal.
+                let detail = problem["detail"].as_str().map(|it| it.replace(char::is_control, " "));
+                detail.map_or(status.to_string(), |detail| format!("{status}: {detail:.300}"))
             }
             Err(error) => root_cause(&error).to_string(),
         };

@@ -1,5 +1,6 @@
 //! What is stored about a job, and the batches that it moves.
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::key::{PREFIX_LEN, prefix_end};
@@ -48,8 +49,38 @@ pub struct Checkpoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch {
     pub has_rows: bool,
+    #[serde(deserialize_with = "limited")]
     pub changes: Vec<Change>,
     pub end: Checkpoint,
+}
+
+/// About eight times as many changes as a source puts in a batch.
+pub(crate) const MAX_CHANGES: usize = 1 << 18;
+
+/// Decodes at most [`MAX_CHANGES`]. A forged batch could otherwise take 70 times its size in memory.
+fn limited<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<Change>, D::Error> {
+    struct Changes;
+
+    impl<'de> Visitor<'de> for Changes {
+        type Value = Vec<Change>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            write!(f, "at most {MAX_CHANGES} changes")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+            let mut changes = Vec::new();
+            while let Some(change) = seq.next_element()? {
+                if changes.len() == MAX_CHANGES {
+                    return Err(A::Error::invalid_length(MAX_CHANGES + 1, &self));
+                }
+                changes.push(change);
+            }
+            Ok(changes)
+        }
+    }
+
+    decoder.deserialize_seq(Changes)
 }
 
 impl Checkpoint {

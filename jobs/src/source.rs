@@ -4,6 +4,7 @@ use crate::job::{Batch, Checkpoint, Destination, Job, Position, Task};
 use crate::{Jobs, Result, fail};
 use troupe_actors::client::kv_service::{ChangePage, ChangeReader};
 use troupe_types::changes::{Change, ChangeId};
+use troupe_types::key::PREFIX_LEN;
 use troupe_types::{Code, Footprint, Key, KeyRange, Moment, Timestamp};
 
 /// A batch ends after about this many bytes. It splits a transaction only if that alone is larger.
@@ -86,8 +87,12 @@ impl Source {
             if bytes >= max_bytes {
                 break;
             }
-            let page = self.page(&range, max_bytes.min(BATCH_BYTES / 2)).await?;
+            let mut page = self.page(&range, max_bytes.min(BATCH_BYTES / 2)).await?;
+            // Count the values that a flashback replaces too: a write must read those that are indexed.
             bytes += page.changes.footprint();
+            if self.job.task == Task::Flashback {
+                page.changes.iter_mut().for_each(|change| change.new = change.old.take());
+            }
             rows.extend(page.changes);
             from = page.rest.map_or(range.end, |rest| rest.start);
         }
@@ -96,12 +101,11 @@ impl Source {
 
     async fn page(&self, range: &KeyRange, max_bytes: u64) -> Result<ChangePage> {
         let (service, options, job) = (self.jobs.service(), self.jobs.options(), &self.job);
-        if job.task != Task::Flashback {
-            return service.rows_at(range, job.base, max_bytes, &options).await;
+        if job.task == Task::Flashback {
+            service.diff(range, (job.base, job.id), &options).await
+        } else {
+            service.rows_at(range, job.base, max_bytes, &options).await
         }
-        let mut page = service.diff(range, (job.base, job.id), &options).await?;
-        page.changes.iter_mut().for_each(|change| change.new = change.old.take());
-        Ok(page)
     }
 }
 
@@ -201,12 +205,21 @@ impl Backup {
         };
         let Batch { mut changes, end, .. } =
             self.archive.batch(self.info.manifest.job, number).await?;
+        if changes.iter().any(|it| it.id.key.len() < PREFIX_LEN) {
+            return fail(Code::BackupInvalid, format!("file {number} holds an invalid key"));
+        }
         self.next_file = (number + 1, end.position.clone());
         changes.retain(|it| {
             it.id.ts <= until && job.ranges.iter().any(|range| range.contains(&it.id.key))
         });
         if let Task::Restore { rename: Some(rename), .. } = &job.task {
             changes.iter_mut().for_each(|change| change.id.key = rename.key(&change.id.key));
+            if changes.iter().any(|it| it.id.key.len() == PREFIX_LEN) {
+                return fail(
+                    Code::BadParameter,
+                    "a key equals the prefix, so the new prefix must not be empty",
+                );
+            }
         }
         Ok((changes, end.position.min(Position::after(until))))
     }

@@ -1,11 +1,13 @@
 //! Tests of files, locations and batches. Scenarios test whole jobs.
 use crate::archive::Archive;
-use crate::job::{Batch, Checkpoint, Position, Rename, Task};
+use crate::http::Sender;
+use crate::job::{Batch, Checkpoint, MAX_CHANGES, Position, Remote, Rename, Task};
 use crate::location::Location;
 use crate::{barrier, format, sink, source};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::gc::GcBarrier;
@@ -152,4 +154,37 @@ fn a_job_spares_the_transactions_that_another_barrier_protects() {
     let safe_point =
         |barriers| barrier::safe_point_without_jobs(at(100), Duration::from_millis(30), barriers);
     assert_eq!([safe_point(&barriers[..1]), safe_point(&barriers)], [at(70), at(20)]);
+}
+
+/// Regression: a forged file of 250 KB took gigabytes, and aborted the node again after each restart.
+#[test]
+fn a_batch_with_too_many_changes_is_refused() {
+    let empty = Change { new: None, ..put(1, "") };
+    for (count, is_valid) in [(MAX_CHANGES, true), (MAX_CHANGES + 1, false)] {
+        let batch = Batch { changes: vec![empty.clone(); count], ..first_batch(1, 5) };
+        let file = format::encode(1, &batch, None).to_vec();
+        assert_eq!(format::decode::<Batch>(1, file, None).is_ok(), is_valid);
+    }
+}
+
+/// Regression: a webhook's error could stop its feed, and send escape sequences to a terminal.
+#[tokio::test]
+async fn only_a_cluster_can_refuse_a_batch_for_good() {
+    for (path, expected) in [(None, Code::LocationUnavailable), (Some("/apply"), Code::TooLarge)] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = vec![format!("http://{}", listener.local_addr().unwrap())];
+        let mut sender = Sender::new(&Remote { urls, token: None, ca: None }, path).unwrap();
+        let respond = async {
+            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            while !request.ends_with(b"the batch") {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            let body = r#"{"code":"TOO_LARGE","detail":"a\u001b[2J"}"#;
+            socket.write_all(format!("HTTP/1.0 500 No\r\n\r\n{body}").as_bytes()).await.unwrap();
+        };
+        let (sent, ()) = tokio::join!(sender.post("text/plain", "the batch".into()), respond);
+        let error = sent.unwrap_err();
+        assert_eq!(error.code, expected);
+        assert!(error.to_string().contains(": a [2J"), "{error}");
+    }
 }

@@ -53,6 +53,7 @@ pub use error::CliError;
 
 use clap::{CommandFactory, Parser};
 use cli::{Cli, Command};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// Parses the command line and runs the command.
@@ -89,6 +90,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Scenario(args) => scenario::run(&args),
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),
+        Command::ManPages { directory } => man_pages(&directory).map(|()| ExitCode::SUCCESS),
     }
 }
 
@@ -109,4 +111,10 @@ fn completions(shell: clap_complete::Shell) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "troupe", &mut script);
     output::write_stdout(&script)
+}
+
+fn man_pages(directory: &Path) -> Result<(), CliError> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), directory))
+        .map_err(|source| CliError::io(format!("cannot write to {}", directory.display()), source))
 }

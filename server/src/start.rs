@@ -3,6 +3,7 @@ use crate::boot::BootConfig;
 use crate::cli::StartArgs;
 use crate::error::CliError;
 use crate::{boot, certs, logs};
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -63,7 +64,13 @@ fn implied_by_certificate(layers: &mut Layers, has_token: bool) -> Result<(), Cl
     let node = &loaded.config.node;
     let Some(data) = node.data.first() else { return Ok(()) };
     let folder = node.certs.as_ref().map_or_else(|| certs::of_node(data), PathBuf::from);
-    let pem = std::fs::read(folder.join("node.crt")).ok();
+    let pem = match std::fs::read(folder.join("node.crt")) {
+        // Otherwise a certificate that belongs to another user would turn TLS off.
+        Err(error) if error.kind() != ErrorKind::NotFound && data.is_dir() => {
+            return Err(CliError::io(format!("cannot read {}/node.crt", folder.display()), error));
+        }
+        read => read.ok(),
+    };
     let seed = loaded.config.cluster.join.first();
     if has_token && seed.is_none() {
         return Err(CliError::Usage("--token needs --join with the address of a node".to_owned()));

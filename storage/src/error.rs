@@ -40,6 +40,11 @@ pub enum StorageError {
         #[source]
         source: CodecError,
     },
+    #[error(
+        "the directory has version {found}, and this build reads version {known}; start the build \
+         that wrote it"
+    )]
+    Layout { found: u8, known: u8 },
     /// A stored raw value has an invalid trailer. Every replica sees the same bytes.
     #[error("cannot decode a stored raw value")]
     BadValue(#[from] BadRawValue),
@@ -74,6 +79,7 @@ impl StorageError {
             | Self::Log(_)
             | Self::Io { .. }
             | Self::Corrupt { .. }
+            | Self::Layout { .. }
             | Self::BadValue(_)
             | Self::Background { .. }
             | Self::Checksum { .. }
@@ -97,6 +103,7 @@ impl StorageError {
             | Self::Compacted { .. }
             | Self::Unavailable { .. }
             | Self::Corrupt { .. }
+            | Self::Layout { .. }
             | Self::Background { .. }
             | Self::Checksum { .. }
             | Self::Inconsistent { .. }

@@ -6,7 +6,7 @@
 //! 'A' region[8]    ApplyState        applied index, in the same batch as the data (buffered)
 //! 'E' region[8]    bool              whether raw values may have a TTL; true if the row is missing
 //! ```
-use crate::engine::{Cf, Durability, KvEngine, KvSnapshot, Modify, WriteBatch};
+use crate::engine::{Cf, KvEngine, KvSnapshot, Modify};
 use crate::error::StorageError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -20,8 +20,8 @@ use troupe_types::{
 
 /// Key of the [`StoreIdent`].
 const STORE_IDENT_KEY: &[u8] = b"I";
-/// Precedes the [`StoreIdent`], so that builds without support between Stores refuse the directory.
-/// They would vote in spite of its pledges, and would not find its parked logs.
+/// The version of the data directory, which precedes the [`StoreIdent`]. Raise it when older builds must
+/// not open a directory any more.
 const LAYOUT: u8 = 3;
 
 /// The identity of a Store.
@@ -196,7 +196,11 @@ fn tagged(tag: u8, region: RegionId) -> Bytes {
 /// Returns the Store's identity, or `None` on an empty disk.
 pub fn read_store_ident(engine: &dyn KvEngine) -> Result<Option<StoreIdent>, StorageError> {
     let row = engine.get(Cf::Raft, STORE_IDENT_KEY)?;
-    decode("store ident", row.map(|row| row.slice(usize::from(row.first() == Some(&LAYOUT))..)))
+    match row.as_deref() {
+        Some(&[found, ..]) if found != LAYOUT => Err(StorageError::Layout { found, known: LAYOUT }),
+        Some([_, ..]) => decode("store ident", row.map(|row| row.slice(1..))),
+        Some([]) | None => decode("store ident", row),
+    }
 }
 
 /// Returns the change that stores the Store's identity.
@@ -204,16 +208,6 @@ pub fn read_store_ident(engine: &dyn KvEngine) -> Result<Option<StoreIdent>, Sto
 pub fn ident_row(ident: &StoreIdent) -> Modify {
     let row = [&[LAYOUT][..], &codec::encode(ident)].concat();
     Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), row.into())
-}
-
-/// Durably marks a directory that an older build created, so that such builds refuse it from now on.
-pub fn upgrade_layout(engine: &dyn KvEngine, ident: &StoreIdent) -> Result<(), StorageError> {
-    match engine.get(Cf::Raft, STORE_IDENT_KEY)? {
-        Some(row) if row.first() != Some(&LAYOUT) => {
-            engine.write(WriteBatch { changes: vec![ident_row(ident)] }, Durability::Synced)
-        }
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Returns the replica's state, or `None` if this Store never had a replica of `region`.

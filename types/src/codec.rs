@@ -10,7 +10,6 @@ use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::cell::Cell;
 
-/// Format 1 predates splits and merges. It was never released, and cannot be read.
 const FORMAT: u8 = 2;
 
 /// A decoding error. The input is corrupt or was written by another build.

@@ -11,6 +11,12 @@ use std::fmt;
 pub struct PlainJson(pub Value);
 
 impl PlainJson {
+    /// Estimates the most memory that parsing `text` takes. Even an object with one member has a whole B-tree node.
+    #[must_use]
+    pub fn parsed_bytes(text: &[u8]) -> usize {
+        text.len() * 32 + text.iter().filter(|byte| **byte == b'{').count() * 640
+    }
+
     /// Returns `None` if `text` is not JSON, or has more than 127 levels.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Value> {

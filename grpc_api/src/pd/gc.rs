@@ -98,7 +98,23 @@ async fn put_barrier(
         .await
 }
 
-/// Moves the driver of `scope` towards `target`, but not past any barrier.
+/// Sets a client's barrier, unless the driver of `scope` has passed it. PD compares only with the
+/// collector's safe point, which may be lower. A barrier that is in force can always be renewed.
+async fn hold(call: &Call, scope: Scope, service: String, ts: u64, ttl_seconds: i64) -> Result<()> {
+    let state = ask(call, PdRequest::GcState).await?;
+    let is_renewal = state.barriers.iter().any(|it| it.service == service && it.ts.get() <= ts);
+    let safe_point = scope.safe_point(&state);
+    if ts < safe_point && !is_renewal {
+        let detail = format!("{ts} is below the safe point, which is {safe_point}");
+        return Err(ServiceError::new(Code::SnapshotGone, detail));
+    }
+    put_barrier(call, service, ts, ttl_seconds).await.map(drop)
+}
+
+/// Moves the driver of `scope` towards `target`, but not past any client's barrier.
+///
+/// A job's barrier holds back only the cluster's collector. The job waits for the driver before it breaks
+/// an old lock, so the driver must not wait for the job.
 ///
 /// The driver takes over even if `target` is below the safe point. Otherwise one that keeps more
 /// history than `gc.life-time` would never catch up with the cluster's collector.
@@ -108,7 +124,7 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
     let blocker = barriers(call, &state, GLOBAL)
         .into_iter()
         .chain(barriers(call, &state, &scope.prefix()))
-        .filter(|it| it.barrier_ts < target)
+        .filter(|it| it.barrier_ts < target && !it.barrier_id.starts_with(GcBarrier::JOB_PREFIX))
         .min_by_key(|it| it.barrier_ts);
     let old_safe_point = scope.safe_point(&state);
     let new_safe_point = blocker.as_ref().map_or(target, |it| it.barrier_ts).max(old_safe_point);
@@ -192,7 +208,8 @@ pub(super) async fn update_keyspace_service(
     } else if name == DRIVER {
         drive(call, scope, request.safe_point).await?;
     } else if let Err(error) =
-        put_barrier(call, scope.service(&name), request.safe_point, request.ttl).await
+        hold(call, scope, barrier_service(&scope.prefix(), &name)?, request.safe_point, request.ttl)
+            .await
         && error.code != Code::SnapshotGone
     {
         return Err(error);
@@ -244,16 +261,22 @@ pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<A
 }
 
 fn barrier_service(prefix: &str, id: &str) -> Result<String> {
-    if id.rsplit('.').next() == Some(DRIVER) {
-        return Err(ServiceError::new(Code::BadParameter, format!("the id {DRIVER} is reserved")));
+    if id.rsplit('.').next() == Some(DRIVER) || id.starts_with(GcBarrier::JOB_PREFIX) {
+        let detail = format!("the id {DRIVER} and those that start with `job.` are reserved");
+        return Err(ServiceError::new(Code::BadParameter, detail));
     }
     Ok(format!("{prefix}{id}"))
 }
 
-async fn set(call: &Call, prefix: &str, barrier: GcBarrierInfo) -> Result<BarrierResponse> {
+async fn set(
+    call: &Call,
+    scope: Scope,
+    prefix: &str,
+    barrier: GcBarrierInfo,
+) -> Result<BarrierResponse> {
     call.administer()?;
     let service = barrier_service(prefix, &barrier.barrier_id)?;
-    put_barrier(call, service, barrier.barrier_ts, barrier.ttl_seconds).await?;
+    hold(call, scope, service, barrier.barrier_ts, barrier.ttl_seconds).await?;
     Ok(BarrierResponse { header: None, barrier: Some(barrier) })
 }
 
@@ -262,8 +285,8 @@ pub(super) async fn set_barrier(
     request: SetGcBarrierRequest,
 ) -> Result<BarrierResponse> {
     let SetGcBarrierRequest { keyspace_scope, barrier_id, barrier_ts, ttl_seconds, .. } = request;
-    let prefix = Scope::from(keyspace_scope).prefix();
-    set(call, &prefix, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
+    let scope = Scope::from(keyspace_scope);
+    set(call, scope, &scope.prefix(), GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
 }
 
 pub(super) async fn set_global_barrier(
@@ -271,7 +294,7 @@ pub(super) async fn set_global_barrier(
     request: SetGlobalGcBarrierRequest,
 ) -> Result<BarrierResponse> {
     let SetGlobalGcBarrierRequest { barrier_id, barrier_ts, ttl_seconds, .. } = request;
-    set(call, GLOBAL, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
+    set(call, CLUSTER, GLOBAL, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
 }
 
 async fn delete(call: &Call, prefix: &str, id: &str) -> Result<BarrierResponse> {

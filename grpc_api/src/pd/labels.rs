@@ -25,10 +25,9 @@ pub(super) async fn list(call: &Call, ids: Option<Vec<String>>) -> Result<Vec<Va
     let is_wanted = |key: &[u8]| {
         ids.as_ref().is_none_or(|ids| ids.contains(&*String::from_utf8_lossy(&key[RULES.len()..])))
     };
-    Ok(stored
-        .filter(|it| is_wanted(&it.key))
-        .filter_map(|it| PlainJson::parse(&it.value))
-        .collect())
+    let wanted: Vec<_> = stored.filter(|it| is_wanted(&it.key)).collect();
+    call.reserve(wanted.iter().map(|it| PlainJson::parsed_bytes(&it.value)).sum())?;
+    Ok(wanted.iter().filter_map(|it| PlainJson::parse(&it.value)).collect())
 }
 
 /// Deletes and sets rules in one step.

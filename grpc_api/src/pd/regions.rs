@@ -67,7 +67,7 @@ async fn with_live_leader(
         deadline: call.shared().env().now().after(call.time_left() * 3 / 4),
         ..call.options.clone()
     };
-    let found = call.service().find_leader(&route.region.range.start, &options).await.ok();
+    let found = call.service().find_leader(&route.region, &options).await.ok();
     let leader = found.and_then(|it| route.region.peer_on(it.store)).or(route.leader);
     GetRegionResponse {
         header: None,

@@ -14,8 +14,6 @@ use tonic::{Code, Status};
 use troupe_types::plain_json::PlainJson;
 
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// How many times larger JSON can become when it is parsed.
-const JSON_GROWTH: usize = 32;
 
 pub(crate) async fn serve_http(
     client: Result<Rc<Client>, Status>,
@@ -185,7 +183,7 @@ async fn parse<T: DeserializeOwned>(call: &Call, body: Body) -> Result<T, Status
             "the body is incomplete, or exceeds {MAX_BODY_BYTES} bytes"
         ))
     })?;
-    call.reserve(body.len() * JSON_GROWTH)?;
+    call.reserve(PlainJson::parsed_bytes(&body))?;
     serde_json::from_slice(&body).map_err(|error| {
         Status::invalid_argument(format!("the JSON body is not valid: {:.300}", error.to_string()))
     })

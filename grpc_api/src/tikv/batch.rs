@@ -103,6 +103,8 @@ async fn start_all(
     (requests, message): Received<Vec<(u64, Request)>>,
     running: &mut Running,
 ) -> Result<BatchCommandsResponse, Status> {
+    // The message is charged last, so that its own size refuses none of its requests.
+    let (bytes, already_running) = (client.received.take(), running.len());
     let (mut puts, mut others) = (Vec::with_capacity(requests.len()), Vec::new());
     for (id, request) in requests {
         match request {
@@ -129,6 +131,9 @@ async fn start_all(
             }
             Err(error) => _ = refused.add(id, start(Err(error), request).await?),
         }
+    }
+    if running.len() > already_running {
+        client.charge(bytes);
     }
     Ok(refused)
 }

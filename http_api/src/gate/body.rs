@@ -272,12 +272,12 @@ impl FromRequest for Body {
         let body = PacedBody::new(request, payload, memory);
         let limit = limit_of(request, &body.state);
         let (state, context) = (body.state.clone(), context_of(request));
-        let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+        let route = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
         Box::pin(async move {
             let bytes = body.read(&limit).await?;
             // Checked again, because a client can hold back its body until it has lost its rights.
-            if let Some(placed) = placed {
-                super::auth::authorize(&state, &context.credential, placed.operation)?;
+            if let Some(route) = route {
+                super::auth::authorize(&state, &context.credential, route.operation)?;
             }
             Ok(Self(bytes))
         })
@@ -285,9 +285,9 @@ impl FromRequest for Body {
 }
 
 fn limit_of(request: &HttpRequest, state: &HttpState) -> Limit {
-    let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+    let route = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
     let limits = &state.parts.config.limits;
-    let (what, max) = match placed.map(|placed| placed.operation.body) {
+    let (what, max) = match route.map(|route| route.operation.body) {
         Some(BodyKind::Value) => ("value_bytes", limits.value.bytes()),
         Some(BodyKind::SmallJson) => ("body_bytes", limits.body.bytes().min(SMALL_JSON_BYTES)),
         Some(BodyKind::None | BodyKind::Json | BodyKind::Lines) | None => {

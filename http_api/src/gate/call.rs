@@ -71,22 +71,22 @@ pub struct Call {
 impl Call {
     fn read(request: &HttpRequest) -> Result<Self, Problem> {
         let (state, context) = (state_of(request), context_of(request));
-        let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
-        let placed = placed.ok_or_else(|| Problem::internal("the handler has no operation"))?;
-        auth::authorize(&state, &context.credential, placed.operation)?;
-        context.audit.replace(audit::Pending::begin(&state, request, &context, placed.operation));
-        let query = read_query(request.query_string(), placed.operation)?;
-        check_param_types(&query, placed.operation)?;
+        let route = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+        let route = route.ok_or_else(|| Problem::internal("the handler has no operation"))?;
+        auth::authorize(&state, &context.credential, route.operation)?;
+        context.audit.replace(audit::Pending::begin(&state, request, &context, route.operation));
+        let query = read_query(request.query_string(), route.operation)?;
+        check_param_types(&query, route.operation)?;
         let keyspace = read_keyspace(&query)?;
         check_headers(request.headers())?;
-        check_idempotency_key(request.headers(), placed.operation)?;
-        check_conditions(request.headers(), placed.operation)?;
+        check_idempotency_key(request.headers(), route.operation)?;
+        check_conditions(request.headers(), route.operation)?;
         let given = OptionSources { query: &query, headers: request.headers() };
         let timeout = given.timeout(&state)?;
-        let consistency = given.consistency(placed.operation)?;
-        let trace = given.trace(&state, &context, placed.operation)?;
+        let consistency = given.consistency(route.operation)?;
+        let trace = given.trace(&state, &context, route.operation)?;
         context.trace.replace(trace.and_then(|trace| {
-            let (env, name) = (&state.parts.env, placed.operation.name);
+            let (env, name) = (&state.parts.env, route.operation.name);
             let causes = TraceTags::start(trace.id());
             let mut open = OpenSpan::begin(env, &causes, SpanKind::Request, name, "http")?;
             (open.span.sent, open.span.began) = (context.started, context.started);
@@ -100,7 +100,7 @@ impl Call {
             query,
             keyspace,
             connection,
-            writes: placed.operation.writes,
+            writes: route.operation.writes,
             timeout,
             consistency,
         })
@@ -240,9 +240,9 @@ impl Call {
     ) -> Result<T, Problem> {
         let limits = &self.state.parts.config.limits;
         // Each key of a `lock` counts as a step, and the step itself is an element as well.
-        let most = limits.batch_keys.max(limits.txn_ops.saturating_mul(2));
+        let max_elements = limits.batch_keys.max(limits.txn_ops.saturating_mul(2));
         let is_large = body.0.len() > PART_BYTES;
-        let decode = move || from_json_within(&body.0, most);
+        let decode = move || from_json_within(&body.0, max_elements);
         let (read, bytes) = if is_large { offload(self, decode).await? } else { decode()? };
         self.context.memory.hold(bytes);
         Ok(read)
@@ -317,9 +317,9 @@ impl FromRequest for Call {
 
 /// Returns whether the request announces a body although its operation takes none.
 fn has_unexpected_body(request: &HttpRequest) -> bool {
-    let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+    let route = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
     let headers = request.headers();
-    placed.is_some_and(|placed| placed.operation.body == BodyKind::None)
+    route.is_some_and(|route| route.operation.body == BodyKind::None)
         && (headers.contains_key(header::TRANSFER_ENCODING)
             || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0"))
 }

@@ -253,14 +253,14 @@ fn operation_of<B>(response: &ServiceResponse<B>) -> Option<IndexedOp> {
 /// Sets the response headers, records metrics and closes the request's span.
 fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceResponse<BoxBody>) {
     let now = state.parts.env.now();
-    let placed = operation_of(response);
+    let route = operation_of(response);
     let total = now.since(context.started);
     let status = response.status();
     if let Some(pending) = context.audit.take() {
         pending.end(status);
     }
-    match placed {
-        Some(placed) => state.metrics.served(placed.index, status, total),
+    match route {
+        Some(route) => state.metrics.served(route.index, status, total),
         None => state.metrics.refused(status),
     }
     let admit = context.admitted.get().since(context.started);
@@ -280,7 +280,7 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
             headers.insert(name.clone(), value.try_into().expect("invariant: it is ASCII"));
         }
     }
-    if let Some(IndexedOp { operation, .. }) = placed {
+    if let Some(IndexedOp { operation, .. }) = route {
         Finished { id: context.id, operation, status, took: total, at: now, trace }.record(state);
     }
 }

@@ -4,7 +4,8 @@
 //!   such as `[[]]` into an unintended request.
 //! * An enum must be an object with a single field, named after the variant.
 //! * Errors carry a path, such as `then[0].put.ttl`. Serde reports only line and column.
-//! * Array elements are counted, because `{"key":""}` takes ten times its length in memory.
+//! * Array elements and fields are counted, because `{"key":""}` takes ten times its length in memory,
+//!   and nested objects fifty times.
 //! * String bytes are counted too. Everything else, such as whitespace, is dropped by decoding.
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{
@@ -23,23 +24,32 @@ pub(super) struct DecodeState {
     path: RefCell<String>,
     /// Remaining budget of array elements. Decoding fails when it reaches 0.
     left: Cell<usize>,
+    /// The same for the fields of objects.
+    fields_left: Cell<usize>,
     /// Approximate size in memory of the data decoded so far.
     bytes: Cell<u64>,
 }
 
 /// Estimated size of an array element, excluding its strings.
 const ELEMENT_BYTES: usize = 128;
+/// More fields than a row, step or condition has.
+pub(super) const FIELDS_PER_ELEMENT: usize = 8;
 
 impl DecodeState {
     /// Starts a document that may contain at most `max` array elements in total.
     pub(super) fn new(max: usize) -> Self {
         let left = Cell::new(max.saturating_add(1));
-        Self { path: RefCell::default(), left, bytes: Cell::default() }
+        let fields_left = Cell::new(max.saturating_mul(FIELDS_PER_ELEMENT).saturating_add(1));
+        Self { path: RefCell::default(), left, fields_left, bytes: Cell::default() }
     }
 
     /// Returns whether the element limit was exceeded.
     pub(super) fn is_full(&self) -> bool {
         self.left.get() == 0
+    }
+
+    pub(super) fn has_too_many_fields(&self) -> bool {
+        self.fields_left.get() == 0
     }
 
     /// Returns the approximate size in memory of the data decoded so far.
@@ -248,6 +258,10 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Inside<'_, A> {
         self.place.leave(self.outside);
         if self.inner.next_key_seed(Name(self.place))?.is_none() {
             return Ok(None);
+        }
+        self.place.fields_left.update(|left| left.saturating_sub(1));
+        if self.place.has_too_many_fields() {
+            return Err(A::Error::custom("too many fields"));
         }
         let known = {
             let place = self.place.path.borrow();

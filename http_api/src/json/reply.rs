@@ -225,7 +225,7 @@ pub struct SwappedOut {
 /// Result of a range deletion or its dry run.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RangeDeletedOut {
-    /// Number of Regions that deleted their part of the range, or would in a dry run.
+    /// Number of Regions that deleted some or all of their part of the range, or would in a dry run.
     pub regions: u64,
     /// Number of rows that would be deleted; only with `dry_run`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,13 +2,16 @@
 use crate::error::Problem;
 use crate::json::bytes::percent_decode;
 use crate::json::decode_error;
-use crate::json::objects::{AsJson, DecodeState};
+use crate::json::objects::{AsJson, DecodeState, FIELDS_PER_ELEMENT};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use troupe_types::Code;
 
 /// Minimum similarity (0 to 1) for a name to be suggested.
 const MIN_SIMILARITY: f64 = 0.7;
+
+/// The most characters of a client's input that an error repeats.
+const MAX_QUOTED_LEN: usize = 100;
 
 /// Maximum number of array elements in a line.
 const MAX_LINE_ELEMENTS: usize = 1024;
@@ -36,10 +39,14 @@ pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<
     let mut json = serde_json::Deserializer::from_slice(body);
     let place = DecodeState::new(max);
     let read = T::deserialize(AsJson(&mut json, &place));
+    let too_many = |what: &str, limit: usize| {
+        let detail = format!("the body has more than {limit} {}", what.replace('_', " "));
+        Err(Problem::new(Code::TooLarge, detail).with("what", what).with("limit", limit))
+    };
     if place.is_full() {
-        let detail = format!("the body has more than {max} array elements");
-        let problem = Problem::new(Code::TooLarge, detail).with("what", "array_elements");
-        return Err(problem.with("limit", max));
+        return too_many("array_elements", max);
+    } else if place.has_too_many_fields() {
+        return too_many("fields", max * FIELDS_PER_ELEMENT);
     }
     let read = read.and_then(|read| json.end().map(|()| (read, place.bytes())));
     read.map_err(|error| decode_error::problem(&error, &place.into_text()))
@@ -66,7 +73,6 @@ pub fn unknown(what: &'static str, name: &str, known: &[&str]) -> Problem {
 /// Truncates client input for quoting in an error message.
 #[must_use]
 pub fn shortened(text: &str) -> Cow<'_, str> {
-    const MAX_QUOTED_LEN: usize = 100;
     match text.char_indices().nth(MAX_QUOTED_LEN) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
         None => text.into(),
@@ -74,6 +80,10 @@ pub fn shortened(text: &str) -> Cow<'_, str> {
 }
 
 fn similar<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    // Comparing takes time in proportion to the length, on the thread that serves other clients.
+    if name.len() > MAX_QUOTED_LEN {
+        return None;
+    }
     let scored = known.iter().map(|other| (strsim::jaro_winkler(name, other), *other));
     let best = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
     (best.0 >= MIN_SIMILARITY).then_some(best.1)

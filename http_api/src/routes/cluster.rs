@@ -128,7 +128,6 @@ fn silence_ms(call: &Call) -> u64 {
 
 async fn all_stores(call: &Call) -> Result<Vec<StoreOut>, Problem> {
     let (view, silence) = (pd::cluster(call).await?, silence_ms(call));
-    // During an upgrade, PD's leader may not know scores yet.
     let scores = match pd::schedule(call, ScheduleRequest::Scores).await {
         Ok(ScheduleReply::Scores(scores)) => scores,
         Ok(_) | Err(_) => Vec::new(),

@@ -4,7 +4,7 @@ use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, pat
 use crate::error::Problem;
 use crate::error_pages;
 use crate::gate::call::Call;
-use crate::json::strict::not_one_of;
+use crate::json::strict::{not_one_of, shortened};
 use actix_web::http::header::{self, HeaderName};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use std::sync::Arc;
@@ -147,7 +147,8 @@ async fn swagger(request: HttpRequest, _call: Call) -> HandlerResult {
     let config = utoipa_swagger_ui::Config::new(["/openapi.json"]).validator_url("none");
     let served = utoipa_swagger_ui::serve(file, Arc::new(config))
         .map_err(|_| Problem::internal("the documentation page cannot be built"))?;
-    let missing = || Problem::new(Code::NotFound, format!("there is no page `{file}`"));
+    let missing =
+        || Problem::new(Code::NotFound, format!("there is no page `{}`", shortened(file)));
     let served = served.ok_or_else(missing)?;
     let mut reply = page(CSP_SWAGGER);
     if served.gzpipped {

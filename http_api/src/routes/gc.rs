@@ -109,6 +109,9 @@ async fn advance(call: Call, body: Body) -> HandlerResult {
 
 async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let service = service_of(&request)?;
+    if service.starts_with(GcBarrier::JOB_PREFIX) {
+        return Err(Problem::bad_parameter("service", "names that start with `job.` are reserved"));
+    }
     let body = call.json::<BarrierBody>(body).await?;
     let when = When::parse("at", &body.at)?;
     let ttl = body

@@ -68,7 +68,7 @@ pub const OPERATIONS: &[Operation] = &[
                 application/x-ndjson`), and may be of any length. The response has a progress line about every \
                 second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
                 `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
-                written, and `rows` counts them. If a key appears more than once, its last row wins. Expired rows \
+                written, and `rows` counts them. If a key appears more than once, its last unexpired row wins. Expired rows \
                 are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
                 if there is no such line, `verified` is false, and the import fails if `verify` is set.",
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],

@@ -160,10 +160,10 @@ pub fn find(path: &str, method: &Method) -> Option<&'static Operation> {
 pub fn configure(config: &mut web::ServiceConfig) {
     for operations in by_path() {
         let mut resource = web::resource(operations.path());
-        for placed in operations.all() {
-            let verb = placed.operation.verb;
+        for route in operations.all() {
+            let verb = route.operation.verb;
             let method = guard::fn_guard(move |request| verb.answers(&request.head().method));
-            resource = resource.route((placed.operation.route)().guard(method));
+            resource = resource.route((route.operation.route)().guard(method));
         }
         let resource = resource.app_data(operations).default_service(web::to(other_method));
         config.service(resource);
@@ -174,10 +174,10 @@ pub fn configure(config: &mut web::ServiceConfig) {
 fn by_path() -> Vec<ResourceOps> {
     let mut groups: Vec<(&str, Vec<IndexedOp>)> = Vec::new();
     for (index, operation) in all().into_iter().enumerate() {
-        let placed = IndexedOp { index, operation };
+        let route = IndexedOp { index, operation };
         match groups.iter_mut().find(|(path, _)| *path == operation.path) {
-            Some((_, group)) => group.push(placed),
-            None => groups.push((operation.path, vec![placed])),
+            Some((_, group)) => group.push(route),
+            None => groups.push((operation.path, vec![route])),
         }
     }
     groups.into_iter().map(|(_, group)| ResourceOps::new(group)).collect()

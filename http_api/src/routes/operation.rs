@@ -295,7 +295,7 @@ impl ResourceOps {
     /// Returns the operation that handles `method`.
     #[must_use]
     pub fn find(&self, method: &Method) -> Option<IndexedOp> {
-        self.0.iter().copied().find(|placed| placed.operation.verb.answers(method))
+        self.0.iter().copied().find(|route| route.operation.verb.answers(method))
     }
 
     /// Returns the value of the `Allow` header.

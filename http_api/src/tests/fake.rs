@@ -282,7 +282,7 @@ fn node() -> NodeInfo {
         id: NodeId(1),
         grpc_address: "127.0.0.1:20160".to_owned(),
         http_address: "127.0.0.1:20180".to_owned(),
-        version: "0.1.0".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
 

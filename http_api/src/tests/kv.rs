@@ -179,6 +179,8 @@ async fn safe_points_and_barriers_are_shown_and_set() {
         send!(app, request("DELETE", "/v1/gc/barriers/backup")).json()["barriers"],
         json!([])
     );
+    let reserved = request("PUT", "/v1/gc/barriers/job.mine").set_payload("{\"at\":\"77\"}");
+    assert_eq!(send!(app, reserved).code(), "BAD_PARAMETER");
     let moved = send!(app, request("POST", "/v1/gc").set_payload("{\"safe_point\":\"99\"}")).json();
     assert_eq!((&moved["txn_safe_point"], &moved["requested"]), (&json!("99"), &json!("99")));
     assert_eq!(fake.gc.lock().unwrap().txn_safe_point.get(), 99);

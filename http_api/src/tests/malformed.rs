@@ -126,7 +126,6 @@ const BODIES: &[Row] = &[
     ("POST", SUM, "{\"prefix\":{\"json\":1}}", "BAD_ENCODING"),
     ("POST", IMPORT, "x", "BAD_JSON"),
     ("POST", IMPORT, "{\"key\":\"a\"}", "BAD_JSON"),
-    ("POST", IMPORT, "{\"key\":\"\",\"value\":\"\"}", "BAD_PARAMETER"),
     ("POST", IMPORT, "{\"done\":1}", "BAD_JSON"),
     ("PATCH", "/v1/stores/1", "{\"state\":\"removed\"}", "BAD_PARAMETER"),
     ("PATCH", "/v1/stores/1", "{\"stat\":\"leaving\"}", "UNKNOWN_FIELD"),

@@ -32,7 +32,10 @@ async fn limits_version_and_links_are_served() {
     let app = app!(state);
     let limits = send!(app, request("GET", "/v1/limits")).json();
     assert_eq!((&limits["key_bytes"], &limits["batch_keys"]), (&json!(8192), &json!(1024)));
-    assert_eq!(send!(app, request("GET", "/v1/version")).json()["version"], "0.1.0");
+    assert_eq!(
+        send!(app, request("GET", "/v1/version")).json()["version"],
+        env!("CARGO_PKG_VERSION")
+    );
     let root = send!(app, request("GET", "/")).json();
     for link in root["links"].as_object().unwrap().values() {
         let seen = send!(app, request("GET", link.as_str().unwrap()));

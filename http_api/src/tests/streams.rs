@@ -200,6 +200,21 @@ async fn an_import_does_not_revive_expired_rows() {
     }
 }
 
+/// Regression: an export could not be imported if a TiKV client had written either.
+#[actix_web::test]
+async fn an_import_accepts_the_empty_key_and_the_longest_ttl() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let end = state.parts.env.clock.unix().get() + 3_200_000_000_000;
+    for row in [
+        json!({ "key": "", "value": "1" }),
+        json!({ "key": "a", "value": "1", "expires_at_ms": end }),
+    ] {
+        let import = request("POST", "/v1/raw/import").set_payload(format!("{row}\n"));
+        assert_eq!(last_line(&send!(app, import).body)["rows"], 1, "{row}");
+    }
+}
+
 #[actix_web::test]
 async fn the_later_of_two_lines_wins() {
     let (state, fake) = gateway(Config::default());

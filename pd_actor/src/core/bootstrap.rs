@@ -140,7 +140,7 @@ impl Serving {
     pub(super) fn bootstrap_regions(&mut self, turn: &mut Turn<'_>) {
         let Some(cluster) = self.state.cluster.clone().filter(|c| !c.bootstrapped) else { return };
         let stores = self.state.stores.values().filter(|store| store.state == StoreState::Up);
-        let heard = stores.filter(|store| self.heard.since(store.id).is_some());
+        let heard = stores.filter(|store| self.store_reports.since(store.id).is_some());
         let places: Vec<Place> = heard.map(|s| Place { store: s.id, node: s.node }).collect();
         if places.is_empty() || places.len() < cluster.bootstrap_stores as usize {
             return;

@@ -10,8 +10,8 @@
 //!
 //! Stores cache a reply for a limited time, and the garbage collector waits that long between
 //! advancing the two safe points. A reply must therefore reflect every change acknowledged before
-//! it, on any node. So a new leader changes nothing here until its predecessor can no longer
-//! reply, as with timestamps (see [`super::tso`]).
+//! it, on any node. So the leader replies only while it has the system Region's lease,
+//! as with timestamps (see [`super::tso`]).
 use super::Turn;
 use super::rows::{GC, put};
 use super::serving::{Serving, refuse};
@@ -112,13 +112,9 @@ impl Serving {
         next
     }
 
-    /// Checks that the state may change now and that `ts` is not in the future.
+    /// Checks that the cluster exists and that `ts` is not in the future.
     fn check_change(&self, ts: Timestamp, turn: &Turn<'_>) -> Result<(), PdError> {
         self.cluster()?;
-        if turn.now < self.tso.opens_at() {
-            let why = "waiting for the previous leader to stop serving".to_owned();
-            return Err(PdError::Unavailable { why });
-        }
         if ts.physical_ms() > self.oracle_clock(turn).get() {
             return refuse(Code::BadParameter, format!("timestamp {ts} is in the future"));
         }

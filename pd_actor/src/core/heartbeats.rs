@@ -23,18 +23,18 @@ impl Serving {
         turn: &mut Turn<'_>,
     ) -> PdResult {
         self.state.live_store(store)?;
-        self.heard.touch(store, turn.now, self.options.late_after()).stats = Some(stats);
+        self.store_reports.touch(store, turn.now, self.options.late_after()).stats = Some(stats);
         self.bootstrap_regions(turn);
         let is_planned = self.state.cluster.as_ref().is_some_and(|c| c.bootstrapped);
         // Ignore `bootstrapped` until the Store has been sent the Regions to create.
         let knows =
-            self.regions_to_create(store).is_empty() || self.told_to_create.contains(&store);
+            self.regions_to_create(store).is_empty() || self.sent_initial_regions.contains(&store);
         if (bootstrapped && is_planned && knows) || self.missed_bootstrap(store) {
             self.on_bootstrapped(store);
         }
         let create = self.regions_to_create(store);
         if !create.is_empty() {
-            self.told_to_create.insert(store);
+            self.sent_initial_regions.insert(store);
         }
         let own = orphans.iter().filter(|orphan| orphan.peer.store == store);
         // An orphan without data knows no epoch, so its route must be newer than its first mention.
@@ -122,7 +122,7 @@ impl Serving {
 
     fn on_report(&mut self, report: &RegionReport, turn: &mut Turn<'_>) -> Option<AdminCommand> {
         let region = report.region.id;
-        self.heard.touch(report.leader.store, turn.now, self.options.late_after());
+        self.store_reports.touch(report.leader.store, turn.now, self.options.late_after());
         self.settle_split(report, turn);
         let before = self.routes.get(region).filter(|_| !report.pending.is_empty()).cloned();
         for (source, boundary) in
@@ -150,7 +150,8 @@ impl Serving {
             .or_else(|| self.move_leader_off_full_disk(report, turn))
             .or_else(|| self.split_command(&report.region))
             .or_else(|| {
-                self.operators.command(report, &|store| self.view(turn.now).burden(report, store))
+                self.operators
+                    .command(report, &|store| self.view(turn.now).leader_cost(report, store))
             })
     }
 }

@@ -86,6 +86,7 @@ impl Core {
     }
 
     /// Returns whether this node leads PD and is serving requests.
+    #[cfg(test)]
     #[must_use]
     pub fn is_serving(&self) -> bool {
         matches!(self.tenure, Some(Tenure { stage: Stage::Serving(_), .. }))

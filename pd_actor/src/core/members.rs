@@ -89,7 +89,8 @@ impl Serving {
             return Ok(());
         };
         self.check_all_reported()?;
-        let has_served = |id| self.heard.stats(id).is_some() || self.routes.tally(id).replicas != 0;
+        let has_served =
+            |id| self.store_reports.stats(id).is_some() || self.routes.tally(id).replicas != 0;
         if !self.state.stores.values().any(|store| store.node == node.id && has_served(store.id)) {
             return Ok(());
         }
@@ -195,7 +196,7 @@ impl Serving {
             self.check_registration(node.id, *store, *identity)?;
         }
         for (id, _, labels) in stores {
-            self.heard.restart(id, turn.now);
+            self.store_reports.restart(id, turn.now);
             if let Some(store) = self.state.stores.get(&id).filter(|s| s.labels != labels) {
                 self.put_store(StoreInfo { labels, ..store.clone() });
             }
@@ -264,8 +265,8 @@ impl Serving {
         let store = self.state.live_store(id)?.clone();
         self.check_all_reported()?;
         let held = self.routes.tally(id).replicas.unsigned_abs();
-        let said = self.heard.stats(id).map_or(0, |stats| stats.regions);
-        let is_alive = self.heard.is_alive(id, now, self.options.silent_after);
+        let said = self.store_reports.stats(id).map_or(0, |stats| stats.regions);
+        let is_alive = self.store_reports.is_alive(id, now, self.options.silent_after);
         if held > 0 || (is_alive && said > 0) {
             let detail =
                 format!("Store {id} still holds {} replicas; drain it first", said.max(held));

@@ -134,10 +134,10 @@ impl Serving {
             );
             return refuse(Code::OperatorConflict, detail);
         }
-        self.operators.check_way(&[target, source], origin)?;
+        self.operators.check_preemptable(&[target, source], origin)?;
         self.check_range_changes(origin)?;
         self.view(turn.now).check_merge(&left, &right)?;
-        self.operators.make_way(&[target, source], origin)?;
+        self.operators.preempt(&[target, source], origin)?;
         let timeout = match only_in(&left.region, &right.region).count() as u64 {
             0 => self.options.range_timeout(),
             moves => self.options.operator_timeout + time_to_copy(moves * right.approximate_bytes),

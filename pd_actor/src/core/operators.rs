@@ -41,7 +41,7 @@ fn members(region: &Region) -> Members {
     region.peers.iter().map(|peer| (peer.id, (peer.store, peer.role))).collect()
 }
 
-/// What an operator is to do, for whom and why.
+/// An operator's request, origin and purpose.
 #[derive(Clone, Debug)]
 pub struct Intent {
     pub request: OperatorRequest,
@@ -68,7 +68,7 @@ pub struct Operator {
     done: usize,
     /// The members at the start of the current step.
     members: Members,
-    made: Moment,
+    created: Moment,
     /// The current deadline: `final_deadline`, or earlier during a short step.
     deadline: Moment,
     final_deadline: Moment,
@@ -197,7 +197,7 @@ impl Operator {
         u64::from(is_copied) * self.figures.bytes.unsigned_abs()
     }
 
-    /// Replaces its share in `total` by what remains to be done, or by nothing without a `leader`.
+    /// Updates `total` with the operator's remaining influence, which is none without a `leader`.
     fn update_influence(&mut self, leader: Option<StoreId>, total: &mut Tallies) {
         self.influence.drain(..).for_each(|(store, change)| total.add(store, -change));
         if let Some(leader) = leader {
@@ -226,7 +226,7 @@ impl Operator {
             request,
             state: self.state,
             steps: steps.map(|(i, step)| (step.text(), i < self.done)).collect(),
-            age_ms: to_millis(now.since(self.made)),
+            age_ms: to_millis(now.since(self.created)),
             reason: self.reason.clone(),
         }
     }
@@ -365,7 +365,7 @@ impl Operators {
     pub fn command(
         &self,
         report: &RegionReport,
-        burden: &dyn Fn(StoreId) -> LeaderCost,
+        leader_cost: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
         let operator = self.running.get(&report.region.id)?;
         let (done, left) = operator.steps.split_at(operator.done);
@@ -373,15 +373,15 @@ impl Operators {
         if done.iter().any(is_behind) {
             return None;
         }
-        left.first()?.command(report, burden)
+        left.first()?.command(report, leader_cost)
     }
 
     /// Frees `regions` for a new operator. It replaces less urgent ones where that is safe.
     ///
     /// # Errors
     /// `OPERATOR_RUNNING`, in which case nothing is cancelled.
-    pub fn make_way(&mut self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
-        self.check_way(regions, origin)?;
+    pub fn preempt(&mut self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
+        self.check_preemptable(regions, origin)?;
         for region in regions {
             for owner in self.owners(*region).collect::<Vec<_>>() {
                 let by = match origin {
@@ -394,8 +394,8 @@ impl Operators {
         Ok(())
     }
 
-    /// Checks that [`Operators::make_way`] would succeed.
-    pub fn check_way(&self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
+    /// Checks that [`Operators::preempt`] would succeed.
+    pub fn check_preemptable(&self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
         let blocked = regions.iter().find_map(|it| Some((it, self.blocker(*it, origin)?)));
         let Some((region, id)) = blocked else { return Ok(()) };
         let detail = format!("Region {region} is already being changed by operator {id}");

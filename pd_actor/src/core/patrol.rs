@@ -209,9 +209,9 @@ impl Serving {
     }
 
     /// Records that `store` will send the reports of all its leaders. If it was `asked` in an earlier
-    /// term, or before the previous leader's lease had ended, they may have gone to that leader.
+    /// term, they may have gone to the previous leader.
     pub fn on_reporting(&mut self, store: StoreId, asked: Moment) {
-        if self.patrol.began.is_some_and(|began| began.max(self.tso.opens_at()) <= asked) {
+        if self.patrol.began.is_some_and(|began| began <= asked) {
             self.patrol.reporting.insert(store);
         }
     }

@@ -74,15 +74,16 @@ impl Step {
     pub fn command(
         &self,
         report: &RegionReport,
-        burden: &dyn Fn(StoreId) -> LeaderCost,
+        leader_cost: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
         if check_settled(&report.region).is_err() && !matches!(self, Self::LeaveJoint(_)) {
             return None;
         }
         let change = |changes: Vec<PeerChange>| Some(AdminCommand::ChangePeers { changes });
         let away = |old: &Peer| {
-            let to =
-                (report.leader.id == old.id).then(|| next_leader(report, *old, burden)).flatten();
+            let to = (report.leader.id == old.id)
+                .then(|| next_leader(report, *old, leader_cost))
+                .flatten();
             to.map(|to| AdminCommand::TransferLeader { to })
         };
         match self {
@@ -164,14 +165,14 @@ pub struct LeaderCost {
     pub leaders: i64,
 }
 
-/// Returns the successor to `old`: the healthy voter whose Store has the lowest burden.
+/// Returns the successor to `old`: the healthy voter whose Store has the lowest cost.
 pub(super) fn next_leader(
     report: &RegionReport,
     old: Peer,
-    burden: &dyn Fn(StoreId) -> LeaderCost,
+    leader_cost: &dyn Fn(StoreId) -> LeaderCost,
 ) -> Option<Peer> {
     let others = healthy(report).filter(|peer| peer.id != old.id);
-    others.min_by_key(|peer| (burden(peer.store), peer.store))
+    others.min_by_key(|peer| (leader_cost(peer.store), peer.store))
 }
 
 /// Why a request cannot be planned.

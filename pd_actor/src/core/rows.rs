@@ -5,7 +5,6 @@
 //! s/cluster           ClusterRow
 //! s/ids               u64: exclusive upper bound on issued ids
 //! s/tso               u64: exclusive upper bound on issued timestamps, in milliseconds
-//! s/leased-tso        u64: the same, unless an older build raised it last
 //! s/gc                GcState: safe points and barriers
 //! s/node/<id>         NodeInfo            (ids: 8 bytes, big endian)
 //! s/store/<id>        StoreInfo
@@ -54,8 +53,6 @@ pub const CLUSTER: &[u8] = b"s/cluster";
 pub const IDS: &[u8] = b"s/ids";
 /// Key of the timestamp oracle's bound.
 pub const TSO: &[u8] = b"s/tso";
-/// Key of the bound as last written by a leader that checks its lease for every timestamp.
-pub const LEASED_TSO: &[u8] = b"s/leased-tso";
 /// Key of the safe points and barriers.
 pub const GC: &[u8] = b"s/gc";
 /// Key of the cluster's settings.
@@ -244,8 +241,6 @@ pub struct State {
     pub ids: u64,
     /// See [`TSO`], in milliseconds since 1970.
     pub tso_ms: u64,
-    /// See [`LEASED_TSO`].
-    pub leased_tso_ms: u64,
     /// See [`GC`].
     pub gc: GcState,
     /// By the parent's start key.
@@ -293,8 +288,6 @@ impl State {
             self.ids = codec::decode(value)?;
         } else if key == TSO {
             self.tso_ms = codec::decode(value)?;
-        } else if key == LEASED_TSO {
-            self.leased_tso_ms = codec::decode(value)?;
         } else if key == GC {
             self.gc = codec::decode(value)?;
         } else if key == CATALOG {

@@ -109,7 +109,7 @@ impl Serving {
             ),
         };
         check_keys(region, &keys)?;
-        self.operators.check_way(&[region.id], origin)?;
+        self.operators.check_preemptable(&[region.id], origin)?;
         check_settled(region)?;
         self.check_range_changes(origin)?;
         match origin {
@@ -120,7 +120,7 @@ impl Serving {
                 self.check_no_repair_is_due(report, turn)?;
             }
         }
-        self.operators.make_way(&[region.id], origin)?;
+        self.operators.preempt(&[region.id], origin)?;
         let order = self.order_split(region, keys, cause);
         let request = OperatorRequest::Split { keys: order.keys(), cause: order.cause };
         self.writer.stage(put(split_key(region.id), &order));

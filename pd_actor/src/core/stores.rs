@@ -110,7 +110,7 @@ impl Serving {
         now: Moment,
     ) -> Result<(), PdError> {
         self.state.live_store(store)?;
-        let report = self.heard.touch(store, now, self.options.late_after());
+        let report = self.store_reports.touch(store, now, self.options.late_after());
         report.health = (health, now);
         if health.is_stalled || health.is_full || health.is_stopping {
             report.troubled = now;
@@ -132,7 +132,8 @@ impl Serving {
             StoreScore {
                 store: info.id,
                 tuning: store.tuning,
-                is_down: now.since(self.heard.since(info.id).unwrap_or(self.began)) > down_after,
+                is_down: now.since(self.store_reports.since(info.id).unwrap_or(self.began))
+                    > down_after,
                 is_slow: view.is_slow(info.id),
                 is_low_on_space: store.is_low_on_space(0),
                 health: view.health(info.id),

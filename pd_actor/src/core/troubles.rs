@@ -181,7 +181,7 @@ impl Serving {
         // A sleeping leader reports a dead follower late, but it has been down as long as its Store.
         for peer in &report.region.peers {
             if let Some(down) = troubles.down.get_mut(&(region, peer.id)) {
-                let heard = self.heard.since(peer.store).unwrap_or(self.began);
+                let heard = self.store_reports.since(peer.store).unwrap_or(self.began);
                 down.since = down.since.min(heard.after(silent_after));
             }
         }
@@ -256,7 +256,8 @@ impl Serving {
             && operator.request.changes_members();
         let has_timed_out = is_repair && operator.state == OperatorState::TimedOut;
         let Some(route) = self.routes.get(region).filter(|_| has_timed_out) else { return };
-        let lacks_room = |store: &StoreId| !self.heard.has_room(*store, route.approximate_bytes);
+        let lacks_room =
+            |store: &StoreId| !self.store_reports.has_room(*store, route.approximate_bytes);
         if let Some(store) = operator.awaited_store().filter(lacks_room) {
             self.troubles.note_failure(region, store, turn.now);
         }
@@ -281,12 +282,12 @@ impl Serving {
         let view = self.view(turn.now);
         // Without an operator, leadership would be evicted from such a Store again.
         let may_leave = self.operators.is_busy(region);
-        let burdens = healthy(report).map(|peer| (view.burden(report, peer.store), peer));
-        let others = burdens.filter(|(burden, peer)| {
-            let is_allowed = !burden.is_shunned || (may_leave && !burden.is_unavailable);
-            peer.store != from && !burden.lacks_room && is_allowed
+        let costs = healthy(report).map(|peer| (view.leader_cost(report, peer.store), peer));
+        let others = costs.filter(|(cost, peer)| {
+            let is_allowed = !cost.is_shunned || (may_leave && !cost.is_unavailable);
+            peer.store != from && !cost.lacks_room && is_allowed
         });
-        let (_, to) = others.min_by_key(|(burden, peer)| (*burden, peer.store))?;
+        let (_, to) = others.min_by_key(|(cost, peer)| (*cost, peer.store))?;
         turn.note(format!(
             "moving leadership of Region {region} to Store {}: Store {from} has no space for a snapshot",
             to.store

@@ -14,11 +14,7 @@
 //!
 //! *In step with the wall clock.* TTLs and the age of stale reads are measured in timestamps. After a
 //! quick hand-over the bound is still in the future, so the new leader waits for its clock to reach it.
-//!
-//! *Upgrades.* Older builds did not check the lease, and issued timestamps for up to four ticks after
-//! losing it. This build writes the bound to a second row too. If the rows differ, an older build
-//! raised the bound last, and the new leader waits five ticks.
-use super::rows::{LEASED_TSO, State, TSO, put};
+use super::rows::{State, TSO, put};
 use super::writer::Writer;
 use super::{PdOptions, RequestId, Turn};
 use crate::oracle::{TakeError, TsoOracle};
@@ -30,8 +26,6 @@ use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
 
 /// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
-/// How long an older build may issue timestamps after losing its lease, with a margin for drift.
-const OLDER_BUILD_TICKS: u32 = 5;
 /// The longest wait for the wall clock, which may be wrong.
 const CATCH_UP_TICKS: u32 = 3;
 /// Wall-clock jumps larger than this between two ticks are logged.
@@ -42,9 +36,7 @@ const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
 pub struct Tso {
     oracle: Arc<TsoOracle>,
     window_ms: u64,
-    /// No timestamps are issued before this moment: an older build may still be serving.
-    opens_at: Moment,
-    /// Nor before this one, at which the wall clock reaches the previous leader's bound.
+    /// No timestamps are issued until the wall clock reaches the previous leader's bound.
     in_step_at: Moment,
     /// The system Region's term when this node claimed leadership.
     term: Term,
@@ -72,13 +64,11 @@ impl Tso {
         (now, unix): (Moment, UnixMillis),
     ) -> Self {
         oracle.begin(state.tso_ms);
-        let wait = if state.leased_tso_ms == state.tso_ms { 0 } else { OLDER_BUILD_TICKS };
         let lead = Duration::from_millis(state.tso_ms.saturating_sub(unix.get()));
         let position = oracle.position();
         Self {
             oracle,
             window_ms: to_millis(options.tso_window).max(1),
-            opens_at: now.after(options.tick * wait),
             in_step_at: now.after(lead.min(options.tso_window).min(options.tick * CATCH_UP_TICKS)),
             term,
             staged_ms: state.tso_ms,
@@ -88,12 +78,6 @@ impl Tso {
             clocks: None,
             last_tick: None,
         }
-    }
-
-    /// Returns the moment from which no earlier leader can still be serving.
-    #[must_use]
-    pub fn opens_at(&self) -> Moment {
-        self.opens_at
     }
 
     /// Returns the oracle's time, which trails neither the wall clock nor any issued timestamp.
@@ -124,7 +108,7 @@ impl Tso {
 
     /// Serves queued requests in order, and stages a higher bound when needed.
     pub fn serve(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
-        if turn.now >= self.opens_at.max(self.in_step_at) {
+        if turn.now >= self.in_step_at {
             self.oracle.open(self.term);
         }
         while let Some((id, count)) = self.waiters.front().copied() {
@@ -161,7 +145,6 @@ impl Tso {
         self.staged_ms = self.staged_ms.max(reached + self.window_ms);
         self.is_staged = true;
         writer.stage_tso(put(TSO, &self.staged_ms), self.staged_ms);
-        writer.stage(put(LEASED_TSO, &self.staged_ms));
     }
 
     /// Advances the oracle by the monotonic clock while the wall clock lags.

@@ -8,7 +8,7 @@ use super::rows::State;
 use super::rules::fit::Members;
 use super::rules::layout::{Layout, is_spread};
 use super::rules::{Rules, SAFE_VOTERS};
-use super::schedule::{Bar, Controller};
+use super::schedule::{Controller, Cooldown};
 use super::serving::Serving;
 use super::stores::StoreReports;
 use super::troubles::Troubles;
@@ -30,7 +30,7 @@ pub struct View<'a> {
     pub(super) state: &'a State,
     pub(super) rules: &'a Rules,
     pub(super) layout: &'a Layout,
-    pub(super) heard: &'a StoreReports,
+    pub(super) store_reports: &'a StoreReports,
     pub(super) orphans: &'a Orphans,
     pub(super) routes: &'a Routes,
     pub(super) troubles: &'a Troubles,
@@ -47,7 +47,7 @@ impl Serving {
             state,
             rules,
             layout,
-            heard,
+            store_reports,
             orphans,
             routes,
             troubles,
@@ -63,7 +63,7 @@ impl Serving {
             state,
             rules,
             layout,
-            heard,
+            store_reports,
             orphans,
             routes,
             troubles,
@@ -79,24 +79,28 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn is_silent(self, store: StoreId) -> bool {
-        !self.heard.is_alive(store, self.now, self.options.silent_after)
+        !self.store_reports.is_alive(store, self.now, self.options.silent_after)
     }
 
     /// Returns whether this PD leader is still waiting for the first heartbeat from `store`.
     pub(super) fn awaits_first_heartbeat(self, store: StoreId) -> bool {
-        let since = self.heard.since(store).unwrap_or(self.began);
-        self.heard.stats(store).is_none() && self.now.since(since) < self.options.late_after()
+        let since = self.store_reports.since(store).unwrap_or(self.began);
+        self.store_reports.stats(store).is_none()
+            && self.now.since(since) < self.options.late_after()
     }
 
     pub(super) fn health(self, store: StoreId) -> StoreHealth {
-        let report = self.heard.get(store);
+        let report = self.store_reports.get(store);
         report.map(|it| it.health(self.now, self.options.silent_after)).unwrap_or_default()
     }
 
     pub(super) fn is_slow(self, store: StoreId) -> bool {
         // A Store repeats its score every second.
         let lasts = self.options.schedule.slow_recovery.max(self.options.late_after());
-        self.heard.get(store).and_then(|it| it.slow).is_some_and(|at| self.now.since(at) < lasts)
+        self.store_reports
+            .get(store)
+            .and_then(|it| it.slow)
+            .is_some_and(|at| self.now.since(at) < lasts)
     }
 
     pub(super) fn tuning(self, store: StoreId) -> StoreTuning {
@@ -115,17 +119,20 @@ impl<'a> View<'a> {
     }
 
     /// Returns the cost of placing the Region's leader on `store`.
-    pub(super) fn burden(self, report: &RegionReport, store: StoreId) -> LeaderCost {
+    pub(super) fn leader_cost(self, report: &RegionReport, store: StoreId) -> LeaderCost {
         let health = self.health(store);
         let leaders = self.routes.tally(store).leaders + self.operators.influence(store).leaders;
         let is_unavailable = health.is_stalled || self.is_silent(store);
         LeaderCost {
             is_unavailable,
             is_shunned: is_unavailable || health.is_stopping || self.eviction(store).is_some(),
-            is_full: health.is_full || !self.heard.has_room(store, 0),
-            lacks_room: !self.heard.has_room(store, report.approximate_bytes),
+            is_full: health.is_full || !self.store_reports.has_room(store, 0),
+            lacks_room: !self.store_reports.has_room(store, report.approximate_bytes),
             is_second_choice: !self.is_preferred(&report.region, store),
-            is_cooling_down: self.controller.cooldowns.has(report.region.id, Bar::LeaderOn(store)),
+            is_cooling_down: self
+                .controller
+                .cooldowns
+                .has(report.region.id, Cooldown::LeaderOn(store)),
             leaders,
         }
     }
@@ -233,8 +240,8 @@ impl<'a> View<'a> {
     pub(super) fn fits(self, report: &RegionReport, store: StoreId) -> bool {
         match report.region.peer_on(store) {
             Some(peer) if !report.pending.contains(&peer.id) => true,
-            Some(_) => self.heard.has_room(store, 0),
-            None => self.heard.has_room(store, report.approximate_bytes),
+            Some(_) => self.store_reports.has_room(store, 0),
+            None => self.store_reports.has_room(store, report.approximate_bytes),
         }
     }
 

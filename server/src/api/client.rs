@@ -226,7 +226,7 @@ impl Client {
         } else {
             let hint = match self.nodes.len() {
                 1 if node.to_string().starts_with("https:") => " (see --url)",
-                1 => " (is one running? try `troupe demo`)",
+                1 => " (see --url, or start one with `troupe demo`)",
                 _ => "",
             };
             format!("cannot reach a node at {node}{hint}")

@@ -59,7 +59,7 @@ impl BootConfig {
             let post = |client: &reqwest::Client, base: &str| {
                 client.post(format!("{base}/v1/join")).json(body)
             };
-            let why = match seeds::send(&self.config, Some(tls.clone()), post).await {
+            let why = match seeds::send(&self.config.cluster.join, Some(tls.clone()), post).await {
                 Ok(joined) => return Ok(joined),
                 Err(NoAnswer { why, is_final: true }) => return Err(BootError::Untrusted { why }),
                 Err(NoAnswer { why, .. }) => why,

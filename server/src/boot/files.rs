@@ -1,5 +1,6 @@
 //! Small files in a data directory.
 use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -10,8 +11,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
-    std::fs::write(&temporary, content)?;
-    File::open(&temporary)?.sync_all()?;
+    // Root must not write through a link that the directory's owner has left here.
+    let _ = std::fs::remove_file(&temporary);
+    let mut file = File::create_new(&temporary)?;
+    file.write_all(content)?;
+    file.sync_all()?;
     std::fs::rename(&temporary, path)?;
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }

@@ -217,8 +217,8 @@ pub(super) fn figures(
         let now = store.env.now();
         let (replicas, leaders) = (store.router.count() as u64, store.router.leaders(now) as u64);
         let (counter, gauge) = (SampleKind::Counter, SampleKind::Gauge);
-        let commands = store.apply_stats.commands.load(Ordering::Relaxed);
-        let batches = store.apply_stats.batches.load(Ordering::Relaxed);
+        let commands = store.apply_shared.commands.load(Ordering::Relaxed);
+        let batches = store.apply_shared.batches.load(Ordering::Relaxed);
         let reads = store.reads.load(Ordering::Relaxed);
         let stats = **store.stats.load();
         let rows = [

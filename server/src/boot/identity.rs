@@ -100,7 +100,7 @@ fn is_interrupted(disks: &[Disk]) -> bool {
         && disks.iter().all(|disk| identity_file(&disk.disks.folder).exists() && !has_served(disk))
 }
 
-/// Also checks the Raft log, because earlier builds did not write the `member` mark.
+/// Also checks the Raft log, as a second guard in case the `member` mark is lost.
 fn has_served(disk: &Disk) -> bool {
     disk.may_have_served || !disk.disks.log.regions().is_empty()
 }
@@ -157,7 +157,7 @@ pub(super) async fn join(
     let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
     while env.now() < deadline {
-        match seeds::describe(boot).await {
+        match seeds::describe(boot, &boot.config.cluster.join).await {
             Ok((seeds, keeps_raw_history)) => {
                 super::raw_history::store(disks, keeps_raw_history)?;
                 let node = node_info(config, NodeId(0));

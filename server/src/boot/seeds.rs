@@ -1,15 +1,20 @@
 //! Asks the nodes in `cluster.join` about their cluster.
 use super::BootConfig;
+use futures::future::join_all;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::slice;
 use std::time::Duration;
+use tokio::time::timeout;
 use troupe_actors::transport::tls::{self, ClientConfig, Tls};
-use troupe_config::Config;
 use troupe_storage::error::with_causes;
+use troupe_types::StoreId;
+use troupe_types::pd::NodeInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+const BRIEFLY: Duration = Duration::from_secs(1);
 
 /// Why no node has answered.
 pub(super) struct NoAnswer {
@@ -32,8 +37,11 @@ impl From<reqwest::Error> for NoAnswer {
 }
 
 /// Returns the gRPC addresses of the cluster's nodes, and whether it keeps the history of raw keys.
-pub(super) async fn describe(boot: &BootConfig) -> Result<(Vec<String>, bool), NoAnswer> {
-    let cluster = ask(boot, "/v1/cluster").await?;
+pub(super) async fn describe(
+    boot: &BootConfig,
+    seeds: &[String],
+) -> Result<(Vec<String>, bool), NoAnswer> {
+    let cluster = ask(boot, seeds, "/v1/cluster").await?;
     let nodes = cluster["nodes"].as_array().into_iter().flatten();
     let addresses: Vec<_> =
         nodes.filter_map(|node| node["grpc"].as_str().map(str::to_owned)).collect();
@@ -43,15 +51,37 @@ pub(super) async fn describe(boot: &BootConfig) -> Result<(Vec<String>, bool), N
     Ok((addresses, cluster["raw_history"] == true))
 }
 
+/// Returns the gRPC addresses to try if none of the `known` nodes, which include this one, responds.
+pub(super) async fn further_addresses(
+    boot: &BootConfig,
+    known: &[(NodeInfo, Vec<StoreId>)],
+) -> Vec<String> {
+    if known.len() <= 1 {
+        return describe(boot, &boot.config.cluster.join).await.unwrap_or_default().0;
+    }
+    let is_new = |seed: &&String| known.iter().all(|(node, _)| node.http_address != **seed);
+    // The known nodes have rarely all moved, so asking must not delay the start much.
+    let ask = async |seed| timeout(BRIEFLY, describe(boot, slice::from_ref(seed))).await.ok()?.ok();
+    let described = join_all(boot.config.cluster.join.iter().filter(is_new).map(ask)).await;
+    let (mut addresses, _) = described.into_iter().flatten().next().unwrap_or_default();
+    // Otherwise every search for PD's leader would try all nodes.
+    addresses.retain(|address| known.iter().all(|(node, _)| node.grpc_address != *address));
+    addresses
+}
+
 /// Returns the first successful response to `GET path`.
-pub(super) async fn ask(boot: &BootConfig, path: &str) -> Result<Value, NoAnswer> {
+pub(super) async fn ask(
+    boot: &BootConfig,
+    seeds: &[String],
+    path: &str,
+) -> Result<Value, NoAnswer> {
     let tls = boot.tls.as_ref().map(Tls::client_config);
-    send(&boot.config, tls, |client, base| client.get(format!("{base}{path}"))).await
+    send(seeds, tls, |client, base| client.get(format!("{base}{path}"))).await
 }
 
 /// Sends the request that `build` makes to each node in turn, until one succeeds.
 pub(super) async fn send<T: DeserializeOwned>(
-    config: &Config,
+    seeds: &[String],
     tls: Option<ClientConfig>,
     build: impl Fn(&Client, &str) -> RequestBuilder,
 ) -> Result<T, NoAnswer> {
@@ -62,7 +92,7 @@ pub(super) async fn send<T: DeserializeOwned>(
     }
     let client = client.build()?;
     let mut last = NoAnswer { why: "no address was given".to_owned(), is_final: true };
-    for address in &config.cluster.join {
+    for address in seeds {
         let base =
             if address.contains("://") { address.clone() } else { format!("{scheme}://{address}") };
         match respond(build(&client, &base)).await {

@@ -185,11 +185,7 @@ async fn node_parts(
     nodes.retain(|(node, _)| node.id != info.id);
     nodes.push((info.clone(), membership.stores()));
     network.directory.update(&nodes);
-    let seeds = if nodes.len() > 1 {
-        Vec::new()
-    } else {
-        seeds::describe(boot).await.unwrap_or_default().0
-    };
+    let seeds = seeds::further_addresses(boot, &nodes).await;
     let data = disks.iter().zip(&membership.idents).map(|(disk, ident)| DataDirectory {
         ident: ident.clone(),
         disks: disk.disks.clone(),

@@ -87,7 +87,7 @@ impl BootConfig {
         if settings_file(&self.config).exists() {
             return self;
         }
-        let Ok(list) = seeds::ask(&self, "/v1/config").await else {
+        let Ok(list) = seeds::ask(&self, &self.config.cluster.join, "/v1/config").await else {
             return self;
         };
         let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);

@@ -127,6 +127,11 @@ pub enum Command {
         #[arg(value_parser = clap::builder::EnumValueParser::<clap_complete::Shell>::new())]
         shell: clap_complete::Shell,
     },
+    /// Write a manual page for each command
+    ManPages {
+        /// Directory for the pages
+        directory: std::path::PathBuf,
+    },
 }
 
 #[cfg(test)]

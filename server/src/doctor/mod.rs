@@ -3,14 +3,13 @@
 mod disk;
 mod machine;
 
-use crate::cli::{DoctorArgs, OutputFormat};
+use crate::cli::{DoctorArgs, OutputFormat, StartArgs};
 use crate::error::CliError;
 use crate::output::{print_list, stdout_in_colour, write_line};
-use crate::start::file_and_environment;
 use serde::Serialize;
 use serde_json::json;
 use std::process::ExitCode;
-use troupe_config::{Config, Layers};
+use troupe_config::Config;
 
 /// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -50,18 +49,19 @@ impl Check {
     }
 }
 
+/// Returns the configuration that `troupe start` would use, in which a certificate implies the addresses.
+fn config_of(args: &DoctorArgs) -> Result<Config, CliError> {
+    let start =
+        StartArgs { config: args.config.clone(), data: args.data.clone(), ..StartArgs::default() };
+    Ok(crate::start::layers(&start, std::env::vars())?.load()?.config)
+}
+
 /// Runs all checks and prints the results.
 ///
 /// # Errors
 /// Fails if the configuration cannot be loaded or the output cannot be written.
 pub fn run(args: &DoctorArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
-    let mut layers = Layers::new();
-    file_and_environment(&mut layers, args.config.as_deref(), std::env::vars())?;
-    let mut config = layers.load()?.config;
-    if !args.data.is_empty() {
-        config.node.data.clone_from(&args.data);
-    }
-    let checks = checks(&config);
+    let checks = checks(&config_of(args)?);
     match format {
         OutputFormat::Table => checks.iter().try_for_each(print)?,
         OutputFormat::Json | OutputFormat::Ndjson => {

@@ -83,3 +83,15 @@ fn a_wrong_configuration_is_part_of_the_diagnosis() {
     assert_eq!(found[0].verdict, Verdict::Fail);
     assert!(found[0].found.contains("raft.tick"), "{:?}", found[0]);
 }
+
+/// Regression: after `troupe init`, the loopback address was checked, on which the node does not listen.
+#[test]
+fn the_addresses_are_those_that_the_certificate_implies() {
+    let data = tempfile::tempdir().unwrap();
+    let authority = crate::certs::create(&data.path().join("admin")).unwrap();
+    crate::certs::issue_node(&authority, &["192.0.2.7".into()], &data.path().join("certs"))
+        .unwrap();
+    let config =
+        super::config_of(&crate::cli::DoctorArgs { config: None, data: vec![data.path().into()] });
+    assert_eq!(config.unwrap().node.http_address, "192.0.2.7:20180");
+}

@@ -120,6 +120,16 @@ fn a_node_that_has_lost_its_certificate_does_not_start_without_tls() {
     assert!(error.to_string().contains("node.crt is missing"));
 }
 
+/// Regression: after `sudo troupe init`, the service could not read its certificate and ran without TLS.
+#[test]
+fn a_node_that_cannot_read_its_certificate_does_not_start() {
+    let data = tempfile::tempdir().unwrap();
+    // Unlike missing permissions, this stops root too.
+    std::fs::write(data.path().join("certs"), "").unwrap();
+    let error = layers(&args(&format!("--data {}", data.path().display())), []).unwrap_err();
+    assert!(error.to_string().contains("cannot read"), "{error}");
+}
+
 /// Regression: it served its data to every local process.
 #[test]
 fn a_node_that_has_used_tls_does_not_start_without_its_certificates() {

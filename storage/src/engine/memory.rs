@@ -39,7 +39,6 @@ struct State {
     tail: Vec<WriteBatch>,
     gc_safe_point: Timestamp,
     fail_next_write: bool,
-    fail_next_sync: bool,
 }
 
 #[derive(Clone, Default)]
@@ -80,12 +79,6 @@ impl MemoryEngine {
         self.state().fail_next_write = true;
     }
 
-    /// Makes the next sync fail, either in a synced write (whose changes stay buffered) or in
-    /// [`KvEngine::make_durable`].
-    pub fn fail_next_make_durable(&self) {
-        self.state().fail_next_sync = true;
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("invariant: nothing panics while the maps are locked")
     }
@@ -105,12 +98,8 @@ impl State {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), StorageError> {
-        if std::mem::take(&mut self.fail_next_sync) {
-            return Err(StorageError::Injected { what: "sync" });
-        }
+    fn sync(&mut self) {
         self.persist(self.tail.len());
-        Ok(())
     }
 
     /// Makes the first `batches` of the tail durable.
@@ -205,13 +194,15 @@ impl KvEngine for MemoryEngine {
         let mut state = self.state();
         state.write(batch)?;
         match durability {
-            Durability::Buffered => Ok(()),
+            Durability::Buffered => {}
             Durability::Synced => state.sync(),
         }
+        Ok(())
     }
 
     fn make_durable(&self) -> Result<(), StorageError> {
-        self.state().sync()
+        self.state().sync();
+        Ok(())
     }
 
     fn export(

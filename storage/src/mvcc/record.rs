@@ -147,7 +147,7 @@ impl WriteRecord {
         codec::decode(bytes).map_err(corrupt_record)
     }
 
-    /// Returns whether it records a shared lock. Such a record has an empty value, which older builds ignore.
+    /// Returns whether it records a shared lock. Such a record has an empty value.
     pub(crate) fn is_shared(&self) -> bool {
         self.kind == WriteKind::Lock && self.short_value.is_some()
     }

@@ -172,6 +172,7 @@ impl EngineRaftLog {
     }
 
     /// Returns the total size of the log files.
+    #[cfg(test)]
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.engine.get_used_size() as u64

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, RegionId, Term};
 
-/// An in-memory [`RaftLog`] that can simulate crashes and I/O failures.
+/// An in-memory [`RaftLog`] that can simulate crashes and a full disk.
 #[derive(Default)]
 pub struct MemoryRaftLog {
     state: Mutex<State>,
@@ -28,7 +28,6 @@ struct State {
     /// Lazy changes since the last append.
     lazy: Vec<Change>,
     disk_full: bool,
-    fail_next_append: bool,
     figures: LogStats,
 }
 
@@ -187,11 +186,6 @@ impl MemoryRaftLog {
         self.state().disk_full = full;
     }
 
-    /// Makes the next append fail with a fatal error and no effect.
-    pub fn fail_next_append(&self) {
-        self.state().fail_next_append = true;
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("invariant: a panic in the log is fatal for the Store")
     }
@@ -202,9 +196,6 @@ impl RaftLog for MemoryRaftLog {
         let mut state = self.state();
         if state.disk_full {
             return Err(StorageError::DiskFull);
-        }
-        if std::mem::take(&mut state.fail_next_append) {
-            return Err(StorageError::Injected { what: "append" });
         }
         for (region, write) in &batch.regions {
             state.now.check(*region, write);

@@ -1,18 +1,19 @@
 //! Tests of the row that identifies a Store.
 use super::*;
 use crate::engine::memory::MemoryEngine;
+use crate::engine::{Durability, WriteBatch};
 
 #[test]
-fn older_builds_refuse_a_directory_once_it_is_upgraded() {
+fn a_directory_of_another_version_is_refused() {
     let (cluster, node, store) = (ClusterId(7), NodeId(1), StoreId(2));
     let ident = StoreIdent { cluster, node, store, identity: 9, bootstrapped: true };
     let engine = MemoryEngine::new();
-    let old = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(&ident).into());
-    engine.write(WriteBatch { changes: vec![old] }, Durability::Synced).unwrap();
+    let write = |row| engine.write(WriteBatch { changes: vec![row] }, Durability::Synced).unwrap();
+    write(ident_row(&ident));
     assert_eq!(read_store_ident(&engine).unwrap().as_ref(), Some(&ident));
 
-    upgrade_layout(&engine, &ident).unwrap();
-    assert_eq!(read_store_ident(&engine).unwrap(), Some(ident));
-    let durable = engine.get_persisted(Cf::Raft, STORE_IDENT_KEY).unwrap().unwrap();
-    assert!(codec::decode::<StoreIdent>(&durable).is_err());
+    let newer = [&[LAYOUT + 1][..], &codec::encode(&ident)].concat();
+    write(Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), newer.into()));
+    let refused = read_store_ident(&engine).unwrap_err().to_string();
+    assert!(refused.starts_with("the directory has version 4, and this build reads version 3"));
 }

@@ -51,19 +51,19 @@ impl KeyHistory {
         start_ts: Timestamp,
         depth: Depth,
     ) -> Result<Self, StorageError> {
-        let mut account = Self::default();
+        let mut history = Self::default();
         reader.versions(key, Timestamp::MAX, &mut |commit_ts, stored| {
             if commit_ts >= start_ts {
-                account.add(start_ts, Version { commit_ts, record: WriteRecord::decode(stored)? });
+                history.add(start_ts, Version { commit_ts, record: WriteRecord::decode(stored)? });
                 return Ok(ControlFlow::Continue(()));
             }
             if depth == Depth::Below {
                 let record = WriteRecord::decode(stored)?;
-                account.below = Some(Version { commit_ts, record });
+                history.below = Some(Version { commit_ts, record });
             }
             Ok(ControlFlow::Break(()))
         })?;
-        Ok(account)
+        Ok(history)
     }
 
     /// Adds a record at or after the start timestamp.

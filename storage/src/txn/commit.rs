@@ -1,7 +1,7 @@
 //! Commit: turns a transaction's locks into commit records.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place, Stop, commit_kind, next_ts};
+use super::draft::{Decision, Draft, EncodedKey, Held, Stop, commit_kind, next_ts};
 use crate::error::StorageError;
 use crate::mvcc::{LastChange, Lock, WriteRecord};
 use bytes::Bytes;
@@ -22,9 +22,9 @@ pub(super) fn commit(
                 commit_lock(&place, held, commit_ts, (context, &mut *draft))?;
             }
             held => {
-                let account =
+                let history =
                     KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
-                let TxnOutcome::Committed(at) = account.txn_outcome else {
+                let TxnOutcome::Committed(at) = history.txn_outcome else {
                     let key = key.clone();
                     return Err(TxnError::LockNotFound { start_ts, commit_ts, key }.into());
                 };
@@ -46,7 +46,7 @@ pub(super) fn commit(
 
 /// Turns a prewritten lock into a commit record.
 pub(super) fn commit_lock(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     held: Held,
     commit_ts: Timestamp,
     (context, draft): (&TxnContext<'_>, &mut Draft),
@@ -70,7 +70,7 @@ pub(super) fn earliest_commit_ts(lock: &Lock) -> Timestamp {
 
 /// Builds the record that commits `lock` at `commit_ts`.
 pub(super) fn commit_record(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     lock: &Lock,
     commit_ts: Timestamp,
     context: &TxnContext<'_>,

@@ -56,14 +56,14 @@ impl Held {
 }
 
 /// A key in both its stored and encoded forms.
-pub(super) struct Place<'a> {
+pub(super) struct EncodedKey<'a> {
     pub(super) key: &'a Key,
     pub(super) ordered: Ordered,
     /// The shared locks of other transactions, which every change to the key's row must keep.
     sharers: Vec<Lock>,
 }
 
-impl<'a> Place<'a> {
+impl<'a> EncodedKey<'a> {
     /// Describes a key without shared locks. Use [`TxnContext::open`] for any other.
     pub(super) fn of(key: &'a Key) -> Self {
         Self { key, ordered: Ordered::of(key), sharers: Vec::new() }
@@ -96,8 +96,8 @@ impl<'a> TxnContext<'a> {
         &self,
         key: &'k Key,
         start_ts: Timestamp,
-    ) -> Result<(Place<'k>, Option<Held>), StorageError> {
-        let mut place = Place::of(key);
+    ) -> Result<(EncodedKey<'k>, Option<Held>), StorageError> {
+        let mut place = EncodedKey::of(key);
         if let Some(lock) = self.memory.get(key) {
             return Ok((place, Some(Held { lock: lock.clone(), in_memory: true })));
         }
@@ -121,7 +121,12 @@ impl Draft {
     }
 
     /// Stores `lock`, superseding `replaced`.
-    pub(super) fn store_lock(&mut self, place: &Place<'_>, lock: &Lock, replaced: Option<&Held>) {
+    pub(super) fn store_lock(
+        &mut self,
+        place: &EncodedKey<'_>,
+        lock: &Lock,
+        replaced: Option<&Held>,
+    ) {
         self.change(TxnCf::Lock, place.ordered.bytes().clone(), Some(lock.encode(&place.sharers)));
         if replaced.is_some_and(|held| held.in_memory) {
             self.out.forgotten.push(place.key.clone());
@@ -129,7 +134,7 @@ impl Draft {
     }
 
     /// Writes a modified lock back to where it is held: memory or the engine.
-    pub(super) fn update_lock(&mut self, place: &Place<'_>, changed: Held) {
+    pub(super) fn update_lock(&mut self, place: &EncodedKey<'_>, changed: Held) {
         if changed.in_memory {
             self.out.remembered.push((place.key.clone(), changed.lock));
         } else {
@@ -137,7 +142,7 @@ impl Draft {
         }
     }
 
-    pub(super) fn release_lock(&mut self, place: &Place<'_>, held: &Held) {
+    pub(super) fn release_lock(&mut self, place: &EncodedKey<'_>, held: &Held) {
         if held.in_memory {
             self.out.forgotten.push(place.key.clone());
         } else {
@@ -147,26 +152,36 @@ impl Draft {
         self.out.released.push(place.key.clone());
     }
 
-    pub(super) fn put_record(&mut self, place: &Place<'_>, ts: Timestamp, record: &WriteRecord) {
+    pub(super) fn put_record(
+        &mut self,
+        place: &EncodedKey<'_>,
+        ts: Timestamp,
+        record: &WriteRecord,
+    ) {
         self.change(TxnCf::Write, place.ordered.at(ts), Some(record.encode()));
     }
 
     /// Updates an existing record, without resurrecting it on replicas that garbage-collected it.
-    pub(super) fn mark_record(&mut self, place: &Place<'_>, ts: Timestamp, record: &WriteRecord) {
+    pub(super) fn mark_record(
+        &mut self,
+        place: &EncodedKey<'_>,
+        ts: Timestamp,
+        record: &WriteRecord,
+    ) {
         let (key, value) = (place.ordered.at(ts), Some(record.encode()));
         self.out.changes.push(TxnChange { cf: TxnCf::Write, key, value, if_present: true });
     }
 
-    pub(super) fn remove_record(&mut self, place: &Place<'_>, ts: Timestamp) {
+    pub(super) fn remove_record(&mut self, place: &EncodedKey<'_>, ts: Timestamp) {
         self.change(TxnCf::Write, place.ordered.at(ts), None);
     }
 
-    pub(super) fn put_value(&mut self, place: &Place<'_>, ts: Timestamp, value: &Bytes) {
+    pub(super) fn put_value(&mut self, place: &EncodedKey<'_>, ts: Timestamp, value: &Bytes) {
         self.change(TxnCf::Default, place.ordered.at(ts), Some(value.clone()));
     }
 
     /// Removes the lock's pending long value, if any.
-    pub(super) fn remove_value(&mut self, place: &Place<'_>, lock: &Lock) {
+    pub(super) fn remove_value(&mut self, place: &EncodedKey<'_>, lock: &Lock) {
         if has_long_value(lock) {
             self.change(TxnCf::Default, place.ordered.at(lock.start_ts), None);
         }

@@ -1,7 +1,7 @@
 //! Checks whether a prewrite may lock a key.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Held, Place, Stop, may_share, next_ts};
+use super::draft::{EncodedKey, Held, Stop, may_share, next_ts};
 use super::prewrite::{BlockingLock, Fresh};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::error::ConflictReason;
@@ -74,7 +74,7 @@ impl<'a> Judge<'a> {
     fn own(
         &self,
         mutation: &'a Mutation,
-        (place, held): (Place<'a>, Held),
+        (place, held): (EncodedKey<'a>, Held),
     ) -> Result<Verdict<'a>, Stop> {
         if self.generation < held.lock.generation && self.generation > 0 {
             let (start_ts, generation) = (self.start_ts, self.generation);
@@ -101,7 +101,7 @@ impl<'a> Judge<'a> {
     fn unlocked(
         &self,
         mutation: &'a Mutation,
-        (place, held): (Place<'a>, Option<Held>),
+        (place, held): (EncodedKey<'a>, Option<Held>),
         is_safe: bool,
     ) -> Result<Verdict<'a>, Stop> {
         let needs_value = mutation.op.requires_absence() || mutation.assertion != Assertion::None;
@@ -112,20 +112,20 @@ impl<'a> Judge<'a> {
         }
         let depth = if needs_value { Depth::Below } else { Depth::Start };
         let reader = self.context.reader();
-        let mut account = KeyHistory::of(reader, &place.ordered, self.start_ts, depth)?;
+        let mut history = KeyHistory::of(reader, &place.ordered, self.start_ts, depth)?;
         // A shared lock has not kept its sharers from committing, and an exclusive one conflicts with them.
         let has_missed =
-            |held: &Held| account.newest.is_some_and(|(_, at)| at > held.lock.for_update_ts);
+            |held: &Held| history.newest.is_some_and(|(_, at)| at > held.lock.for_update_ts);
         if !is_safe || upgraded.is_some_and(has_missed) {
-            if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
+            if let TxnOutcome::Committed(commit_ts) = history.txn_outcome {
                 return Ok(Verdict::Committed(commit_ts));
             }
-            self.conflict((mutation, is_shared), &place, &account)?;
+            self.conflict((mutation, is_shared), &place, &history)?;
         }
-        let after_newest = account.newest.map(|(_, commit_ts)| next_ts(commit_ts));
-        let rollbacks = std::mem::take(&mut account.rollbacks);
+        let after_newest = history.newest.map(|(_, commit_ts)| next_ts(commit_ts));
+        let rollbacks = std::mem::take(&mut history.rollbacks);
         if needs_value {
-            let newest = account.newest_change(reader, &place.ordered)?;
+            let newest = history.newest_change(reader, &place.ordered)?;
             let newest = newest.filter(|version| version.is_live(self.clock()));
             if let Some(verdict) = self.value(mutation, &place, newest)? {
                 return Ok(verdict);
@@ -139,7 +139,7 @@ impl<'a> Judge<'a> {
     pub(super) fn committed_at(&self, mutations: &[Mutation]) -> Result<Option<Timestamp>, Stop> {
         let mut rolled_back = None;
         for Mutation { key, .. } in mutations {
-            let place = Place::of(key);
+            let place = EncodedKey::of(key);
             let reader = self.context.reader();
             match KeyHistory::of(reader, &place.ordered, self.start_ts, Depth::Start)?.txn_outcome {
                 TxnOutcome::Committed(commit_ts) => return Ok(Some(commit_ts)),
@@ -154,19 +154,19 @@ impl<'a> Judge<'a> {
     fn conflict(
         &self,
         (mutation, is_shared): (&Mutation, bool),
-        place: &Place<'_>,
-        account: &KeyHistory,
+        place: &EncodedKey<'_>,
+        history: &KeyHistory,
     ) -> Result<(), Stop> {
-        if account.txn_outcome == TxnOutcome::RolledBack && !planted!(RollbackUnprotected) {
+        if history.txn_outcome == TxnOutcome::RolledBack && !planted!(RollbackUnprotected) {
             return Err(self.rolled_back(place.key));
         }
         let found = |newest, reason| self.conflict_with(newest, place.key, reason);
         let is_pessimistic = self.for_update_ts.get() > 0;
-        match (mutation.pessimistic, account.conflict(is_shared)) {
+        match (mutation.pessimistic, history.conflict(is_shared)) {
             (PessimisticAction::Skip, _) if is_pessimistic => Ok(()),
             // The pessimistic lock was lost, so the key can be relocked only if it is unchanged.
             (PessimisticAction::Check, newest) if is_pessimistic => {
-                let touched = newest.is_some() || account.at_start.is_some();
+                let touched = newest.is_some() || history.at_start.is_some();
                 if touched { Err(self.lost(place)) } else { Ok(()) }
             }
             (_, None) => Ok(()),
@@ -181,7 +181,7 @@ impl<'a> Judge<'a> {
     fn value(
         &self,
         mutation: &Mutation,
-        place: &Place<'_>,
+        place: &EncodedKey<'_>,
         newest: Option<Version>,
     ) -> Result<Option<Verdict<'a>>, Stop> {
         let existing_start_ts = newest.as_ref().map(|version| version.record.start_ts);
@@ -231,12 +231,12 @@ impl<'a> Judge<'a> {
         self.conflict_with((self.start_ts, self.start_ts), key, ConflictReason::SelfRolledBack)
     }
 
-    fn lost(&self, place: &Place<'_>) -> Stop {
+    fn lost(&self, place: &EncodedKey<'_>) -> Stop {
         let (start_ts, key) = (self.start_ts, place.key.clone());
         TxnError::PessimisticLockNotFound { start_ts, key }.into()
     }
 
-    fn exists(&self, place: &Place<'_>, existing_start_ts: Timestamp) -> Stop {
+    fn exists(&self, place: &EncodedKey<'_>, existing_start_ts: Timestamp) -> Stop {
         TxnError::AlreadyExists { key: place.key.clone(), existing_start_ts }.into()
     }
 
@@ -245,7 +245,7 @@ impl<'a> Judge<'a> {
     fn fresh(
         &self,
         mutation: &'a Mutation,
-        (place, held): (Place<'a>, Option<Held>),
+        (place, held): (EncodedKey<'a>, Option<Held>),
         known: Option<(Option<Timestamp>, Vec<Timestamp>)>,
     ) -> Verdict<'a> {
         let (floor, mut rollbacks) = known.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Locks the first available keys in a list, skipping those locked by other transactions.
 use super::TxnContext;
-use super::draft::{Decision, Draft, Held, Place, Stop, has_expired};
+use super::draft::{Decision, Draft, EncodedKey, Held, Stop, has_expired};
 use super::pessimistic::lock_key;
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::{PessimisticLock, TxnError, TxnReply};
@@ -58,7 +58,7 @@ fn is_same(request: &PessimisticLock, held: &Held) -> bool {
 
 fn lock_if_free(
     request: &PessimisticLock,
-    (place, held): (&Place<'_>, Option<Held>),
+    (place, held): (&EncodedKey<'_>, Option<Held>),
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<LockedKey, Stop> {

@@ -1,7 +1,7 @@
 //! Pessimistic locks, which are acquired before the prewrite and leave no record when released.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place, Stop, may_share};
+use super::draft::{Decision, Draft, EncodedKey, Held, Stop, may_share};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
@@ -48,7 +48,7 @@ pub(super) fn lock(
 /// Locks a key on which no other lock is in the way.
 pub(super) fn lock_key(
     (request, is_shared): (&PessimisticLock, bool),
-    (place, held, must_be_absent): (&Place<'_>, Option<Held>, bool),
+    (place, held, must_be_absent): (&EncodedKey<'_>, Option<Held>, bool),
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<LockedKey, Stop> {
@@ -59,8 +59,8 @@ pub(super) fn lock_key(
     }
     let wants_value = request.return_values || request.check_existence || must_be_absent;
     let depth = if wants_value { Depth::Below } else { Depth::Start };
-    let mut account = KeyHistory::of(context.reader(), &place.ordered, start_ts, depth)?;
-    match account.txn_outcome {
+    let mut history = KeyHistory::of(context.reader(), &place.ordered, start_ts, depth)?;
+    match history.txn_outcome {
         TxnOutcome::Open => {}
         TxnOutcome::RolledBack => {
             return Err(TxnError::RolledBack { start_ts, key: key.clone() }.into());
@@ -69,11 +69,11 @@ pub(super) fn lock_key(
             return Err(TxnError::Committed { start_ts, commit_ts, key: key.clone() }.into());
         }
     }
-    let conflict_ts = conflict(request, key, account.conflict(is_shared))?;
-    let rollbacks = std::mem::take(&mut account.rollbacks);
+    let conflict_ts = conflict(request, key, history.conflict(is_shared))?;
+    let rollbacks = std::mem::take(&mut history.rollbacks);
     let mut locked = LockedKey { conflict_ts, ..LockedKey::default() };
     if wants_value {
-        let version = account.newest_change(context.reader(), &place.ordered)?;
+        let version = history.newest_change(context.reader(), &place.ordered)?;
         let clock = UnixMillis(request.for_update_ts.max(start_ts).physical_ms());
         let version = version.filter(|version| version.is_live(clock));
         read(request, (place, must_be_absent), version, (context, &mut locked))?;
@@ -113,7 +113,7 @@ fn conflict(
 /// Records the key's value in `locked`. Fails if the key exists but must be absent.
 fn read(
     request: &PessimisticLock,
-    (place, must_be_absent): (&Place<'_>, bool),
+    (place, must_be_absent): (&EncodedKey<'_>, bool),
     version: Option<Version>,
     (context, locked): (&TxnContext<'_>, &mut LockedKey),
 ) -> Result<(), Stop> {
@@ -135,7 +135,7 @@ fn read(
 /// Acquires or renews the lock.
 fn take(
     (request, is_shared): (&PessimisticLock, bool),
-    (place, held): (&Place<'_>, Option<Held>),
+    (place, held): (&EncodedKey<'_>, Option<Held>),
     (conflict_ts, rollbacks): (Timestamp, Vec<Timestamp>),
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) {
@@ -217,7 +217,7 @@ pub(super) fn rollback(
 pub(super) fn persist(context: &TxnContext<'_>, draft: &mut Draft) -> TxnReply {
     for (key, lock) in context.memory {
         let held = Held { lock: lock.clone(), in_memory: true };
-        draft.store_lock(&Place::of(key), lock, Some(&held));
+        draft.store_lock(&EncodedKey::of(key), lock, Some(&held));
     }
     TxnReply::Done
 }

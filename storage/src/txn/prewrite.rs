@@ -8,7 +8,7 @@
 //! records on all its keys. The failing key is not enough, since check-only keys have no record.
 use super::TxnContext;
 use super::commit::commit_record;
-use super::draft::{Decision, Draft, Held, Place, Stop, has_long_value, next_ts};
+use super::draft::{Decision, Draft, EncodedKey, Held, Stop, has_long_value, next_ts};
 use super::judge::{Judge, Verdict};
 use crate::error::StorageError;
 use crate::mvcc::Lock;
@@ -21,7 +21,7 @@ use troupe_types::{Footprint, Timestamp, UnixMillis};
 
 /// A key that will be locked or committed.
 pub(super) struct Fresh<'a> {
-    pub(super) place: Place<'a>,
+    pub(super) place: EncodedKey<'a>,
     pub(super) mutation: &'a Mutation,
     /// The transaction's earlier lock, which is replaced.
     pub(super) held: Option<Held>,

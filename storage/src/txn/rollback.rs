@@ -3,7 +3,7 @@
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
 use super::commit::earliest_commit_ts;
-use super::draft::{Decision, Draft, Held, Place, Stop, has_expired};
+use super::draft::{Decision, Draft, EncodedKey, Held, Stop, has_expired};
 use crate::mvcc::{Version, WriteRecord};
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
 use troupe_types::{Key, Timestamp};
@@ -43,13 +43,13 @@ pub(super) fn cleanup(
 
 /// Rolls the transaction back on one key, whether or not it holds the lock.
 pub(super) fn roll_back(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     held: Option<Held>,
     start_ts: Timestamp,
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) -> Result<(), Stop> {
-    let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
-    if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
+    let history = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
+    if let TxnOutcome::Committed(commit_ts) = history.txn_outcome {
         return Err(TxnError::Committed { start_ts, commit_ts, key: place.key.clone() }.into());
     }
     // Protect the record, except for a pessimistic lock on a secondary. There, a delayed prewrite
@@ -57,27 +57,27 @@ pub(super) fn roll_back(
     let is_protected = held.as_ref().is_none_or(|held| {
         !held.is_of(start_ts) || !held.is_pessimistic() || held.lock.primary == *place.key
     });
-    end(place, held, (start_ts, is_protected, account), (context.gc_safe_point, draft));
+    end(place, held, (start_ts, is_protected, history), (context.gc_safe_point, draft));
     Ok(())
 }
 
 /// Writes a protected rollback for a key that the transaction has not prewritten.
 pub(super) fn write_protected_rollback(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     held: Option<Held>,
-    (start_ts, account): (Timestamp, KeyHistory),
+    (start_ts, history): (Timestamp, KeyHistory),
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) {
-    end(place, held, (start_ts, true, account), (context.gc_safe_point, draft));
+    end(place, held, (start_ts, true, history), (context.gc_safe_point, draft));
 }
 
 /// Releases the lock and records the rollback. No record is written below `settled`: no request of
 /// such a transaction can still arrive, and the record could overwrite one that was
 /// garbage-collected here but not yet on other replicas.
 fn end(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     held: Option<Held>,
-    (start_ts, is_protected, account): (Timestamp, bool, KeyHistory),
+    (start_ts, is_protected, history): (Timestamp, bool, KeyHistory),
     (settled, draft): (Timestamp, &mut Draft),
 ) {
     match held {
@@ -88,25 +88,25 @@ fn end(
         Some(other) => mark_on(place, other, start_ts, draft),
         None => {}
     }
-    if account.txn_outcome == TxnOutcome::Open && start_ts >= settled {
-        write_rollback(place, (start_ts, is_protected), account, draft);
+    if history.txn_outcome == TxnOutcome::Open && start_ts >= settled {
+        write_rollback(place, (start_ts, is_protected), history, draft);
     }
 }
 
 /// Writes a rollback record, or marks the commit record that already has its timestamp.
 fn write_rollback(
-    place: &Place<'_>,
+    place: &EncodedKey<'_>,
     (start_ts, protected): (Timestamp, bool),
-    account: KeyHistory,
+    history: KeyHistory,
     draft: &mut Draft,
 ) {
-    if let Some(committed) = account.at_start {
+    if let Some(committed) = history.at_start {
         let marked = WriteRecord { protects_rollback: true, ..committed };
         draft.mark_record(place, start_ts, &marked);
         return;
     }
     draft.put_record(place, start_ts, &rollback_record(start_ts, protected));
-    if let Some(Version { commit_ts, record }) = account.below
+    if let Some(Version { commit_ts, record }) = history.below
         && record.kind == WriteKind::Rollback
         && !record.protects_rollback
     {
@@ -127,7 +127,7 @@ fn rollback_record(start_ts: Timestamp, protected: bool) -> WriteRecord {
 
 /// Records the rollback on another transaction's lock if that lock could commit at `start_ts`. A shared
 /// lock cannot: it commits in two phases, at a timestamp that PD has issued to nobody else.
-fn mark_on(place: &Place<'_>, mut other: Held, start_ts: Timestamp, draft: &mut Draft) {
+fn mark_on(place: &EncodedKey<'_>, mut other: Held, start_ts: Timestamp, draft: &mut Draft) {
     let may_meet = start_ts >= earliest_commit_ts(&other.lock);
     if may_meet && !other.lock.rollbacks.contains(&start_ts) {
         other.lock.rollbacks.push(start_ts);

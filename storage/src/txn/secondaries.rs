@@ -24,11 +24,11 @@ pub(super) fn check(
             locks.push(LockInfo { secondaries: Vec::new(), ..lock.info(key.clone()) });
             continue;
         }
-        let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
-        let commit_ts = match account.txn_outcome {
+        let history = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
+        let commit_ts = match history.txn_outcome {
             TxnOutcome::Committed(commit_ts) => commit_ts,
             TxnOutcome::Open | TxnOutcome::RolledBack => {
-                write_protected_rollback(&place, held, (start_ts, account), (context, &mut *draft));
+                write_protected_rollback(&place, held, (start_ts, history), (context, &mut *draft));
                 Timestamp::ZERO
             }
         };

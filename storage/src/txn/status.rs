@@ -1,7 +1,7 @@
 //! Status checks and heartbeats on a transaction's primary key.
 use super::TxnContext;
 use super::account::{Depth, KeyHistory, TxnOutcome};
-use super::draft::{Decision, Draft, Held, Place, has_expired, next_ts};
+use super::draft::{Decision, Draft, EncodedKey, Held, has_expired, next_ts};
 use super::rollback::roll_back;
 use troupe_types::Timestamp;
 use troupe_types::txn::command::StatusAction;
@@ -36,7 +36,7 @@ pub(super) fn check_txn_status(
 /// Handles a primary key that the transaction still has locked.
 fn locked(
     check: &CheckTxnStatus,
-    (place, held): (&Place<'_>, Held),
+    (place, held): (&EncodedKey<'_>, Held),
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<TxnStatus, super::draft::Stop> {
@@ -84,13 +84,13 @@ fn push(check: &CheckTxnStatus, mut held: Held) -> Held {
 /// Handles a primary key that the transaction has no lock on.
 fn missing(
     check: &CheckTxnStatus,
-    (place, other): (&Place<'_>, Option<Held>),
+    (place, other): (&EncodedKey<'_>, Option<Held>),
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Result<TxnStatus, super::draft::Stop> {
     let start_ts = check.start_ts;
-    let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
-    let action = match account.txn_outcome {
+    let history = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
+    let action = match history.txn_outcome {
         TxnOutcome::Committed(commit_ts) => return Ok(TxnStatus::Committed { commit_ts }),
         TxnOutcome::RolledBack => StatusAction::None,
         TxnOutcome::Open if !check.rollback_if_not_exist => {

@@ -271,6 +271,36 @@ fn raw_rows_and_differences_are_exact_across_pages_and_splits() {
     });
 }
 
+/// Regression: a Region counted only after its last page, so the error said that nothing was deleted.
+#[test]
+fn a_raw_range_deletion_that_runs_out_of_time_admits_what_it_deleted() {
+    in_cluster(with_history(), |cluster| async move {
+        let (range, value) = (raw_range(0, b"a", b"b"), vec![0; 300 << 10].into());
+        for key in (0..20).map(|i| raw_key(0, &[b'a', i])) {
+            let value = bytes::Bytes::clone(&value);
+            cluster.write_raw([key], RawChange::Put { value, expires_at: None }).await;
+        }
+        let (service, patient) = (cluster.service(NODE), || cluster.options(NODE, 9 * SECOND));
+        let rows = async || service.raw_checksum(range.clone(), &patient()).await.unwrap().rows;
+        let mut interrupted = 0;
+        for ms in (0..12).map(|power| 1 << power) {
+            let before = rows().await;
+            let hurried = cluster.options(NODE, crate::cluster::millis(ms));
+            let outcome = service.raw_delete_range(range.clone(), &hurried).await;
+            if outcome.failed.is_empty() {
+                break;
+            }
+            sleep(SECOND).await;
+            // One page may have been deleted by the write whose outcome is unknown.
+            if rows().await + 1 < before {
+                assert_eq!(outcome.written, 1, "after {ms} ms");
+                interrupted += 1;
+            }
+        }
+        assert!(interrupted > 0);
+    });
+}
+
 /// Regression: one entry copied all values of a Region into the history.
 #[test]
 fn a_raw_range_is_deleted_a_page_at_a_time() {

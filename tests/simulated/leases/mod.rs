@@ -9,7 +9,7 @@ mod planted;
 mod scripts;
 mod sleep;
 
-use troupe_tests::leases::{lasting, random};
+use troupe_tests::leases::{confirmed, lasting, random};
 
 /// These seeds pass without a planted bug, so a failure with one is due to that bug.
 const SEEDS: u64 = 2000;
@@ -28,6 +28,11 @@ fn every_seed_passes(run: fn(u64)) {
 #[test]
 fn no_read_is_stale_and_the_group_recovers_under_random_faults() {
     every_seed_passes(|seed| random::run(seed, &[]));
+}
+
+#[test]
+fn no_confirmed_read_is_stale_in_small_groups_that_change() {
+    every_seed_passes(confirmed::run);
 }
 
 #[test]

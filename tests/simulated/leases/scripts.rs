@@ -80,7 +80,7 @@ pub fn a_late_release_of_an_earlier_term_frees_nobody() {
 
 /// Regression: a crash made the Store repeat a split whose child had already pledged.
 #[test]
-pub fn a_pledged_child_does_not_campaign_at_once() {
+fn a_pledged_child_does_not_campaign_at_once() {
     let mut group = Group::new((3, 0), TICK);
     group.lose(|it| is_election(it.kind()) && (it.from != 1 || it.to == 2));
     group.ids().into_iter().for_each(|id| group.start(id));
@@ -335,7 +335,7 @@ pub fn former_voters_do_not_count_towards_a_lease() {
 }
 
 #[test]
-pub fn an_idle_group_sends_nothing_and_keeps_its_lease_if_two_rounds_in_three_are_lost() {
+fn an_idle_group_sends_nothing_and_keeps_its_lease_if_two_rounds_in_three_are_lost() {
     let mut group = asleep((3, 0));
     let (before, mut requests) = ((group.sent.len(), group.wakes()), [0; 16]);
     group.network = Box::new(move |it| {
@@ -363,7 +363,7 @@ pub fn one_cut_link_wakes_nobody() {
 }
 
 #[test]
-pub fn a_pause_of_the_whole_machine_deposes_nobody() {
+fn a_pause_of_the_whole_machine_deposes_nobody() {
     let mut group = asleep((3, 0));
     let before = group.wakes();
     group.paused =
@@ -387,7 +387,7 @@ pub fn a_dead_leader_is_replaced_in_one_election() {
 }
 
 #[test]
-pub fn restarts_of_the_followers_do_not_interrupt_the_lease() {
+fn restarts_of_the_followers_do_not_interrupt_the_lease() {
     let mut group = asleep((3, 0));
     for id in [2, 3, 2] {
         group.on(id, |store| store.crash(true));
@@ -400,7 +400,7 @@ pub fn restarts_of_the_followers_do_not_interrupt_the_lease() {
 }
 
 #[test]
-pub fn the_leader_resumes_at_once_after_a_restart_of_all_stores() {
+fn the_leader_resumes_at_once_after_a_restart_of_all_stores() {
     let mut group = asleep((3, 0));
     group.ids().into_iter().for_each(|id| group.on(id, |store| store.crash(true)));
     group.ids().into_iter().for_each(|id| group.start(id));
@@ -415,7 +415,7 @@ pub fn a_leader_with_a_stuck_disk_is_replaced() {
 }
 
 #[test]
-pub fn a_leader_sleeps_while_the_disk_of_a_follower_is_stuck() {
+fn a_leader_sleeps_while_the_disk_of_a_follower_is_stuck() {
     let mut group = asleep((3, 0));
     group.disks = Box::new(|store, _| if store == 1 { 60 * SUPPORT } else { 1 });
     until_replaced(&mut group, 3 * SUPPORT);
@@ -426,7 +426,7 @@ pub fn a_leader_sleeps_while_the_disk_of_a_follower_is_stuck() {
 }
 
 #[test]
-pub fn a_leader_keeps_its_lease_if_all_disks_are_stuck() {
+fn a_leader_keeps_its_lease_if_all_disks_are_stuck() {
     let mut group = asleep((3, 0));
     group.disks = Box::new(|_, _| 60 * SUPPORT);
     group.run(5 * SUPPORT);

@@ -2,6 +2,9 @@
 use super::*;
 use troupe_grpc_api::proto::pdpb::*;
 use troupe_tests::sim::node::Plan;
+use troupe_types::Timestamp;
+use troupe_types::pd::PdRequest;
+use troupe_types::txn::gc::GcBarrier;
 
 fn scope(keyspace_id: Option<u32>) -> Option<KeyspaceScope> {
     keyspace_id.map(|_| KeyspaceScope { keyspace_id })
@@ -19,6 +22,19 @@ impl Wire {
     async fn advance(&self, keyspace: Option<u32>, target: u64) -> AdvanceResponse {
         let request = AdvanceRequest { header: None, keyspace_scope: scope(keyspace), target };
         self.pd("AdvanceTxnSafePoint", request).await
+    }
+
+    /// Sets a service's safe point, and returns the lowest of all.
+    async fn hold(&self, id: &'static str, safe_point: u64, ttl: i64) -> u64 {
+        let request = UpdateServiceGcSafePointRequest {
+            header: None,
+            service_id: id.into(),
+            safe_point,
+            ttl,
+        };
+        let response: UpdateServiceSafePointV2Response =
+            self.pd("UpdateServiceGCSafePoint", request).await;
+        response.min_safe_point
     }
 
     async fn gc_state(&self) -> GcState {
@@ -96,8 +112,11 @@ fn a_barrier_blocks_until_it_expires_or_is_deleted() {
         assert_eq!(wire.advance(None, late).await.new_safe_point, middle);
         assert_eq!(wire.gc_state().await.gc_barriers, [set.barrier.clone().unwrap()]);
 
-        for (id, ts, expected) in [("old", early, "SNAPSHOT_GONE"), ("gc_worker", late, "reserved")]
-        {
+        for (id, ts, expected) in [
+            ("old", early, "SNAPSHOT_GONE"),
+            ("gc_worker", late, "reserved"),
+            ("job.a", late, "reserved"),
+        ] {
             assert!(wire.pd_error("SetGCBarrier", barrier(id, ts, 9)).await.contains(expected));
         }
         let driver = DeleteGcBarrierRequest {
@@ -159,22 +178,11 @@ fn a_global_barrier_blocks_every_keyspace() {
 #[test]
 fn a_service_holds_back_the_safe_point_of_the_cluster() {
     with_history(async |wire, [early, middle, late]| {
-        let hold = async |id: &'static str, safe_point, ttl| {
-            let request = UpdateServiceGcSafePointRequest {
-                header: None,
-                service_id: id.into(),
-                safe_point,
-                ttl,
-            };
-            let response: UpdateServiceSafePointV2Response =
-                wire.pd("UpdateServiceGCSafePoint", request).await;
-            response.min_safe_point
-        };
-        assert!(hold("backup", middle, 60).await <= middle);
-        assert_eq!(hold("gc_worker", late, i64::MAX).await, middle);
-        assert_eq!(hold("too-late", early, 60).await, middle);
+        assert!(wire.hold("backup", middle, 60).await <= middle);
+        assert_eq!(wire.hold("gc_worker", late, i64::MAX).await, middle);
+        assert_eq!(wire.hold("too-late", early, 60).await, middle);
         assert_eq!(wire.pd::<SafePointResponse>("GetGCSafePoint", ()).await.safe_point, middle);
-        hold("backup", 0, 0).await;
+        wire.hold("backup", 0, 0).await;
         for safe_point in [late, early] {
             let update = UpdateGcSafePointRequest { header: None, safe_point };
             assert_eq!(
@@ -182,6 +190,35 @@ fn a_service_holds_back_the_safe_point_of_the_cluster() {
                 late
             );
         }
+    });
+}
+
+/// Regression: a job that waited for a lock held back the client that drives collection, and waited for
+/// that client before it broke the lock.
+#[test]
+fn a_job_holds_back_the_collector_but_not_its_driver() {
+    with_history(async |wire, [early, middle, late]| {
+        let job =
+            GcBarrier { service: "job.feed.1".into(), ts: Timestamp(early), expires_at: None };
+        let deadline = wire.options(N1, 9 * SECOND).deadline;
+        wire.service(N1).pd(PdRequest::SetGcBarrier(job), deadline).await.unwrap();
+        assert_eq!(wire.hold("gc_worker", late, i64::MAX).await, late);
+        // A service that is told that it comes too late must not leave a barrier behind.
+        assert_eq!(wire.hold("too-late", middle, i64::MAX).await, late);
+        let later = wire.now().await;
+        assert_eq!(wire.hold("gc_worker", later, i64::MAX).await, later);
+        // This barrier was set just as the driver passed it.
+        let raced = GcBarrier { service: "raced".into(), ts: Timestamp(middle), expires_at: None };
+        wire.service(N1).pd(PdRequest::SetGcBarrier(raced), deadline).await.unwrap();
+        let renewal = SetGcBarrierRequest {
+            barrier_id: "raced".into(),
+            barrier_ts: middle,
+            ttl_seconds: 60,
+            ..Default::default()
+        };
+        wire.pd::<()>("SetGCBarrier", renewal).await;
+        // Without a driver, the reply is the collector's own safe point.
+        assert_eq!(wire.hold("gc_worker", 0, 0).await, early);
     });
 }
 

@@ -186,6 +186,17 @@ fn a_token_limits_a_client_to_its_keys_and_to_issued_timestamps() {
     });
 }
 
+/// Regression: the stream's task never yielded, which froze the gateway.
+#[test]
+fn a_stream_of_empty_messages_lets_others_run() {
+    with_wire(async |wire| {
+        let stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", frame(b""), false).await;
+        (0..10_000).for_each(|_| stream.input.unbounded_send(frame(b"")).unwrap());
+        wire.call::<()>(N1, "/grpc.health.v1.Health/Check", &()).await.unwrap();
+        assert!(!stream.input.is_empty(), "the check waited for the whole stream");
+    });
+}
+
 #[test]
 fn a_stalled_stream_leaves_room_for_other_clients() {
     with_wire(async |wire| {

@@ -8,6 +8,8 @@ use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
 use troupe_actors::testing::FakeTransport;
 use troupe_actors::transport::tls::secrets::digest;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use troupe_types::access::{Access, ClusterLevel, Grant, Level, Limits, Role, Token, User};
 
 /// The calls that refuse other users with a status, by service.
@@ -42,12 +44,14 @@ pub(super) fn create_users(wire: &Wire) {
         ..Role::default()
     };
     let limits = Limits { requests_per_second: Some(2), ..Limits::default() };
+    let slow = Limits { bytes_per_second: Some(10_000), ..Limits::default() };
     let mut access = Access::default();
     for (id, name, role) in [
         (1, "chief", Role { cluster: ClusterLevel::Admin, ..Role::default() }),
         (2, "owner", role(Level::Admin)),
         (3, "limited", Role { limits, ..role(Level::Write) }),
         (4, "nobody", Role::default()),
+        (5, "slow", Role { limits: slow, ..role(Level::Write) }),
     ] {
         let user = User { id, roles: [name.into()].into(), ..User::default() };
         let token = Token { user: name.into(), created_at: wire.unix(N1), expires_at: None };
@@ -135,6 +139,37 @@ fn a_user_above_its_rate_is_refused_for_a_while() {
         wire.call::<()>(N1, "/grpc.health.v1.Health/Check", &()).await.unwrap();
         sleep(2 * SECOND).await;
         assert_eq!(call().await, Ok(()));
+    });
+}
+
+/// Regression: a large message was refused for its own size every time, and an invalid one was free.
+#[test]
+fn a_large_message_is_served_and_then_counts_towards_the_limit_on_bytes() {
+    with_wire(async |wire| {
+        create_users(wire);
+        wire.token.set("troupe_slow");
+        let send = async |message: &[u8]| {
+            let mut stream = wire.open(N1, "/pdpb.PD/GetClusterInfo", frame(message), true).await;
+            stream.next::<()>().await.map_err(|it| it.code())
+        };
+        // Field 15 is unknown, and so is skipped.
+        let (valid, invalid) = ([15 << 3, 1].repeat(25_000), vec![0; 50_000]);
+        for (message, expected) in [(valid, Ok(())), (invalid, Err(Code::InvalidArgument))] {
+            assert_eq!(send(&message).await, expected);
+            assert_eq!(send(b"").await, Err(Code::ResourceExhausted));
+            sleep(6 * SECOND).await;
+            assert_eq!(send(b"").await, Ok(()));
+        }
+
+        let get = RawGetRequest { key: raw_key(0, &[b'k'; 8000]), ..Default::default() };
+        let requests = vec![Request { cmd: Some(Cmd::RawGet(get)) }; 6];
+        let batch = BatchCommandsRequest { requests, request_ids: (0..6).collect() };
+        let mut stream =
+            wire.open(N1, "/tikvpb.Tikv/BatchCommands", frame(&batch.encode_to_vec()), true).await;
+        while let Ok(replies) = stream.next::<BatchCommandsResponse>().await {
+            assert!(!format!("{replies:?}").contains("RATE_LIMITED"), "{replies:?}");
+        }
+        assert_eq!(send(b"").await, Err(Code::ResourceExhausted));
     });
 }
 

@@ -87,6 +87,27 @@ fn a_lookup_replaces_the_dead_leader_of_an_idle_region() {
     });
 }
 
+/// Regression: a node that had cached the route before the split named the parent's leader for both halves.
+#[test]
+fn a_lookup_after_a_split_finds_the_leader_of_the_new_region() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        let look_up = async || {
+            let found = wire.region(N1, "GetRegion", troupe_types::key::encode_ordered(&key)).await;
+            found.leader.unwrap().id
+        };
+        look_up().await;
+        wire.split(&key).await;
+        let child = wire.shape(&key).id;
+        let old = wire.wait_for_leader(child).await;
+        let new = wire.others(old)[0];
+        sleep(SECOND).await;
+        wire.transfer(child, old, new).await.unwrap();
+        wire.wait_for_other_leader(child, old).await;
+        assert_eq!(look_up().await, wire.peer(new, child).id.get());
+    });
+}
+
 #[test]
 fn a_write_that_may_still_commit_is_not_a_region_error() {
     with_wire(async |wire| {

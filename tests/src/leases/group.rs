@@ -11,7 +11,8 @@ use troupe_types::key::raw_key;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::support::PledgeNote;
 use troupe_types::{
-    KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, WriteCommand,
+    KeyRange, LogIndex, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
+    WriteCommand,
 };
 
 /// How long support lasts, in milliseconds. All times of a group are in milliseconds.
@@ -76,6 +77,8 @@ pub struct Group {
     pub busy: Option<u64>,
     /// The highest index that a leader has applied, and so may have acknowledged.
     pub(super) acknowledged: LogIndex,
+    /// The number of reads that have been confirmed.
+    pub(super) permits: u64,
 }
 
 impl Group {
@@ -113,6 +116,7 @@ impl Group {
             paused: BTreeMap::new(),
             busy: None,
             acknowledged: LogIndex(0),
+            permits: 0,
         }
     }
 
@@ -143,6 +147,7 @@ impl Group {
                     let delay = (self.disks)(id, job);
                     self.schedule(delay, id, Event::Finish(start, job));
                 }
+                Effect::Permit(must_see) => self.check_permit(id, must_see),
             }
         }
         for (id, store) in self.stores.iter().filter(|(_, it)| it.applied() < self.acknowledged) {
@@ -152,6 +157,22 @@ impl Group {
                 "stale read at {now} ms: Store {id} has {applied} of {latest}"
             );
         }
+    }
+
+    fn check_permit(&mut self, id: u64, must_see: LogIndex) {
+        let (store, now) = (self.store(id), self.now);
+        let applied = store.applied();
+        assert!(
+            applied >= must_see,
+            "stale read at {now} ms: Store {id} has {applied} of {must_see}"
+        );
+        // A follower may have applied more than its leader, which would then serve an older value.
+        let leader = store.delegate().and_then(|it| it.leader);
+        assert!(
+            leader.is_some_and(|it| it.id == store.me.id),
+            "a read at follower {id}, at {now} ms"
+        );
+        self.permits += 1;
     }
 
     fn send(&mut self, packet: Packet) {
@@ -275,14 +296,20 @@ impl Group {
         let Some(epoch) = self.store(id).delegate().map(|it| it.region.epoch) else { return };
         let command = WriteCommand::RawWrite { changes: vec![(raw_key(0, b"k"), change)] };
         self.on(id, |store| {
-            store.step(Input::ProposeWrite { epoch, term: None, command, waiter: () })
+            store.step(Input::ProposeWrite { epoch, term: None, command, waiter: LogIndex(0) })
         });
+    }
+
+    /// Begins a read at Store `id` that a majority must confirm.
+    pub fn read(&mut self, id: u64) {
+        let (deadline, waiter) = (Moment::NEVER, self.acknowledged);
+        self.on(id, |store| store.step(Input::ReadIndexQuery { deadline, waiter }));
     }
 
     /// Sends an admin command to the replica on Store `id`.
     pub fn admin(&mut self, id: u64, command: AdminCommand) {
         self.on(id, |store| {
-            store.step(Input::AdminRequest { command, planned_for: None, waiter: () })
+            store.step(Input::AdminRequest { command, planned_for: None, waiter: LogIndex(0) })
         });
     }
 

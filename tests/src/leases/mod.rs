@@ -10,8 +10,10 @@
 //! | `store.rs` | one Store: its clock, disk, support and replica |
 //! | `group.rs` | the event queue, the network and the check |
 //! | `random.rs` | a series of random faults, and then recovery |
+//! | `confirmed.rs` | reads without a lease, in groups that shrink to one voter |
 //! | `lasting.rs` | one permanent random fault, and what it may cost |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
+pub mod confirmed;
 pub mod group;
 pub mod lasting;
 pub mod random;

@@ -177,7 +177,7 @@ fn strike(group: &mut Group, (kind, any): (Kind, u64), rng: &mut dyn Rng) {
 
 /// Draws a delay or loss for Raft messages, requests and answers on each link. Half of the time,
 /// only the links of the leader are affected.
-fn network(ids: &[u64], leader: u64, rng: &mut dyn Rng) -> Network {
+pub(super) fn network(ids: &[u64], leader: u64, rng: &mut dyn Rng) -> Network {
     const FATES: [Option<u64>; 7] = [None, None, None, Some(1), Some(1), Some(80), Some(800)];
     let (spares_others, is_uniform) = (rng.between(0, 2) == 0, rng.between(0, 2) == 0);
     let mut fates = BTreeMap::new();

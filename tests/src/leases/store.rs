@@ -56,6 +56,8 @@ pub enum Effect {
     Send(StoreId, Load),
     /// Call [`Store::finish`] later.
     Begin(Job),
+    /// A confirmed read may go ahead. It must see this index, which was acknowledged before it began.
+    Permit(LogIndex),
 }
 
 /// The applied state.
@@ -87,7 +89,7 @@ struct Process {
     shared: SharedSupport,
     view: RegionView,
     /// The core, or the slot while it sleeps.
-    replica: Result<Box<RegionCore<()>>, Slot>,
+    replica: Result<Box<RegionCore<LogIndex>>, Slot>,
     writes: VecDeque<(u64, RegionLogWrite)>,
     committed: VecDeque<Vec<Entry>>,
     saving: Option<Promises>,
@@ -96,7 +98,7 @@ struct Process {
 }
 
 impl Process {
-    fn new(support: SupportCore, shared: SharedSupport, core: Box<RegionCore<()>>) -> Self {
+    fn new(support: SupportCore, shared: SharedSupport, core: Box<RegionCore<LogIndex>>) -> Self {
         let (view, replica) = (RegionView::new(shared.clone()), Ok(core));
         let (writes, committed) = Default::default();
         Self {
@@ -211,7 +213,7 @@ impl Store {
         }
     }
 
-    fn recover(&self, shared: &SharedSupport) -> Box<RegionCore<()>> {
+    fn recover(&self, shared: &SharedSupport) -> Box<RegionCore<LogIndex>> {
         let (region, (applied, applied_term)) = (self.engine.region.clone(), self.engine.applied);
         let found = self.log.state(region.id).unwrap().unwrap();
         let commit = found.hard_state.commit.max(applied.get());
@@ -401,7 +403,7 @@ impl Store {
     }
 
     /// Wakes the replica if it sleeps, and hands it `input` as a batch of its own.
-    pub fn step(&mut self, input: Input<()>) {
+    pub fn step(&mut self, input: Input<LogIndex>) {
         let has_slept = self.is_asleep();
         self.wake();
         let Some(process) = &mut self.process else { return };
@@ -432,6 +434,7 @@ impl Store {
                     process.committed.push_back(entries.into_iter().map(|it| it.entry).collect());
                     self.effects.push(Effect::Begin(Job::Apply));
                 }
+                Output::Permit(must_see, _) => self.effects.push(Effect::Permit(must_see)),
                 Output::Publish(delegate) => process.view.publish(delegate),
                 Output::Lease(until) => process.view.set_lease(until),
                 Output::Backed(backing) => process.view.set_backing(backing),

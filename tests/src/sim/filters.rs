@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  sender ─► filters, in order ─► first verdict other than `Deliver` wins ─► network ─► receiver
-//!                                  Drop · Hold(handle) · Duplicate · Delay(ms)
+//!                                  Drop · Hold(handle) · Delay(ms)
 //! ```
 use super::net::Link;
 use raft::eraftpb::{Message, MessageType};
@@ -45,7 +45,6 @@ pub enum Verdict {
     Drop,
     /// Hold it until it is released through the handle.
     Hold(Held),
-    Duplicate,
     /// Delay it by this many milliseconds, letting later messages overtake it.
     Delay(u64),
 }

@@ -440,22 +440,14 @@ impl State {
 
     /// Applies a filter's verdict to a message.
     fn obey(&mut self, verdict: Verdict, parked: Parked, now: u64) {
-        let (copies, wait) = match &verdict {
-            Verdict::Deliver => (1, 0),
-            Verdict::Drop => (0, 0),
-            Verdict::Hold(held) => {
-                held.park(parked);
-                return;
-            }
-            Verdict::Duplicate => (2, 0),
-            Verdict::Delay(ms) => (1, *ms),
+        let wait = match verdict {
+            Verdict::Deliver => 0,
+            Verdict::Drop => return,
+            Verdict::Hold(held) => return held.park(parked),
+            Verdict::Delay(ms) => ms,
         };
         let Parked { link, store, envelope, trace_header } = parked;
-        for _ in 0..copies {
-            let (envelope, trace_header) = (envelope.clone(), trace_header.clone());
-            let load = Load::Raft { store, envelope, trace_header };
-            self.push(link, load, wait == 0, now + wait);
-        }
+        self.push(link, Load::Raft { store, envelope, trace_header }, wait == 0, now + wait);
     }
 
     fn push(&mut self, link: Link, load: Load, in_order: bool, now: u64) {

@@ -404,9 +404,12 @@ impl Plan {
             apply_threads: self.apply_threads,
             read_threads: 1,
             txn_threads: 1,
-            trust: TRUST,
+            safe_point_trust: TRUST,
             check_interval: self.check_interval,
-            collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
+            collect: CollectOptions {
+                min_interval: millis(100),
+                max_interval: Duration::from_secs(10),
+            },
             split: if self.reshaping.is_automatic { EAGER_SPLITS } else { SplitOptions::NEVER },
         }
     }

@@ -8,11 +8,13 @@
 //! | [`messages`] | `docs/MESSAGES.md` from the sources |
 //! | [`codes`] | test coverage of transaction error codes |
 //! | [`documents`] | functions and tests mentioned in the documentation |
+//! | [`formats`] | the frozen types on disk and between nodes |
 //! | [`sizes`] | file and function sizes: reported, never enforced |
 //!
 //! The rules run on this repository in `tests/tidy/tests/tidy.rs`, and on bad snippets in `tests.rs`.
 pub mod codes;
 pub mod documents;
+pub mod formats;
 pub mod manifest;
 pub mod messages;
 pub mod rules;

@@ -45,7 +45,7 @@ const BEGIN_ACTOR: &str = "impl ActorBehavior for ";
 /// Returns all actors by name, and any messages that no actor handles.
 #[must_use]
 pub fn actors(sources: &[Source]) -> (BTreeMap<String, ActorDoc>, Vec<MessageDoc>) {
-    let rust: Vec<&Source> = sources.iter().filter(|source| is_product(source)).collect();
+    let rust: Vec<&Source> = sources.iter().filter(|source| source.is_product()).collect();
     let mut actors: BTreeMap<String, ActorDoc> = rust.iter().flat_map(|s| actors_of(s)).collect();
     let mut untaken = Vec::new();
     for message in rust.iter().flat_map(|source| messages_of(source, &rust)) {
@@ -108,13 +108,6 @@ pub fn markdown(sources: &[Source]) -> String {
         }
     }
     text
-}
-
-fn is_product(source: &Source) -> bool {
-    let is_test = source.name() == "tests.rs"
-        || source.path.starts_with("tests/")
-        || source.path.contains("/tests/");
-    source.has_extension("rs") && !is_test
 }
 
 /// Returns the one-based number and remainder of each code line that starts with `begin`.

@@ -28,6 +28,15 @@ impl Source {
         self.name().rsplit_once('.').is_some_and(|(_, last)| last == extension)
     }
 
+    /// Returns whether this is Rust code other than a test.
+    #[must_use]
+    pub fn is_product(&self) -> bool {
+        let is_test = self.name() == "tests.rs"
+            || self.path.starts_with("tests/")
+            || self.path.contains("/tests/");
+        self.has_extension("rs") && !is_test
+    }
+
     /// Returns the lines, numbered from 1, with comments and strings blanked.
     #[must_use]
     pub fn code_lines(&self) -> Vec<(usize, String)> {
@@ -92,7 +101,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 fn is_skipped(path: &Path) -> bool {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-    matches!(name.as_deref(), Some(".git" | "target"))
+    matches!(name.as_deref(), Some(".git" | "target")) || path == root().join("dist")
 }
 
 fn relative(root: &Path, path: &Path) -> String {

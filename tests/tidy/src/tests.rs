@@ -1,6 +1,6 @@
 //! Tests that each rule reports a bad snippet and accepts a good one.
 use super::source::{Source, blank_comments_and_strings};
-use super::{codes, documents, manifest, messages, rules, sizes};
+use super::{codes, documents, formats, manifest, messages, rules, sizes};
 use serde_json::json;
 use troupe_types::Code;
 
@@ -255,4 +255,29 @@ fn public_items_need_docs_but_fields_do_not() {
     let text =
         "/// A.\n#[derive(Debug)]\npub struct A {\n    pub a: u8,\n}\npub fn b() {}\nfn c() {}";
     assert_eq!(lines(&rules::undocumented_item(&Source::new("types/src/a.rs", text))), [6]);
+}
+
+#[test]
+fn a_frozen_type_can_only_gain_variants_at_its_end() {
+    let released = "
+pub type Id = u32;
+#[derive(Serialize)]
+pub struct Row { pub id: Id, from: u8, to: u8 }
+#[derive(Deserialize)]
+enum Op { #[default] Get, Put(Row, u8) }";
+    let describe = |code: &str| formats::describe(&[Source::new("types/src/a.rs", code)]);
+    let frozen = describe(released).into_iter().collect::<Vec<_>>().join("\n");
+    let broken = |from, to| formats::broken(&frozen, &describe(&released.replace(from, to))).len();
+
+    assert_eq!(broken("u8) }", "u8), Delete }"), 0);
+    assert_eq!(broken(" from: u8, to: u8 }", "\n/// Note.\npub(crate) from: u8,\nto: u8,\n}"), 0);
+    assert_eq!(broken("#[default] ", ""), 0);
+    assert_eq!(broken("Get, ", "Get, Delete, "), 1);
+    assert_eq!(broken(", Put(Row, u8)", ""), 1);
+    assert_eq!(broken("to: u8", "to: u8, step: u8"), 1);
+    assert_eq!(broken("from: u8, to: u8", "to: u8, from: u8"), 1);
+    assert_eq!(broken("to: u8", "#[serde(skip)] to: u8"), 1);
+    assert_eq!(broken("#[default]", "#[cfg(test)]"), 1);
+    assert_eq!(broken("enum", "#[serde(untagged)] enum"), 2);
+    assert_eq!(broken("= u32", "= u8"), 1);
 }

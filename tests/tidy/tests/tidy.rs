@@ -1,7 +1,9 @@
 //! Checks that the repository follows its own rules. See `tests/tidy/src/lib.rs`.
 use std::process::Command;
 use troupe_tidy::source::{Source, root, sources, top_level_folders};
-use troupe_tidy::{Finding, assert_none, codes, documents, manifest, messages, rules, sizes};
+use troupe_tidy::{
+    Finding, assert_none, codes, documents, formats, manifest, messages, rules, sizes,
+};
 
 fn check(rule: fn(&Source) -> Vec<Finding>) {
     let all = sources(&root());
@@ -159,6 +161,14 @@ fn the_message_list_matches_the_sources() {
     let rows = messages::actors(&all).0.values().map(|actor| actor.messages.len()).sum::<usize>();
     assert!(rows > 30, "found only {rows} messages: has the form of their `impl` changed?");
     troupe_golden::check_file(root().join("docs/MESSAGES.md"), &messages::markdown(&all));
+}
+
+#[test]
+fn stored_and_exchanged_types_are_frozen() {
+    let (path, current) = (root().join(formats::FROZEN), formats::describe(&sources(&root())));
+    // First, so that `make golden-update` can only add lines.
+    assert_none(&formats::broken(&std::fs::read_to_string(&path).expect("the list"), &current));
+    troupe_golden::check_file(path, &current.into_iter().map(|it| it + "\n").collect::<String>());
 }
 
 #[test]

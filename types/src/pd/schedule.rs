@@ -1,6 +1,4 @@
 //! Requests about scheduling: schedulers, operators, rules, Store scores and cluster settings.
-//!
-//! A PD leader on a build without scheduling rejects all of them.
 use super::rules::{PlacementRule, RuleName};
 use super::settings::{SettingChange, Settings};
 use super::{OperatorRequest, OperatorState, OperatorView, RegionRoute};

@@ -59,6 +59,11 @@ pub struct GcBarrier {
     pub expires_at: Option<UnixMillis>,
 }
 
+impl GcBarrier {
+    /// Starts the name of each barrier of a backup, feed or flashback.
+    pub const JOB_PREFIX: &str = "job.";
+}
+
 /// The safe points and barriers stored in PD.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcState {

@@ -397,6 +397,23 @@ impl SessionRequest {
         }
     }
 
+    /// Returns the approximate size of the request's steps, for memory and queue limits.
+    #[must_use]
+    pub fn approximate_bytes(&self) -> usize {
+        const STEP_OVERHEAD: usize = 32;
+        match self {
+            Self::Ops { ops, .. } | Self::OpsWithin { ops, .. } => {
+                ops.iter().map(|op| op.approximate_bytes() + STEP_OVERHEAD).sum()
+            }
+            Self::Begin { .. }
+            | Self::Commit { .. }
+            | Self::Rollback { .. }
+            | Self::KeepAlive { .. }
+            | Self::Status { .. }
+            | Self::List => 0,
+        }
+    }
+
     /// Returns whether the request is safe to resend.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::Moment;
-use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 
 /// The PD client's dependencies.
@@ -60,8 +59,8 @@ impl PdClient {
     }
 
     /// Returns the deadline that is `timeout` from now on the node's clock.
-    #[must_use]
-    pub fn deadline_in(&self, timeout: Duration) -> Moment {
+    #[cfg(test)]
+    pub(super) fn deadline_in(&self, timeout: Duration) -> Moment {
         self.inner.parts.env.now().after(timeout)
     }
 }
@@ -131,13 +130,6 @@ impl Inner {
     ) -> Step {
         let until = deadline.min(self.parts.env.now().after(ATTEMPT_TIMEOUT));
         let answer = self.ask(&target, request.clone(), until).await;
-        // A leader that does not know the request has no indexes, and commits must go on during an upgrade.
-        if let (PdRequest::Catalog, Err(TransportError::Refused { why })) = (request, &answer)
-            && why.contains("cannot decode")
-            && self.remembered().as_ref() == Some(&target)
-        {
-            return Step::Answer(Ok(PdReply::Catalog(Catalog::default())));
-        }
         // An older build rejects these requests. That is no reason to look for another leader, unless
         // an earlier attempt may have changed something.
         if let (

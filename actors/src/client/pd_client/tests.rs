@@ -80,7 +80,7 @@ impl Fake {
         if is_down {
             return Err(TransportError::Unreachable { why: "down".to_owned() });
         }
-        if matches!(request, PdRequest::AuditReplicas { .. } | PdRequest::Catalog) {
+        if matches!(request, PdRequest::AuditReplicas { .. }) {
             // An older build does not know the variant.
             let why =
                 troupe_types::codec::decode::<PdRequest>(&troupe_types::codec::encode(&u32::MAX))
@@ -146,15 +146,6 @@ async fn an_audit_that_an_older_build_rejects_starts_no_search() {
     assert!(ask(&client, audit, 200).await.is_err());
     assert!(ask(&client, PdRequest::Operators, 2000).await.is_ok());
     assert_eq!(world.0.lock().unwrap().log, [HERE, FAR, FAR]);
-}
-
-#[actix::test]
-async fn an_older_leader_has_no_indexes() {
-    let client = Fake::led_by(FAR).client();
-    assert!(ask(&client, PdRequest::Catalog, 100).await.is_err(), "it is not known to lead");
-    ask(&client, PdRequest::Operators, 2000).await.unwrap();
-    let answer = ask(&client, PdRequest::Catalog, 2000).await;
-    assert_eq!(answer, Ok(PdReply::Catalog(Default::default())));
 }
 
 #[actix::test]

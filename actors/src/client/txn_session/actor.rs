@@ -129,7 +129,7 @@ impl TxnActor {
         let work = async move {
             let ran = tokio::select! {
                 biased;
-                ran = service.coordinator.run_session_steps(&mut txn, &ops, &o) => ran.map_err(told),
+                ran = service.coordinator.run_session_steps(&mut txn, &ops, &o) => ran.map_err(session_error),
                 _ = is_cut => {
                     let detail = "the transaction was rolled back mid-request; begin again".to_owned();
                     Err(SessionError { code: Code::TxnRolledBack, detail, txn: None })
@@ -233,14 +233,16 @@ fn stats_of(txn: &Transaction) -> SessionStats {
 fn end_of(outcome: Result<Committed, ServiceError>) -> CommitEnd {
     match outcome {
         Ok(Committed { commit_ts, by }) => CommitEnd::Committed { commit_ts, by },
-        Err(error) if error.code == Code::TxnOutcomeUnknown => CommitEnd::Unknown(told(error)),
+        Err(error) if error.code == Code::TxnOutcomeUnknown => {
+            CommitEnd::Unknown(session_error(error))
+        }
         // The transaction is over, so repeating the commit cannot help.
         Err(error) if error.code.is_retryable() => {
             let detail = format!("the transaction was rolled back: {}", error.detail);
             let code = Code::TxnRolledBack;
             CommitEnd::RolledBack(SessionError { code, detail, txn: error.txn })
         }
-        Err(error) => CommitEnd::RolledBack(told(error)),
+        Err(error) => CommitEnd::RolledBack(session_error(error)),
     }
 }
 
@@ -250,7 +252,7 @@ fn gone() -> SessionError {
 }
 
 /// Converts `error` to the form that is sent to the gateway.
-pub(super) fn told(error: ServiceError) -> SessionError {
+pub(super) fn session_error(error: ServiceError) -> SessionError {
     SessionError { code: error.code, detail: error.detail, txn: error.txn }
 }
 

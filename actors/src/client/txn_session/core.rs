@@ -370,7 +370,7 @@ impl SessionCore {
     }
 
     fn woken(&mut self, now: Moment, out: &mut Vec<Output>) {
-        self.wakes_at = self.wakes_at.filter(|at| *at > now);
+        self.wakes_at = None;
         if self.phase != Phase::Open || self.running.is_some() || self.heartbeat_in_flight {
             return;
         }

@@ -27,7 +27,7 @@ impl Message for SessionsMessage {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Call(call) => call.bytes(),
+            Self::Call(call) => call.request.approximate_bytes(),
             Self::Over { .. } => 0,
         }
     }
@@ -60,7 +60,7 @@ impl Message for TxnMessage {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Call(call) => call.bytes(),
+            Self::Call(call) => call.request.approximate_bytes(),
             Self::GiveWay { .. } => 0,
         }
     }
@@ -86,20 +86,6 @@ pub struct SessionCall {
 }
 
 impl SessionCall {
-    pub(super) fn bytes(&self) -> usize {
-        match &*self.request {
-            SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. } => {
-                ops.iter().map(|op| op.approximate_bytes()).sum()
-            }
-            SessionRequest::Begin { .. }
-            | SessionRequest::Commit { .. }
-            | SessionRequest::Rollback { .. }
-            | SessionRequest::KeepAlive { .. }
-            | SessionRequest::Status { .. }
-            | SessionRequest::List => 0,
-        }
-    }
-
     fn detail(&self) -> [u64; 2] {
         self.request.id().map_or([0, 0], |id| [id.start_ts.get(), 0])
     }

@@ -1,5 +1,5 @@
 //! Begins a node's interactive transactions and routes requests to them.
-use super::actor::{Spec, TxnActor, told};
+use super::actor::{Spec, TxnActor, session_error};
 use super::core::SessionCore;
 use super::ended::EndedLog;
 use super::{SessionCall, SessionsMessage, TxnMessage};
@@ -83,7 +83,7 @@ impl SessionService for Sessions {
             let (reply, answer) = ReplyTo::channel();
             let request = Box::new(request);
             let mut call = SessionCall { request, deadline, reply, memory, waiting: None };
-            let counted = call.memory.resize(call.bytes() as u64);
+            let counted = call.memory.resize(call.request.approximate_bytes() as u64);
             match counted.and_then(|()| call.memory.wait_for_lock()) {
                 Ok(waiting) => call.waiting = Some(waiting),
                 Err(detail) => {
@@ -91,9 +91,9 @@ impl SessionService for Sessions {
                 }
             }
             let Some(mailbox) = slot.wait(&env).await else { return Err(starting) };
-            let told =
+            let sent =
                 trace::with(current, || mailbox.tell_by(SessionsMessage::Call(call), deadline));
-            match told {
+            match sent {
                 Ok(()) => {}
                 Err((Refused::Full { .. }, _)) => {
                     let what = BusyReason::Mailbox;
@@ -195,7 +195,7 @@ impl TxnSessions {
         self.beginning -= 1;
         let mut txn = match begun {
             Ok(txn) => txn,
-            Err(error) => return reply.send(Err(told(error))),
+            Err(error) => return reply.send(Err(session_error(error))),
         };
         let store = self.parts.store;
         let id = TxnId { store, start_ts: txn.start_ts, nonce: self.nonces.next_u64() };
@@ -228,8 +228,8 @@ impl TxnSessions {
         if !matches!(*call.request, SessionRequest::Status { .. }) {
             open.asked = cx.now();
         }
-        let told = open.slot.tell_by(TxnMessage::Call(call), deadline);
-        let Err((refused, TxnMessage::Call(call))) = told else { return };
+        let sent = open.slot.tell_by(TxnMessage::Call(call), deadline);
+        let Err((refused, TxnMessage::Call(call))) = sent else { return };
         match refused {
             Refused::Full { .. } => {
                 let detail = refused.to_string();
@@ -249,7 +249,7 @@ impl TxnSessions {
         let work = async move {
             let answer =
                 service.coordinator.reply_from_record(&id, &request, Some(since), &o).await;
-            reply.send(answer.map_err(told));
+            reply.send(answer.map_err(session_error));
         };
         cx.spawn(work, |_, (), _| {});
     }

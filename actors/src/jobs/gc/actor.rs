@@ -131,8 +131,8 @@ impl GcActor {
         }
         self.round.store(Arc::new(round.clone()));
         // Ignore the result: the report is only needed while this node still leads PD.
-        let told = self.parts.pd.call(PdRequest::ReportGcRound(round), cx.now().after(PD_TIMEOUT));
-        cx.spawn(told, |_, _, _| {});
+        let sent = self.parts.pd.call(PdRequest::ReportGcRound(round), cx.now().after(PD_TIMEOUT));
+        cx.spawn(sent, |_, _, _| {});
     }
 }
 

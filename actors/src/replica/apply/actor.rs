@@ -1,7 +1,7 @@
 //! The Apply actor. See `mod.rs` for an overview; the logic is in `core.rs` and `executor/`.
 use super::ApplyMessage;
 use super::core::{ApplyCore, Input, Output};
-use super::executor::{Done, Executor, SharedExecutor, Task};
+use super::executor::{Executor, RegionOutcome, SharedExecutor, Task};
 use super::install::{InstallError, Installation, install, replace};
 use super::removal::remove;
 use super::traces::RoundTraces;
@@ -196,16 +196,16 @@ impl Apply {
                 me.entry().add_busy(me.env().now().since(began));
                 let tags = trace::tags_of(write.as_ref());
                 drop(write);
-                let told =
+                let sent =
                     trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(lane, done)).is_ok());
-                assert!(told, "Apply outlives its thread's work");
+                assert!(sent, "Apply outlives its thread's work");
             });
         }));
     }
 
-    fn on_round_done(&mut self, lane: usize, round: Vec<Done>) {
+    fn on_round_done(&mut self, lane: usize, round: Vec<RegionOutcome>) {
         self.step(lane, Input::Done);
-        for Done { region, generation, outcome } in round {
+        for RegionOutcome { region, generation, outcome } in round {
             let tags = self.lanes[lane].traces.next_reply_tags(region);
             let message = PeerMessage::EntriesApplied(outcome);
             trace::with_tags(tags, || self.router.complete(region, generation, message));

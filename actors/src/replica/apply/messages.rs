@@ -1,7 +1,7 @@
 //! The messages that Apply accepts. Its core only orders opaque tasks and jobs, so they are defined
 //! here rather than as the core's input.
 use super::actor::{Install, Removal};
-use super::executor::{Done, Task};
+use super::executor::{RegionOutcome, Task};
 use super::install::{InstallError, Installation};
 use crate::runtime::cell::Delivery::{self, Must};
 use crate::runtime::cell::{Message, ReplyTo};
@@ -20,7 +20,7 @@ pub enum ApplyMessage {
     /// Supervisor → Apply: reply once the Region has no work queued or in progress.
     FenceApply { region: RegionId, reply: ReplyTo<()> },
     /// Apply thread → Apply: the round of this lane has finished.
-    RoundDone(usize, Vec<Done>),
+    RoundDone(usize, Vec<RegionOutcome>),
     /// Installer thread → Apply: the installation finished, or the disk is full.
     InstallEnded { job: Install, result: Result<(), InstallError> },
     /// Installer thread → Apply: a replica's data was removed, or the disk is full.

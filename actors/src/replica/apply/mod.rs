@@ -4,7 +4,7 @@
 //! RegionPeer ─ Task::ApplyCommitted ───► Apply ─ queued entries ─► apply thread
 //!     ▲                                       one WriteBatch with the applied indexes
 //!     │                                            │ replies directly to the writers
-//!     ├── Applied ◄────────────── Apply ◄─ RoundDone
+//!     ├── EntriesApplied ◄─────── Apply ◄─ RoundDone
 //!     │
 //! RegionPeer ─ InstallSnapshot ─► Apply ─ one by one ─► installer thread
 //!     ▲                                                    │ takes minutes; other Regions continue

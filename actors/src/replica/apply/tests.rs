@@ -1,5 +1,5 @@
 //! Tests of Apply's executor on the in-memory engine. Submodules cover scheduling and snapshots.
-use super::executor::{ApplyStats, Done, Executor, SharedExecutor, Task};
+use super::executor::{ApplyShared, Executor, RegionOutcome, SharedExecutor, Task};
 use super::expiry::ExpiryScanResult;
 use super::removal::remove;
 use crate::replica::ranges::Ranges;
@@ -37,7 +37,7 @@ mod rounds;
 struct Bench {
     engine: Arc<MemoryEngine>,
     poison: Arc<PlantedPanics>,
-    stats: Arc<ApplyStats>,
+    shared: Arc<ApplyShared>,
     log: Arc<MemoryRaftLog>,
     ranges: Ranges,
     executor: Executor,
@@ -106,7 +106,7 @@ impl Bench {
     /// Starts an executor on existing disks, and adopts every replica.
     fn on(engine: Arc<MemoryEngine>, log: Arc<MemoryRaftLog>) -> Self {
         let poison = Arc::new(PlantedPanics::default());
-        let stats = Arc::new(ApplyStats::default());
+        let shared = Arc::new(ApplyShared::default());
         let found = find_replicas(&*engine).unwrap();
         let ranges = Ranges::new(found.ranges);
         let executor = Executor::new(
@@ -114,9 +114,9 @@ impl Bench {
             ranges.clone(),
             poison.clone(),
             StoreId(1),
-            stats.clone(),
+            shared.clone(),
         );
-        let mut bench = Self { engine, poison, stats, log, ranges, executor };
+        let mut bench = Self { engine, poison, shared, log, ranges, executor };
         found.replicas.into_iter().for_each(|region| bench.adopt(region.get(), 0));
         bench
     }
@@ -168,7 +168,7 @@ impl Bench {
     }
 }
 
-fn outcomes(done: Vec<Done>) -> Vec<(u64, ApplyOutcome)> {
+fn outcomes(done: Vec<RegionOutcome>) -> Vec<(u64, ApplyOutcome)> {
     done.into_iter().map(|done| (done.region.get(), done.outcome)).collect()
 }
 
@@ -364,8 +364,8 @@ fn with_unknown_contents() -> Bench {
 #[test]
 fn the_store_learns_when_raw_values_expire() {
     let mut bench = with_unknown_contents();
-    let stats = bench.stats.clone();
-    let due = |now| stats.expiry.take_due(UnixMillis(now));
+    let shared = bench.shared.clone();
+    let due = |now| shared.expiry.take_due(UnixMillis(now));
     assert_eq!(due(1), Some(RegionId(7)), "its contents are unknown");
     assert_eq!(due(1000), None);
 
@@ -392,7 +392,7 @@ fn the_store_learns_when_raw_values_expire() {
 fn the_may_expire_flag_survives_a_restart() {
     let mut bench = with_unknown_contents();
     let is_unknown =
-        |bench: &Bench| bench.restarted().stats.expiry.take_due(UnixMillis(1)).is_some();
+        |bench: &Bench| bench.restarted().shared.expiry.take_due(UnixMillis(1)).is_some();
     let run = |bench: &mut Bench, index, expires_at| {
         let change = RawChange::Put { value: "v".into(), expires_at };
         let command = WriteCommand::RawWrite { changes: vec![("b".into(), change)] };
@@ -400,7 +400,7 @@ fn the_may_expire_flag_survives_a_restart() {
     };
     run(&mut bench, 6, None);
     assert!(is_unknown(&bench), "not scanned yet");
-    let expiry = &bench.stats.expiry;
+    let expiry = &bench.shared.expiry;
     assert!(expiry.take_due(UnixMillis(1)).is_some());
     expiry.finish_scan(RegionId(7), UnixMillis(1), Duration::ZERO, ExpiryScanResult::NoneExpire);
     run(&mut bench, 7, None);
@@ -469,7 +469,7 @@ fn entries_that_copy_large_values_do_not_share_one_batch() {
     const VALUE: usize = 4 << 20;
     let mut bench = Bench::new();
     bench.executor.run(vec![task(7, vec![alone(entry(6, vec![put("c", &"x".repeat(VALUE))]))])]);
-    let batches = bench.stats.batches.load(Ordering::Relaxed);
+    let batches = bench.shared.batches.load(Ordering::Relaxed);
     let touch = |end: u64| WriteCommand::RawCompareAndSwap {
         key: "c".into(),
         expect: RawExpectation::Present,
@@ -481,7 +481,7 @@ fn entries_that_copy_large_values_do_not_share_one_batch() {
     let (last, answers) = waited(entry(71, vec![touch(71)]), 1);
     let other = task(8, vec![alone(entry(6, vec![put("o", "1")]))]);
     let done = bench.executor.run(vec![task(7, entries), task(7, vec![last]), other]);
-    let batches = bench.stats.batches.load(Ordering::Relaxed) - batches;
+    let batches = bench.shared.batches.load(Ordering::Relaxed) - batches;
     assert!((8..=20).contains(&batches), "64 times 4 MiB in {batches} batches");
     let applied = |region: u64| {
         let of_region = done.iter().filter(|one| one.region == RegionId(region));

@@ -56,7 +56,7 @@ impl RawWrites {
                     | WriteCommand::Stamped { .. }
             )
         };
-        let told = match self.stamper.as_ref().filter(is_raw) {
+        let sent = match self.stamper.as_ref().filter(is_raw) {
             Some(stamper) => {
                 let write = StampWrite { peer: peer.clone(), epoch, command, waiter, deadline };
                 stamper.tell_by(write, deadline).map_err(|(refused, _)| refused)
@@ -66,7 +66,7 @@ impl RawWrites {
                 peer.mailbox.tell_by(write, deadline).map_err(|(refused, _)| refused)
             }
         };
-        told.map_err(|refused| refused_by(refused, peer.region))
+        sent.map_err(|refused| refused_by(refused, peer.region))
     }
 
     /// Returns a number above those of all writes in flight.

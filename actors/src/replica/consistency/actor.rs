@@ -2,7 +2,7 @@
 use super::core::{Next, Schedule};
 use super::run::Check;
 use crate::node::PdCaller;
-use crate::replica::apply::executor::ApplyStats;
+use crate::replica::apply::executor::ApplyShared;
 use crate::replica::router::Router;
 use crate::replica::store::inbox::WeakStores;
 use crate::runtime::cell::slot::MailboxSlot;
@@ -88,7 +88,7 @@ pub struct CheckerParts {
     pub transport: Arc<dyn Transport>,
     pub pd: Arc<dyn PdCaller>,
     /// Holds the pinned snapshots.
-    pub apply: Arc<ApplyStats>,
+    pub apply: Arc<ApplyShared>,
     /// How often each Region is checked in the background; zero means never.
     pub interval: Duration,
     /// The time between a leader's heartbeats.
@@ -122,7 +122,6 @@ pub fn start(parts: CheckerParts, parent: ActorId) -> CheckerHandle {
         stats: stats.clone(),
         schedule: Schedule::new(parts.interval, parts.env.now()),
         cursor: RegionId(parts.env.rngs.rng(&format!("{name}#{generation}")).next_u64()),
-        is_visit_timer_set: false,
     });
     handle
 }
@@ -135,7 +134,6 @@ pub struct ConsistencyChecker {
     schedule: Schedule<(RunCheck, TraceTags)>,
     /// The Region visited last. Starts at random, so that restarts do not favour the same Regions.
     cursor: RegionId,
-    is_visit_timer_set: bool,
 }
 
 impl ConsistencyChecker {
@@ -158,9 +156,7 @@ impl ConsistencyChecker {
 
     fn wake_at(&mut self, due: Moment, cx: &mut Cx<'_, Self>) {
         // Look again before a distant visit, which is due sooner if replicas are added.
-        if !std::mem::replace(&mut self.is_visit_timer_set, true) {
-            cx.wake_after(due.since(cx.now()).clamp(MIN_DELAY, SWEEP_INTERVAL), VISIT);
-        }
+        cx.wake_after(due.since(cx.now()).clamp(MIN_DELAY, SWEEP_INTERVAL), VISIT);
     }
 
     fn visit(&mut self, cx: &mut Cx<'_, Self>) {
@@ -215,8 +211,6 @@ impl ActorBehavior for ConsistencyChecker {
         if token == SWEEP {
             self.parts.apply.pinned.sweep();
             cx.wake_after(SWEEP_INTERVAL, SWEEP);
-        } else {
-            self.is_visit_timer_set = false;
         }
         self.advance(cx);
     }

@@ -32,7 +32,7 @@ impl Append {
 #[derive(Debug)]
 pub enum Input<F> {
     /// RegionPeer → LogWriter: persist this write, in order within its Region. The reply is
-    /// `Persisted`.
+    /// `EntriesPersisted`.
     AppendEntries(Append),
     /// RegionPeer → LogWriter: discard the Region's entries up to and including this one. Idempotent.
     CompactLog(RegionId, (LogIndex, Term)),

@@ -3,7 +3,7 @@
 //! ```text
 //! RegionPeer ─ Append ─► LogWriter ─ one batch ─► log thread (one sync) ─ Done ─► LogWriter
 //!     ▲                                                                               │
-//!     └────────────────────────────────── Persisted ◄─────────────────────────────────┘
+//!     └─────────────────────────── EntriesPersisted ◄─────────────────────────────────┘
 //! ```
 //! Writes that arrive during a sync form the next batch, so the sync itself is the batching window
 //! and no delay is added. The Store supervises this actor as essential: a crash aborts the process.

@@ -50,7 +50,7 @@ pub struct RegionPeer {
     /// The tenure in which this replica serves as leader, as last reported to the scheduler.
     serves: Option<Tenure>,
     hand_overs: HandOvers,
-    /// A timer will cause a flush, for the writes that wait for the last entry.
+    /// Whether a timer is set to flush batched writes.
     has_timer: bool,
     traces: EntryTraces,
     recorder: StepRecorder,
@@ -300,8 +300,8 @@ fn tenure(delegate: &Delegate) -> Option<Tenure> {
 }
 
 /// Panics if a *Must* message was rejected. The recipient has to outlive the sender.
-fn must<M>(told: Result<(), (crate::runtime::cell::Refused, M)>, who: &str) {
-    if let Err((refused, _)) = told {
+fn must<M>(sent: Result<(), (crate::runtime::cell::Refused, M)>, who: &str) {
+    if let Err((refused, _)) = sent {
         panic!("{who} rejected a message that must be delivered: {refused}");
     }
 }
@@ -333,10 +333,9 @@ impl ActorBehavior for RegionPeer {
             Input::StepAside { require_free_space } => {
                 return self.step_aside(*require_free_space, cx);
             }
-            // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
+            // raft-rs cannot undo accepting an unusable snapshot, but nothing was persisted or
             // acknowledged. The next incarnation starts as if the snapshot had never arrived.
-            Input::SnapshotUnusable => return cx.stop(),
-            Input::StateCreated => return cx.stop(),
+            Input::SnapshotUnusable | Input::StateCreated => return cx.stop(),
             _ => {}
         }
         self.step(input, cx);

@@ -5,10 +5,11 @@
 //! are this actor's messages, and the actor turns its outputs into messages to others.
 //!
 //! ```text
-//!  gateway ─ Propose, ReadIndex, Admin ─►┐              ┌─► LogWriter (entries to persist)
-//!  transport ─ Raft, SnapshotReceived ──►│  RegionPeer  ├─► Apply (committed entries, snapshots)
-//!  store ─ Tick, CutLog, StepAside ─────►│              ├─► transport (messages, snapshots)
-//!  LogWriter, Apply ─ Persisted, Applied►┘              └─► store (reports, PeerDestroyed)
+//!  gateway ─ Propose, ReadIndex, Admin ─────►┐              ┌─► LogWriter (entries to persist)
+//!  transport ─ Raft, SnapshotReceived ──────►│              ├─► Apply (committed entries, snapshots)
+//!  store ─ PeerTick, LogMayBeCut, StepAside ►│  RegionPeer  ├─► transport (messages, snapshots)
+//!  LogWriter ─ EntriesPersisted ────────────►│              │
+//!  Apply ─ EntriesApplied ──────────────────►┘              └─► store (reports, PeerDestroyed)
 //! ```
 //! States are raft-rs's (follower, pre-candidate, candidate, leader) plus *halted* (an entry cannot be
 //! applied) and *destroyed* (removed from the group).

@@ -126,8 +126,8 @@ impl PeerSpec {
     fn adopt(&mut self, generation: Generation, committed: LogIndex) {
         if !std::mem::replace(&mut self.is_adopted, true) {
             let task = Task::AdoptRegion { region: self.region, generation, committed };
-            let told = self.parts.apply.tell(ApplyMessage::Task(task));
-            assert!(told.is_ok(), "Apply outlives the peers");
+            let sent = self.parts.apply.tell(ApplyMessage::Task(task));
+            assert!(sent.is_ok(), "Apply outlives the peers");
         }
     }
 
@@ -148,8 +148,8 @@ impl PeerSpec {
     fn begin_log(&self, write: Option<RegionLogWrite>) {
         let Some(write) = write else { return };
         let message = LogMessage::append(self.region, Generation::default(), 0, write);
-        let told = self.parts.log_writer.tell(message);
-        assert!(told.is_ok(), "the log writer outlives the peers");
+        let sent = self.parts.log_writer.tell(message);
+        assert!(sent.is_ok(), "the log writer outlives the peers");
     }
 
     /// Builds the core from disk. `cut` may not have been carried out yet, but may be at any moment.

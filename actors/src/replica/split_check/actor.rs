@@ -32,6 +32,7 @@ const PD_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const TICK: u64 = 1;
 const RESTED: u64 = 2;
+const NEXT_STEP: u64 = 3;
 
 /// The message type of a SplitChecker. A restarted actor reads the same facts from the router.
 #[derive(Debug)]
@@ -211,7 +212,10 @@ impl SplitChecker {
             }
             Output::Split { region, keys, cause } => self.split(region, keys, cause, cx),
             // The margin keeps the timer from firing early.
-            Output::WakeAfter(rest) => cx.wake_after(rest + Duration::from_millis(1), RESTED),
+            Output::WakeAfter(rest) => {
+                let token = if rest.is_zero() { NEXT_STEP } else { RESTED };
+                cx.wake_after(rest + Duration::from_millis(1), token);
+            }
         }
     }
 
@@ -307,7 +311,7 @@ impl ActorBehavior for SplitChecker {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        if token == RESTED {
+        if token != TICK {
             return self.step(Input::Wake, cx);
         }
         if self.options.has_changed().unwrap_or_default() {

@@ -123,7 +123,7 @@ impl Store {
     pub(super) fn new(me: &Mailbox<Self>, parts: StoreParts) -> Self {
         let bootstrapped = parts.ident.bootstrapped;
         let collector = Collector::new(parts.options.collect);
-        let space_checker = parts.env.spawner.worker(&format!("s{}-look", parts.ident.store), 1);
+        let space_checker = parts.env.spawner.worker(&format!("s{}-space", parts.ident.store), 1);
         let wakes = WakeQueue::new(parts.options.max_waking);
         let quarantined = parts.quarantined.iter().copied().collect();
         Self {
@@ -227,7 +227,7 @@ impl Store {
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         let me = self.me.clone();
         self.space_checker.run(essential("the disk space check", move || {
-            let space = space.look(chores::or_fatal(engine.adapt_to_disk()));
+            let space = space.measure(chores::or_fatal(engine.adapt_to_disk()));
             tell(&me, StoreMessage::DiskMeasured { space });
         }));
     }
@@ -286,7 +286,7 @@ impl Store {
     fn check_health(&self) {
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         self.space_checker.run(essential("the disk space check", move || {
-            space.look(chores::or_fatal(engine.adapt_to_disk()));
+            space.measure(chores::or_fatal(engine.adapt_to_disk()));
         }));
         let (engine, health) = (self.parts.engine.clone(), self.parts.health.clone());
         self.on_disk(move || {
@@ -313,9 +313,9 @@ impl Store {
             return;
         }
         let (from, manifest) = (envelope.from, Box::new(manifest));
-        let told =
+        let sent =
             handle.mailbox.tell(PeerMessage::SnapshotReceived { from, message, manifest, folder });
-        if let Err((_, PeerMessage::SnapshotReceived { folder, .. })) = told {
+        if let Err((_, PeerMessage::SnapshotReceived { folder, .. })) = sent {
             folders::discard(cx.env(), folder);
         }
     }
@@ -471,8 +471,8 @@ fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
 
 /// Sends a worker's result to the Store, which outlives its worker's jobs.
 fn tell(store: &Mailbox<Store>, message: StoreMessage) {
-    let told = store.tell(message);
-    assert!(told.is_ok(), "the Store outlives its worker's jobs");
+    let sent = store.tell(message);
+    assert!(sent.is_ok(), "the Store outlives its worker's jobs");
 }
 
 impl ActorBehavior for Store {

@@ -14,9 +14,9 @@ use troupe_types::{Moment, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub struct CollectOptions {
     /// Minimum delay between runs.
-    pub rest: Duration,
+    pub min_interval: Duration,
     /// Run after this long even if the safe point has not advanced.
-    pub again_after: Duration,
+    pub max_interval: Duration,
 }
 
 /// Schedules garbage collection runs, one at a time.
@@ -71,7 +71,7 @@ impl Collector {
             || self.has_more
             || self.safe_point > self.collected
             || self.safe_point != Timestamp::ZERO
-                && now.since(self.ended) >= self.options.again_after;
+                && now.since(self.ended) >= self.options.max_interval;
         if !is_idle || !is_worth_it {
             return false;
         }
@@ -87,7 +87,7 @@ impl Collector {
         self.has_more = collected.has_more;
         self.has_removed |= collected.records > 0;
         self.ended = now;
-        self.not_before = now.after(self.options.rest.max(now.since(since)));
+        self.not_before = now.after(self.options.min_interval.max(now.since(since)));
         !self.has_more && std::mem::take(&mut self.has_removed)
     }
 }

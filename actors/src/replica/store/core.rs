@@ -228,14 +228,14 @@ pub fn addressee(here: PeerId, envelope: &RaftEnvelope) -> Addressee {
 #[derive(Debug, Default)]
 pub struct LeaderTransfers {
     /// The term in which a transfer was last requested for each Region.
-    told: BTreeMap<RegionId, Term>,
+    requested: BTreeMap<RegionId, Term>,
 }
 
 impl LeaderTransfers {
     /// Returns whether a transfer of `region` has been requested.
     #[must_use]
     pub fn has_chosen(&self, region: RegionId) -> bool {
-        self.told.contains_key(&region)
+        self.requested.contains_key(&region)
     }
 
     /// Returns the Regions to transfer out of `led`, the locally led Regions and their terms.
@@ -245,8 +245,8 @@ impl LeaderTransfers {
         {
             // After a failed transfer the old leader leads the very next term, so try again. After a
             // successful one, leadership can only have come back in a later term.
-            if self.told.get(region).is_none_or(|told| *term <= told.next()) {
-                self.told.insert(*region, *term);
+            if self.requested.get(region).is_none_or(|last| *term <= last.next()) {
+                self.requested.insert(*region, *term);
                 chosen.push(*region);
             }
         }

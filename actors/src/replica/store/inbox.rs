@@ -12,7 +12,6 @@ use protobuf::Message as _;
 use raft::eraftpb;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::{PledgeNote, SupportRequest};
@@ -25,8 +24,6 @@ pub struct LocalStores(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     stores: BTreeMap<StoreId, StoreHandle>,
-    /// Number of messages that were undecodable or addressed to another cluster or replica.
-    misdirected: AtomicU64,
     /// Serves interactive transactions. Weak, because the service holds these Stores in turn.
     sessions: OnceLock<Weak<dyn SessionService>>,
 }
@@ -76,29 +73,21 @@ impl LocalStores {
     pub fn iter(&self) -> impl Iterator<Item = &StoreHandle> {
         self.0.stores.values()
     }
+}
 
-    /// Returns how many messages were undecodable or addressed to another cluster or replica.
-    #[must_use]
-    pub fn misdirected(&self) -> u64 {
-        self.0.misdirected.load(Ordering::Relaxed)
+fn route(store: &StoreHandle, envelope: RaftEnvelope) {
+    if envelope.cluster != store.cluster || envelope.to.store != store.id {
+        return;
     }
-
-    fn deliver_one(&self, store: &StoreHandle, envelope: RaftEnvelope) {
-        let is_ours = envelope.cluster == store.cluster && envelope.to.store == store.id;
-        if !is_ours {
-            self.0.misdirected.fetch_add(1, Ordering::Relaxed);
-            return;
-        }
-        // The Store answers a reminder for a replica that has been replaced since.
-        let is_reminder = matches!(envelope.note, PledgeNote::Reminder(_));
-        let handle = store.router.get(envelope.region);
-        let Some(handle) = handle.filter(|it| !is_reminder || it.peer.id == envelope.to.id) else {
-            let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(Box::new(envelope)));
-            return;
-        };
-        if !is_left_asleep(store, &handle) && !deliver(&handle, envelope) {
-            self.0.misdirected.fetch_add(1, Ordering::Relaxed);
-        }
+    // The Store answers a reminder for a replica that has been replaced since.
+    let is_reminder = matches!(envelope.note, PledgeNote::Reminder(_));
+    let handle = store.router.get(envelope.region);
+    let Some(handle) = handle.filter(|it| !is_reminder || it.peer.id == envelope.to.id) else {
+        let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(Box::new(envelope)));
+        return;
+    };
+    if !is_left_asleep(store, &handle) {
+        deliver(&handle, envelope);
     }
 }
 
@@ -110,13 +99,13 @@ fn is_left_asleep(store: &StoreHandle, handle: &PeerHandle) -> bool {
         && handle.sleeping_region().is_some_and(|it| support.sits_out(&it.peers, store.id))
 }
 
-/// Passes a message to a running replica. Returns `false` if it is undecodable or for an older one.
-pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) -> bool {
+/// Passes a message to a running replica. Drops it if it is undecodable or for an older one.
+pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) {
     let RaftEnvelope { from, epoch, is_halted, room, note, .. } = envelope;
     let message = match addressee(handle.peer.id, &envelope) {
-        Addressee::Nobody => return false,
+        Addressee::Nobody => return,
         Addressee::Here if !envelope.is_tombstone => {
-            let Some(message) = parse(&envelope) else { return false };
+            let Some(message) = parse(&envelope) else { return };
             PeerMessage::RaftReceived {
                 from,
                 epoch,
@@ -129,7 +118,6 @@ pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) -> bool {
         Addressee::Here | Addressee::Successor => PeerMessage::Expelled { epoch },
     };
     let _ = handle.mailbox.tell(message);
-    true
 }
 
 /// Decodes the Raft message without copying its entries.
@@ -142,13 +130,10 @@ fn parse(envelope: &RaftEnvelope) -> Option<eraftpb::Message> {
 
 impl RaftInbox for LocalStores {
     fn deliver(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
-        let Some(store) = self.0.stores.get(&to) else {
-            self.0.misdirected.fetch_add(messages.len() as u64, Ordering::Relaxed);
-            return;
-        };
+        let Some(store) = self.0.stores.get(&to) else { return };
         trace::with_tags(tags, || {
             for envelope in messages {
-                self.deliver_one(store, envelope);
+                route(store, envelope);
             }
         });
     }

@@ -46,7 +46,7 @@ pub use messages::StoreMessage;
 pub use oracle_time::OracleTime;
 pub use safe_point::{SafePointRefusal, TxnSafePoint};
 pub use start::{
-    Found, GcStats, StoreDisks, StoreHandle, StoreOptions, StoreParts, StoreSetup,
+    GcStats, StoreDisks, StoreHandle, StoreOptions, StoreParts, StoreSetup, StoredReplicas,
     create_system_region, find_replicas, start,
 };
 

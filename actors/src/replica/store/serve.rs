@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_storage::engine::KvSnapshot;
-use troupe_storage::region_state::ReplicaState;
+use troupe_storage::region_state::{ApplyState, ReplicaState};
 use troupe_storage::{StorageError, failure};
 use troupe_types::command::SMALL_READ;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
@@ -203,8 +203,8 @@ impl StoreHandle {
         message: impl FnOnce(Waiter) -> PeerMessage,
     ) -> RegionResult {
         let (reply, answer) = ReplyTo::channel();
-        let told = handle.mailbox.tell_by(message(reply), deadline);
-        told.map_err(|(refused, _)| refused_by(refused, handle.region))?;
+        let sent = handle.mailbox.tell_by(message(reply), deadline);
+        sent.map_err(|(refused, _)| refused_by(refused, handle.region))?;
         self.await_reply(answer, deadline, outcome, handle.region).await
     }
 
@@ -272,8 +272,8 @@ impl StoreHandle {
     }
 
     fn report_all(&self) -> RegionResult {
-        let told = self.mailbox.tell(StoreMessage::ReportAll);
-        told.map(|()| RegionReply::Reporting).map_err(|_| busy(BusyReason::Mailbox))
+        let sent = self.mailbox.tell(StoreMessage::ReportAll);
+        sent.map(|()| RegionReply::Reporting).map_err(|_| busy(BusyReason::Mailbox))
     }
 
     async fn release(&self, target: RegionTarget, force: bool, deadline: Moment) -> RegionResult {
@@ -282,8 +282,8 @@ impl StoreHandle {
         }
         let (reply, answer) = ReplyTo::channel();
         let message = StoreMessage::ReleaseReplica { region: target.region, reply };
-        let told = self.mailbox.tell_by(message, deadline);
-        told.map_err(|_| busy(BusyReason::Mailbox))?;
+        let sent = self.mailbox.tell_by(message, deadline);
+        sent.map_err(|_| busy(BusyReason::Mailbox))?;
         self.await_reply(answer, deadline, Outcome::Unknown, target.region).await
     }
 
@@ -309,10 +309,7 @@ impl StoreHandle {
         };
         let snapshot = match by_lease {
             Some(snapshot) => snapshot,
-            None => {
-                self.read_index(&handle, deadline).await?;
-                self.consistent_view(target, deadline).await?.0
-            }
+            None => self.confirmed_view(&handle, target, deadline).await?,
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         self.split_check.record_reply(target.region, &handle.view.meter, &reply);
@@ -321,6 +318,24 @@ impl StoreHandle {
             None => reply,
         };
         self.check_read(target, ts, reply)
+    }
+
+    /// Returns an engine view for a linearizable read without a lease.
+    async fn confirmed_view(
+        &self,
+        handle: &PeerHandle,
+        target: RegionTarget,
+        deadline: Moment,
+    ) -> Result<Arc<dyn KvSnapshot>, RegionError> {
+        let term = handle.view.delegate().map(|delegate| delegate.term);
+        self.read_index(handle, deadline).await?;
+        let (view, state) = self.consistent_view(target, deadline).await?;
+        // A new leader may not have applied these entries yet, so its next read could return older data.
+        if Some(state.applied_term) > term {
+            let leader = handle.view.delegate().and_then(|delegate| delegate.leader);
+            return Err(RegionError::NotLeader { region: target.region, leader });
+        }
+        Ok(view)
     }
 
     async fn read_index(
@@ -365,7 +380,7 @@ impl StoreHandle {
         let handle = self.peer(target)?;
         let ts = command.view().map(|view| view.ts);
         self.wait_until_applied(&handle, index, deadline).await?;
-        let (snapshot, applied) = self.consistent_view(target, deadline).await?;
+        let (snapshot, ApplyState { applied, .. }) = self.consistent_view(target, deadline).await?;
         let read = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         match self.check_read(target, ts, read)? {
             RegionReply::Read(reply) => Ok(RegionReply::ReadAt { reply, applied }),
@@ -373,7 +388,7 @@ impl StoreHandle {
         }
     }
 
-    /// Returns an engine view with the Region's data, and the applied index that it shows. During a
+    /// Returns an engine view with the Region's data, and the apply state that it shows. During a
     /// snapshot installation the engine mixes old and new rows, and after a split some keys belong
     /// to another Region. The replica's state row in the same view reveals both, whereas the replica
     /// itself may not know yet.
@@ -384,7 +399,7 @@ impl StoreHandle {
         &self,
         target: RegionTarget,
         deadline: Moment,
-    ) -> Result<(Arc<dyn KvSnapshot>, LogIndex), RegionError> {
+    ) -> Result<(Arc<dyn KvSnapshot>, ApplyState), RegionError> {
         let (view, region) = (self.engine.snapshot(), target.region);
         let found = match rows::cached(&*view, region) {
             Some(found) => found,
@@ -392,7 +407,7 @@ impl StoreHandle {
         };
         match chores::or_fatal(found) {
             (Some(ReplicaState::Normal { region, .. }), Some(apply)) => {
-                check_version(&region, target).map(|()| (view, apply.applied))
+                check_version(&region, target).map(|()| (view, apply))
             }
             (Some(ReplicaState::Applying { .. } | ReplicaState::Quarantined { .. }), _) => {
                 Err(RegionError::NotReady { region, why: NotReadyReason::Uninitialised })
@@ -503,7 +518,7 @@ fn queued_bytes(command: &ReadCommand) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// An engine that fails to read is damaged, so the process aborts and other replicas take over.
+/// Converts a read result. Aborts on an engine error, so that other replicas take over.
 fn finish(result: Result<troupe_types::ReadReply, StorageError>) -> RegionResult {
     result.map(RegionReply::Read).map_err(failure::malformed_or_fatal)
 }

@@ -173,7 +173,7 @@ impl DiskSpace {
     /// Checks the disk and acts on [`decide`]; `wants` is the number of free bytes that the engine
     /// needs. Returns the total bytes and the free bytes excluding the reserve, or `(0, 0)` if they
     /// are unknown. Blocks.
-    pub fn look(&self, wants: u64) -> (u64, u64) {
+    pub fn measure(&self, wants: u64) -> (u64, u64) {
         let Some((capacity, free)) = (self.space_of)(&self.folder) else { return (0, 0) };
         let reserve = self.reserve.min(capacity / MAX_RESERVE_DIVISOR);
         let file = self.folder.join(RESERVE);

@@ -9,7 +9,7 @@ use super::slow_disk::SlowDisk;
 use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
-use crate::replica::apply::executor::{ApplyStats, Executor};
+use crate::replica::apply::executor::{ApplyShared, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
 use crate::replica::changes::{RawWrites, Stamper};
 use crate::replica::consistency::{self, CheckerHandle, CheckerParts};
@@ -44,7 +44,7 @@ use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::read::Lengths;
-use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows, upgrade_layout};
+use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows};
 use troupe_types::pd::StoreStats;
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
@@ -80,7 +80,7 @@ pub struct StoreOptions {
     /// Number of threads for transactional commands.
     pub txn_threads: usize,
     /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
-    pub trust: Duration,
+    pub safe_point_trust: Duration,
     /// How often the replicas of each Region compare checksums; zero means never.
     pub check_interval: Duration,
     pub collect: CollectOptions,
@@ -100,7 +100,7 @@ pub struct GcStats {
 
 /// Replicas found on disk.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct StoredReplicas {
     /// Replicas to start.
     pub replicas: Vec<RegionId>,
     /// Quarantined replicas and their last known epochs.
@@ -131,7 +131,7 @@ pub struct StoreSetup {
     /// Received snapshots that cleanup must not remove.
     pub snapshots_in_use: FoldersInUse,
     /// From [`find_replicas`].
-    pub found: Found,
+    pub found: StoredReplicas,
     pub options: StoreOptions,
 }
 
@@ -161,13 +161,13 @@ pub struct StoreParts {
     pub(super) gc_worker: Arc<dyn Worker>,
     pub(super) wake_reads: Arc<dyn Worker>,
     pub(super) garbage: Arc<GcStats>,
-    pub(super) apply_stats: Arc<ApplyStats>,
+    pub(super) apply_shared: Arc<ApplyShared>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
     pub(super) stats: Arc<ArcSwap<StoreStats>>,
     pub(super) support: Port<SupportMessage>,
     pub(super) support_view: SharedSupport,
-    /// The replicas to start, and the quarantined ones; see [`Found`].
+    /// The replicas to start, and the quarantined ones; see [`StoredReplicas`].
     pub(super) replicas: Vec<RegionId>,
     pub(super) quarantined: Vec<(RegionId, (PeerId, RegionEpoch))>,
     pub(super) options: StoreOptions,
@@ -226,7 +226,7 @@ pub struct StoreHandle {
     pub siblings: WeakStores,
     /// Number of reads served.
     pub reads: Arc<AtomicU64>,
-    pub apply_stats: Arc<ApplyStats>,
+    pub apply_shared: Arc<ApplyShared>,
     pub garbage: Arc<GcStats>,
     /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
@@ -238,7 +238,7 @@ pub struct StoreHandle {
 ///
 /// # Errors
 /// Fails on a disk error, or if the rows are invalid.
-pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
+pub fn find_replicas(engine: &dyn KvEngine) -> Result<StoredReplicas, StorageError> {
     let mut rows = Vec::new();
     let range = KeyRange::prefix(b"R");
     engine.snapshot().scan(Cf::Raft, &range, false, &mut |key, value| {
@@ -249,7 +249,7 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
         }
         ControlFlow::Continue(())
     })?;
-    let mut found = Found::default();
+    let mut found = StoredReplicas::default();
     for (key, state) in rows {
         let region = key.get(1..9).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
         let region = RegionId(region.ok_or_else(|| StorageError::Inconsistent {
@@ -295,10 +295,9 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let space = DiskSpace::new(disks.folder.clone(), options.space_of, options.reserve_bytes);
     let space = Arc::new(space);
     // Check the disk now, or the replicas would initially report plenty of free space.
-    space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
-    let apply_stats = Arc::new(ApplyStats::default());
+    space.measure(chores::or_fatal(disks.engine.adapt_to_disk()));
+    let apply_shared = Arc::new(ApplyShared::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
-    chores::or_fatal(upgrade_layout(&*engine, ident));
     let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
     let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
         LogWriter::new(
@@ -313,13 +312,13 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     for region in
         chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log, &setup.found.ranges))
     {
-        let told = log_writer.tell(LogMessage::ForgetLog(region));
-        assert!(told.is_ok(), "the log writer has just been started");
+        let sent = log_writer.tell(LogMessage::ForgetLog(region));
+        assert!(sent.is_ok(), "the log writer has just been started");
     }
     let (faults, ranges) = (env.faults.clone(), Ranges::new(setup.found.ranges.clone()));
     let both = (engine.clone(), disks.log.clone());
     let apply = |store: &Mailbox<Store>| ApplyParts {
-        executor: Executor::new(both, ranges.clone(), faults, ident.store, apply_stats.clone()),
+        executor: Executor::new(both, ranges.clone(), faults, ident.store, apply_shared.clone()),
         store: store.port(),
         engine,
         thread: thread("apply", options.apply_threads),
@@ -331,7 +330,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let reads = Arc::new(AtomicU64::new(0));
     let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
     let stats = Arc::<ArcSwap<StoreStats>>::default();
-    let safe_point = TxnSafePoint::unknown(options.trust);
+    let safe_point = TxnSafePoint::unknown(options.safe_point_trust);
     let oracle_time = Arc::new(OracleTime::new(env.clone(), setup.pd.clone()));
     let garbage = Arc::new(GcStats::default());
     let concurrency = Arc::new(ConcurrencyManager::default());
@@ -374,7 +373,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         siblings: siblings.clone(),
         transport: setup.transport.clone(),
         pd: setup.pd.clone(),
-        apply: apply_stats.clone(),
+        apply: apply_shared.clone(),
         interval: options.check_interval,
         heartbeat_interval: options.core.heartbeat_interval(),
     };
@@ -423,7 +422,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         gc_worker: thread("gc", 1),
         wake_reads: thread("wake", options.read_threads),
         garbage: garbage.clone(),
-        apply_stats: apply_stats.clone(),
+        apply_shared: apply_shared.clone(),
         reads: reads.clone(),
         health: health.clone(),
         stats: stats.clone(),
@@ -476,7 +475,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         deadlocks: Arc::default(),
         siblings,
         reads,
-        apply_stats,
+        apply_shared,
         garbage,
         health,
         stats,

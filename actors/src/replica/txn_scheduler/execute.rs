@@ -92,7 +92,7 @@ impl Drop for Publication {
 }
 
 /// The replica, tenure and snapshot that a command executes on.
-struct Place {
+struct LeaderSnapshot {
     handle: PeerHandle,
     tenure: Tenure,
     snapshot: Arc<dyn KvSnapshot>,
@@ -102,7 +102,7 @@ struct Place {
 
 /// The result of executing a command.
 struct Attempt {
-    place: Place,
+    leader: LeaderSnapshot,
     executed: Executed,
     publication: Publication,
 }
@@ -192,11 +192,11 @@ impl Executor {
         let publication = self.publish_provisional(command);
         // This must come after publishing; see `concurrency.rs`.
         let max_ts = self.concurrency.max_ts();
-        let place = self.snapshot(handle, tenure)?;
+        let leader = self.snapshot(handle, tenure)?;
         let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
         let context = TxnContext {
-            snapshot: &*place.snapshot,
+            snapshot: &*leader.snapshot,
             memory,
             max_ts,
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),
@@ -213,7 +213,7 @@ impl Executor {
         self.check_absence(command, &executed)?;
         let locks = std::mem::take(&mut executed.published);
         let publication = self.publish_final(publication, locks);
-        Ok(Attempt { place, executed, publication })
+        Ok(Attempt { leader, executed, publication })
     }
 
     /// Checks leadership, epoch and key range, and returns the leader's tenure.
@@ -300,18 +300,18 @@ impl Executor {
         Publication { concurrency: self.concurrency.clone(), keys }
     }
 
-    fn snapshot(&self, handle: PeerHandle, tenure: Tenure) -> Result<Place, RegionError> {
+    fn snapshot(&self, handle: PeerHandle, tenure: Tenure) -> Result<LeaderSnapshot, RegionError> {
         let by_lease = handle.view.lease_snapshot(&*self.engine, &*self.env.clock);
         let is_confirmed = by_lease.is_some();
         let snapshot = by_lease.unwrap_or_else(|| self.engine.snapshot());
         // The lease may belong to a later tenure.
         self.check_tenure(&handle, tenure)?;
-        Ok(Place { handle, tenure, snapshot, is_confirmed })
+        Ok(LeaderSnapshot { handle, tenure, snapshot, is_confirmed })
     }
 
     fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
         let Job { id, task, flight, .. } = job;
-        let Attempt { place, mut executed, publication } = attempt;
+        let Attempt { leader, mut executed, publication } = attempt;
         let result = match (executed.result.take(), executed.waits_for.take()) {
             (Some(result), _) => result,
             (None, Some(lock)) if task.command.lock_wait().is_some() => {
@@ -324,7 +324,7 @@ impl Executor {
             }
             (None, None) => unreachable!("a command either finishes or waits"),
         };
-        let effects = effects_of(&task, place.tenure, &result, &mut executed);
+        let effects = effects_of(&task, leader.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         let completion = PendingCompletion {
             executor: self.clone(),
@@ -335,20 +335,20 @@ impl Executor {
             _flight: flight,
         };
         if executed.changes.is_empty() {
-            completion.without_changes(place, answer, task.deadline);
+            completion.without_changes(leader, answer, task.deadline);
             return;
         }
         let stores_values = task.command.stores_values();
         if self.space.refuses(stores_values) {
-            place.handle.leave_full_disk();
+            leader.handle.leave_full_disk();
             completion.without_effect(RegionError::DiskFull { store: self.store });
             return;
         }
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
-        let (epoch, term) = (task.target.epoch, Some(place.tenure.term));
+        let (epoch, term) = (task.target.epoch, Some(leader.tenure.term));
         let waiter = ReplyTo::calling(move |outcome| completion.on_outcome(outcome, answer));
         let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
-        if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
+        if let Err((refused, proposal)) = leader.handle.mailbox.tell_by(proposal, task.deadline) {
             proposal.reject(refused_by(refused, task.target.region));
         }
     }
@@ -393,8 +393,13 @@ impl PendingCompletion {
         self.executor.end(self.waiter, InDoubt(self.id), answer);
     }
 
-    fn without_changes(self, place: Place, answer: RegionResult, deadline: troupe_types::Moment) {
-        let Place { handle, tenure, snapshot, is_confirmed } = place;
+    fn without_changes(
+        self,
+        leader: LeaderSnapshot,
+        answer: RegionResult,
+        deadline: troupe_types::Moment,
+    ) {
+        let LeaderSnapshot { handle, tenure, snapshot, is_confirmed } = leader;
         drop(snapshot);
         if is_confirmed {
             self.with_effect(answer);

@@ -39,6 +39,8 @@ struct Frame {
     batch_tags: TraceTags,
     /// Whether a [`Step::Tasks`] is running.
     has_driver: bool,
+    /// The token of each timer that is set, and when it is due.
+    timers: Vec<(u64, Moment)>,
 }
 
 /// What to do once a timer or future has completed.
@@ -71,6 +73,7 @@ impl<A: ActorBehavior> Cell<A> {
             entry: mailbox.entry().clone(),
             generation: mailbox.entry().generation(),
             has_driver: false,
+            timers: Vec::new(),
             is_dirty: false,
             batch: 0,
             streak: 0,
@@ -280,8 +283,20 @@ impl<A: ActorBehavior> Cx<'_, A> {
     }
 
     /// Calls [`ActorBehavior::wake`] with `token` after `delay`. A crash or stop cancels it.
+    ///
+    /// A token has one timer, and the earlier time wins. Otherwise every extra timer of an actor that
+    /// sets the next one when it wakes would live forever.
     pub fn wake_after(&mut self, delay: Duration, token: u64) {
+        let (timers, due) = (&mut self.frame.timers, self.frame.env.now().after(delay));
+        match timers.iter_mut().find(|(other, _)| *other == token) {
+            Some((_, set)) if *set <= due => return,
+            Some((_, set)) => *set = due,
+            None => timers.push((token, due)),
+        }
         self.add_task(self.frame.env.spawner.sleep(delay), move |(), cell, ctx| {
+            let timers = &mut cell.frame.timers;
+            let Some(at) = timers.iter().position(|it| *it == (token, due)) else { return };
+            timers.swap_remove(at);
             let now = cell.frame.env.now();
             cell.record(now, "wake", [token, 0]);
             cell.enter((now, TraceTags::NONE), ctx, |actor, cx| actor.wake(token, cx));

@@ -139,6 +139,9 @@ impl Probe {
             }
             "sleep" => self.seen.note(if cx.try_sleep() { "asleep" } else { "kept awake" }),
             "wake" => cx.wake_after(Duration::from_millis(10), 7),
+            "one token" => {
+                [30, 10, 20].into_iter().for_each(|ms| cx.wake_after(Duration::from_millis(ms), 7));
+            }
             "five timers" => (1..=5).for_each(|token| cx.wake_after(Duration::ZERO, token)),
             "many futures" => (0..100).for_each(|_| {
                 let seen = self.seen.clone();
@@ -342,6 +345,21 @@ fn a_timer_fires_on_time_with_its_token() {
         assert!(waited >= Duration::from_millis(10) && waited <= Duration::from_millis(13));
         tokio::time::sleep(Duration::from_millis(2)).await;
         assert_eq!(seen.take(), ["wake", "flush", "wake 7", "flush"]);
+    });
+}
+
+/// Regression: each short lock wait left the transaction scheduler with one more timer, for as long as
+/// any key had a waiter.
+#[test]
+fn a_token_has_only_its_earliest_timer() {
+    run(|env| async move {
+        let seen = Seen::default();
+        let probe = idle(&env, "probe", &seen).await;
+        assert!(probe.tell(Say("one token")).is_ok());
+        tokio::time::sleep(Duration::from_millis(15)).await;
+        assert_eq!(seen.take(), ["one token", "flush", "wake 7", "flush"]);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert!(!seen.has("wake 7"));
     });
 }
 

@@ -305,12 +305,12 @@ impl<S: ChildSpec> Supervisor<S> {
 
     fn end(&mut self, verdict: &Verdict) {
         self.fence();
-        match verdict {
-            Verdict::Stopped => {
-                self.env.registry.remove(self.entry.id);
-                self.entry.set_state(ActorState::Stopped);
-            }
-            Verdict::Quarantined { .. } => self.entry.set_state(ActorState::Quarantined),
+        // Nobody can release a child that is never restarted, so its entry would stay forever.
+        if *verdict == Verdict::Stopped || self.spec.policy().restarts == 0 {
+            self.env.registry.remove(self.entry.id);
+            self.entry.set_state(ActorState::Stopped);
+        } else {
+            self.entry.set_state(ActorState::Quarantined);
         }
         self.spec.ended(verdict);
     }

@@ -21,6 +21,8 @@ enum Building {
     FailsAtFirst,
     Panics,
     BreaksAtStart,
+    /// Works, but is never restarted.
+    Once,
 }
 
 type Slot = Arc<Mutex<Option<Mailbox<Probe>>>>;
@@ -48,14 +50,19 @@ impl ChildSpec for Spec {
     }
 
     fn policy(&self) -> Policy {
-        Policy::default()
+        let usual = Policy::default();
+        if matches!(self.building, Building::Once) {
+            Policy { restarts: 0, ..usual }
+        } else {
+            usual
+        }
     }
 
     fn build(&mut self, generation: Generation) -> Result<Probe, StartFailure> {
         self.built.lock().unwrap().push(self.env.now());
         self.seen.note(format!("life {generation}"));
         match self.building {
-            Building::Works => Ok(Probe::new(&self.seen)),
+            Building::Works | Building::Once => Ok(Probe::new(&self.seen)),
             Building::Fails => Err(self.failure("no disk", false)),
             Building::FailsAtFirst if self.built.lock().unwrap().len() < 6 => {
                 Err(self.failure("full disk", true))
@@ -210,6 +217,17 @@ fn crashes_outside_the_window_do_not_add_up() {
         }
         assert_eq!(child.entry.state(), ActorState::Running);
         assert_eq!(child.entry.restarts(), 7);
+    });
+}
+
+/// Regression: every crashed transaction stayed on the list of actors until its node restarted.
+#[test]
+fn a_child_that_is_never_restarted_leaves_the_registry_when_it_crashes() {
+    run(|env| async move {
+        let child = Child::start(&env, Building::Once);
+        until("its first flush", || child.seen.has("flush")).await;
+        child.tell("break in handler");
+        until("the entry is gone", || env.registry.get(child.entry.id).is_none()).await;
     });
 }
 

@@ -24,7 +24,6 @@ use troupe_storage::error::with_causes;
 use troupe_types::KeyRange;
 use troupe_types::command::ReadCommand;
 use troupe_types::request::{RegionBody, RegionRequest};
-use troupe_types::txn::session::SessionRequest;
 
 /// Where to connect and where to deliver responses.
 pub(super) struct Plan {
@@ -332,7 +331,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
             }
         },
         RegionBody::Txn(command) => command.approximate_bytes(),
-        RegionBody::Session(request) => session_bytes(request),
+        RegionBody::Session(request) => request.approximate_bytes(),
         RegionBody::History(read) => troupe_types::codec::encoded_bytes(read),
         RegionBody::PollChanges(poll) => troupe_types::codec::encoded_bytes(poll),
         RegionBody::LastLocks { range, .. } => range_bytes(range),
@@ -356,19 +355,4 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
 
 fn range_bytes(range: &KeyRange) -> usize {
     range.start.len() + range.end.len()
-}
-
-fn session_bytes(request: &SessionRequest) -> usize {
-    const OP: usize = 32;
-    match request {
-        SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. } => {
-            ops.iter().map(|op| op.approximate_bytes() + OP).sum()
-        }
-        SessionRequest::Begin { .. }
-        | SessionRequest::Commit { .. }
-        | SessionRequest::Rollback { .. }
-        | SessionRequest::KeepAlive { .. }
-        | SessionRequest::Status { .. }
-        | SessionRequest::List => OP,
-    }
 }

@@ -5,13 +5,12 @@ use crate::types::{
     Decimal, Duration, FieldType, Json, Kind, Loss, MAX_SCALE, Time, Value, code, flag,
 };
 use bytes::Bytes;
+use troupe_types::plain_json::PlainJson;
 
 /// Maximum number of digits that a `DECIMAL` can declare.
 const MAX_PRECISION: usize = 65;
 /// The work of formatting or parsing a value, apart from its length.
 const CAST_WORK: usize = 500;
-/// The work and memory of parsing one byte of JSON.
-const JSON_BYTE_WORK: usize = 32;
 
 pub(super) struct Cast {
     pub(super) from: FieldType,
@@ -150,7 +149,7 @@ impl Cast {
                 Json::Opaque(self.from.code, pad(bytes, &self.from, session)?[..].into())
             }
             Value::String(text) if to.has(flag::PARSE_TO_JSON) => {
-                session.spend(text.len() * JSON_BYTE_WORK)?;
+                session.spend(PlainJson::parsed_bytes(&text))?;
                 let json = Json::parse(&text).ok_or_else(Error::invalid_json)?;
                 Some(json)
                     .filter(|it| it.depth() <= Json::MAX_DEPTH)

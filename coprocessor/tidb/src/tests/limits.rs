@@ -90,6 +90,14 @@ fn no_key_hides_more_levels_of_json() {
     assert_eq!(evaluate(call("JsonTypeSig", code::VARCHAR, [parsed])).unwrap(), "'OBJECT'");
 }
 
+/// Regression: 3.8 MB of nested objects took 485 MB before they were refused.
+#[test]
+fn objects_count_as_work_before_they_are_parsed() {
+    let mut parsed = call("CastStringAsJson", 245, [text(&r#"{"":"#.repeat(200_000))]);
+    parsed.field_type.as_mut().unwrap().flag = crate::types::flag::PARSE_TO_JSON;
+    assert_refused(evaluate(parsed), Code::PlanTooCostly, "work limit");
+}
+
 #[test]
 fn the_names_of_an_enum_count_as_work() {
     let mut member = leaf(ExprType::MysqlEnum, 247, &1_u64.to_be_bytes());

@@ -1,5 +1,6 @@
 //! Queries are decoded like HTML forms, and unknown names are rejected.
-use super::{Query, from_json, from_json_within, unknown};
+use super::{Query, from_json, from_json_within, not_one_of, unknown};
+use crate::json::query::QueryBody;
 use crate::json::request::{KeysBody, ScanBody};
 use troupe_types::Code;
 
@@ -43,4 +44,19 @@ fn elements_are_counted_while_they_are_decoded() {
     let problem = within(r#"{"keys":["a","b","c",}"#).unwrap_err();
     assert_eq!(problem.code, Code::TooLarge);
     assert_eq!(problem.detail, "the body has more than 2 array elements");
+}
+
+/// Regression: 24 MiB of nested objects used 1.3 GB of memory.
+#[test]
+fn fields_are_counted_while_they_are_decoded() {
+    let unfinished = format!(r#"{{"select":{}"#, r#"{"":"#.repeat(20));
+    let problem = from_json_within::<QueryBody>(unfinished.as_bytes(), 2).err().unwrap();
+    assert_eq!(problem.detail, "the body has more than 16 fields");
+}
+
+/// Regression: a path of 60 KB took 60 ms, and needed no credentials.
+#[test]
+fn long_input_is_not_compared_with_known_names() {
+    let (known, text) = ("a".repeat(200), "a".repeat(201));
+    assert!(!not_one_of("code", &text, &[&known]).detail.contains("did you mean"));
 }

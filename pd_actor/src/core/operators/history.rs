@@ -93,7 +93,7 @@ impl Serving {
         bytes
     }
 
-    /// Stages the next rows of the history, unless the last ones are still waiting for their turn.
+    /// Stages the next rows of the history, unless earlier rows are still staged.
     pub(in crate::core) fn save_history(&mut self) {
         if self.writer.has_staged_rows() {
             return;

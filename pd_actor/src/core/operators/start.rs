@@ -71,7 +71,7 @@ impl Serving {
     ) -> Result<OperatorRecord, PdError> {
         let report = self.last_report(region)?;
         self.view(turn.now).check_request(&report, &request)?;
-        self.operators.check_way(&[region], Origin::Manual)?;
+        self.operators.check_preemptable(&[region], Origin::Manual)?;
         let (_, record) =
             self.plan_operator(&report, Intent::manual(request), (0, Duration::ZERO), turn)?;
         Ok(record)
@@ -85,9 +85,9 @@ impl Serving {
         turn: &mut Turn<'_>,
     ) -> Result<OperatorView, PdError> {
         // A request that is refused must not cancel another operator.
-        self.operators.check_way(&[report.region.id], intent.origin)?;
+        self.operators.check_preemptable(&[report.region.id], intent.origin)?;
         self.view(turn.now).influence_of(report, &intent.request)?;
-        self.operators.make_way(&[report.region.id], intent.origin)?;
+        self.operators.preempt(&[report.region.id], intent.origin)?;
         let started = self.make_operator(report, intent, self.options.operator_timeout, turn)?;
         self.request_report(report.region.id, turn);
         Ok(started)
@@ -190,7 +190,7 @@ impl Serving {
             steps,
             done: 0,
             members: members(&report.region),
-            made: turn.now,
+            created: turn.now,
             deadline: final_deadline,
             final_deadline,
             first_leader: report.leader.store,

@@ -40,14 +40,18 @@ pub struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     pub(in crate::core) fn new(view: View<'a>, info: &'a StoreInfo) -> Self {
         let (id, options) = (info.id, view.options);
-        let (held, health, stats) = (view.routes.tally(id), view.health(id), view.heard.stats(id));
+        let (held, health, stats) =
+            (view.routes.tally(id), view.health(id), view.store_reports.stats(id));
         // A Store's free space is unknown until its first heartbeat to this PD leader.
         let is_usable = info.state == StoreState::Up
             && stats.is_some()
             && !(view.is_silent(id) || health.is_stalled || health.is_stopping);
-        let is_punctual = is_usable && view.heard.is_alive(id, view.now, options.late_after());
-        let is_new =
-            view.heard.get(id).is_none_or(|it| view.now.since(it.troubled) < options.warm_up);
+        let is_punctual =
+            is_usable && view.store_reports.is_alive(id, view.now, options.late_after());
+        let is_new = view
+            .store_reports
+            .get(id)
+            .is_none_or(|it| view.now.since(it.troubled) < options.warm_up);
         let space = stats.map_or((0, 0), |it| (it.capacity_bytes, it.available_bytes));
         Self {
             id,

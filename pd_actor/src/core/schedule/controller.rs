@@ -1,5 +1,5 @@
 //! Starts rounds, admits the operators that come out of them, and keeps each scheduler's state.
-use super::cooldowns::{Bar, Cooldowns};
+use super::cooldowns::{Cooldown, Cooldowns};
 use super::{Candidate, Plan, Proposal};
 use crate::core::operators::{Intent, Operator};
 use crate::core::rows::{put, scatter_key, switch_key};
@@ -387,14 +387,16 @@ impl Serving {
         let cooldowns = &mut self.controller.cooldowns;
         match operator.request {
             ref request if has_succeeded => {
-                Bar::after(request, operator.origin, operator.first_leader)
+                Cooldown::after(request, operator.origin, operator.first_leader)
                     .into_iter()
-                    .for_each(|bar| cooldowns.add(region, bar, now));
+                    .for_each(|cooldown| cooldowns.add(region, cooldown, now));
             }
             OperatorRequest::TransferLeader { store } => {
-                cooldowns.add(region, Bar::LeaderOn(store), now)
+                cooldowns.add(region, Cooldown::LeaderOn(store), now)
             }
-            OperatorRequest::MovePeer { to, .. } => cooldowns.add(region, Bar::ReplicaOn(to), now),
+            OperatorRequest::MovePeer { to, .. } => {
+                cooldowns.add(region, Cooldown::ReplicaOn(to), now)
+            }
             _ => {}
         }
         self.controller.note_progress(true);
@@ -403,7 +405,7 @@ impl Serving {
 
     /// Keeps balancing, and the removal of surplus replicas, away from `region` for a while.
     pub(in crate::core) fn hold(&mut self, region: RegionId, now: Moment) {
-        self.controller.cooldowns.add(region, Bar::Everything, now);
+        self.controller.cooldowns.add(region, Cooldown::Everything, now);
     }
 
     /// Returns the scheduler's own switch. A pause ends by itself.

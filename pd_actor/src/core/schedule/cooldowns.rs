@@ -10,14 +10,14 @@ const MAX_MARKS: usize = 100_000;
 
 /// What balancing must not do to a Region for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Bar {
+pub enum Cooldown {
     /// Anything: the Region was placed on request.
     Everything,
     ReplicaOn(StoreId),
     LeaderOn(StoreId),
 }
 
-impl Bar {
+impl Cooldown {
     /// Returns what an operator rules out, given where the Region was led from when it began.
     #[must_use]
     pub fn after(request: &OperatorRequest, origin: Origin, leader: StoreId) -> Option<Self> {
@@ -34,22 +34,22 @@ impl Bar {
     }
 }
 
-/// The bars that are in force.
+/// The cooldowns that are in force.
 #[derive(Debug, Default)]
 pub struct Cooldowns {
-    /// How often each bar is in `order`.
-    bars: BTreeMap<(RegionId, Bar), u32>,
-    order: VecDeque<(Moment, RegionId, Bar)>,
+    /// How often each cooldown is in `order`.
+    counts: BTreeMap<(RegionId, Cooldown), u32>,
+    order: VecDeque<(Moment, RegionId, Cooldown)>,
 }
 
 impl Cooldowns {
     /// Starts a cooldown at `now`.
-    pub fn add(&mut self, region: RegionId, bar: Bar, now: Moment) {
+    pub fn add(&mut self, region: RegionId, cooldown: Cooldown, now: Moment) {
         if self.order.len() == MAX_MARKS {
             self.drop_oldest();
         }
-        *self.bars.entry((region, bar)).or_default() += 1;
-        self.order.push_back((now, region, bar));
+        *self.counts.entry((region, cooldown)).or_default() += 1;
+        self.order.push_back((now, region, cooldown));
     }
 
     /// Ends the cooldowns that have lasted for `length`.
@@ -60,21 +60,21 @@ impl Cooldowns {
     }
 
     fn drop_oldest(&mut self) {
-        let Some((_, region, bar)) = self.order.pop_front() else { return };
-        if let Some(count @ 2..) = self.bars.remove(&(region, bar)) {
-            self.bars.insert((region, bar), count - 1);
+        let Some((_, region, cooldown)) = self.order.pop_front() else { return };
+        if let Some(count @ 2..) = self.counts.remove(&(region, cooldown)) {
+            self.counts.insert((region, cooldown), count - 1);
         }
     }
 
-    /// Returns whether `bar` is in force for `region`.
+    /// Returns whether `cooldown` is in force for `region`.
     #[must_use]
-    pub fn has(&self, region: RegionId, bar: Bar) -> bool {
-        self.bars.contains_key(&(region, bar))
+    pub fn has(&self, region: RegionId, cooldown: Cooldown) -> bool {
+        self.counts.contains_key(&(region, cooldown))
     }
 
     /// Returns whether `region` must stay as it is.
     #[must_use]
     pub fn is_held(&self, region: RegionId) -> bool {
-        self.has(region, Bar::Everything)
+        self.has(region, Cooldown::Everything)
     }
 }

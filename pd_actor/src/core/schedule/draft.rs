@@ -153,7 +153,8 @@ impl<'a> Draft<'a> {
         let is_behind =
             |store| report.region.peer_on(store).is_some_and(|it| report.pending.contains(&it.id));
         let awaits_snapshot = work.iter().any(|(to, it)| it.receiving > 0 && is_behind(*to));
-        let has_room = |peer: Peer| view.heard.has_room(peer.store, report.approximate_bytes);
+        let has_room =
+            |peer: Peer| view.store_reports.has_room(peer.store, report.approximate_bytes);
         // The leader retries without an operator, so it still succeeds if PD's figures are too low.
         if awaits_snapshot && !healthy(report).any(has_room) {
             Some("none of its voters has the disk space to create a snapshot")

@@ -28,7 +28,7 @@ pub use controller::{Controller, Task};
 
 pub(super) use candidate::Candidate;
 pub(super) use checkers::{Finding, first_finding};
-pub(super) use cooldowns::Bar;
+pub(super) use cooldowns::Cooldown;
 pub(super) use draft::Draft;
 
 use super::view::View;

@@ -1,6 +1,5 @@
 //! Timestamps always increase and ids never repeat.
 use super::*;
-use crate::core::rows::LEASED_TSO;
 use troupe_types::Timestamp;
 use troupe_types::pd::MAX_TIMESTAMPS;
 
@@ -108,24 +107,6 @@ fn a_new_leader_starts_above_the_old_ones_window_even_with_a_slow_clock() {
     new.unix.0 -= 3_600_000;
     new.lead();
     assert!(take(&mut new, 1) > last);
-}
-
-#[test]
-fn the_successors_of_an_older_build_wait_until_it_has_stopped_issuing() {
-    let mut old = Bench::first(1, 1);
-    take(&mut old, 1);
-    old.rows.0.borrow_mut().remove(LEASED_TSO);
-    // The first successor dies while it waits.
-    for (id, ticks) in [(2, 1), (3, 5)] {
-        let mut new = Bench::new(id, &old.rows, None);
-        new.tick(true);
-        let waits = new.send(PdRequest::Timestamps { count: 1 });
-        for _ in 0..ticks {
-            assert!(new.replies.is_empty());
-            new.tick(true);
-        }
-        assert_eq!(new.replies.contains_key(&waits), id == 3);
-    }
 }
 
 /// A machine is suspended with a request in its queue, while another node takes over.

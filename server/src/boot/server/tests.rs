@@ -1,4 +1,4 @@
-//! Tests what a real node leaves on disk when a replica crashes or is quarantined.
+//! Tests of real nodes: what they leave on disk after a crash or quarantine, and how they find their cluster.
 use super::*;
 use crate::debug::replay::{Report, report};
 use std::path::Path;
@@ -8,16 +8,19 @@ use troupe_actors::runtime::cell::ReplyTo;
 use troupe_config::Layers;
 use troupe_types::SYSTEM_REGION;
 
-async fn start(data: &Path) -> Server {
+/// Returns the node, and its HTTP and gRPC addresses.
+async fn start(data: &Path, join: &[&str]) -> (Server, [String; 2]) {
     let bind = || TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut config, mut layers) = (Config::default().fast_clock(), Layers::new());
     let listeners = Listeners { http: bind(), grpc: bind() };
     config.node.data = vec![data.into()];
     config.node.http_address = listeners.http.local_addr().unwrap().to_string();
     config.node.grpc_address = listeners.grpc.local_addr().unwrap().to_string();
+    config.cluster.join = join.iter().map(ToString::to_string).collect();
     layers.profile("test", &config);
     let env = crate::boot::environment(&config);
-    Server::start(env, BootConfig::load(layers, None).unwrap(), listeners).await.unwrap()
+    let server = Server::start(env, BootConfig::load(layers, None).unwrap(), listeners).await;
+    (server.unwrap(), [config.node.http_address, config.node.grpc_address])
 }
 
 async fn until<T>(find: impl Fn() -> Option<T>) -> T {
@@ -39,7 +42,7 @@ fn replayed(data: &Path, suffix: &str) -> Option<Report> {
 #[actix_web::test]
 async fn a_crash_and_a_quarantine_leave_recordings_that_replay() {
     let data = tempfile::tempdir().unwrap();
-    let server = start(data.path()).await;
+    let (server, _) = start(data.path(), &[]).await;
     let store = server.node.stores.iter().next().unwrap().clone();
     let leader = || store.router.get(SYSTEM_REGION).filter(|it| it.view.leads(store.env.now()));
 
@@ -57,4 +60,28 @@ async fn a_crash_and_a_quarantine_leave_recordings_that_replay() {
     let quarantine = until(|| replayed(data.path(), "quarantine.rec")).await;
     assert_eq!(quarantine.verdict.unwrap(), "All steps match the recording.");
     server.stop(Duration::from_secs(1)).await;
+}
+
+/// Regression: `--join` was ignored if `nodes.json` listed any other node.
+#[actix_web::test]
+async fn a_node_whose_peers_have_moved_finds_them_through_its_seeds() {
+    let data = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (first, [http, grpc]) = start(data[0].path(), &[]).await;
+    let (second, _) = start(data[1].path(), &[&http]).await;
+    let path = data[1].path().join("nodes.json");
+    let nodes = until(|| std::fs::read_to_string(&path).ok().filter(|it| it.contains(&grpc))).await;
+    second.stop(Duration::from_secs(1)).await;
+
+    // This process still has the database locked, so the node restarts from a copy.
+    let mut copy = std::process::Command::new("cp");
+    assert!(copy.arg("-rT").args([data[1].path(), data[2].path()]).status().unwrap().success());
+    let path = data[2].path().join("nodes.json");
+    std::fs::write(&path, nodes.replace(&grpc, "127.0.0.1:1").replace(&http, "127.0.0.1:2"))
+        .unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (second, _) =
+        start(data[2].path(), &[&silent.local_addr().unwrap().to_string(), &http]).await;
+    until(|| std::fs::read_to_string(&path).ok().filter(|it| it.contains(&grpc))).await;
+    second.stop(Duration::from_secs(1)).await;
+    first.stop(Duration::from_secs(1)).await;
 }

@@ -32,10 +32,7 @@ fn an_injected_failure_happens_once() {
     let batch = || WriteBatch { changes: vec![put(Cf::Default, "a", "1")] };
     assert!(engine.write(batch(), Durability::Buffered).is_err());
     assert_eq!(engine.get(Cf::Default, b"a").unwrap(), None);
-    engine.fail_next_make_durable();
-    assert!(engine.write(batch(), Durability::Synced).is_err());
-    assert_eq!(engine.get_persisted(Cf::Default, b"a").unwrap(), None);
-    engine.make_durable().unwrap();
+    engine.write(batch(), Durability::Synced).unwrap();
     assert_eq!(engine.get_persisted(Cf::Default, b"a").unwrap(), Some("1".into()));
 }
 

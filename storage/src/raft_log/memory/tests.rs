@@ -42,8 +42,6 @@ fn an_append_to_a_full_disk_has_no_effect() {
     let refused = log.append(LogBatch::default());
     assert!(matches!(refused, Err(StorageError::DiskFull)));
     log.set_disk_full(false);
-    log.fail_next_append();
-    assert!(matches!(log.append(LogBatch::default()), Err(StorageError::Injected { .. })));
     append(&log, 8..=8, 5);
     assert_eq!(state(&log).last_index, LogIndex(8));
 }

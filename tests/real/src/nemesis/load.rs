@@ -20,7 +20,7 @@ const CLIENTS_PER_NODE: usize = 8;
 pub const PROBER: u32 = 1_000;
 /// One in this many client writes uses a large value. The next write to the key replaces it, so
 /// the data set stays small.
-const LARGE_EVERY: u64 = 150;
+const LARGE_VALUE_ONE_IN: u64 = 150;
 /// Size range of large values.
 const LARGE_KIB: (u64, u64) = (200, 2_000);
 
@@ -146,7 +146,11 @@ impl Load {
             }
             let Some((_, generator)) = &mut generator else { continue };
             let (key, op) = generator.draw();
-            let op = if rng.between(0, LARGE_EVERY) == 0 { enlarged(op, rng.as_mut()) } else { op };
+            let op = if rng.between(0, LARGE_VALUE_ONE_IN) == 0 {
+                enlarged(op, rng.as_mut())
+            } else {
+                op
+            };
             let patience = Duration::from_millis(rng.between(1_000, 3_000));
             let freshness = freshness(rng.as_mut());
             let outcome = self.ask(&window, number, node, (key, op), freshness, patience).await;

@@ -53,7 +53,7 @@ impl KvService {
     }
 
     /// Deletes every raw key in `range`. Not atomic across Regions: `written` counts the Regions
-    /// that succeeded, and `failed` has the first key of each part that failed or may have failed.
+    /// that deleted at least a page, and `failed` has the first key of each part that failed or may have.
     pub async fn raw_delete_range(&self, range: KeyRange, options: &CallOptions) -> WriteOutcome {
         if let Err(error) = options.caller.check(Need::Range(Level::Write, &range)) {
             return WriteOutcome::refused(range.start, error);
@@ -167,11 +167,7 @@ impl KvService {
         let causes = &mut Causes::default();
         match self.client.send_to_leader(&part.start, &body, options, causes).await? {
             RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), served_by) => {
-                Ok(RangePart {
-                    region: rest.is_none().then_some(served_by.region),
-                    sum: RawChecksum::default(),
-                    rest,
-                })
+                Ok(RangePart { region: Some(served_by.region), sum: RawChecksum::default(), rest })
             }
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
             RequestOutcome::Moved => Ok(RangePart::moved(part, RawChecksum::default())),

@@ -32,7 +32,7 @@ pub(super) fn binding_of(op: &TxnOp) -> Option<Key> {
     Some(binding(*lease, op.written_key()?))
 }
 
-/// Returns the id of the user who was granted the lease in `row`. Earlier builds stored none.
+/// Returns the id of the user who was granted the lease in `row`.
 pub(crate) fn lease_owner(row: &TxnRow) -> u64 {
     codec::decode::<(u64, u64)>(&row.value).map_or(0, |(_, owner)| owner)
 }

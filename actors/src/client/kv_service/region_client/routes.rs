@@ -219,6 +219,14 @@ impl RegionClient {
         self.cache.write().replace(stale, regions, leader_store);
     }
 
+    /// Caches `region`, unless a newer route is known.
+    pub(crate) fn learn_route(&self, region: &Region) {
+        let is_known = self.cache.read().by_id(region.id).is_some_and(|it| it.region == *region);
+        if !is_known {
+            self.cache.write().insert(region.clone(), None);
+        }
+    }
+
     pub(super) fn learn_leader(&self, region: RegionId, leader: Option<Peer>) {
         self.cache.write().set_leader(region, leader);
     }

@@ -26,6 +26,15 @@ async fn children_and_their_leaders_are_found_without_pd() {
     assert_eq!(world.0.lock().unwrap().pd_calls, 1);
 }
 
+/// A new leader of PD lists a Region from its standby copy, but does not look it up by id until it has reported.
+#[actix::test]
+async fn the_leader_of_a_known_region_is_found_without_pd() {
+    let world = Fake::one_region();
+    let (service, region) = (world.service(), world.0.lock().unwrap().regions[0].0.clone());
+    let leader = service.find_leader(&region, &options(&service, 5000)).await.unwrap();
+    assert_eq!(leader.store.get(), 2);
+}
+
 #[actix::test]
 async fn an_older_descriptor_from_a_lagging_replica_is_ignored() {
     let (world, service) = one_known_region().await;

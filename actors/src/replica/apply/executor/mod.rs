@@ -60,7 +60,7 @@ pub enum Task {
         /// The commit index in the replica's log.
         committed: LogIndex,
     },
-    /// RegionPeer → Apply: apply these entries in order. The reply is `Applied`.
+    /// RegionPeer → Apply: apply these entries in order. The reply is `EntriesApplied`.
     ApplyCommitted {
         region: RegionId,
         generation: Generation,
@@ -136,7 +136,7 @@ impl Replica {
 
 /// The result of a round for one Region's peer.
 #[derive(Debug)]
-pub struct Done {
+pub struct RegionOutcome {
     pub region: RegionId,
     pub generation: Generation,
     pub outcome: ApplyOutcome,
@@ -145,7 +145,7 @@ pub struct Done {
 /// State that Apply shares without messages: counters, the expiry schedule of raw values, the
 /// snapshots for consistency checks, and the journal of changes.
 #[derive(Debug, Default)]
-pub struct ApplyStats {
+pub struct ApplyShared {
     pub commands: AtomicU64,
     pub entries: AtomicU64,
     /// Number of write batches.
@@ -161,7 +161,7 @@ pub struct Executor {
     log: Arc<dyn RaftLog>,
     faults: Arc<dyn Faults>,
     store: StoreId,
-    stats: Arc<ApplyStats>,
+    shared: Arc<ApplyShared>,
     regions: BTreeMap<RegionId, Replica>,
     ranges: Ranges,
 }
@@ -196,22 +196,22 @@ impl Executor {
         ranges: Ranges,
         faults: Arc<dyn Faults>,
         store: StoreId,
-        stats: Arc<ApplyStats>,
+        shared: Arc<ApplyShared>,
     ) -> Self {
-        Self { engine, log, faults, store, stats, regions: BTreeMap::new(), ranges }
+        Self { engine, log, faults, store, shared, regions: BTreeMap::new(), ranges }
     }
 
     /// Runs `tasks` in order. Consecutive entries share a write batch.
-    pub fn run(&mut self, tasks: Vec<Task>) -> Vec<Done> {
+    pub fn run(&mut self, tasks: Vec<Task>) -> Vec<RegionOutcome> {
         let mut done = Vec::new();
-        let mut together = Vec::new();
+        let mut pending_batch = Vec::new();
         for task in tasks {
             if !matches!(task, Task::ApplyCommitted { .. }) {
-                self.apply_in_batches(std::mem::take(&mut together), &mut done);
+                self.apply_in_batches(std::mem::take(&mut pending_batch), &mut done);
             }
             match task {
                 Task::ApplyCommitted { region, generation, entries } => {
-                    self.queue((region, generation, entries), &mut together, &mut done);
+                    self.queue((region, generation, entries), &mut pending_batch, &mut done);
                 }
                 Task::AdoptRegion { region, generation, committed } => {
                     self.adopt(region, generation, committed);
@@ -225,7 +225,7 @@ impl Executor {
                 }
             }
         }
-        self.apply_in_batches(together, &mut done);
+        self.apply_in_batches(pending_batch, &mut done);
         done
     }
 
@@ -240,29 +240,29 @@ impl Executor {
     fn queue(
         &mut self,
         (region, generation, mut entries): EntriesOfRegion,
-        together: &mut Vec<EntriesOfRegion>,
-        done: &mut Vec<Done>,
+        pending_batch: &mut Vec<EntriesOfRegion>,
+        done: &mut Vec<RegionOutcome>,
     ) {
         while let Some(at) = entries.iter().position(|one| is_special(&one.entry)) {
             if is_check(&entries[at].entry) {
                 let index = LogIndex(entries[at].entry.index);
-                together.push((region, generation, entries.drain(..=at).collect()));
-                self.apply_in_batches(std::mem::take(together), done);
-                self.stats.pinned.pin(region, index, self.engine.snapshot());
+                pending_batch.push((region, generation, entries.drain(..=at).collect()));
+                self.apply_in_batches(std::mem::take(pending_batch), done);
+                self.shared.pinned.pin(region, index, self.engine.snapshot());
                 continue;
             }
             if at > 0 {
-                together.push((region, generation, entries.drain(..at).collect()));
+                pending_batch.push((region, generation, entries.drain(..at).collect()));
             }
-            self.apply_in_batches(std::mem::take(together), done);
+            self.apply_in_batches(std::mem::take(pending_batch), done);
             self.apply_step((region, generation), &entries.remove(0).entry, done);
         }
         if !entries.is_empty() {
-            together.push((region, generation, entries));
+            pending_batch.push((region, generation, entries));
         }
     }
 
-    fn apply_in_batches(&mut self, mut work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
+    fn apply_in_batches(&mut self, mut work: Vec<EntriesOfRegion>, done: &mut Vec<RegionOutcome>) {
         while !work.is_empty() {
             let touched = work.iter().filter_map(|(region, ..)| self.regions.get(region).cloned());
             let before: Vec<Replica> = touched.collect();
@@ -286,7 +286,7 @@ impl Executor {
         let mut batch = ApplyBatch::new(&base);
         // Must precede the entries, since any of them may store an expiring value.
         for (region, ..) in work {
-            if self.stats.expiry.take_none_expire(*region) {
+            if self.shared.expiry.take_none_expire(*region) {
                 batch.push(may_expire_row(*region, false));
             }
         }
@@ -326,7 +326,7 @@ impl Executor {
     }
 
     fn note_changes(&self, batch: &WriteBatch) {
-        let mut journal = self.stats.journal.lock();
+        let mut journal = self.shared.journal.lock();
         if !journal.is_running() {
             return;
         }
@@ -341,7 +341,7 @@ impl Executor {
 
     fn write(&self, batch: WriteBatch) {
         self.note_changes(&batch);
-        self.stats.batches.fetch_add(1, Ordering::Relaxed);
+        self.shared.batches.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.engine.write(batch, Durability::Buffered) {
             failure::fatal(&error);
         }
@@ -352,18 +352,18 @@ impl Executor {
         &mut self,
         work: Vec<EntriesOfRegion>,
         rounds: Vec<Option<Round>>,
-        done: &mut Vec<Done>,
+        done: &mut Vec<RegionOutcome>,
     ) {
         for ((region, generation, entries), round) in work.into_iter().zip(rounds) {
             let Some(state) = self.regions.get(&region) else { continue };
             let Some(round) = round else { continue };
             if let Some(end) = round.earliest_expiry {
-                self.stats.expiry.note(region, end);
+                self.shared.expiry.note(region, end);
             }
             let mut conf_changes = Vec::new();
-            self.stats.entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
+            self.shared.entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
             for (committed, one) in entries.into_iter().zip(round.entries) {
-                self.stats.commands.fetch_add(one.commands as u64, Ordering::Relaxed);
+                self.shared.commands.fetch_add(one.commands as u64, Ordering::Relaxed);
                 conf_changes.extend(one.conf_change);
                 // A halted Region has no results. Dropping a waiter signals an unknown outcome.
                 for (waiter, result) in committed.waiters.into_iter().zip(one.results) {
@@ -380,13 +380,13 @@ impl Executor {
                 range_change: None,
                 halted: state.halted.is_some(),
             };
-            done.push(Done { region, generation, outcome });
+            done.push(RegionOutcome { region, generation, outcome });
             self.note_replayed(region);
         }
     }
 
     /// Isolates the entry that panics.
-    fn apply_one_by_one(&mut self, work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
+    fn apply_one_by_one(&mut self, work: Vec<EntriesOfRegion>, done: &mut Vec<RegionOutcome>) {
         for (region, generation, entries) in work {
             for committed in entries {
                 let before = self.regions.get(&region).cloned();
@@ -424,7 +424,7 @@ impl Executor {
         &mut self,
         (region, generation): (RegionId, Generation),
         range_change: Option<Region>,
-        done: &mut Vec<Done>,
+        done: &mut Vec<RegionOutcome>,
     ) {
         let Some(state) = self.regions.get(&region) else { return };
         let outcome = ApplyOutcome {
@@ -434,7 +434,7 @@ impl Executor {
             range_change,
             halted: state.halted.is_some(),
         };
-        done.push(Done { region, generation, outcome });
+        done.push(RegionOutcome { region, generation, outcome });
         self.note_replayed(region);
     }
 

@@ -1,6 +1,6 @@
 //! Applies the steps of splits and merges. Each step is one write batch of its own, and the range map
 //! is updated right after it.
-use super::{Done, Executor, Replica};
+use super::{Executor, RegionOutcome, Replica};
 use crate::replica::ranges::{Holder, MapChange, Phase, change};
 use crate::replica::region_peer::core::CommittedEntry;
 use crate::runtime::env::FaultPoint;
@@ -23,7 +23,7 @@ impl Executor {
         &mut self,
         (region, generation): (RegionId, Generation),
         entry: &Entry,
-        done: &mut Vec<Done>,
+        done: &mut Vec<RegionOutcome>,
     ) {
         let Some(before) = self.regions.get(&region).cloned() else { return };
         let mut changed = None;
@@ -59,7 +59,7 @@ impl Executor {
         mut state: Replica,
         step: Option<RangeChange>,
         entry: &Entry,
-        done: &mut Vec<Done>,
+        done: &mut Vec<RegionOutcome>,
     ) -> Result<Option<Region>, String> {
         let id = state.region.id;
         (state.applied, state.applied_term) = (LogIndex(entry.index), Term(entry.term));
@@ -107,7 +107,7 @@ impl Executor {
         &mut self,
         source: &Region,
         changes: &mut Vec<Modify>,
-        done: &mut Vec<Done>,
+        done: &mut Vec<RegionOutcome>,
     ) -> Result<RegionId, String> {
         let id = source.id;
         let state = self.catch_up(source, done);
@@ -115,14 +115,18 @@ impl Executor {
         changes.extend(tombstone_rows(id, state.peer, true));
         if let Some(handover) = source.merge.handover().filter(|_| self.may_expire(id)) {
             changes.push(Modify::Delete(Cf::Raft, may_expire_key(handover.target)));
-            self.stats.expiry.note_unknown(handover.target);
+            self.shared.expiry.note_unknown(handover.target);
         }
         Ok(id)
     }
 
     /// Applies the log of the sealed `source` up to the entry that froze it. Its own actor may be
     /// slow or not running yet, and the target's entries must not wait for it.
-    fn catch_up(&mut self, source: &Region, done: &mut Vec<Done>) -> Result<Replica, &'static str> {
+    fn catch_up(
+        &mut self,
+        source: &Region,
+        done: &mut Vec<RegionOutcome>,
+    ) -> Result<Replica, &'static str> {
         let (id, handover) = (source.id, source.merge.handover());
         let frozen_at = handover.map_or(LogIndex(0), |handover| handover.frozen_at);
         if self.ranges.lock().get(id).is_none_or(|holder| holder.phase == Phase::Replacing) {

@@ -21,7 +21,7 @@ impl Executor {
         let phase = if state.replay_to.is_some() { Phase::Replaying } else { Phase::Settled };
         self.ranges.lock().set_phase(region, phase);
         if self.may_expire(region) {
-            self.stats.expiry.note_unknown(region);
+            self.shared.expiry.note_unknown(region);
         }
         self.regions.insert(region, state);
     }
@@ -47,7 +47,7 @@ impl Executor {
     /// Ignores the Region's entries from now on.
     pub(super) fn forget(&mut self, region: RegionId) {
         self.regions.remove(&region);
-        self.stats.expiry.forget(region);
+        self.shared.expiry.forget(region);
     }
 
     /// Durably creates the cluster's first replicas, along with the `rows`. A Store that starts late
@@ -105,7 +105,7 @@ impl Executor {
     ) -> Result<KeyRange, InstallError> {
         let region = &task.manifest.region;
         if !planted!(SnapshotIsNoGap) {
-            self.stats.journal.lock().note_gap(region.range.clone());
+            self.shared.journal.lock().note_gap(region.range.clone());
         }
         match self.replica_state(region.id) {
             Some(ReplicaState::Applying { held, .. }) => return Ok(held),

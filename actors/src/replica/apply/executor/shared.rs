@@ -2,7 +2,7 @@
 //!
 //! Ordinary entries touch only their own Region's keys and state, so a round of them borrows that
 //! state and runs beside other such rounds. Everything else may involve other Regions, and runs alone.
-use super::{Done, Executor, Task, is_special};
+use super::{Executor, RegionOutcome, Task, is_special};
 use parking_lot::{MappedRwLockWriteGuard, Mutex, RwLock, RwLockWriteGuard};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl SharedExecutor {
 
     /// Runs one round. Rounds that run at the same time must have no Region in common. A merge applies
     /// entries of its source too, so `report` is called before such a round can begin.
-    pub fn run(&self, tasks: Vec<Task>, report: impl FnOnce(Vec<Done>)) {
+    pub fn run(&self, tasks: Vec<Task>, report: impl FnOnce(Vec<RegionOutcome>)) {
         if !tasks.iter().all(is_ordinary) {
             let mut all = self.lock();
             return report(all.run(tasks));
@@ -65,7 +65,7 @@ impl Executor {
     fn lend(&mut self, tasks: &[Task]) -> Self {
         let disks = (self.engine.clone(), self.log.clone());
         let (ranges, faults) = (self.ranges.clone(), self.faults.clone());
-        let mut part = Self::new(disks, ranges, faults, self.store, self.stats.clone());
+        let mut part = Self::new(disks, ranges, faults, self.store, self.shared.clone());
         part.regions.extend(tasks.iter().filter_map(|it| self.regions.remove_entry(&it.region())));
         part
     }

@@ -86,7 +86,7 @@ impl<W> RegionCore<W> {
         let PeerChange::AddVoter(peer) = change else { return false };
         let role = self.region().peer(peer.id).map(|known| known.role);
         let timeout = self.options.election_timeout() * 2;
-        let heard = self.heard.get(&peer.id);
+        let heard = self.last_contact.get(&peer.id);
         let is_silent = heard.is_none_or(|heard| self.now.since(heard.at) >= timeout);
         role == Some(PeerRole::Learner) && (is_silent || !self.support.is_usable(peer.store))
     }
@@ -196,7 +196,7 @@ impl<W> RegionCore<W> {
     fn may_be_stopping(&self, peer: PeerId) -> bool {
         let led_until = self.led_since.after(MAX_SHUTDOWN_TIME);
         self.received_lead_from == Some((peer, self.term()))
-            && self.heard.get(&peer).is_none_or(|heard| heard.at < led_until)
+            && self.last_contact.get(&peer).is_none_or(|heard| heard.at < led_until)
     }
 
     pub(super) fn step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {

@@ -12,8 +12,8 @@
 //! That saves rounds of Apply, and RocksDB inserts many keys of one Region with fewer cache misses.
 //!
 //! Invariants: Apply receives entries in order and without gaps. Entries are held back only while
-//! Apply still has earlier ones, so the next `Applied` resumes the flow. Pages are collected only
-//! while the log has an uncommitted entry, so the replica stays awake and its ticks end the wait.
+//! Apply still has earlier ones, so the next `EntriesApplied` resumes the flow. Pages are collected
+//! only while the log has an uncommitted entry, so the replica stays awake and its ticks end the wait.
 //! A halted replica passes nothing on.
 use super::memory::{EntryMemory, Held};
 use super::storage::{entry_bytes, is_ordinary};

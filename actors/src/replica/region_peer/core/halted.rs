@@ -101,6 +101,6 @@ impl<W> RegionCore<W> {
     }
 
     pub(super) fn is_peer_halted(&self, id: PeerId) -> bool {
-        self.heard.get(&id).is_some_and(|heard| heard.is_halted)
+        self.last_contact.get(&id).is_some_and(|heard| heard.is_halted)
     }
 }

@@ -34,7 +34,8 @@ impl<W> RegionCore<W> {
         (is_halted, room): (bool, DiskRoom),
         message: &Message,
     ) {
-        let heard = self.heard.entry(from).or_insert(LastContact::new(Moment(0), is_halted, room));
+        let heard =
+            self.last_contact.entry(from).or_insert(LastContact::new(Moment(0), is_halted, room));
         let before = std::mem::replace(&mut heard.room, room);
         heard.is_halted = is_halted;
         if message.from != raft::INVALID_ID {
@@ -45,13 +46,13 @@ impl<W> RegionCore<W> {
 
     /// Returns the time since the last message from `peer`, or since this replica started.
     pub(super) fn time_since_contact(&self, peer: PeerId) -> Duration {
-        self.now.since(self.heard.get(&peer).map_or(self.started, |heard| heard.at))
+        self.now.since(self.last_contact.get(&peer).map_or(self.started, |heard| heard.at))
     }
 
     /// Records progress if `peer` has just acknowledged new entries or is up to date.
     pub(super) fn note_progress(&mut self, peer: PeerId) {
         let (matched, last) = (self.matched_by(peer), self.node.raft.raft_log.last_index());
-        if let Some(heard) = self.heard.get_mut(&peer)
+        if let Some(heard) = self.last_contact.get_mut(&peer)
             && (matched != heard.matched || matched == last)
         {
             (heard.matched, heard.progress_at) = (matched, self.now);
@@ -60,6 +61,6 @@ impl<W> RegionCore<W> {
 
     /// Returns the time since `peer` last acknowledged an entry or was up to date.
     pub(super) fn time_since_progress(&self, peer: PeerId) -> Duration {
-        self.now.since(self.heard.get(&peer).map_or(Moment(0), |heard| heard.progress_at))
+        self.now.since(self.last_contact.get(&peer).map_or(Moment(0), |heard| heard.progress_at))
     }
 }

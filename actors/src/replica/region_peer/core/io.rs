@@ -128,8 +128,8 @@ pub enum Input<W> {
         /// The disk is nearly full: keep no extra entries for replicas that were sent a snapshot.
         is_nearly_full: bool,
     },
-    /// Store → RegionPeer: this Region's old entries are pinning disk space, so the next `CutLog`
-    /// keeps only a few. Sent with every purge.
+    /// Store → RegionPeer: this Region's old entries are pinning disk space, so the next
+    /// `LogMayBeCut` keeps only a few. Sent with every purge.
     LogIsLarge,
     /// SplitChecker, PD → RegionPeer: report to PD now, because the Region's size or load has
     /// changed a lot, or PD has a new leader. If it is dropped, the next periodic report follows.
@@ -225,7 +225,7 @@ pub struct Delegate {
 /// An action for the actor to perform.
 #[derive(Debug)]
 pub enum Output<W> {
-    /// Persist the write, in order, then report `Persisted { number }`.
+    /// Persist the write, in order, then report `EntriesPersisted { number }`.
     Persist {
         /// Strictly increasing.
         number: u64,
@@ -233,7 +233,7 @@ pub enum Output<W> {
     },
     /// Send messages, in order.
     Send(Vec<(Peer, Message)>),
-    /// Apply the entries in order, then report `Applied`.
+    /// Apply the entries in order, then report `EntriesApplied`.
     Apply(Vec<CommittedEntry<W>>),
     /// Replace all data with a snapshot, in order with `Apply`, then report `SnapshotInstalled`.
     InstallSnapshot {

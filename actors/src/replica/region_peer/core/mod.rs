@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!  Input                     this core                         Output
-//!  Tick ─────────────┐   ┌──────────────────┐   ┌──► Send      (leader: before its own sync)
-//!  Raft message ─────┤   │ propose  read    │   ├──► Persist   ──► Persisted(number) comes back
-//!  Propose, Read… ───┼──►│ members  lease   │──►├──► Apply     ──► Applied(outcome) comes back
-//!  Persisted, Applied┤   │ snapshots        │   ├──► InstallSnapshot, GenerateSnapshot, SendSnapshot
+//!  PeerTick ─────────┐   ┌──────────────────┐   ┌──► Send      (leader: before its own sync)
+//!  Raft message ─────┤   │ propose  read    │   ├──► Persist   ──► EntriesPersisted comes back
+//!  Propose, Read… ───┼──►│ members  lease   │──►├──► Apply     ──► EntriesApplied comes back
+//!  EntriesPersisted ─┤   │ snapshots        │   ├──► InstallSnapshot, GenerateSnapshot, SendSnapshot
+//!  EntriesApplied ───┤   │                  │   │
 //!  Flush ────────────┘   │ ready ◄─ RawNode │   └──► Reply, Publish, Report, Compact, Destroy
 //!                        └──────────────────┘
 //! ```
@@ -166,7 +167,8 @@ pub struct RegionCore<W> {
     rng: SplitMix,
     now: Moment,
     started: Moment,
-    /// Until then, a timed lease may rely on what an earlier incarnation acknowledged.
+    /// The replica does not vote before this time, because a timed lease may rely on what an
+    /// earlier incarnation acknowledged.
     votes_from: Moment,
     #[serde(skip)]
     support: Arc<SupportView>,
@@ -205,7 +207,7 @@ pub struct RegionCore<W> {
     conf_waiters: Vec<W>,
     /// Peers that have sent messages to this replica but are not in its descriptor.
     unknown_peers: BTreeMap<PeerId, Peer>,
-    heard: BTreeMap<PeerId, LastContact>,
+    last_contact: BTreeMap<PeerId, LastContact>,
     /// Replicas that are low on disk space or catching up afterwards; see `room.rs`.
     throttled: BTreeMap<PeerId, Throttle>,
     published: Option<Delegate>,
@@ -274,7 +276,7 @@ impl<W> RegionCore<W> {
             durable_term: Term(state.hard_state.term),
             conf_waiters: Vec::new(),
             unknown_peers: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
             throttled: BTreeMap::new(),
             published: None,
             last_report: Moment(0),
@@ -359,7 +361,7 @@ impl<W> RegionCore<W> {
         self.spread_elections();
     }
 
-    /// Records that the replica is in use. A client that turns to a follower may have found no leader.
+    /// Records that the replica is in use. A request to a follower suggests that the leader is down.
     fn note_use(&mut self, input: &Input<W>) {
         match input {
             Input::ProposeWrite { .. } | Input::ReadIndexQuery { .. } | Input::LeaderSought => {

@@ -112,20 +112,24 @@ impl<W> RegionCore<W> {
     /// Renews an idle leader's lease with a heartbeat round once half of the lease has elapsed.
     pub(super) fn renew_idle_lease(&mut self) {
         let is_fresh = self.lease.left(self.now) >= self.options.lease_length() / 2;
-        let may_ask = self.node.raft.commit_to_current_term() && !self.lease.is_forfeited();
+        let may_ask = self.may_start_round() && !self.lease.is_forfeited();
         let is_timed = self.lease.collected.is_none() || planted!(BothLeases);
         if is_timed && may_ask && !is_fresh && self.reads.rounds.is_empty() {
             self.start_round();
         }
     }
 
-    /// Starts a round for this batch's reads. A leader does not know the commit index until it has
-    /// committed an entry in its own term, so readers wait until then.
+    /// Starts a round for this batch's reads.
     pub(super) fn submit_reads(&mut self) {
-        let may_ask = self.is_leader() && self.node.raft.commit_to_current_term();
-        if may_ask && !self.reads.unsent.is_empty() {
+        if !self.reads.unsent.is_empty() && self.is_leader() && self.may_start_round() {
             self.start_round();
         }
+    }
+
+    /// A leader does not know the commit index until it has committed an entry in its own term. If there
+    /// is only one voter, raft-rs confirms a round at once, even if that voter is not the leader.
+    fn may_start_round(&self) -> bool {
+        self.node.raft.commit_to_current_term() && !self.is_demoted()
     }
 
     fn start_round(&mut self) {
@@ -170,15 +174,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Fails unconfirmed reads after a loss of leadership, so that they retry on the new leader.
-    pub(super) fn fail_reads(&mut self, out: &mut Vec<Output<W>>) {
-        let error = self.not_leader();
-        let unsent = std::mem::take(&mut self.reads.unsent);
-        let rounds = std::mem::take(&mut self.reads.rounds).into_iter().flat_map(|r| r.readers);
-        refuse_all(unsent.into_iter().chain(rounds), &error, out);
-    }
-
-    /// Fails every read with `error`, because this replica has stopped serving.
+    /// Fails every read with `error`, because this replica has stopped serving or leading.
     pub(super) fn refuse_reads(&mut self, error: &RegionError, out: &mut Vec<Output<W>>) {
         let Reads { unsent, rounds, applying, last_number } = std::mem::take(&mut self.reads);
         self.reads.last_number = last_number;

@@ -306,7 +306,8 @@ impl<W> RegionCore<W> {
             self.lease = Lease::default();
             self.steps = Steps::default();
             out.push(Output::Lease(Moment(0)));
-            self.fail_reads(out);
+            // Even a confirmed read could now see entries that the new leader has not applied.
+            self.refuse_reads(&self.not_leader(), out);
             self.stop_sending_snapshots(out);
             let error = RegionError::OutcomeUnknown { why: UnknownReason::LeaderChanged };
             let waiters = std::mem::take(&mut self.conf_waiters);

@@ -66,7 +66,7 @@ impl<W> RegionCore<W> {
             }
             // A learner that has never answered may just have been added.
             let is_new = peer.role == PeerRole::Learner
-                && !self.heard.contains_key(&id)
+                && !self.last_contact.contains_key(&id)
                 && self.now.since(self.members_changed) < self.options.down_after;
             let is_silent =
                 self.time_since_contact(id).min(led_for) >= self.options.down_after && !is_new;

@@ -153,7 +153,7 @@ impl<W> RegionCore<W> {
     }
 
     pub(super) fn disk_of(&self, id: PeerId) -> DiskRoom {
-        self.heard.get(&id).map_or(DiskRoom::PLENTY, |heard| heard.room)
+        self.last_contact.get(&id).map_or(DiskRoom::PLENTY, |heard| heard.room)
     }
 
     /// Returns the replica's match index; 0 until it acknowledges an entry in this term.

@@ -170,7 +170,7 @@ fn trouble(followers: &[Follower]) -> (Vec<PeerId>, Vec<PeerId>) {
     (ids(followers, |it| it.is_down), ids(followers, |it| it.is_pending))
 }
 
-/// How far a replica is on its way to sleep.
+/// A replica's idle state.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rest {
     pub(super) last_used: Moment,
@@ -231,7 +231,7 @@ impl<W> RegionCore<W> {
         let committed = self.node.raft.prs().get(peer.get()).map(|it| it.committed_index);
         self.has_all_entries(peer)
             && committed == Some(last)
-            && self.heard.get(&peer).is_some_and(|heard| heard.at >= at)
+            && self.last_contact.get(&peer).is_some_and(|heard| heard.at >= at)
     }
 
     fn announcement(&self) -> Option<(Moment, u64)> {
@@ -320,7 +320,7 @@ impl<W> RegionCore<W> {
         self.node.ping();
     }
 
-    /// Looks after the followers without waiting for a tick, because other leaders need the place.
+    /// Sends heartbeats at once, because other leaders wait for this place in the wake queue.
     pub(super) fn take_place(&mut self, until: Moment) {
         (self.rest.has_place_until, self.rest.announced) = (until, None);
         self.node.ping();
@@ -353,13 +353,13 @@ impl<W> RegionCore<W> {
         self.node.raft.election_elapsed = 0;
         for peer in self.others().copied().collect::<Vec<_>>() {
             let Some(store) = self.support.supporters.get(&peer.store) else { continue };
-            let is_there = store.is_heard && self.is_current(peer.id);
-            if let Some(heard) = self.heard.get_mut(&peer.id).filter(|_| is_there) {
+            let is_responsive = store.is_heard && self.is_current(peer.id);
+            if let Some(heard) = self.last_contact.get_mut(&peer.id).filter(|_| is_responsive) {
                 (heard.at, heard.room) = (self.now, store.room);
                 self.note_progress(peer.id);
             }
             if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.get()) {
-                progress.recent_active = is_there;
+                progress.recent_active = is_responsive;
             }
         }
     }
@@ -414,7 +414,7 @@ impl<W> RegionCore<W> {
     /// Returns whether this replica has no data, and has heard nothing for an election timeout. Any
     /// timed lease that it has renewed is then over, so it may vote as soon as it wakes.
     fn is_empty_and_idle(&self) -> bool {
-        let last_heard = self.heard.values().map(|it| it.at).fold(self.started, Moment::max);
+        let last_heard = self.last_contact.values().map(|it| it.at).fold(self.started, Moment::max);
         self.region().peers.is_empty()
             && self.now.since(last_heard) >= self.options.election_timeout()
             && self.is_unused()
@@ -466,7 +466,7 @@ impl<W> RegionCore<W> {
             id,
             store,
             matched: self.matched_by(id),
-            heard_at: self.heard.get(&id).map_or(self.started, |heard| heard.at),
+            heard_at: self.last_contact.get(&id).map_or(self.started, |heard| heard.at),
             pledged: self.pledge_of(peer),
             is_current: self.is_current(id),
             wait: self
@@ -529,13 +529,13 @@ impl<W> RegionCore<W> {
 
     fn restore_follower(&mut self, follower: &Follower) {
         // It was silent only because the leader slept, and must not be reported as down.
-        let is_there = follower.wait.is_some() && self.support.is_usable(follower.store);
-        let at = if is_there { self.now } else { follower.heard_at };
+        let is_responsive = follower.wait.is_some() && self.support.is_usable(follower.store);
+        let at = if is_responsive { self.now } else { follower.heard_at };
         let room = match follower.waits_for_room() {
             true => self.support.room_on(follower.store),
             false => DiskRoom::PLENTY,
         };
-        self.heard.insert(follower.id, LastContact::new(at, false, room));
+        self.last_contact.insert(follower.id, LastContact::new(at, false, room));
         match follower.wait {
             Some(Wait::Room { since }) => self.resume_withholding(follower.id, since),
             Some(Wait::SnapshotRoom { bytes, retry_at }) => {

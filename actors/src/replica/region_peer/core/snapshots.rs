@@ -76,7 +76,7 @@ impl NextSnapshot {
         match self {
             Self::Idle { .. } | Self::Requested => None,
             Self::Generating(index) => Some(*index),
-            Self::Ready(made) => Some(made.files.0.index),
+            Self::Ready(unsent) => Some(unsent.files.0.index),
         }
     }
 
@@ -86,7 +86,7 @@ impl NextSnapshot {
         is_match: impl FnOnce(&UnsentSnapshot) -> bool,
     ) -> Option<UnsentSnapshot> {
         match std::mem::take(self) {
-            Self::Ready(made) if is_match(&made) => Some(*made),
+            Self::Ready(unsent) if is_match(&unsent) => Some(*unsent),
             other => {
                 *self = other;
                 None
@@ -193,9 +193,9 @@ impl<W> RegionCore<W> {
     }
 
     fn discard_unsent_snapshot(&mut self, out: &mut Vec<Output<W>>) {
-        if let Some(made) = self.snapshots.next.take_if(|_| true) {
+        if let Some(unsent) = self.snapshots.next.take_if(|_| true) {
             self.node.mut_store().withdraw_snapshot();
-            out.push(Output::DiscardSnapshot(made.files.1));
+            out.push(Output::DiscardSnapshot(unsent.files.1));
         }
     }
 
@@ -218,8 +218,8 @@ impl<W> RegionCore<W> {
     ) -> Option<LogIndex> {
         // An unclaimed snapshot's receiver has died or has caught up from the log.
         let timeout = self.options.election_timeout();
-        if let NextSnapshot::Ready(made) = &self.snapshots.next
-            && self.now.since(made.at) > timeout
+        if let NextSnapshot::Ready(unsent) = &self.snapshots.next
+            && self.now.since(unsent.at) > timeout
         {
             self.discard_unsent_snapshot(out);
         }
@@ -247,14 +247,14 @@ impl<W> RegionCore<W> {
 
     pub(super) fn on_snapshot_generated(
         &mut self,
-        made: Result<Files, NoSnapshot>,
+        result: Result<Files, NoSnapshot>,
         out: &mut Vec<Output<W>>,
     ) {
         // The files of a snapshot in flight may be what is using the space.
         let sends = self.snapshots.catching_up.values().any(|receiver| receiver.sending.is_some());
-        self.snapshots.lacks_room = self.is_leader() && !sends && made == Err(NoSnapshot::NoRoom);
-        self.snapshots.was_refused = made == Err(NoSnapshot::NotNow);
-        let (manifest, folder) = match made {
+        self.snapshots.lacks_room = self.is_leader() && !sends && result == Err(NoSnapshot::NoRoom);
+        self.snapshots.was_refused = result == Err(NoSnapshot::NotNow);
+        let (manifest, folder) = match result {
             Ok(files) => files,
             Err(why) => {
                 if let NoSnapshot::TooLarge { bytes } = why {
@@ -291,7 +291,7 @@ impl<W> RegionCore<W> {
 
     pub(super) fn send_snapshot(&mut self, to: Peer, message: Message, out: &mut Vec<Output<W>>) {
         let index = message.get_snapshot().get_metadata().index;
-        match self.snapshots.next.take_if(|made| made.files.0.index.get() == index) {
+        match self.snapshots.next.take_if(|unsent| unsent.files.0.index.get() == index) {
             Some(UnsentSnapshot { files: (manifest, folder), .. }) => {
                 self.node.mut_store().withdraw_snapshot();
                 let (has, sending) = (manifest.index, Some(manifest.index));
@@ -335,7 +335,7 @@ impl<W> RegionCore<W> {
             return;
         }
         let room = self.disk_of(from.id);
-        self.heard.insert(from.id, LastContact::new(self.now, false, room));
+        self.last_contact.insert(from.id, LastContact::new(self.now, false, room));
         if self.region().peer(from.id).is_none() {
             self.unknown_peers.insert(from.id, from);
         }

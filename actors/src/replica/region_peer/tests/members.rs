@@ -199,6 +199,26 @@ fn a_demoted_leader_transfers_leadership() {
     assert!(cluster.node(2).leads() || cluster.node(3).leads());
 }
 
+/// Regression: with one voter left, raft-rs confirmed the read without asking that voter.
+#[test]
+fn a_demoted_leader_confirms_no_reads() {
+    let mut cluster = Cluster::of(2);
+    cluster.elect(2);
+    cluster.loses = Box::new(|p| p.to == voter(2));
+    cluster.change(2, vec![PeerChange::AddLearner(learner(1))]);
+    cluster.tick(&[2], 30);
+    cluster.heal();
+    cluster.elect(1);
+    assert_eq!(cluster.node(1).region.peers, [learner(1), voter(2)]);
+    cluster.loses = Box::new(|p| p.to.store.get() == 1);
+    cluster.tick(&[1, 2], 2);
+    assert!(cluster.node(1).leads() && cluster.node(2).leads());
+    cluster.write(2, put("a", "1"));
+    let reader = cluster.read(1);
+    cluster.give(1, Input::Flush);
+    assert_eq!(cluster.node(1).permits.get(&reader), None);
+}
+
 /// Found by the simulator: PD mistook such a leader for a learner and tried to remove it directly,
 /// so its Store was never drained.
 #[test]

@@ -156,3 +156,23 @@ fn a_deposed_leader_fails_its_pending_reads() {
         assert!(matches!(reply, Some(Err(RegionError::NotLeader { .. }))), "{reply:?}");
     }
 }
+
+/// Regression: the read returned a write of the new leader, which had not applied it yet and so went on
+/// returning the older value.
+#[test]
+fn a_deposed_leader_fails_a_confirmed_read_that_waits_for_apply() {
+    let mut cluster = Cluster::led();
+    cluster.node(1).hold_apply = true;
+    cluster.write(1, put("a", "1"));
+    let reader = cluster.read(1);
+    cluster.give(1, Input::Flush);
+    cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
+    cluster.tick(&[2], 1);
+    assert!(cluster.node(2).leads());
+    cluster.write(2, put("a", "2"));
+    cluster.node(1).hold_apply = false;
+    cluster.settle();
+    assert_eq!(cluster.node(1).permits.get(&reader), None);
+    let reply = cluster.reply(1, reader);
+    assert!(matches!(reply, Some(Err(RegionError::NotLeader { .. }))), "{reply:?}");
+}

@@ -51,12 +51,12 @@ impl Store {
         cx.spawn(walked, move |store, result, cx| {
             store.removing_expired = false;
             let (now, took) = (cx.env().clock.unix(), cx.now().since(began));
-            store.parts.apply_stats.expiry.finish_scan(region, now, took, result);
+            store.parts.apply_shared.expiry.finish_scan(region, now, took, result);
         });
     }
 
     fn next_walk(&self, now: UnixMillis, cx: &Cx<'_, Self>) -> Option<(RegionId, Walk)> {
-        let schedule = &self.parts.apply_stats.expiry;
+        let schedule = &self.parts.apply_shared.expiry;
         for _ in 0..MAX_SKIPPED_REGIONS {
             let region = schedule.take_due(now)?;
             if !self.children.contains_key(&region) {

@@ -36,7 +36,7 @@ impl Store {
             regions: (self.children.len() + self.quarantined.len()) as u64,
             leaders: leaders as u64,
             halted: (halted + self.quarantined.len()) as u64,
-            writes_total: self.parts.apply_stats.commands.load(Relaxed),
+            writes_total: self.parts.apply_shared.commands.load(Relaxed),
             reads_total: self.parts.reads.load(Relaxed),
         }
     }
@@ -161,8 +161,8 @@ impl Store {
         let rows = vec![ident_row(&ident)];
         let (reply, created) = ReplyTo::channel();
         let task = Task::CreateReplicas { regions, rows, reply };
-        let told = self.parts.apply.tell(ApplyMessage::Task(task));
-        assert!(told.is_ok(), "Apply outlives the Store's work");
+        let sent = self.parts.apply.tell(ApplyMessage::Task(task));
+        assert!(sent.is_ok(), "Apply outlives the Store's work");
         cx.spawn(created, |store, _, cx| {
             (store.bootstrapped, store.bootstrapping) = (true, false);
             if let Some(timetable) = &mut store.timetable {

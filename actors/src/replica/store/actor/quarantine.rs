@@ -97,8 +97,8 @@ impl Store {
         tracing::info!(%region, %peer, "removing a stopped replica that has left its group");
         self.changing.insert(region);
         let (reply, removed) = ReplyTo::channel();
-        let told = self.parts.apply.tell(ApplyMessage::DestroyData { region, peer, reply });
-        assert!(told.is_ok(), "Apply outlives the Store's work");
+        let sent = self.parts.apply.tell(ApplyMessage::DestroyData { region, peer, reply });
+        assert!(sent.is_ok(), "Apply outlives the Store's work");
         cx.spawn(removed, move |store, _, _| {
             store.forget_replica(region);
             store.changed(region);
@@ -159,8 +159,8 @@ impl Store {
         self.changing.insert(region);
         let (reply, written) = ReplyTo::channel();
         let task = Task::SetQuarantine { region, reason, reply };
-        let told = self.parts.apply.tell(ApplyMessage::Task(task));
-        assert!(told.is_ok(), "Apply outlives the Store's work");
+        let sent = self.parts.apply.tell(ApplyMessage::Task(task));
+        assert!(sent.is_ok(), "Apply outlives the Store's work");
         cx.spawn(written, move |store, replica, cx| {
             then(store, replica.ok().flatten(), cx);
             store.changed(region);

@@ -9,8 +9,8 @@ fn at(seconds: u64) -> Moment {
 }
 
 fn collector() -> Collector {
-    let (rest, again_after) = (Duration::from_secs(1), Duration::from_secs(600));
-    Collector::new(CollectOptions { rest, again_after })
+    let (min_interval, max_interval) = (Duration::from_secs(1), Duration::from_secs(600));
+    Collector::new(CollectOptions { min_interval, max_interval })
 }
 
 #[test]

@@ -48,10 +48,7 @@ impl StoreHandle {
         let published = self.settle(region, &read).await?;
         let snapshot = match handle.view.lease_snapshot(&*self.engine, &*self.env.clock) {
             Some(snapshot) => snapshot,
-            None => {
-                self.read_index(&handle, deadline).await?;
-                self.consistent_view(target, deadline).await?.0
-            }
+            None => self.confirmed_view(&handle, target, deadline).await?,
         };
         let delegate = handle.view.delegate().ok_or(Outcome::NoEffect.after_crash(region))?;
         check_version(&delegate.region, target)?;
@@ -79,7 +76,8 @@ impl StoreHandle {
         &self,
         read: &HistoryRead,
     ) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
-        let is_in_journal = |first| self.apply_stats.journal.lock().is_complete(&read.range, first);
+        let is_in_journal =
+            |first| self.apply_shared.journal.lock().is_complete(&read.range, first);
         let turn = match &read.query {
             HistoryQuery::Fetch { .. } => return Ok(None),
             HistoryQuery::List(window) if is_in_journal(window.start.ts) => return Ok(None),
@@ -134,7 +132,7 @@ impl StoreHandle {
     }
 
     async fn keep_journal(&self) {
-        let journal = &self.apply_stats.journal;
+        let journal = &self.apply_shared.journal;
         let Some(gap) = journal.lock().keep_running() else { return };
         if let Some(ts) = self.oracle_time.timestamp().await {
             journal.lock().close_gaps(gap, ts);
@@ -144,7 +142,7 @@ impl StoreHandle {
     fn list_from_journal(&self, read: &HistoryRead) -> Option<Listing> {
         let HistoryQuery::List(window) = &read.query else { return None };
         let mut listing = Listing::new(window.clone(), read.max_bytes);
-        let journal = self.apply_stats.journal.lock().clone();
+        let journal = self.apply_shared.journal.lock().clone();
         let gaps = journal.list(&read.range, &mut listing);
         gaps.is_empty().then_some(listing)
     }
@@ -197,7 +195,7 @@ impl StoreHandle {
     ) -> Result<(Listing, Vec<KeyRange>), StorageError> {
         let view = ReadView::at(poll.window.end.newest_before());
         let mut listing = Listing::new(poll.window, SMALL_READ / 2);
-        let journal = self.apply_stats.journal.lock().clone();
+        let journal = self.apply_shared.journal.lock().clone();
         let mut uncertain = Vec::new();
         for range in &poll.ranges {
             uncertain.extend(in_flight.iter().filter_map(|it| it.intersect(range)));

@@ -28,8 +28,8 @@ impl StoreHandle {
             CheckRequest::Run => {
                 self.peer(target)?;
                 let (reply, answer) = ReplyTo::channel();
-                let told = self.checker.port.tell_by(RunCheck { region, reply }, deadline);
-                told.map_err(|(refused, _)| refused_by(refused, region))?;
+                let sent = self.checker.port.tell_by(RunCheck { region, reply }, deadline);
+                sent.map_err(|(refused, _)| refused_by(refused, region))?;
                 let report = self.await_reply(answer, deadline, Outcome::Unknown, region).await?;
                 CheckReply::Report(Box::new(report))
             }
@@ -77,7 +77,7 @@ impl StoreHandle {
         (index, safe_point): (LogIndex, Timestamp),
         deadline: Moment,
     ) -> Result<CheckReply, RegionError> {
-        let Some(snapshot) = self.apply_stats.pinned.take(region, index) else {
+        let Some(snapshot) = self.apply_shared.pinned.take(region, index) else {
             return Ok(CheckReply::Unable { why: NO_SNAPSHOT.to_owned() });
         };
         let permit = self.checker.permits.clone().try_acquire_owned();

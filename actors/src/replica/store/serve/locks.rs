@@ -45,9 +45,9 @@ impl StoreHandle {
     ) -> Result<Vec<LockInfo>, RegionError> {
         let (reply, answer) = ReplyTo::channel();
         let ask = SchedulerMessage::RememberedLocksQuery { region, range, max_ts, limit, reply };
-        let told = self.scheduler.port.tell_by(ask, deadline);
+        let sent = self.scheduler.port.tell_by(ask, deadline);
         let region = region.unwrap_or_default();
-        told.map_err(|(refused, _)| refused_by(refused, region))?;
+        sent.map_err(|(refused, _)| refused_by(refused, region))?;
         match self.env.within(deadline, answer).await {
             Some(Ok(remembered)) => Ok(remembered),
             Some(Err(_)) => Err(Outcome::NoEffect.after_crash(region)),

@@ -1,6 +1,7 @@
 //! Serves reads below a replica's resolved timestamp. They send no message and wake nothing.
 use super::check_version;
 use crate::replica::store::StoreHandle;
+use troupe_storage::region_state::ApplyState;
 use troupe_types::error::NotReadyReason;
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
 use troupe_types::resolved::ResolvedRequest;
@@ -16,7 +17,7 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let (handle, region) = (self.peer(target)?, target.region);
-        let (snapshot, applied) = self.consistent_view(target, deadline).await?;
+        let (snapshot, ApplyState { applied, .. }) = self.consistent_view(target, deadline).await?;
         let restarting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
         let delegate = handle.view.delegate().ok_or(restarting)?;
         check_version(&delegate.region, target)?;

@@ -142,8 +142,8 @@ impl StoreHandle {
         }
         let (reply, answer) = ReplyTo::channel();
         let message = SchedulerMessage::submit(command, target, deadline, reply);
-        let told = self.scheduler.port.tell_by(message, deadline);
-        told.map_err(|(refused, _)| refused_by(refused, target.region))?;
+        let sent = self.scheduler.port.tell_by(message, deadline);
+        sent.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let patience = deadline.after(GRACE);
         self.await_reply(answer, patience, Outcome::Unknown, target.region).await
     }
@@ -234,9 +234,9 @@ impl StoreHandle {
 
     pub(super) async fn lock_waits(&self, target: RegionTarget, deadline: Moment) -> RegionResult {
         let (reply, answer) = ReplyTo::channel();
-        let told =
+        let sent =
             self.scheduler.port.tell_by(SchedulerMessage::LockWaitsQuery { reply }, deadline);
-        told.map_err(|(refused, _)| refused_by(refused, target.region))?;
+        sent.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let waits = match self.env.within(deadline, answer).await {
             Some(Ok(waits)) => waits,
             Some(Err(_)) => return Err(Outcome::NoEffect.after_crash(target.region)),

@@ -62,7 +62,7 @@ fn a_real_disk_gets_a_reserve() {
     let folder = tempfile::tempdir().unwrap();
     let space = DiskSpace::new(folder.path().to_owned(), space_of, 8192);
     assert_eq!(space.disk_room(), DiskRoom::PLENTY, "not checked yet");
-    let (capacity, free) = space.look(0);
+    let (capacity, free) = space.measure(0);
     assert!(capacity > 0 && free > 0);
     let largest = space.disk_room().snapshot;
     assert!(
@@ -70,9 +70,9 @@ fn a_real_disk_gets_a_reserve() {
     );
     let file = folder.path().join(RESERVE);
     assert_eq!(std::fs::metadata(&file).unwrap().len(), 8192);
-    space.look(capacity);
+    space.measure(capacity);
     assert_eq!((file.exists(), space.room()), (false, Short), "the engine needs it");
-    space.look(0);
+    space.measure(0);
     assert!(file.exists());
     assert_eq!(space.room(), Enough);
     assert!(!space.refuses(true) && !space.is_nearly_full());
@@ -94,7 +94,7 @@ fn a_disk_is_nearly_full_before_values_are_rejected() {
 #[test]
 fn a_disk_with_unknown_free_space_accepts_writes() {
     let space = DiskSpace::new(PathBuf::from("/no/such/folder"), space_of, 8192);
-    assert_eq!(space.look(0), (0, 0));
+    assert_eq!(space.measure(0), (0, 0));
     assert!(!space.refuses(true));
 }
 
@@ -104,6 +104,6 @@ fn a_reserve_that_is_too_small_is_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(RESERVE);
     std::fs::write(&file, "").unwrap();
-    DiskSpace::new(folder.path().to_owned(), space_of, 8192).look(0);
+    DiskSpace::new(folder.path().to_owned(), space_of, 8192).measure(0);
     assert_eq!(std::fs::metadata(&file).unwrap().len(), 8192);
 }

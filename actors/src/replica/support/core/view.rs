@@ -12,7 +12,7 @@ use troupe_types::{Moment, Peer, PeerRole, StoreId};
 /// The support that one Store gives and gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportView {
-    /// How long support lasts. Zero if this Store takes no part, as an older build does not.
+    /// How long support lasts. Zero disables support (tests only).
     pub length: Duration,
     /// This Store cannot write to its Raft log.
     pub is_stalled: bool,
@@ -99,8 +99,7 @@ impl SupportView {
         self.supporters.get(&store).filter(|it| now < it.until).map(|it| it.epoch)
     }
 
-    /// Returns the Stores that support this Store at `now`, and their epochs. Nothing else decides
-    /// what is upheld.
+    /// Returns the Stores that support this Store at `now`, and their epochs.
     pub fn grants(&self, now: Moment) -> impl Iterator<Item = (StoreId, SupportEpoch)> {
         self.supporters
             .iter()

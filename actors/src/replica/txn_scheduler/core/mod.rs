@@ -190,6 +190,7 @@ impl<W> SchedulerCore<W> {
     }
 
     /// Returns the number of in-flight commands, excluding lock waiters.
+    #[cfg(test)]
     #[must_use]
     pub fn running(&self) -> usize {
         self.entries.len()

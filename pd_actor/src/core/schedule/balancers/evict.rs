@@ -39,15 +39,15 @@ fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
         return;
     };
     let purpose = format!("Store {from} {}", view.eviction(from).unwrap_or_default());
-    let burden = |store| {
-        let cost = draft.burden(&report, store);
+    let leader_cost = |store| {
+        let cost = draft.leader_cost(&report, store);
         // This gives the checkers time to remove the replica that PD's last leader was moving away.
         let is_too_soon = is_pd && !draft.store(store).is_some_and(|it| it.is_steady);
         LeaderCost { is_shunned: cost.is_shunned || is_too_soon, ..cost }
     };
-    let next = next_leader(&report, report.leader, &burden).map(|peer| peer.store);
+    let next = next_leader(&report, report.leader, &leader_cost).map(|peer| peer.store);
     // A full Store would reject writes, and hand the leader back.
-    match next.filter(|store| !(burden(*store).is_shunned || burden(*store).is_full)) {
+    match next.filter(|store| !(leader_cost(*store).is_shunned || leader_cost(*store).is_full)) {
         Some(store) => {
             _ = draft.propose(&report, OperatorRequest::TransferLeader { store }, purpose)
         }

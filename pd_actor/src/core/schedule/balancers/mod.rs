@@ -8,7 +8,7 @@ pub(super) mod leaders;
 pub(super) mod regions;
 pub(super) mod scatter;
 
-use super::cooldowns::Bar;
+use super::cooldowns::Cooldown;
 use super::{Candidate, Draft};
 use crate::core::operators::as_report;
 use crate::core::plan::{LeaderCost, check_settled, healthy};
@@ -150,10 +150,10 @@ impl<'a> Draft<'a> {
         (!is_scattering(&report.region.range)).then_some(report)
     }
 
-    /// Like [`crate::core::view::View::burden`], including this draft's proposals.
-    pub(super) fn burden(&self, report: &RegionReport, store: StoreId) -> LeaderCost {
+    /// Like [`crate::core::view::View::leader_cost`], including this draft's proposals.
+    pub(super) fn leader_cost(&self, report: &RegionReport, store: StoreId) -> LeaderCost {
         let leaders = self.store(store).map_or(i64::MAX, |it| it.leader_score(it.tally));
-        LeaderCost { leaders, ..self.view.burden(report, store) }
+        LeaderCost { leaders, ..self.view.leader_cost(report, store) }
     }
 
     /// Returns whether a move leaves the Region a voter where its rule wants the leader.
@@ -175,7 +175,7 @@ impl<'a> Draft<'a> {
         store.is_steady
             && store.tuning.leader_weight > 0
             && store.has_room(report.approximate_bytes)
-            && !view.controller.cooldowns.has(region.id, Bar::LeaderOn(store.id))
+            && !view.controller.cooldowns.has(region.id, Cooldown::LeaderOn(store.id))
             && (view.is_preferred(region, store.id)
                 || !view.is_preferred(region, report.leader.store))
     }
@@ -207,7 +207,7 @@ impl<'a> Draft<'a> {
                 && region.peer_on(store.id).is_none()
                 && vacancy.crowding(store).is_some_and(|crowding| crowding <= now)
                 && !store.is_low_on_space(bytes)
-                && !self.view.controller.cooldowns.has(region.id, Bar::ReplicaOn(store.id))
+                && !self.view.controller.cooldowns.has(region.id, Cooldown::ReplicaOn(store.id))
                 && self.keeps_preferred(report, from, store.id)
         }
     }

@@ -48,13 +48,14 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     let (view, store, bytes) = (draft.view, peer.store, report.approximate_bytes);
     let Some(candidate) = draft.store(store).filter(|it| it.is_usable) else { return false };
     // A Store that has just returned may hold a good replica, which its leader has not heard from yet.
-    let known_from = view.heard.get(store).map(|it| it.returned.after(view.options.warm_up));
+    let known_from =
+        view.store_reports.get(store).map(|it| it.returned.after(view.options.warm_up));
     if view.routes.reported(report.region.id) < known_from || has_successor(draft, report, peer) {
         return false;
     }
     // Rebuilding does not help a replica that is cut off from its leader, or whose parent has not
     // applied the split. A Store lists halted and leaderless replicas together, and counts the halted ones.
-    let halted = view.heard.stats(store).map_or(0, |stats| stats.halted);
+    let halted = view.store_reports.stats(store).map_or(0, |stats| stats.halted);
     let listed =
         view.orphans.get(&store).filter(|all| all.contains_key(&(report.region.id, peer.id)));
     let may_be_halted = halted > 0 && listed.is_some();
@@ -79,7 +80,7 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     let freed = behind.held(report.region.id, peer.id) / 2;
     let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
     healthy(report).count() + 1 == voters
-        && healthy(report).any(|other| view.heard.has_room(other.store, bytes))
+        && healthy(report).any(|other| view.store_reports.has_room(other.store, bytes))
         && candidate.has_room(bytes.saturating_sub(freed))
         // Other lagging replicas on the Store compete for the space as soon as it is freed.
         && candidate.has_room(behind.lacking(store))

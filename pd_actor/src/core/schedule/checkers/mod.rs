@@ -146,12 +146,14 @@ fn leader_preference(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding
     let rule = view.rule(region);
     let wanted: Vec<String> = rule.leaders.iter().map(ToString::to_string).collect();
     let purpose = format!("rule {} prefers leaders on {}", rule.name, wanted.join(","));
-    let burden = |store| draft.burden(report, store);
-    let next = next_leader(report, report.leader, &burden).map(|peer| peer.store).filter(|store| {
-        let cost = burden(*store);
-        let is_steady = draft.store(*store).is_some_and(|store| store.is_steady);
-        is_steady && !(cost.is_shunned || cost.is_full || cost.lacks_room || cost.is_second_choice)
-    });
+    let leader_cost = |store| draft.leader_cost(report, store);
+    let next =
+        next_leader(report, report.leader, &leader_cost).map(|peer| peer.store).filter(|store| {
+            let cost = leader_cost(*store);
+            let is_steady = draft.store(*store).is_some_and(|store| store.is_steady);
+            is_steady
+                && !(cost.is_shunned || cost.is_full || cost.lacks_room || cost.is_second_choice)
+        });
     Some(match next {
         Some(store) => Finding::Change(OperatorRequest::TransferLeader { store }, purpose),
         None => Finding::Obstacle(format!("{purpose}, but no healthy voter matches")),

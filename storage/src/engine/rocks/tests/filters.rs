@@ -97,10 +97,10 @@ fn reading_versions_skips_the_files_that_lack_the_key() {
 }
 
 #[test]
-fn filters_hide_no_version_in_old_or_new_files() {
+fn filters_hide_no_version_before_or_after_compaction() {
     let dir = tempfile::tempdir().unwrap();
-    write_old_file(dir.path());
     let engine = open_at(dir.path());
+    write_file(&engine, (0..KEYS).step_by(3), &[2]);
     write_file(&engine, (0..KEYS).step_by(2), &[4, 6]);
     let deleted = KeyRange::new(key(100).bytes().clone(), key(200).bytes().clone());
     buffered(&engine, vec![Modify::DeleteRange(Cf::Write, deleted)]);
@@ -133,17 +133,4 @@ fn filters_hide_no_version_in_old_or_new_files() {
     check();
     compact(&engine, Cf::Write);
     check();
-}
-
-/// Writes every third key at timestamp 2, with the filter of whole rows that earlier builds used.
-fn write_old_file(path: &Path) {
-    let (mut options, mut table) = <(rocksdb::Options, rocksdb::BlockBasedOptions)>::default();
-    table.set_bloom_filter(10.0, false);
-    options.set_block_based_table_factory(&table);
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    let db = DB::open_cf_with_opts(&options, path, [(Cf::Write.name(), options.clone())]).unwrap();
-    let cf = handle(&db, Cf::Write);
-    (0..KEYS).step_by(3).for_each(|n| db.put_cf(cf, key(n).at(Timestamp(2)), b"").unwrap());
-    db.flush_cf(cf).unwrap();
 }

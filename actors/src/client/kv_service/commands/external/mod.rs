@@ -54,7 +54,7 @@ impl KvService {
         if options.consistency == Consistency::Leader
             && !route.leader.is_some_and(|it| local.has_store(it.store))
         {
-            let leader = Box::pin(self.find_leader(&region.range.start, options)).await?;
+            let leader = Box::pin(self.find_leader(region, options)).await?;
             if leader.region != region.id {
                 return Ok(Location::Unknown);
             } else if !local.has_store(leader.store) {
@@ -64,16 +64,23 @@ impl KvService {
         Ok(Location::Here(region.range.clone()))
     }
 
-    /// Returns the leader for `key` once it has responded. This waits out an election, and starts
+    /// Returns the leader of `region` once it has responded. This waits out an election, and starts
     /// one in a sleeping Region whose leader has died.
     pub async fn find_leader(
         &self,
-        key: &Key,
+        region: &Region,
         options: &CallOptions,
     ) -> Result<ServedBy, ServiceError> {
+        // A read index does not check the epoch, so a route from before a split would find the parent's leader.
+        self.client.learn_route(region);
         match self
             .client
-            .send_to_leader(key, &RegionBody::ReadIndex, options, &mut Causes::default())
+            .send_to_leader(
+                &region.range.start,
+                &RegionBody::ReadIndex,
+                options,
+                &mut Causes::default(),
+            )
             .await?
         {
             RequestOutcome::Reply(_, served_by) => Ok(served_by),

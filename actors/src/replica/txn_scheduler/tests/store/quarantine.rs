@@ -51,8 +51,8 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
             all.into_iter().filter(|it| it.region == REGION).collect::<Vec<_>>()
         };
         // The first disk check allocates the reserve, and later checks account for it.
-        world.store.space.look(0);
-        world.store.space.look(0);
+        world.store.space.measure(0);
+        world.store.space.measure(0);
         // A reply for another quarantined replica must be ignored, or the two would loop forever.
         let other = Peer::voter(PeerId(800), StoreId(8));
         deliver(&RaftEnvelope { from: other, message: Bytes::new(), ..asked.clone() });
@@ -72,7 +72,7 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
         // The leader must learn that the disk is full, in case the replica is released.
         FREE.set(0);
         until("the disk is full", || {
-            world.store.space.look(0);
+            world.store.space.measure(0);
             world.store.space.room() == Room::Exhausted
         })
         .await;
