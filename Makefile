@@ -23,6 +23,8 @@ GIB ?= 0.1
 CASES ?= 20000
 PLANS ?= 10000
 NAME ?= hello
+DIST ?= dist
+FROM ?= $(shell git describe --tags --abbrev=0)
 SCENARIO_JOBS ?= 4
 ARGS ?=
 
@@ -59,7 +61,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -71,6 +73,10 @@ setup: ## install missing system packages, or list them
 run: setup ## build, then start a three-node cluster and print its URLs (ARGS="--processes" …)
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
+
+dist: ## build an archive and a Debian package, with manual pages and licences: make dist [DIST=folder]
+	@.ci/build $(BUILD)
+	server/dist/build "$(TROUPE)" "$(DIST)"
 
 test: setup ## check formatting, then run clippy, all tests and all scenarios
 	@.ci/beside test-binaries test-sources
@@ -125,6 +131,18 @@ test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn)
 
 test-tidb: ## test what TiDB needs, at full size, and compare with a running TiKV: make test-tidb [TIKV_PD=host:port]
 	$(MAKE) test-clients ARGS="go java" CLUSTERS=tidb ROWS=1000000 ELECTION=5m
+
+OLD := $(CARGO_TARGET_DIR)/upgrade
+# Cargo would take two checkouts of one version for the same crates. With other settings, they share only their dependencies.
+APART := $(CRATES:%=--config profile.dev.package.troupe-%.codegen-units=16) $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=1)
+
+test-upgrade: ## upgrade a cluster from an earlier commit to this one, under load: make test-upgrade [FROM=v0.2.0]
+	rm -rf "$(OLD)" && mkdir -p "$(OLD)"
+	git archive "$(FROM)" | tar -x --touch -C "$(OLD)"
+	cd "$(OLD)" && $(BUILD) $(APART) && cp "$(TROUPE)" troupe
+	$(BUILD)
+	! cmp -s "$(TROUPE)" "$(OLD)/troupe"
+	UPGRADE_TO="$(TROUPE)" "$(OLD)/troupe" scenario --dir scenarios run upgrade
 
 instructions: setup test-binaries ## count the instructions for each kind of request, and compare with the expected counts
 	tests/instructions/count.py "$(TROUPE)"

@@ -1,0 +1,145 @@
+#!/usr/bin/env bash
+# title: Nodes are upgraded one at a time under load, and the data of every release still opens
+# nodes: 3
+# regions: 2
+# options: --fixed-regions --set cluster.raw-history=true
+# timeout: 4m
+# parallel: yes
+#
+# The cluster starts on the build that runs this script, and is upgraded to UPGRADE_TO, by default the
+# same build. `make test-upgrade` uses two. RECORD=1 first adds this build's data to releases/.
+source "$(dirname "$0")/lib.sh"
+HERE=$(dirname "$0")
+RELEASES=$HERE/releases
+BANK=$TROUPE_SCRATCH/bank
+NEW=${UPGRADE_TO:-$TROUPE_BIN}
+DECADES=200000h
+
+# Stores one of everything that has a stored format.
+fill() {
+    post /v1/kv/put "$(jq -nc '{items: [range(50) | {key: "doc/\(.)", value: {json: {n: .}}}]}')"
+    expect_status 200
+    troupe kv put --ttl "$DECADES" lasting "$(printf '%01000d' 7)"
+    troupe kv put --keyspace 7 other keyspace
+    troupe kv put --space raw --ttl "$DECADES" row/lasting raw
+    troupe kv put --space raw row/deleted raw
+    troupe kv del --space raw row/deleted
+    troupe kv del doc/0
+    troupe index create by-n --prefix doc/ --field json.n --wait
+    troupe module put lists "$HERE/modules/lists.wat" --timeout 30s
+    pay
+    troupe auth role set shop --write kv:shop/
+    troupe auth user set ann --role shop
+    ctl rule set shop/docs --space raw --prefix rule/ --voters "$1" --yes
+    ctl keep-together set user/ --delimiter /
+    ctl config set schedule.replace-down-after=7m
+    troupe backup create archive --name archive --prefix doc/
+}
+pay() {
+    post /v1/txn '{"then":[{"add":{"key":"paid","by":5}}]}' -H 'Idempotency-Key: "once"'
+    expect_status 200
+}
+
+# Prints what `fill` has stored.
+describe() {
+    show() { get "$1" && expect_status 200 && jq -c "$2" <<<"$BODY"; }
+    exported kv prefix=doc/
+    exported kv keyspace=7
+    show /v1/kv/keys/lasting '[(.value | length), .version, .ttl_ms > 0]'
+    show /v1/kv/keys/paid .value
+    show '/v1/raw/scan?prefix=row/' '[.items[] | [.key, .value]]'
+    show /v1/indexes/by-n '[.prefix, .fields, .state]'
+    show /v1/jobs/archive '[.state, .rows]'
+    show /v1/auth/users '[.items[] | [.name, .roles]]'
+    show /v1/placement/rules/shop/docs '[.range.start, .replicas[0].count]'
+    show /v1/keep-together '[.items[].prefix]'
+    show /v1/config '[.items[] | select(.key == "schedule.replace-down-after").value]'
+    post '/v1/query?timeout=30s' '{"from":{"prefix":"doc/"}, "index":"by-n", "where":"json.n == 7", "select":["wasm.lists.of(key, json.n)"]}'
+    expect_status 200
+    jq -c .rows <<<"$BODY"
+}
+is_described_by() { describe | diff "$1" -; }
+
+# FOLDER: starts a cluster of one node on a copy of this data directory, or on an empty one.
+start_alone() {
+    local number=$((${#NODE_URLS[@]} + 1))
+    [ -z "${1:-}" ] || mv "$1" "$TROUPE_SCRATCH/node-$number"
+    start_node --grpc "127.0.0.1:$(free_port)" --set cluster.raw-history=true
+    ALONE=$!
+    wait_ready 60 "$number"
+    use_node "$number"
+}
+
+if [ -n "${RECORD:-}" ]; then
+    version=$("$TROUPE_BIN" --version | cut -d ' ' -f 2)
+    step "record the data of $version, as a crash leaves it"
+    start_alone
+    fill 1
+    describe >"$RELEASES/$version.txt"
+    kill -9 "$ALONE"
+    wait_until 10 "the node is gone" is_gone "$ALONE"
+    tar -C "$TROUPE_SCRATCH/node-4" --exclude=RESERVE --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
+    use_node 1
+fi
+
+# N: stops a node as a service manager would, and starts the new build in its place.
+upgrade_node() {
+    local pid
+    pid=$(node_pid "$1")
+    kill -TERM "$pid"
+    wait_until 30 "node $1 has stopped" is_gone "$pid"
+    jq --arg new "$NEW" ".nodes[$1 - 1].command[0] = \$new" "$TROUPE_CONTROL" >"$TROUPE_SCRATCH/control"
+    mv "$TROUPE_SCRATCH/control" "$TROUPE_CONTROL"
+    restart_node "$1"
+    wait_ready 60 "$1"
+}
+region_of() { get "/v1/regions?space=raw&key=$1" && jq -er '.items[0].id' <<<"$BODY"; }
+splits_at() { ctl region split "$(region_of "$1")" "$1" --wait 20s; }
+is_consistent() { ctl region check "$1"; }
+runs_version() { ctl cluster && expect "all(.nodes[]; .version == \"$1\")"; }
+
+step "fill a cluster of $("$TROUPE_BIN" --version), and start writers and transfers"
+fill 3
+describe >"$TROUPE_SCRATCH/filled"
+troupe lease grant 10m
+lease=$(jq -r .lease <<<"$BODY")
+troupe kv put leased here --lease "$lease"
+LOAD_PAUSE=0.02 start_load "${NODE_URLS[@]:0:3}"
+mkdir "$BANK"
+python3 "$HERE/transactions.py" bank "$BANK" "${NODE_URLS[@]:0:3}" &
+bank=$!
+
+for node in 1 2 3; do
+    step "upgrade node $node; every node still serves everything, and a Region splits"
+    wait_for_writes 100
+    upgrade_node "$node"
+    for through in 1 2 3; do
+        use_node "$through"
+        wait_until 30 "node $through returns the same data" is_described_by "$TROUPE_SCRATCH/filled"
+        wait_until 30 "node $through does not pay twice" pay
+    done
+    wait_until 60 "the Region splits" splits_at "$((node * 2))"
+done
+
+step "nothing was lost, and all replicas are equal"
+wait_until 30 "all nodes report their version" runs_version "$("$NEW" --version | cut -d ' ' -f 2)"
+stop_load 1 2 3
+touch "$BANK/stop"
+wait "$bank" || fail "a snapshot was inconsistent, or a client got an unexpected response"
+python3 "$HERE/transactions.py" check-bank "$BANK" "$BASE" || fail "a transfer was lost"
+get "/v1/leases/$lease/keys"
+expect '[.items[].key] == ["leased"]'
+get /v1/regions
+for region in $(jq '.items[].id' <<<"$BODY"); do wait_until 30 "Region $region is consistent" is_consistent "$region"; done
+
+TROUPE_BIN=$NEW
+for archive in "$RELEASES"/*.tar.gz; do
+    step "open the data directory of $(basename "$archive" .tar.gz), and restore its backup"
+    mkdir "$TROUPE_SCRATCH/release"
+    tar -C "$TROUPE_SCRATCH/release" --no-same-owner -xzf "$archive"
+    start_alone "$TROUPE_SCRATCH/release"
+    wait_until 30 "the node returns the recorded data" is_described_by "${archive%.tar.gz}.txt"
+    troupe kv delete-range --prefix doc/ --yes
+    troupe restore archive
+    is_described_by "${archive%.tar.gz}.txt"
+done
