@@ -15,7 +15,7 @@ BANK=$TROUPE_SCRATCH/bank
 NEW=${UPGRADE_TO:-$TROUPE_BIN}
 DECADES=200000h
 
-# Stores one of everything that has a stored format.
+# Stores most kinds of data, but no locks, leases, certificates or etcd keys.
 fill() {
     post /v1/kv/put "$(jq -nc '{items: [range(50) | {key: "doc/\(.)", value: {json: {n: .}}}]}')"
     expect_status 200
@@ -115,8 +115,8 @@ for node in 1 2 3; do
     upgrade_node "$node"
     for through in 1 2 3; do
         use_node "$through"
-        wait_until 30 "node $through returns the same data" is_described_by "$TROUPE_SCRATCH/filled"
-        wait_until 30 "node $through does not pay twice" pay
+        wait_until 30 "node $through answers the repeated payment" pay
+        wait_until 30 "node $through returns the same data, with one payment" is_described_by "$TROUPE_SCRATCH/filled"
     done
     wait_until 60 "the Region splits" splits_at "$((node * 2))"
 done
