@@ -15,8 +15,14 @@ BANK=$TROUPE_SCRATCH/bank
 NEW=${UPGRADE_TO:-$TROUPE_BIN}
 DECADES=200000h
 
-# Stores most kinds of data, but no locks, leases, certificates or etcd keys.
+over_grpc() { python3 "$HERE/upgrade.py" "$GRPC" "$1"; }
+use_member() { use_node "$1" && GRPC=$(control ".nodes[$1 - 1].grpc"); }
+
+# VOTERS: stores every kind of data that lasts.
 fill() {
+    over_grpc put-etcd-keys
+    troupe lease grant "$DECADES"
+    troupe kv put leased here --lease "$(jq -r .lease <<<"$BODY")"
     post /v1/kv/put "$(jq -nc '{items: [range(50) | {key: "doc/\(.)", value: {json: {n: .}}}]}')"
     expect_status 200
     troupe kv put --ttl "$DECADES" lasting "$(printf '%01000d' 7)"
@@ -43,6 +49,9 @@ pay() {
 # Prints what `fill` has stored.
 describe() {
     show() { get "$1" && expect_status 200 && jq -c "$2" <<<"$BODY"; }
+    over_grpc show-etcd-keys
+    show /v1/leases '[.items[].ttl_ms > 0]'
+    show "/v1/leases/$(jq -r '.items[0].lease' <<<"$BODY")/keys" '[.items[].key]'
     exported kv prefix=doc/
     exported kv keyspace=7
     show /v1/kv/keys/lasting '[(.value | length), .version, .ttl_ms > 0]'
@@ -60,27 +69,38 @@ describe() {
 }
 is_described_by() { describe | diff "$1" -; }
 
-# FOLDER: starts a cluster of one node on a copy of this data directory, or on an empty one.
+# FOLDER: starts a cluster of one node with TLS. The folder holds its `data` and the administrator's `certs`.
 start_alone() {
-    local number=$((${#NODE_URLS[@]} + 1))
-    [ -z "${1:-}" ] || mv "$1" "$TROUPE_SCRATCH/node-$number"
-    start_node --grpc "127.0.0.1:$(free_port)" --set cluster.raw-history=true
+    local http
+    http=127.0.0.1:$(free_port) GRPC=127.0.0.1:$(free_port)
+    "$TROUPE_BIN" start --fast-clock --data "$1/data" --http "$http" --grpc "$GRPC" --set cluster.raw-history=true \
+        >"$TROUPE_SCRATCH/$(basename "$1").log" 2>&1 &
     ALONE=$!
-    wait_ready 60 "$number"
-    use_node "$number"
+    disown
+    use_certs "$1/certs"
+    NODE_URLS[3]=https://$http
+    wait_ready 60 4
+    use_node 4
 }
-
-if [ -n "${RECORD:-}" ]; then
-    version=$("$TROUPE_BIN" --version | cut -d ' ' -f 2)
-    step "record the data of $version, as a crash leaves it"
-    start_alone
-    fill 1
-    describe >"$RELEASES/$version.txt"
+stop_alone() {
     kill -9 "$ALONE"
     wait_until 10 "the node is gone" is_gone "$ALONE"
-    tar -C "$TROUPE_SCRATCH/node-4" --exclude=RESERVE --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
-    use_node 1
-fi
+}
+
+record() (
+    version=$("$TROUPE_BIN" --version | cut -d ' ' -f 2) folder=$TROUPE_SCRATCH/recorded
+    step "record the data of $version, as a crash leaves it"
+    "$TROUPE_BIN" init --host 127.0.0.1 --data "$folder/data" --out "$folder/certs" >/dev/null 2>&1
+    start_alone "$folder"
+    fill 1
+    troupe auth token create ann
+    jq -r .token <<<"$BODY" >"$folder/token"
+    describe >"$RELEASES/$version.txt"
+    over_grpc leave-locks
+    stop_alone
+    tar -C "$folder" --exclude=RESERVE --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
+)
+[ -z "${RECORD:-}" ] || record
 
 # N: stops a node as a service manager would, and starts the new build in its place.
 upgrade_node() {
@@ -99,11 +119,9 @@ is_consistent() { ctl region check "$1"; }
 runs_version() { ctl cluster && expect "all(.nodes[]; .version == \"$1\")"; }
 
 step "fill a cluster of $("$TROUPE_BIN" --version), and start writers and transfers"
+use_member 1
 fill 3
 describe >"$TROUPE_SCRATCH/filled"
-troupe lease grant 10m
-lease=$(jq -r .lease <<<"$BODY")
-troupe kv put leased here --lease "$lease"
 LOAD_PAUSE=0.02 start_load "${NODE_URLS[@]:0:3}"
 mkdir "$BANK"
 python3 "$HERE/transactions.py" bank "$BANK" "${NODE_URLS[@]:0:3}" &
@@ -114,7 +132,7 @@ for node in 1 2 3; do
     wait_for_writes 100
     upgrade_node "$node"
     for through in 1 2 3; do
-        use_node "$through"
+        use_member "$through"
         wait_until 30 "node $through answers the repeated payment" pay
         wait_until 30 "node $through returns the same data, with one payment" is_described_by "$TROUPE_SCRATCH/filled"
     done
@@ -127,19 +145,27 @@ stop_load 1 2 3
 touch "$BANK/stop"
 wait "$bank" || fail "a snapshot was inconsistent, or a client got an unexpected response"
 python3 "$HERE/transactions.py" check-bank "$BANK" "$BASE" || fail "a transfer was lost"
-get "/v1/leases/$lease/keys"
-expect '[.items[].key] == ["leased"]'
 get /v1/regions
 for region in $(jq '.items[].id' <<<"$BODY"); do wait_until 30 "Region $region is consistent" is_consistent "$region"; done
 
 TROUPE_BIN=$NEW
 for archive in "$RELEASES"/*.tar.gz; do
-    step "open the data directory of $(basename "$archive" .tar.gz), and restore its backup"
-    mkdir "$TROUPE_SCRATCH/release"
-    tar -C "$TROUPE_SCRATCH/release" --no-same-owner -xzf "$archive"
-    start_alone "$TROUPE_SCRATCH/release"
-    wait_until 30 "the node returns the recorded data" is_described_by "${archive%.tar.gz}.txt"
+    version=$(basename "$archive" .tar.gz) && folder=$TROUPE_SCRATCH/release-$version
+    step "open the data directory of $version, whose certificates may have expired"
+    mkdir "$folder"
+    tar -C "$folder" --no-same-owner -xzf "$archive"
+    "$TROUPE_BIN" --certs "$folder/certs" cert node 127.0.0.1 --out "$folder/data/certs" >/dev/null
+    "$TROUPE_BIN" --certs "$folder/certs" cert client admin --out "$folder/certs" >/dev/null
+    start_alone "$folder"
+    wait_until 30 "the node returns the recorded data" is_described_by "$RELEASES/$version.txt"
+
+    step "its locks are resolved, its token signs in, its authority admits nodes, and its backup is restored"
+    get '/v1/kv/scan?prefix=lock&timeout=30s'
+    expect '[.items[].key] == ["lock1", "lock2"]'
+    (IDENTITY=(-H "Authorization: Bearer $(<"$folder/token")") && put /v1/kv/keys/shop/a ann && expect_status 200)
+    troupe join-token
     troupe kv delete-range --prefix doc/ --yes
     troupe restore archive
-    is_described_by "${archive%.tar.gz}.txt"
+    is_described_by "$RELEASES/$version.txt"
+    stop_alone
 done

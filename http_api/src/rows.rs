@@ -127,9 +127,7 @@ pub fn not_found(key: &Key) -> Problem {
 pub fn mismatch(key: &Key, tag: &str, current: Option<impl ToString>) -> Problem {
     let (key, current) = (display_key(key), current.map(|current| current.to_string()));
     let detail = match &current {
-        Some(current) => {
-            format!("key {key} now has {tag} {current}; read it again before you write")
-        }
+        Some(current) => format!("key {key} exists with {tag} {current}, so the condition failed"),
         None => format!("key {key} does not exist"),
     };
     let current = current.unwrap_or_else(|| "none".to_owned());

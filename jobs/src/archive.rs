@@ -1,10 +1,9 @@
 //! A backup: file 0 describes it, and each further file holds one batch.
 use crate::job::{Batch, Checkpoint, Job, Position, Secret};
 use crate::location::Location;
-use crate::{Result, fail, format};
+use crate::{Outside, Result, fail, format};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
 use troupe_types::{Code, KeyRange, Timestamp};
 
 /// The fields of the [`Job`] that wrote the backup.
@@ -31,8 +30,8 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    pub(crate) fn open(name: &str, root: &Path, key: Option<Secret>) -> Result<Self> {
-        Ok(Self { location: Location::open(name, root, "backup")?, key })
+    pub(crate) fn open(name: &str, outside: &dyn Outside, key: Option<Secret>) -> Result<Self> {
+        Ok(Self { location: Location::open(name, outside, "backup")?, key })
     }
 
     async fn read<T: DeserializeOwned>(&self, number: u64) -> Result<T> {

@@ -13,7 +13,9 @@ use troupe_types::{Timestamp, UnixMillis, to_millis};
 impl Jobs {
     /// Keeps the versions that `job` needs from its checkpoint on.
     pub(crate) async fn set_barrier(&self, job: &Job, options: &CallOptions) -> Result<()> {
-        let Some(ts) = job.oldest_needed() else { return Ok(()) };
+        let Some(ts) = job.oldest_needed().filter(|_| !planted!(NoJobBarrier)) else {
+            return Ok(());
+        };
         // A job that falls ever further behind must not hold garbage collection back forever either.
         let since = job
             .checkpoint

@@ -35,7 +35,7 @@ pub(crate) fn user_keys() -> [KeyRange; 2] {
 impl Jobs {
     /// Describes the backup at `location`.
     pub async fn inspect(&self, location: &str, key: Option<Secret>) -> Result<BackupInfo> {
-        Archive::open(location, &self.parts.directory, key)?.verify(None).await
+        Archive::open(location, &*self.parts.outside, key)?.verify(None).await
     }
 
     /// Creates a job, which this node then runs.
@@ -53,7 +53,7 @@ impl Jobs {
         let planned = async {
             match &new.task {
                 Task::Restore { from, key, .. } => {
-                    let archive = Archive::open(from, &self.parts.directory, *key)?;
+                    let archive = Archive::open(from, &*self.parts.outside, *key)?;
                     plan_restore(&mut job, &archive.inspect().await?, new.at)?;
                     self.check_no_keys(&job, options).await
                 }

@@ -1,6 +1,6 @@
 //! The HTTP client for feeds and object stores.
 use crate::job::Remote;
-use crate::{Result, fail};
+use crate::{Post, Result, fail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use object_store::ClientOptions;
@@ -77,7 +77,6 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// For another cluster, `path` replaces the paths of the URLs.
     pub(crate) fn new(remote: &Remote, path: Option<&str>) -> Result<Self> {
         let parse = |text: &String| {
             let is_valid = |url: &Url| {
@@ -118,9 +117,11 @@ impl Sender {
             ),
         }
     }
+}
 
-    /// Posts `body`, and returns the body of a successful response.
-    pub(crate) async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
+#[async_trait::async_trait]
+impl Post for Sender {
+    async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
         let mut code = Code::LocationUnavailable;
         let mut request =
             self.client.post(self.urls[0].clone()).header("Content-Type", content_type).body(body);

@@ -17,7 +17,15 @@
 //! | `source`, `sink` | the two ends |
 //! | `write` | applying changes to this cluster |
 //! | `archive`, `format` | a backup's files, and the bytes of one |
-//! | `location`, `http` | folders and object stores; the HTTP client |
+//! | `outside` | the port to everything outside the cluster |
+//! | `location`, `http` | numbered files; the HTTP client |
+/// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
+macro_rules! planted {
+    ($mutant:ident) => {
+        troupe_storage::mutants::is_planted(troupe_storage::mutants::Mutant::$mutant)
+    };
+}
+
 mod archive;
 mod barrier;
 mod create;
@@ -25,6 +33,7 @@ mod format;
 mod http;
 mod job;
 mod location;
+mod outside;
 mod run;
 mod runner;
 mod sink;
@@ -34,7 +43,8 @@ mod write;
 
 pub use archive::BackupInfo;
 pub use create::NewJob;
-pub use job::{Destination, Job, Position, Remote, Rename, Secret, State, Task};
+pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
+pub use outside::{Outside, Post, RealOutside};
 pub use runner::start;
 pub use table::{Action, Jobs, JobsParts};
 

@@ -2,17 +2,13 @@
 //!
 //! A file is created once and never replaced. So if two runs of a job overlap, each batch has one winner.
 use crate::format::MAX_FILE_BYTES;
-use crate::http::{Connector, root_cause};
-use crate::{Result, fail};
+use crate::http::root_cause;
+use crate::{Outside, Result, fail};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, TryStreamExt, future};
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Code;
 
@@ -26,7 +22,7 @@ pub(crate) struct Location {
     extension: &'static str,
 }
 
-fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> ServiceError {
+pub(crate) fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> ServiceError {
     let cause = root_cause(error).to_string();
     // Object stores describe their errors in XML.
     let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
@@ -34,82 +30,12 @@ fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> Service
     ServiceError::new(Code::LocationUnavailable, format!("cannot use {name}: {cause:.400}"))
 }
 
-fn is_plain(path: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.=:".contains(c);
-    path.len() <= 255
-        && path
-            .split('/')
-            .all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_allowed))
-}
-
-/// Credentials and other settings come from the node's environment variables.
-fn object_store(scheme: &str, bucket: &str) -> Option<object_store::Result<Box<dyn ObjectStore>>> {
-    // Jobs retry by themselves, and report the error meanwhile.
-    let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
-    macro_rules! build {
-        ($builder:expr) => {
-            $builder
-                .with_http_connector(Connector)
-                .with_retry(retry)
-                .build()
-                .map(|it| Box::new(it) as _)
-        };
-    }
-    match scheme {
-        "s3" => Some(build!(AmazonS3Builder::from_env().with_bucket_name(bucket))),
-        "gs" => Some(build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket))),
-        "az" => Some(build!(MicrosoftAzureBuilder::from_env().with_container_name(bucket))),
-        _ => None,
-    }
-}
-
 impl Location {
-    /// Opens a URL, or a folder below `root`.
-    pub(crate) fn open(
-        name: &str,
-        root: &std::path::Path,
-        extension: &'static str,
-    ) -> Result<Self> {
-        const HINT: &str = "a location must be a relative path such as `daily/monday`, which is below the node's jobs.directory, or s3://, gs:// or az:// followed by a bucket and a path; use letters, digits, `-`, `_` and `.`";
+    /// Opens a URL or a folder.
+    pub(crate) fn open(name: &str, outside: &dyn Outside, extension: &'static str) -> Result<Self> {
         let name = name.strip_suffix('/').unwrap_or(name);
-        let (store, folder) = match name.split_once("://") {
-            Some((scheme, rest)) if is_plain(rest) => {
-                let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
-                let Some(store) = object_store(scheme, bucket) else {
-                    return fail(Code::BadParameter, HINT);
-                };
-                (store, folder)
-            }
-            None if is_plain(name) => {
-                if root
-                    .join(name)
-                    .ancestors()
-                    .take_while(|it| *it != root)
-                    .any(|it| it.is_symlink())
-                {
-                    return fail(
-                        Code::BadParameter,
-                        format!("the path {name} contains a symbolic link"),
-                    );
-                }
-                let root = std::fs::create_dir_all(root).and_then(|()| root.canonicalize());
-                let root = root.map_err(|error| unavailable("jobs.directory", &error))?;
-                // The files are durable only if the directory is.
-                let _ = std::fs::File::open(root.join("..")).and_then(|parent| parent.sync_all());
-                (
-                    LocalFileSystem::new_with_prefix(root)
-                        .map(|it| Box::new(it.with_fsync(true)) as _),
-                    name,
-                )
-            }
-            Some(_) | None => return fail(Code::BadParameter, HINT),
-        };
-        Ok(Self {
-            store: store.map_err(|error| unavailable(name, &error))?,
-            name: name.to_owned(),
-            folder: folder.into(),
-            extension,
-        })
+        let (store, folder) = outside.store(name)?;
+        Ok(Self { name: name.to_owned(), store, folder, extension })
     }
 
     pub(crate) fn file_name(&self, number: u64) -> String {

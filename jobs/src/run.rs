@@ -52,6 +52,7 @@ impl Run {
             .await?;
         self.job.replace(current);
         let copied = tokio::select! {
+            biased;
             copied = self.copy() => copied,
             stopped = self.keep_saving() => return stopped,
         };
@@ -149,7 +150,7 @@ impl Run {
                     self.write(&mut sink, &batch),
                     self.read(&mut source).map(Ok)
                 )?;
-                if self.job.borrow().checkpoint != batch.end {
+                if self.job.borrow().checkpoint != batch.end && !planted!(LoserContinues) {
                     continue 'from_checkpoint;
                 }
             }
@@ -169,6 +170,9 @@ impl Run {
 
     async fn write(&self, sink: &mut Sink, batch: &Batch) -> Result<()> {
         let (began, Job { checkpoint: before, bytes_per_second, .. }) = (self.now(), self.job());
+        if planted!(CheckpointBeforeWrite) {
+            self.job.borrow_mut().checkpoint = batch.end.clone();
+        }
         let reached = self.retry(async || sink.append(batch).await).await?;
         self.job.borrow_mut().checkpoint = reached;
         self.job.borrow_mut().error = None;

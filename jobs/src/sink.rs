@@ -3,10 +3,9 @@
 //! A run starts at its saved checkpoint, so it may repeat batches, and may cut them differently. Files and
 //! other clusters accept each batch number once, and otherwise say where they stand. A webhook gets repeats.
 use crate::archive::Archive;
-use crate::http::Sender;
 use crate::job::{Batch, Checkpoint, Destination, Job, Task};
 use crate::location::Location;
-use crate::{Jobs, Result, fail};
+use crate::{Jobs, Post, Result, fail};
 use troupe_actors::client::kv_service::WatchEvents;
 use troupe_types::{Code, codec};
 
@@ -16,8 +15,8 @@ const CHECKPOINT_LINE: &str = "{\"type\":\"checkpoint\",\"state\":\"";
 enum Target {
     Backup(Archive),
     Files(Location),
-    Webhook(Sender),
-    Cluster(Sender),
+    Webhook(Box<dyn Post>),
+    Cluster(Box<dyn Post>),
     Local,
 }
 
@@ -29,17 +28,17 @@ pub(crate) struct Sink {
 
 impl Sink {
     pub(crate) fn new(jobs: &Jobs, job: &Job) -> Result<Self> {
-        let root = &jobs.parts.directory;
+        let outside = &*jobs.parts.outside;
         let target = match &job.task {
-            Task::Backup { to, key, .. } => Target::Backup(Archive::open(to, root, *key)?),
+            Task::Backup { to, key, .. } => Target::Backup(Archive::open(to, outside, *key)?),
             Task::Feed { to: Destination::Files(to), .. } => {
-                Target::Files(Location::open(to, root, "ndjson")?)
+                Target::Files(Location::open(to, outside, "ndjson")?)
             }
             Task::Feed { to: Destination::Webhook(to), .. } => {
-                Target::Webhook(Sender::new(to, None)?)
+                Target::Webhook(outside.client(to, None)?)
             }
             Task::Feed { to: Destination::Cluster(to), .. } => {
-                Target::Cluster(Sender::new(to, Some("/v1/feeds/apply"))?)
+                Target::Cluster(outside.client(to, Some("/v1/feeds/apply"))?)
             }
             Task::Restore { .. } | Task::Flashback => Target::Local,
         };

@@ -27,7 +27,7 @@ impl Source {
     pub(crate) async fn open(jobs: &Jobs, job: Job) -> Result<Self> {
         let mut backup = None;
         if let Task::Restore { from, key, .. } = &job.task {
-            let archive = Archive::open(from, &jobs.parts.directory, *key)?;
+            let archive = Archive::open(from, &*jobs.parts.outside, *key)?;
             let info = match archive.verify(job.until).await {
                 // The missing file may have been restored already. If not, reading it fails.
                 Err(error) if error.code == Code::BackupInvalid && job.checkpoint.batches > 0 => {

@@ -1,9 +1,8 @@
 //! The rows that store jobs.
 use crate::job::{Job, State};
-use crate::{Result, fail};
+use crate::{Outside, Result, fail};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -20,8 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub struct JobsParts {
     pub service: KvService,
     pub node: NodeId,
-    /// The folder that holds local backups and feeds.
-    pub directory: PathBuf,
+    pub outside: Box<dyn Outside>,
     /// How long old versions are kept for a job that makes no progress.
     pub hold: Duration,
     /// `gc.life-time`, which is also the longest that a transaction may take.

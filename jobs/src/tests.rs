@@ -1,9 +1,9 @@
-//! Tests of files, locations and batches. Scenarios test whole jobs.
+//! Tests of files, locations and batches. The simulator and scenarios test whole jobs.
 use crate::archive::Archive;
 use crate::http::Sender;
 use crate::job::{Batch, Checkpoint, MAX_CHANGES, Position, Remote, Rename, Task};
 use crate::location::Location;
-use crate::{barrier, format, sink, source};
+use crate::{Post, RealOutside, barrier, format, sink, source};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::time::Duration;
@@ -16,6 +16,10 @@ use troupe_types::{Code, KeyRange, Timestamp};
 fn put(ts: u64, key: &'static str) -> Change {
     let new = Some(RawValue { value: "confidential".into(), expires_at: None });
     Change { id: ChangeId { ts: Timestamp(ts), key: key.into() }, new, old: None }
+}
+
+fn outside(root: &tempfile::TempDir) -> RealOutside {
+    RealOutside { directory: root.path().into() }
 }
 
 fn first_batch(job: u64, upto: u64) -> Batch {
@@ -69,7 +73,7 @@ fn a_location_cannot_leave_its_directory() {
         "a%2f",
     ] {
         assert_eq!(
-            Location::open(name, root.path(), "x").err().map(|it| it.code),
+            Location::open(name, &outside(&root), "x").err().map(|it| it.code),
             Some(Code::BadParameter),
             "{name}"
         );
@@ -80,8 +84,8 @@ fn a_location_cannot_leave_its_directory() {
 async fn a_repeated_batch_yields_to_the_one_that_was_written() {
     let root = tempfile::tempdir().unwrap();
     let (first, repeat, foreign) = (first_batch(1, 5), first_batch(1, 9), first_batch(2, 5));
-    let archive = Archive::open("backup", root.path(), None).unwrap();
-    let files = Location::open("feed", root.path(), "ndjson").unwrap();
+    let archive = Archive::open("backup", &outside(&root), None).unwrap();
+    let files = Location::open("feed", &outside(&root), "ndjson").unwrap();
     for (batch, expected) in
         [(&first, Some(&first.end)), (&repeat, Some(&first.end)), (&foreign, None)]
     {
@@ -98,7 +102,7 @@ async fn a_repeated_batch_yields_to_the_one_that_was_written() {
 async fn the_last_file_is_found_without_listing_the_others() {
     let root = tempfile::tempdir().unwrap();
     for (gap, limit) in [(None, 100), (Some(1024), 10_000)] {
-        let mut location = Location::open("backup", root.path(), "backup").unwrap();
+        let mut location = Location::open("backup", &outside(&root), "backup").unwrap();
         let slow =
             ThrottleConfig { wait_list_per_entry: Duration::from_millis(1), ..Default::default() };
         location.store = Box::new(ThrottledStore::new(InMemory::new(), slow));

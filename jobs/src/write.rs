@@ -103,6 +103,7 @@ impl Jobs {
         let (key, (raw, txn)) = (row_key("received", &end.job.to_string()), net_changes(&changes));
         loop {
             let version = match self.read_row::<Checkpoint>(key.clone(), options).await? {
+                Some((_, version)) if planted!(StandbyTakesRepeats) => version,
                 Some((reached, _)) if reached.batches >= end.batches => {
                     return Ok((codec::encode(&reached), false));
                 }

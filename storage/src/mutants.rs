@@ -162,6 +162,16 @@ pub enum Mutant {
     ChildChangesSkipped,
     /// A Store's journal does not notice that a snapshot has brought changes.
     SnapshotIsNoGap,
+    /// A raw range deletion counts a Region only after its last page.
+    DeletedPagesUncounted,
+    /// A job whose batch lost to that of another run goes on from its own.
+    LoserContinues,
+    /// A job counts a batch as copied before it is written.
+    CheckpointBeforeWrite,
+    /// A job keeps no old versions.
+    NoJobBarrier,
+    /// A standby applies a batch that it has already had.
+    StandbyTakesRepeats,
 }
 
 thread_local! {

@@ -15,7 +15,8 @@ use troupe_tests::sim::run::{RunOptions, catch_quietly, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 19] = [
+const PROMISES: [&str; 20] = [
+    troupe_tests::sim::jobs::PROMISE,
     troupe_tests::sim::watchers::PROMISE,
     "a failed write has no effect",
     "a deposed leader returned",
@@ -48,6 +49,10 @@ enum World {
     Stranded,
     /// Random faults, splits and merges, with watchers.
     Watched,
+    /// Random faults, with jobs.
+    Jobs,
+    /// Random faults, with the history of raw keys and deletions of their ranges.
+    RangeDeletions,
     /// One fixed interleaving, for a bug that nearly all others hide.
     Script(fn()),
 }
@@ -69,7 +74,15 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
             balances: false,
             strands: false,
             indexes: false,
+            deletes_ranges: false,
             ..RunOptions::of_seed(seed)
+        };
+        let watched = RunOptions {
+            watchers: 8,
+            has_jobs: false,
+            deletes_ranges: false,
+            fault_phase: Duration::from_secs(12),
+            ..RunOptions::watched(seed)
         };
         let options = match world {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
@@ -80,7 +93,9 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
                 let (likes, reshaping) = (&[Kind::Heal], Some(Reshaping::NONE));
                 RunOptions { likes, reshaping, strands: true, clients: 1, ..usual }
             }
-            World::Watched => RunOptions { watchers: 8, ..RunOptions::watched(seed) },
+            World::Watched => watched,
+            World::Jobs => RunOptions { watchers: 1, ..RunOptions::watched(2 * seed) },
+            World::RangeDeletions => RunOptions { watchers: 1, deletes_ranges: true, ..watched },
             World::Script(script) => return catch_quietly(script).err(),
         };
         try_run(options).err().map(|violation| violation.verdict)
@@ -457,4 +472,34 @@ fn a_change_lost_in_a_split_is_caught() {
 #[test]
 fn a_change_lost_in_a_snapshot_is_caught() {
     is_caught(Mutant::SnapshotIsNoGap, World::Script(crate::changes::watch_across_a_snapshot), 1);
+}
+
+/// Needs a deletion to run out of time between two pages of one Region.
+#[test]
+fn deleted_pages_uncounted_is_caught() {
+    is_caught(Mutant::DeletedPagesUncounted, World::RangeDeletions, 20);
+}
+
+/// Needs two runs of a job to cut a batch differently.
+#[test]
+fn loser_continues_is_caught() {
+    is_caught(Mutant::LoserContinues, World::Jobs, 20);
+}
+
+/// Needs a run to end while it retries a write.
+#[test]
+fn checkpoint_before_write_is_caught() {
+    is_caught(Mutant::CheckpointBeforeWrite, World::Jobs, 20);
+}
+
+/// Needs a job to fall further behind than versions are kept.
+#[test]
+fn no_job_barrier_is_caught() {
+    is_caught(Mutant::NoJobBarrier, World::Jobs, 20);
+}
+
+/// Needs a batch to arrive after a later one.
+#[test]
+fn standby_takes_repeats_is_caught() {
+    is_caught(Mutant::StandbyTakesRepeats, World::Jobs, 20);
 }

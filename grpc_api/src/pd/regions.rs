@@ -312,7 +312,8 @@ pub(super) async fn scatter(
 ) -> Result<ScatterRegionResponse> {
     call.administer()?;
     let mut spans = BTreeMap::new();
-    for id in request.regions_id.into_iter().chain([request.region_id]).filter(|id| *id != 0) {
+    let ids = BTreeSet::from_iter(request.regions_id.into_iter().chain([request.region_id]));
+    for id in ids.into_iter().filter(|id| *id != 0) {
         let Some(route) = route_by_id(call, id).await? else {
             return Ok(ScatterRegionResponse {
                 header: refusal(ErrorType::RegionNotFound, format!("there is no Region {id}")),

@@ -6,7 +6,10 @@ use super::{Request, Response, start};
 use crate::call::{Call, Client};
 use crate::exchange::{Exchange, Received};
 use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
+use bytes::{Buf, BufMut};
 use futures::FutureExt;
+use prost::encoding::{DecodeContext, WireType, skip_field};
+use prost::{DecodeError, Message};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +36,37 @@ struct Finished {
     answers: Vec<Answer>,
     _memory: Arc<MemoryShare>,
     _user_slot: Option<Arc<()>>,
+}
+
+/// A batch that stops growing once it has too many requests. Each takes 300 bytes, even if it is empty.
+#[derive(Default)]
+struct LimitedBatch(BatchCommandsRequest);
+
+impl Message for LimitedBatch {
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        input: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        if self.0.requests.len() > MAX_REQUESTS {
+            return skip_field(wire_type, tag, input, context);
+        }
+        self.0.merge_field(tag, wire_type, input, context)
+    }
+
+    fn encode_raw(&self, output: &mut impl BufMut) {
+        self.0.encode_raw(output);
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
 }
 
 impl BatchCommandsResponse {
@@ -91,7 +125,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
 
 /// Returns the requests of the next message. Safe to cancel.
 async fn receive(exchange: &mut Exchange) -> Result<Option<Received<Vec<(u64, Request)>>>, Status> {
-    let Some((batch, memory)) = exchange.receive().await? else { return Ok(None) };
+    let Some((LimitedBatch(batch), memory)) = exchange.receive().await? else { return Ok(None) };
     // Refusing each request would take more memory.
     exchange.client.check_memory()?;
     Ok(Some((requests(batch)?, memory)))
@@ -123,19 +157,26 @@ async fn start_all(
             }
         }
     }
-    let mut refused = BatchCommandsResponse::default();
+    let mut refused = Vec::new();
     for (id, request) in others {
         match client.begin(Some(message.clone())) {
             Ok(call) => {
                 spawn(running, call, |call| start(Ok(call), request).map(move |it| vec![(id, it)]))
             }
-            Err(error) => _ = refused.add(id, start(Err(error), request).await?),
+            Err(error) => refused.push((id, request, error)),
         }
     }
-    if running.len() > already_running {
+    // As with a unary call, a message that is refused for its user's rate adds nothing to the debt.
+    let is_over_rate =
+        refused.first().is_some_and(|(.., it)| it.code == troupe_types::Code::RateLimited);
+    if running.len() > already_running || !is_over_rate {
         client.charge(bytes);
     }
-    Ok(refused)
+    let mut responses = BatchCommandsResponse::default();
+    for (id, request, error) in refused {
+        responses.add(id, start(Err(error), request).await?);
+    }
+    Ok(responses)
 }
 
 fn spawn<F: Future<Output = Vec<Answer>> + 'static>(

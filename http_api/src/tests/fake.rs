@@ -411,7 +411,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let jobs = troupe_jobs::JobsParts {
         service: service.clone(),
         node: node().id,
-        directory: "/dev/null/files".into(),
+        outside: Box::new(troupe_jobs::RealOutside { directory: "/dev/null/files".into() }),
         hold: config.jobs.hold,
         life_time: config.gc.life_time,
         render: crate::json::changes::feed_lines,

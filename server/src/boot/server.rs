@@ -23,7 +23,7 @@ use troupe_config::Config;
 use troupe_grpc_api::{Gateway, GatewayParts};
 use troupe_http_api::json::changes::feed_lines;
 use troupe_http_api::{HttpParts, HttpServer};
-use troupe_jobs::{Jobs, JobsParts};
+use troupe_jobs::{Jobs, JobsParts, RealOutside};
 use troupe_types::NodeId;
 
 /// How long calls from other nodes may take to finish during shutdown.
@@ -156,7 +156,7 @@ fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
     let jobs = Jobs::new(JobsParts {
         service: node.service.clone(),
         node: id,
-        directory,
+        outside: Box::new(RealOutside { directory }),
         hold: config.jobs.hold,
         life_time: config.gc.life_time,
         render: feed_lines,

@@ -1,5 +1,6 @@
 //! How TiDB's requests read a Region: pages, streams, single rows and locks.
 use super::*;
+use std::sync::atomic::Ordering;
 use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response};
 use troupe_tidb::tipb;
 use troupe_types::txn::session::{OneShot, TxnOp};
@@ -153,8 +154,23 @@ fn a_result_may_be_larger_than_a_read() {
 /// Regression: they all grew at once until the memory was full, so that hardly any could finish.
 #[test]
 fn many_large_results_take_turns() {
+    sort_large_rows_at_once(0);
+}
+
+/// Regression: each request gave up its turn while it waited for a read.
+#[test]
+fn many_large_results_take_turns_on_a_slow_disk() {
+    sort_large_rows_at_once(20);
+}
+
+fn sort_large_rows_at_once(slow_ms: u64) {
     with_wire(async |wire| {
         wire.insert(1, 500_000).await;
+        wire.hold_gc().await;
+        wire.timeout.set(Some(60 * SECOND));
+        for node in wire.world.ids() {
+            wire.world.with_node(node, |node| node.disk.slow_ms.store(slow_ms, Ordering::Relaxed));
+        }
         // Sorting holds all rows, but only their handles are returned.
         let mut request = scan(vec![rows(0..9); 8], false, u64::MAX);
         let mut dag = tipb::DagRequest::decode(request.data).unwrap();

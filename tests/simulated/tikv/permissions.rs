@@ -173,6 +173,27 @@ fn a_large_message_is_served_and_then_counts_towards_the_limit_on_bytes() {
     });
 }
 
+/// Regression: a batch that started no call was free.
+#[test]
+fn a_batch_counts_towards_the_limit_on_bytes_even_if_the_node_is_busy() {
+    with_wire(async |wire| {
+        create_users(wire);
+        wire.token.set("troupe_slow");
+        let get = RawGetRequest { key: raw_key(0, &[b'k'; 50_000]), ..Default::default() };
+        let requests = vec![Request { cmd: Some(Cmd::RawGet(get)) }];
+        let batch = frame(&BatchCommandsRequest { requests, request_ids: vec![1] }.encode_to_vec());
+        let memory = wire.service(N1).memory().clone();
+        let others =
+            Vec::from_iter((0..wire.config.limits.in_flight_requests).map(|_| memory.request()));
+        let mut stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", batch, true).await;
+        let replies = stream.next::<BatchCommandsResponse>().await.unwrap();
+        assert!(format!("{replies:?}").contains("in-flight-requests"), "{replies:?}");
+        drop(others);
+        let next = wire.call::<()>(N1, "/pdpb.PD/GetClusterInfo", &()).await;
+        assert_eq!(next.map_err(|it| it.code()), Err(Code::ResourceExhausted));
+    });
+}
+
 #[derive(Default)]
 struct Events(Mutex<Vec<AuditEvent>>);
 

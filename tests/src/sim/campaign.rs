@@ -77,6 +77,7 @@ fn to_json(report: &Report) -> Value {
         "merges": report.changes.merges,
         "stale_reads": report.stale_reads,
         "watched": report.watched,
+        "batches": report.batches,
         "balancing": report.balancing,
         "cancelled_merges": report.changes.cancelled,
         "timestamps": report.timestamps,

@@ -1,5 +1,7 @@
 //! Simulated clients. They run the workload through each node's service layer, while a *clerk*
 //! requests timestamps.
+mod ranges;
+
 use super::checkers::order::TimestampGrant;
 use super::faults::pick;
 use super::net::millis;

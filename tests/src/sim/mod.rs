@@ -22,6 +22,7 @@
 //! | [`node`] | starting, crashing and restarting a node |
 //! | [`world`] | creating and inspecting the cluster; comparing replicas |
 //! | [`clients`], [`txn`], [`watchers`] | single-key and transactional workloads, and watches of both |
+//! | [`jobs`] | backups, feeds, restores and flashbacks, and the places that they write to |
 //! | [`faults`] | fault kinds, generated from the seed |
 //! | [`hand_over`] | forced leader changes |
 //! | [`injector`] | injecting, recording and healing faults |
@@ -47,6 +48,7 @@ pub mod gate;
 pub mod hand_over;
 pub mod holds;
 pub mod injector;
+pub mod jobs;
 pub mod log;
 pub mod net;
 pub mod node;

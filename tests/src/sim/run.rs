@@ -8,6 +8,7 @@ use super::checkers::txn::book::{Counts, Verdict};
 use super::clients::{Clients, KEYS};
 use super::faults::Kind;
 use super::injector::FaultInjector;
+use super::jobs::JobClients;
 use super::log::Place;
 use super::net::millis;
 pub use super::panics::catch_quietly;
@@ -51,6 +52,10 @@ pub struct RunOptions {
     pub strands: bool,
     /// See [`Plan::indexes`].
     pub indexes: bool,
+    /// Whether a client deletes ranges of raw keys.
+    pub deletes_ranges: bool,
+    /// Whether jobs run. They need watchers, whose history checks them.
+    pub has_jobs: bool,
     /// Number of watchers. With any, the cluster keeps the history of raw keys.
     pub watchers: u32,
     /// Whether to replay every replica's tape once a second.
@@ -76,6 +81,8 @@ impl RunOptions {
             balances: seed.is_multiple_of(4),
             strands: seed % 4 == 2,
             indexes: seed % 4 == 1,
+            deletes_ranges: seed % 4 == 3,
+            has_jobs: false,
             watchers: 0,
             checks_replays: false,
             is_repeat: false,
@@ -84,16 +91,20 @@ impl RunOptions {
     }
 
     /// Returns options for a short run with watchers. One seed in a hundred has a thousand of them.
+    /// Every other seed runs jobs, and lasts long enough for one to be taken over.
     #[must_use]
     pub fn watched(seed: u64) -> Self {
         let base = if seed % 5 == 4 { Self::mostly_idle(seed) } else { Self::of_seed(seed) };
         let (watchers, balances) =
             (if seed % 100 == 3 { 1000 } else { 8 }, seed.is_multiple_of(16));
+        let has_jobs = seed.is_multiple_of(2);
         Self {
             watchers,
             balances,
+            has_jobs,
+            deletes_ranges: seed % 4 == 1,
             clients: 3,
-            fault_phase: Duration::from_secs(12),
+            fault_phase: Duration::from_secs(if has_jobs { 24 } else { 12 }),
             strands: false,
             indexes: false,
             ..base
@@ -132,6 +143,8 @@ pub struct Report {
     pub stale_reads: usize,
     /// Number of changes that watchers saw.
     pub watched: usize,
+    /// Number of batches that jobs copied.
+    pub batches: u64,
     /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
@@ -298,6 +311,10 @@ async fn under_load(
     let txns = TxnClients::start(world, None).await;
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
+    if options.deletes_ranges {
+        clients.start_deleting_ranges();
+    }
+    let mut jobs = options.has_jobs.then(|| JobClients::start(world, injector));
     let reshaper = Reshaper::start(world, injector);
     let faults_and_heal = async {
         tokio::time::sleep(world.plan.reshaping.prelude).await;
@@ -315,11 +332,15 @@ async fn under_load(
     clients.stop();
     txns.stop().await;
     watchers.stop().await;
+    if let Some(jobs) = &mut jobs {
+        jobs.stop().await;
+    }
     injector.finish_leaving(PLACEMENT).await;
     // No client waits longer than this for a reply.
     tokio::time::sleep(Duration::from_secs(7)).await;
     check_claims(world, &clients);
     let verdict = txns.finish().await;
+    let batches = jobs.map_or(0, JobClients::check);
     let watched = watchers.check();
     let balancing = schedule::check_rest(world, PLACEMENT).await;
     check_replicas(world).await;
@@ -337,6 +358,7 @@ async fn under_load(
         changes: world.rows.watch().changes(),
         balancing,
         watched,
+        batches,
         stale_reads: txns.stale_reads.get(),
         timestamps: clients.given().len(),
         terms,

@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 17] = [
+const SUMMED: [&str; 18] = [
     "events",
     "answered",
     "failed",
@@ -39,6 +39,7 @@ const SUMMED: [&str; 17] = [
     "balancing",
     "stale_reads",
     "watched",
+    "batches",
     "timestamps",
     "percent_asleep",
     "virtual_ms",
@@ -132,7 +133,12 @@ impl fmt::Display for Summary {
         writeln!(f, "Regions: {splits} splits, {merges} merges, {cancelled} cancelled merges")?;
         writeln!(f, "PD moved {} replicas and leaders for balance", sum("balancing"))?;
         writeln!(f, "{} stale reads agreed with the leaders", sum("stale_reads"))?;
-        writeln!(f, "watchers saw {} changes", sum("watched"))?;
+        writeln!(
+            f,
+            "watchers saw {} changes, and jobs copied {} batches",
+            sum("watched"),
+            sum("batches")
+        )?;
         writeln!(f, "replicas were asleep {}% of the time", self.percent_asleep())?;
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(

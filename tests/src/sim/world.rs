@@ -198,6 +198,16 @@ impl World {
         }
     }
 
+    /// Cuts a node off for `duration`, whatever other faults heal. Messages under way get 10 ms to arrive.
+    pub async fn isolate_for(&self, id: NodeId, duration: Duration) {
+        let end = Instant::now() + duration;
+        while Instant::now() < end {
+            tokio::time::sleep(millis(10)).await;
+            self.set_isolated(id, true);
+        }
+        self.set_isolated(id, false);
+    }
+
     /// Crashes a node; its engine keeps the first `batches` of its buffered writes.
     pub fn crash(&self, id: NodeId, batches: usize) {
         self.log.note(id, format_args!("crashes; {batches} buffered writes survive"));

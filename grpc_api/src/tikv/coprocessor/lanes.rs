@@ -15,14 +15,28 @@ use troupe_actors::client::kv_service::ServiceError;
 
 const SHORT_REQUESTS: usize = 32;
 const LONG_REQUESTS: usize = 8;
+/// How many more may wait for a slow read. They keep their memory, of which short ones have little.
+const WAITING_SHORT_REQUESTS: usize = 256;
+const WAITING_LONG_REQUESTS: usize = 8;
 const SLOW_READ: Duration = Duration::from_millis(50);
 
 /// By the name of the user, which is empty without TLS.
 pub(crate) type LanesByUser = BTreeMap<String, Arc<Lanes>>;
 
 pub(crate) struct Lanes {
-    pub(super) short: Semaphore,
-    pub(super) long: Semaphore,
+    pub(super) short: Lane,
+    pub(super) long: Lane,
+}
+
+pub(super) struct Lane {
+    running: Semaphore,
+    waiting: Semaphore,
+}
+
+impl Lane {
+    fn new(running: usize, waiting: usize) -> Self {
+        Self { running: Semaphore::new(running), waiting: Semaphore::new(waiting) }
+    }
 }
 
 impl Lanes {
@@ -31,26 +45,28 @@ impl Lanes {
             if let Caller::User(account) = &call.options.caller { &account.name } else { "" };
         let mut all = call.shared().lanes.lock();
         all.retain(|name, lanes| name == user || Arc::strong_count(lanes) > 1);
-        let new =
-            || Self { short: Semaphore::new(SHORT_REQUESTS), long: Semaphore::new(LONG_REQUESTS) };
+        let new = || Self {
+            short: Lane::new(SHORT_REQUESTS, WAITING_SHORT_REQUESTS),
+            long: Lane::new(LONG_REQUESTS, WAITING_LONG_REQUESTS),
+        };
         all.entry(user.to_owned()).or_insert_with(|| new().into()).clone()
     }
 }
 
 /// A request's place in a lane.
 pub(super) struct Place<'a> {
-    lane: &'a Semaphore,
+    lane: &'a Lane,
     permit: Option<SemaphorePermit<'a>>,
 }
 
 impl<'a> Place<'a> {
-    pub(super) fn if_free(lane: &'a Semaphore) -> Option<Self> {
-        Some(Self { lane, permit: Some(lane.try_acquire().ok()?) })
+    pub(super) fn if_free(lane: &'a Lane) -> Option<Self> {
+        Some(Self { lane, permit: Some(lane.running.try_acquire().ok()?) })
     }
 
     /// Waits for half of the call's time, so that the rest is enough to do something.
-    pub(super) async fn wait_for(lane: &'a Semaphore, call: &Call) -> Result<Self, ServiceError> {
-        match call.shared().env().timeout(call.time_left() / 2, lane.acquire()).await {
+    pub(super) async fn wait_for(lane: &'a Lane, call: &Call) -> Result<Self, ServiceError> {
+        match call.shared().env().timeout(call.time_left() / 2, lane.running.acquire()).await {
             Some(permit) => Ok(Self { lane, permit: permit.ok() }),
             None => Err(busy(
                 "too many of this user's coprocessor requests are running; try again later".into(),
@@ -59,6 +75,7 @@ impl<'a> Place<'a> {
     }
 
     /// Gives up the place while `read` is slow, so that a lock or a Region that is down holds up nobody else.
+    /// Only so many may do that, or a slow disk would let all requests run at once.
     pub(super) async fn during<T>(
         &mut self,
         call: &Call,
@@ -68,6 +85,7 @@ impl<'a> Place<'a> {
         if let Some(result) = call.shared().env().timeout(SLOW_READ, &mut read).await {
             return result;
         }
+        let Ok(_waiting) = self.lane.waiting.try_acquire() else { return read.await };
         drop(self.permit.take());
         let result = read.await?;
         *self = Self::wait_for(self.lane, call).await?;

@@ -69,6 +69,23 @@ impl TrueHistory {
         }
     }
 
+    /// Returns the values in `range` as of `ts`.
+    #[must_use]
+    pub fn rows_at(&self, range: &KeyRange, ts: Timestamp) -> Vec<(&[u8], &Bytes)> {
+        let keys = self.values.range(range.start.clone()..range.end.clone());
+        keys.filter_map(|(key, versions)| {
+            Some((&key[..], &live(versions.range(..=ts).next_back()?.1.as_ref(), ts)?.value))
+        })
+        .collect()
+    }
+
+    /// Returns the commit timestamps and values of all puts in `range`.
+    pub fn puts(&self, range: &KeyRange) -> impl Iterator<Item = (Timestamp, &Bytes)> {
+        let versions =
+            self.values.range(range.start.clone()..range.end.clone()).flat_map(|it| it.1);
+        versions.filter_map(|(ts, value)| Some((*ts, &value.as_ref()?.value)))
+    }
+
     /// Describes the first difference between what a watcher saw and the history.
     pub fn check(&self, seen: &Seen) -> Result<(), String> {
         let (mut rows, mut changes) = (Vec::new(), Vec::new());
@@ -125,7 +142,8 @@ fn event<'a>(
     new.or(old).map(|_| (id, new, old.filter(|_| seen.with_old)))
 }
 
-fn compare<T: PartialEq + std::fmt::Debug>(
+/// Describes the first difference between two lists.
+pub fn compare<T: PartialEq + std::fmt::Debug>(
     what: &str,
     expected: &[T],
     got: &[T],

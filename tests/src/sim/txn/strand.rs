@@ -1,12 +1,11 @@
 //! Cuts a coordinator off in the middle of a commit, for so long that the others may resolve the
 //! transaction, overwrite its keys and collect its records.
 use super::{CallOutcome, TxnClients, fate_of};
-use crate::sim::net::{CallVerdict, millis};
-use crate::sim::world::World;
+use crate::sim::net::CallVerdict;
 use crate::workload::txn::Fate;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::NodeId;
 use troupe_types::request::{Consistency, RegionBody};
@@ -38,7 +37,8 @@ impl TxnClients {
         let outage = actix_rt::spawn(async move {
             // A request that was held up may prewrite too late.
             if prewritten.await.is_ok() && is_early(since) {
-                cut_off(&world, node).await;
+                world.log.note(node, format_args!("fault: cut off for {OUTAGE:?} during a commit"));
+                world.isolate_for(node, OUTAGE).await;
             }
         });
         let call = |service: KvService, options: CallOptions| async move {
@@ -82,15 +82,4 @@ impl TxnClients {
 
 fn is_early(since: Option<Instant>) -> bool {
     since.is_some_and(|since| since.elapsed() < LATEST_START)
-}
-
-async fn cut_off(world: &World, node: NodeId) {
-    world.log.note(node, format_args!("fault: cut off for {OUTAGE:?} during a commit"));
-    let end = Instant::now() + OUTAGE;
-    while Instant::now() < end {
-        // The first pause lets the prewrite arrive. The loop undoes any healing by other faults.
-        sleep(millis(10)).await;
-        world.set_isolated(node, true);
-    }
-    world.set_isolated(node, false);
 }

@@ -167,7 +167,9 @@ impl KvService {
         let causes = &mut Causes::default();
         match self.client.send_to_leader(&part.start, &body, options, causes).await? {
             RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), served_by) => {
-                Ok(RangePart { region: Some(served_by.region), sum: RawChecksum::default(), rest })
+                let is_counted = rest.is_none() || !planted!(DeletedPagesUncounted);
+                let region = is_counted.then_some(served_by.region);
+                Ok(RangePart { region, sum: RawChecksum::default(), rest })
             }
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
             RequestOutcome::Moved => Ok(RangePart::moved(part, RawChecksum::default())),
