@@ -154,8 +154,8 @@ for archive in "$RELEASES"/*.tar.gz; do
     step "open the data directory of $version, whose certificates may have expired"
     mkdir "$folder"
     tar -C "$folder" --no-same-owner -xzf "$archive"
-    "$TROUPE_BIN" --certs "$folder/certs" cert node 127.0.0.1 --out "$folder/data/certs" >/dev/null
-    "$TROUPE_BIN" --certs "$folder/certs" cert client admin --out "$folder/certs" >/dev/null
+    "$TROUPE_BIN" --certs "$folder/certs" cert node 127.0.0.1 --out "$folder/data/certs"
+    "$TROUPE_BIN" --certs "$folder/certs" cert client admin --out "$folder/certs"
     start_alone "$folder"
     wait_until 30 "the node returns the recorded data" is_described_by "$RELEASES/$version.txt"
 

@@ -2,7 +2,7 @@
 use super::{CROWD, CROWDED_KEYS, Clients, KEYS, OutcomeWords, crowded_key, of_failure};
 use crate::sim::net::millis;
 use crate::sim::plan::one_of;
-use crate::sim::world::World;
+use crate::sim::world::{REGIONS, World};
 use crate::workload::{Op, Outcome};
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,9 +10,17 @@ use troupe_actors::client::kv_service::WriteOutcome;
 use troupe_actors::runtime::env::Rngs;
 use troupe_types::command::{RawChange, SMALL_READ};
 use troupe_types::key::successor;
+use troupe_types::request::Consistency;
 use troupe_types::{Key, KeyRange, NodeId};
 
 const CLIENT: u32 = CROWD - 1;
+/// It sorts after all shared keys, as do those that start out in the same Region.
+const FIRST_OWN_KEY: u32 = 900_003;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+fn padding(key: u32) -> Key {
+    successor(&World::key(key))
+}
 
 impl Clients {
     /// Starts that client.
@@ -22,31 +30,39 @@ impl Clients {
 
     async fn delete_ranges(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("range deletions");
-        let mut keys = Vec::from_iter((0..KEYS).chain((0..CROWDED_KEYS).map(crowded_key)));
-        keys.sort_by_key(|key| World::key(*key));
-        loop {
+        let mut shared = Vec::from_iter((0..KEYS).chain((0..CROWDED_KEYS).map(crowded_key)));
+        shared.sort_by_key(|key| World::key(*key));
+        for own in (FIRST_OWN_KEY..).step_by(REGIONS as usize) {
             tokio::time::sleep(millis(rng.between(50, 1_000)) * self.world.plan.pause_factor).await;
             if self.is_over.get() {
                 return;
             }
             let node = one_of(&mut *rng, &self.world.ids());
-            let first = rng.between(0, keys.len() as u64) as usize;
-            let end = keys.len().min(first + one_of(&mut *rng, &[1, 1, 3, keys.len()]));
-            let padding = successor(&World::key(keys[end - 1]));
             if self.world.plan.has_history && rng.between(0, 2) == 0 {
-                self.pad(node, padding.clone()).await;
+                self.delete_in_pages(node, own, millis(rng.between(1, 40))).await;
+            } else {
+                let first = rng.between(0, shared.len() as u64) as usize;
+                let end = rng.between(first as u64, shared.len() as u64) as usize + 1;
+                self.delete(node, &shared[first..end], TIMEOUT).await;
             }
-            let range = KeyRange::new(World::key(keys[first]), successor(&padding));
-            let timeout = one_of(&mut *rng, &[30, 60, 3_000]);
-            self.delete(node, range, &keys[first..end], millis(rng.between(1, timeout))).await;
         }
+    }
+
+    /// Deletes a new key and its padding in little time, and looks at the result. With a shared key,
+    /// any earlier deletion with an unknown outcome would explain why it is gone.
+    async fn delete_in_pages(&self, node: NodeId, key: u32, timeout: Duration) {
+        self.ask(CLIENT, node, (key, Op::Put(1)), Consistency::Leader, TIMEOUT).await;
+        self.pad(node, padding(key)).await;
+        self.delete(node, &[key], timeout).await;
+        self.ask(CLIENT, node, (key, Op::Get), Consistency::Leader, TIMEOUT).await;
+        self.delete(node, &[key], TIMEOUT).await;
     }
 
     /// Writes a row that fills a page, so that a Region's part of a deletion takes several.
     async fn pad(&self, node: NodeId, key: Key) {
         let Some((service, gate)) = self.world.door(node) else { return };
         let put = RawChange::Put { value: vec![0; SMALL_READ as usize].into(), expires_at: None };
-        let options = self.world.options(&service, Duration::from_secs(1));
+        let options = self.world.options(&service, TIMEOUT);
         tokio::select! {
             biased;
             () = service.env().power.until_cut() => {}
@@ -54,7 +70,9 @@ impl Clients {
         }
     }
 
-    async fn delete(&self, node: NodeId, range: KeyRange, keys: &[u32], timeout: Duration) {
+    /// Deletes the range from the first of `keys` to the last, with its padding.
+    async fn delete(&self, node: NodeId, keys: &[u32], timeout: Duration) {
+        let range = KeyRange::new(World::key(keys[0]), successor(&padding(keys[keys.len() - 1])));
         let Some((service, gate)) = self.world.door(node) else { return };
         let options = self.world.options(&service, timeout);
         let invoke = |key: &u32| self.history.borrow_mut().invoke(CLIENT, *key, Op::Delete);
@@ -77,9 +95,11 @@ impl Clients {
 
 /// Returns what `reply` promises about `key`.
 fn outcome_for(key: u32, reply: &WriteOutcome) -> Outcome {
-    if reply.failed.iter().all(|(start, _)| World::key(key) < *start) {
-        return Outcome::Done;
+    let are_definite = reply.failed.iter().all(|(_, error)| of_failure(error) == Outcome::Failed);
+    match reply.failed.first() {
+        None => Outcome::Done,
+        Some(_) if are_definite && reply.written == 0 => Outcome::Failed,
+        Some((start, _)) if World::key(key) < *start => Outcome::Done,
+        Some(_) => Outcome::Unknown,
     }
-    let has_failed = reply.failed.iter().all(|(_, error)| of_failure(error) == Outcome::Failed);
-    if has_failed && reply.written == 0 { Outcome::Failed } else { Outcome::Unknown }
 }
