@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: No part of any request takes much more memory or CPU time than its size suggests
+# title: Decoding or refusing a hostile request takes little memory and CPU time
 # nodes: 1
 # regions: 1
 # timeout: 6m
@@ -12,5 +12,5 @@ step "send long text in every parameter and header of the JSON API"
 attack heads "$BASE"
 step "send huge and deeply nested values in every field that the OpenAPI document lists"
 attack bodies "$BASE"
-step "send long text or many empty items in every field of every gRPC method"
+step "send long text or many empty items in each list and string of gRPC's request types"
 attack messages "$(control '.nodes[0].grpc')"

@@ -15,10 +15,10 @@ import urllib.parse
 import wire
 
 BODY_BYTES = 4 << 20
-# Without their limits, bodies and messages take 100 to 500 MiB.
-MAX_GROWTH_MIB = {"heads": 64, "bodies": 64, "messages": 80}
+# Without their limits, bodies and messages take 85 to 500 MiB.
+MAX_GROWTH_MIB = 64
 # In CPU time, which a busy machine changes little.
-MAX_SECONDS = {"heads": 0.02, "bodies": 1, "messages": 1}
+MAX_SECONDS = {"heads": 0.02, "bodies": 0.4, "messages": 0.4}
 
 LONG_TEXT = "a" * 60_000
 
@@ -112,6 +112,7 @@ def reflect(address):
             types[name] = wire.values(descriptor, 2)
             add_types(name, wire.values(descriptor, 3))
 
+    # The loop also visits the files that it appends.
     for request in requests:
         file = wire.first(ask(request), 4, 1)
         requests += {wire.field(3, name) for name in wire.values(file, 3)} - set(requests)
@@ -130,9 +131,9 @@ def costly_messages(types, name, seen):
         return
     seen.add(name)
     for field in types[name]:
-        title, number, label, kind, inner = (wire.first(field, number) for number in [1, 3, 4, 5, 6])
+        title, number, label, kind, inner = (wire.first(field, it) for it in [1, 3, 4, 5, 6])
         if label == REPEATED:
-            # Nearly as many as the gateway decodes.
+            # Just under MAX_READS in grpc_api/src/framing.rs.
             item, count = {STRING: (b"", 130_000), BYTES: (b"", 130_000), MESSAGE: (b"", 195_000)}.get(kind, (1, 195_000))
             yield title.decode(), wire.field(number, item) * count
         elif kind in (STRING, BYTES):
@@ -151,8 +152,8 @@ def messages(address):
         # One thread serves both, so this returns after the message has been decoded.
         assert wire.call(address, "pdpb.PD/GetMembers", b""), "the node has stopped answering"
 
-    # Those with a Region's context get further, so they come before the batches that repeat them.
     contexts = {is_raw: wire.field(1, wire.context(address, b"r\0\0\0" if is_raw else b"x\0\0\0")) for is_raw in [True, False]}
+    # BatchCommands comes last, so that each type is first sent with a valid context.
     for method, (name, streams) in sorted(methods.items(), key=lambda it: "BatchCommands" in it[0]):
         has_context = types[name] and wire.first(types[name][0], 6) == b".kvrpcpb.Context"
         context = contexts["Raw" in method] if has_context else b""
@@ -179,7 +180,7 @@ def main(kind, target, pid):
     pid, costs = int(pid), []
     for what, request in {"heads": heads, "bodies": bodies, "messages": messages}[kind](target):
         growth, seconds = measure(pid, request)
-        if growth >> 20 > MAX_GROWTH_MIB[kind]:
+        if growth >> 20 > MAX_GROWTH_MIB:
             sys.exit(f"{what} took {growth >> 20} MiB more")
         if seconds > MAX_SECONDS[kind]:
             # The node's background work counts too, but does not repeat.

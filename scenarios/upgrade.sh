@@ -18,7 +18,7 @@ DECADES=200000h
 over_grpc() { python3 "$HERE/upgrade.py" "$GRPC" "$1"; }
 use_member() { use_node "$1" && GRPC=$(control ".nodes[$1 - 1].grpc"); }
 
-# VOTERS: stores every kind of data that lasts.
+# VOTERS: stores most kinds of data. `record` adds certificates, a token and locks.
 fill() {
     over_grpc put-etcd-keys
     troupe lease grant "$DECADES"
@@ -154,12 +154,13 @@ for archive in "$RELEASES"/*.tar.gz; do
     step "open the data directory of $version, whose certificates may have expired"
     mkdir "$folder"
     tar -C "$folder" --no-same-owner -xzf "$archive"
+    # The authority lasts ten years. After that, this must replace it, as docs/SECURITY.md describes.
     "$TROUPE_BIN" --certs "$folder/certs" cert node 127.0.0.1 --out "$folder/data/certs"
     "$TROUPE_BIN" --certs "$folder/certs" cert client admin --out "$folder/certs"
     start_alone "$folder"
     wait_until 30 "the node returns the recorded data" is_described_by "$RELEASES/$version.txt"
 
-    step "its locks are resolved, its token signs in, its authority admits nodes, and its backup is restored"
+    step "its locks are resolved, its token signs in, it issues join tokens, and its backup is restored"
     get '/v1/kv/scan?prefix=lock&timeout=30s'
     expect '[.items[].key] == ["lock1", "lock2"]'
     (IDENTITY=(-H "Authorization: Bearer $(<"$folder/token")") && put /v1/kv/keys/shop/a ann && expect_status 200)

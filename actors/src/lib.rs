@@ -14,12 +14,8 @@
 //! | [`jobs`] | cluster-wide background work on the PD leader |
 //! | [`node`] | the interfaces through which these parts call each other |
 //! | `testing` | fakes of the ports, for tests |
-/// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
-macro_rules! planted {
-    ($mutant:ident) => {
-        troupe_storage::mutants::is_planted(troupe_storage::mutants::Mutant::$mutant)
-    };
-}
+#[macro_use(planted)]
+extern crate troupe_storage;
 
 pub mod client;
 pub mod jobs;

@@ -1,6 +1,6 @@
 //! The HTTP client for feeds and object stores.
 use crate::job::Remote;
-use crate::{Post, Result, fail};
+use crate::{Endpoint, Result, fail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use object_store::ClientOptions;
@@ -11,6 +11,7 @@ use object_store::client::{
 use reqwest::{Certificate, Client, Url};
 use std::error::Error;
 use std::time::Duration;
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Code;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,8 +37,17 @@ fn client(ca: Option<&str>) -> reqwest::Result<Client> {
         .build()
 }
 
-pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     error.source().map_or(error, root_cause)
+}
+
+/// Describes why the location `name` cannot be used.
+pub(crate) fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceError {
+    let cause = root_cause(error).to_string();
+    // Object stores describe their errors in XML.
+    let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
+    let cause = message.map_or(cause.as_str(), |(message, _)| message);
+    ServiceError::new(Code::LocationUnavailable, format!("cannot use {name}: {cause:.400}"))
 }
 
 /// Lets `object_store` use this project's HTTP client.
@@ -77,7 +87,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    pub(crate) fn new(remote: &Remote, path: Option<&str>) -> Result<Self> {
+    pub(crate) fn new(remote: &Remote, is_cluster: bool) -> Result<Self> {
         let parse = |text: &String| {
             let is_valid = |url: &Url| {
                 matches!(url.scheme(), "http" | "https")
@@ -94,8 +104,8 @@ impl Sender {
             if remote.token.is_some() && url.scheme() == "http" && !is_local {
                 return fail(Code::BadParameter, "a token needs an https:// URL");
             }
-            if let Some(path) = path {
-                url.set_path(path);
+            if is_cluster {
+                url.set_path("/v1/feeds/apply");
             }
             Ok(url)
         };
@@ -108,9 +118,7 @@ impl Sender {
         }
         match client(remote.ca.as_deref()) {
             _ if urls.is_empty() => fail(Code::BadParameter, "the feed needs at least one URL"),
-            Ok(client) => {
-                Ok(Self { client, urls, token: remote.token.clone(), is_cluster: path.is_some() })
-            }
+            Ok(client) => Ok(Self { client, urls, token: remote.token.clone(), is_cluster }),
             Err(error) => fail(
                 Code::BadParameter,
                 format!("cannot load the certificate authority: {}", root_cause(&error)),
@@ -120,7 +128,7 @@ impl Sender {
 }
 
 #[async_trait::async_trait]
-impl Post for Sender {
+impl Endpoint for Sender {
     async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
         let mut code = Code::LocationUnavailable;
         let mut request =

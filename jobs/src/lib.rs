@@ -19,12 +19,8 @@
 //! | `archive`, `format` | a backup's files, and the bytes of one |
 //! | `outside` | the port to everything outside the cluster |
 //! | `location`, `http` | numbered files; the HTTP client |
-/// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
-macro_rules! planted {
-    ($mutant:ident) => {
-        troupe_storage::mutants::is_planted(troupe_storage::mutants::Mutant::$mutant)
-    };
-}
+#[macro_use(planted)]
+extern crate troupe_storage;
 
 mod archive;
 mod barrier;
@@ -44,7 +40,8 @@ mod write;
 pub use archive::BackupInfo;
 pub use create::NewJob;
 pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
-pub use outside::{Outside, Post, RealOutside};
+pub use outside::{Endpoint, Outside, RealOutside};
+pub use run::is_transient;
 pub use runner::start;
 pub use table::{Action, Jobs, JobsParts};
 

@@ -2,7 +2,7 @@
 //!
 //! A file is created once and never replaced. So if two runs of a job overlap, each batch has one winner.
 use crate::format::MAX_FILE_BYTES;
-use crate::http::root_cause;
+use crate::http::unavailable;
 use crate::{Outside, Result, fail};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -20,14 +20,6 @@ pub(crate) struct Location {
     pub store: Box<dyn ObjectStore>,
     folder: Path,
     extension: &'static str,
-}
-
-pub(crate) fn unavailable(name: &str, error: &(dyn std::error::Error + 'static)) -> ServiceError {
-    let cause = root_cause(error).to_string();
-    // Object stores describe their errors in XML.
-    let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
-    let cause = message.map_or(cause.as_str(), |(message, _)| message);
-    ServiceError::new(Code::LocationUnavailable, format!("cannot use {name}: {cause:.400}"))
 }
 
 impl Location {

@@ -1,6 +1,5 @@
 //! The port through which jobs reach files and other servers, and its real implementation.
-use crate::http::{Connector, Sender};
-use crate::location::unavailable;
+use crate::http::{Connector, Sender, unavailable};
 use crate::{Remote, Result, fail};
 use bytes::Bytes;
 use object_store::aws::AmazonS3Builder;
@@ -19,13 +18,13 @@ pub trait Outside: Send + Sync {
     /// Returns the store that holds `location`, and the location's folder there.
     fn store(&self, location: &str) -> Result<(Box<dyn ObjectStore>, Path)>;
 
-    /// Returns a client for `remote`. For another cluster, `path` replaces the paths of its URLs.
-    fn client(&self, remote: &Remote, path: Option<&str>) -> Result<Box<dyn Post>>;
+    /// Returns a client for a feed's `remote`, which is another cluster or a webhook.
+    fn endpoint(&self, remote: &Remote, is_cluster: bool) -> Result<Box<dyn Endpoint>>;
 }
 
 /// Sends batches to a webhook or another cluster.
 #[async_trait::async_trait]
-pub trait Post: Send {
+pub trait Endpoint: Send {
     /// Posts `body`, and returns the body of a successful response.
     async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes>;
 }
@@ -52,8 +51,8 @@ impl Outside for RealOutside {
         }
     }
 
-    fn client(&self, remote: &Remote, path: Option<&str>) -> Result<Box<dyn Post>> {
-        Ok(Box::new(Sender::new(remote, path)?))
+    fn endpoint(&self, remote: &Remote, is_cluster: bool) -> Result<Box<dyn Endpoint>> {
+        Ok(Box::new(Sender::new(remote, is_cluster)?))
     }
 }
 

@@ -189,7 +189,9 @@ impl Run {
     }
 }
 
-fn is_transient(code: Code) -> bool {
+/// Returns whether a step that failed with `code` is worth repeating.
+#[must_use]
+pub fn is_transient(code: Code) -> bool {
     code.is_retryable()
         || code.class() == Class::Unknown
         || matches!(code, Code::WriteConflict | Code::Deadlock | Code::TxnRolledBack)

@@ -5,7 +5,7 @@
 use crate::archive::Archive;
 use crate::job::{Batch, Checkpoint, Destination, Job, Task};
 use crate::location::Location;
-use crate::{Jobs, Post, Result, fail};
+use crate::{Endpoint, Jobs, Result, fail};
 use troupe_actors::client::kv_service::WatchEvents;
 use troupe_types::{Code, codec};
 
@@ -15,8 +15,8 @@ const CHECKPOINT_LINE: &str = "{\"type\":\"checkpoint\",\"state\":\"";
 enum Target {
     Backup(Archive),
     Files(Location),
-    Webhook(Box<dyn Post>),
-    Cluster(Box<dyn Post>),
+    Webhook(Box<dyn Endpoint>),
+    Cluster(Box<dyn Endpoint>),
     Local,
 }
 
@@ -35,10 +35,10 @@ impl Sink {
                 Target::Files(Location::open(to, outside, "ndjson")?)
             }
             Task::Feed { to: Destination::Webhook(to), .. } => {
-                Target::Webhook(outside.client(to, None)?)
+                Target::Webhook(outside.endpoint(to, false)?)
             }
             Task::Feed { to: Destination::Cluster(to), .. } => {
-                Target::Cluster(outside.client(to, Some("/v1/feeds/apply"))?)
+                Target::Cluster(outside.endpoint(to, true)?)
             }
             Task::Restore { .. } | Task::Flashback => Target::Local,
         };

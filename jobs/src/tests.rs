@@ -3,7 +3,7 @@ use crate::archive::Archive;
 use crate::http::Sender;
 use crate::job::{Batch, Checkpoint, MAX_CHANGES, Position, Remote, Rename, Task};
 use crate::location::Location;
-use crate::{Post, RealOutside, barrier, format, sink, source};
+use crate::{Endpoint, RealOutside, barrier, format, sink, source};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::time::Duration;
@@ -174,10 +174,10 @@ fn a_batch_with_too_many_changes_is_refused() {
 /// Regression: a webhook's error could stop its feed, and send escape sequences to a terminal.
 #[tokio::test]
 async fn only_a_cluster_can_refuse_a_batch_for_good() {
-    for (path, expected) in [(None, Code::LocationUnavailable), (Some("/apply"), Code::TooLarge)] {
+    for (is_cluster, expected) in [(false, Code::LocationUnavailable), (true, Code::TooLarge)] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let urls = vec![format!("http://{}", listener.local_addr().unwrap())];
-        let mut sender = Sender::new(&Remote { urls, token: None, ca: None }, path).unwrap();
+        let mut sender = Sender::new(&Remote { urls, token: None, ca: None }, is_cluster).unwrap();
         let respond = async {
             let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
             while !request.ends_with(b"the batch") {

@@ -17,6 +17,7 @@
 //! | [`space`] | free disk space |
 //! | [`failure`] | the panic hook and abort rules for storage failures |
 /// Returns whether the given mutant is planted. See `mutants.rs`.
+#[macro_export]
 macro_rules! planted {
     ($mutant:ident) => {
         $crate::mutants::is_planted($crate::mutants::Mutant::$mutant)

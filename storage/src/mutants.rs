@@ -164,7 +164,7 @@ pub enum Mutant {
     SnapshotIsNoGap,
     /// A raw range deletion counts a Region only after its last page.
     DeletedPagesUncounted,
-    /// A job whose batch lost to that of another run goes on from its own.
+    /// A run ignores that another run has written its batch differently, and continues from its own checkpoint.
     LoserContinues,
     /// A job counts a batch as copied before it is written.
     CheckpointBeforeWrite,

@@ -38,7 +38,7 @@ struct Finished {
     _user_slot: Option<Arc<()>>,
 }
 
-/// A batch that stops growing once it has too many requests. Each takes 300 bytes, even if it is empty.
+/// A batch that skips requests beyond the limit. A decoded request takes 300 bytes, even if it is empty.
 #[derive(Default)]
 struct LimitedBatch(BatchCommandsRequest);
 

@@ -2,6 +2,7 @@
 use super::*;
 use std::sync::atomic::Ordering;
 use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response};
+use troupe_tests::sim::net::CallVerdict;
 use troupe_tidb::tipb;
 use troupe_types::txn::session::{OneShot, TxnOp};
 
@@ -201,6 +202,31 @@ fn requests_that_wait_for_a_lock_hold_up_no_others() {
             assert_eq!((handles_in(&wire.select(&free).await), done.get()), (vec![0], 0));
         };
         futures::join!(waiting, other);
+    });
+}
+
+#[test]
+fn long_requests_that_wait_for_an_unavailable_region_hold_up_no_others() {
+    with_wire(async |wire| {
+        wire.insert(1000, 10).await;
+        wire.hold_gc().await;
+        let primary = key(0);
+        wire.lead(wire.shape(&row_key(0)).id, N1).await;
+        wire.lead(wire.shape(&primary).id, NodeId(2)).await;
+        wire.prewrite_key(&row_key(900), &primary, wire.now().await).await;
+        wire.world.net.judge_calls(|_| CallVerdict::LoseAnswer);
+        wire.timeout.set(Some(60 * SECOND));
+        let [locked, free] = [1000, 800].map(|end| scan(vec![rows(0..end)], false, u64::MAX));
+        let stalled = futures::future::join_all((0..24).map(|_| wire.select(&locked)));
+        let other = async {
+            sleep(millis(200)).await;
+            tokio::time::timeout(3 * SECOND, wire.select(&free)).await.expect("it gets a turn")
+        };
+        tokio::select! {
+            biased;
+            responses = stalled => panic!("they did not stall: {responses:?}"),
+            response = other => assert_eq!(handles_in(&response).len(), 800),
+        }
     });
 }
 

@@ -102,7 +102,7 @@ impl RunOptions {
             watchers,
             balances,
             has_jobs,
-            deletes_ranges: seed % 4 == 1,
+            deletes_ranges: matches!(seed % 8, 1 | 2),
             clients: 3,
             fault_phase: Duration::from_secs(if has_jobs { 24 } else { 12 }),
             strands: false,

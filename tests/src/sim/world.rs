@@ -157,6 +157,22 @@ impl World {
         self.with_life(id, |life| (life.service.clone(), life.gate.clone()))
     }
 
+    /// Makes a request through a node. Returns `None` if the node is down, or crashes before it replies.
+    pub async fn call<T>(
+        &self,
+        id: NodeId,
+        timeout: Duration,
+        request: impl AsyncFnOnce(&KvService, &CallOptions) -> T,
+    ) -> Option<T> {
+        let (service, gate) = self.door(id)?;
+        let options = self.options(&service, timeout);
+        tokio::select! {
+            biased;
+            () = service.env().power.until_cut() => None,
+            reply = gate.gated(request(&service, &options)) => Some(reply),
+        }
+    }
+
     /// Starts a node that is down.
     pub fn start(&self, id: NodeId) {
         self.log.note(id, format_args!("starts"));

@@ -15,10 +15,11 @@ use troupe_actors::client::kv_service::ServiceError;
 
 const SHORT_REQUESTS: usize = 32;
 const LONG_REQUESTS: usize = 8;
-/// How many more may wait for a slow read. They keep their memory, of which short ones have little.
+/// Maximum number of requests that wait for a slow read outside their lane. They keep their memory, so few may be long.
 const WAITING_SHORT_REQUESTS: usize = 256;
 const WAITING_LONG_REQUESTS: usize = 8;
 const SLOW_READ: Duration = Duration::from_millis(50);
+const STALLED_READ: Duration = Duration::from_secs(1);
 
 /// By the name of the user, which is empty without TLS.
 pub(crate) type LanesByUser = BTreeMap<String, Arc<Lanes>>;
@@ -75,7 +76,7 @@ impl<'a> Place<'a> {
     }
 
     /// Gives up the place while `read` is slow, so that a lock or a Region that is down holds up nobody else.
-    /// Only so many may do that, or a slow disk would let all requests run at once.
+    /// If too many requests wait already, the read must have stalled, or a slow disk would let all run at once.
     pub(super) async fn during<T>(
         &mut self,
         call: &Call,
@@ -85,7 +86,12 @@ impl<'a> Place<'a> {
         if let Some(result) = call.shared().env().timeout(SLOW_READ, &mut read).await {
             return result;
         }
-        let Ok(_waiting) = self.lane.waiting.try_acquire() else { return read.await };
+        let waiting = self.lane.waiting.try_acquire();
+        if waiting.is_err()
+            && let Some(result) = call.shared().env().timeout(STALLED_READ, &mut read).await
+        {
+            return result;
+        }
         drop(self.permit.take());
         let result = read.await?;
         *self = Self::wait_for(self.lane, call).await?;

@@ -14,7 +14,7 @@ use troupe_types::request::Consistency;
 use troupe_types::{Key, KeyRange, NodeId};
 
 const CLIENT: u32 = CROWD - 1;
-/// It sorts after all shared keys, as do those that start out in the same Region.
+/// The first key that only this client uses. It and every fourth key after it sort after all shared keys.
 const FIRST_OWN_KEY: u32 = 900_003;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,7 +23,7 @@ fn padding(key: u32) -> Key {
 }
 
 impl Clients {
-    /// Starts that client.
+    /// Starts the client that deletes ranges.
     pub fn start_deleting_ranges(self: &Rc<Self>) {
         actix_rt::spawn(self.clone().delete_ranges());
     }
@@ -48,7 +48,7 @@ impl Clients {
         }
     }
 
-    /// Deletes a new key and its padding in little time, and looks at the result. With a shared key,
+    /// Deletes a new key and its padding with a short timeout, then reads the key. With a shared key,
     /// any earlier deletion with an unknown outcome would explain why it is gone.
     async fn delete_in_pages(&self, node: NodeId, key: u32, timeout: Duration) {
         self.ask(CLIENT, node, (key, Op::Put(1)), Consistency::Leader, TIMEOUT).await;
@@ -60,28 +60,28 @@ impl Clients {
 
     /// Writes a row that fills a page, so that a Region's part of a deletion takes several.
     async fn pad(&self, node: NodeId, key: Key) {
-        let Some((service, gate)) = self.world.door(node) else { return };
         let put = RawChange::Put { value: vec![0; SMALL_READ as usize].into(), expires_at: None };
-        let options = self.world.options(&service, TIMEOUT);
-        tokio::select! {
-            biased;
-            () = service.env().power.until_cut() => {}
-            _ = gate.gated(service.raw_write(vec![(key, put)], &options)) => {}
-        }
+        self.world
+            .call(node, TIMEOUT, async |service, options| {
+                service.raw_write(vec![(key, put)], options).await
+            })
+            .await;
     }
 
     /// Deletes the range from the first of `keys` to the last, with its padding.
     async fn delete(&self, node: NodeId, keys: &[u32], timeout: Duration) {
         let range = KeyRange::new(World::key(keys[0]), successor(&padding(keys[keys.len() - 1])));
-        let Some((service, gate)) = self.world.door(node) else { return };
-        let options = self.world.options(&service, timeout);
+        if self.world.service(node).is_none() {
+            return;
+        }
         let invoke = |key: &u32| self.history.borrow_mut().invoke(CLIENT, *key, Op::Delete);
         let ids = Vec::from_iter(keys.iter().map(invoke));
-        let reply = tokio::select! {
-            biased;
-            () = service.env().power.until_cut() => None,
-            reply = gate.gated(service.raw_delete_range(range, &options)) => Some(reply),
-        };
+        let reply = self
+            .world
+            .call(node, timeout, async |service, options| {
+                service.raw_delete_range(range, options).await
+            })
+            .await;
         for (id, key) in ids.into_iter().zip(keys) {
             let outcome = reply.as_ref().map_or(Outcome::Unknown, |it| outcome_for(*key, it));
             self.history.borrow_mut().complete(id, outcome);

@@ -23,6 +23,7 @@ use nodes::{Nodes, STANDBY};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outside::{MAX_DELAY, SimOutside, folder_of};
 use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
 use std::panic::resume_unwind;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,10 +32,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::runtime::env::{Rng, Rngs};
-use troupe_jobs::{Action, Destination, Job, Jobs, NewJob, Remote, Rename, Secret, State, Task};
+use troupe_jobs::{
+    Action, Destination, Job, Jobs, NewJob, Remote, Rename, Secret, State, Task, is_transient,
+};
 use troupe_types::key::{COORDINATOR_KEYSPACE, raw_range, txn_key, txn_range};
 use troupe_types::txn::session::{OneShot, TxnOp};
-use troupe_types::{Class, Code, KeyRange, Timestamp};
+use troupe_types::{Code, KeyRange, Timestamp};
 
 /// The verdict of a run in which a job failed, or its copy is wrong.
 pub const PROMISE: &str = "jobs copy everything once";
@@ -42,8 +45,8 @@ pub const PROMISE: &str = "jobs copy everything once";
 const BACKUP: &str = "s3://backup";
 const KEY: Option<Secret> = Some([7; 32]);
 const FILES: &str = "s3://files";
-/// The jobs that last for the whole run.
-const ENDLESS: [&str; 4] = ["backup", "files", "webhook", "standby"];
+/// The names of the jobs that last for the whole run.
+const CONTINUOUS: [&str; 4] = ["backup", "files", "webhook", "standby"];
 /// Holds enough rows for several batches. Restores write to the keyspaces after it.
 const BULK_KEYSPACE: u32 = 1;
 /// Long enough for a job to be taken over.
@@ -56,10 +59,10 @@ const LIVENESS: Duration = Duration::from_secs(240);
 /// The clients of a world's jobs.
 pub struct JobClients {
     shared: Rc<Shared>,
-    clients: JoinHandle<Vec<Job>>,
+    clients: JoinHandle<[Job; 4]>,
     servers: JoinHandle<()>,
-    /// The [`ENDLESS`] jobs, once they are done.
-    done: Vec<Job>,
+    /// The [`CONTINUOUS`] jobs, once they are done.
+    done: Option<[Job; 4]>,
 }
 
 struct Shared {
@@ -91,19 +94,20 @@ impl JobClients {
             last_keyspace: Cell::new(BULK_KEYSPACE),
             started: Instant::now(),
         });
-        let (for_clients, it) = (shared.clone(), shared.clone());
+        let it = shared.clone();
         let servers = actix_rt::spawn(async move {
             futures::join!(it.nodes.keep_running(), it.standby.serve(posts, &it.webhook));
         });
-        let clients = actix_rt::spawn(async move { for_clients.run().await });
-        Self { shared, clients, servers, done: Vec::new() }
+        let it = shared.clone();
+        let clients = actix_rt::spawn(async move { it.run().await });
+        Self { shared, clients, servers, done: None }
     }
 
     /// Waits until all jobs are done. The faults must have ended.
     pub async fn stop(&mut self) {
         let ended = timeout(LIVENESS, &mut self.clients).await;
         let ended = ended.expect("jobs finish after the last fault");
-        self.done = ended.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        self.done = Some(ended.unwrap_or_else(|error| resume_unwind(error.into_panic())));
         self.servers.abort();
         self.shared.standby.world.end().await;
     }
@@ -113,19 +117,23 @@ impl JobClients {
         let Shared { nodes, standby, webhook, copies, .. } = &*self.shared;
         let [source, standby] = [nodes, standby].map(|it| it.world.rows.history.lock().unwrap());
         let (source, standby) = (source.as_ref().unwrap(), standby.as_ref().unwrap());
-        for job in &self.done {
-            let checked = match &*job.name {
-                "files" => check::files(source, job, &self.shared.files_of_feed()),
-                "webhook" => check::webhook(source, job, &webhook.borrow()),
-                "standby" => check::standby(source, standby, job),
-                _ => continue,
-            };
-            assert_eq!(checked, Ok(()), "{PROMISE}: {}", job.name);
-        }
+        let done = self.done.expect("the clients have stopped");
+        let [_, to_files, to_webhook, to_standby] = &done;
+        assert_eq!(
+            check::files(source, to_files, &self.shared.files_of_feed()),
+            Ok(()),
+            "{PROMISE}: files"
+        );
+        assert_eq!(
+            check::webhook(source, to_webhook, &webhook.borrow()),
+            Ok(()),
+            "{PROMISE}: webhook"
+        );
+        assert_eq!(check::standby(source, standby, to_standby), Ok(()), "{PROMISE}: standby");
         for copy in copies.borrow().iter() {
             assert_eq!(copy.check(source), Ok(()), "{PROMISE}: {copy:?}");
         }
-        self.done.iter().map(|job| job.checkpoint.batches).sum()
+        done.iter().map(|job| job.checkpoint.batches).sum()
     }
 }
 
@@ -134,26 +142,37 @@ impl Shared {
         one_of(&mut **self.rng.borrow_mut(), choices)
     }
 
+    fn flip(&self) -> bool {
+        self.one_of(&[true, false])
+    }
+
     fn between(&self, low: u64, high: u64) -> u64 {
         self.rng.borrow_mut().between(low, high)
     }
 
-    async fn run(&self) -> Vec<Job> {
+    async fn run(&self) -> [Job; 4] {
         self.standby.world.found().await;
         self.write_bulk().await;
+        let continuous = CONTINUOUS.into_iter().zip(self.continuous_tasks()).map(
+            |(name, (task, range))| async move {
+                self.create(name, task, range, None).await.unwrap();
+                self.while_faults_last(async || self.disturb_job(name).await).await;
+            },
+        );
         futures::join!(
-            join_all(ENDLESS.map(|name| self.meddle_with(name))),
+            join_all(continuous),
             self.disturb_nodes(),
             self.while_faults_last(async || self.write_bulk().await),
-            self.while_faults_last(async || self.restore(false).await),
+            self.while_faults_last(async || self.restore_at_random().await),
         );
         self.outside.heal();
-        let done = join_all(ENDLESS.map(|name| self.finish(name))).await;
-        self.restore(true).await;
+        let done = join_all(CONTINUOUS.map(|name| self.finish(name))).await;
+        let end = done[0].until.unwrap();
+        join_all([0, BULK_KEYSPACE].map(|it| self.restore(txn_range, it, end))).await;
         // An earlier run's last request must not change anything either.
         sleep(MAX_DELAY).await;
-        self.standby_commits_everything().await;
-        done
+        self.resolve_standby_locks().await;
+        done.try_into().ok().unwrap()
     }
 
     async fn while_faults_last(&self, step: impl AsyncFn()) {
@@ -170,7 +189,7 @@ impl Shared {
     ) -> Result<T, ServiceError> {
         loop {
             match self.nodes.call(self.one_of(&self.nodes.world.ids()), &request).await {
-                Err(error) if is_transient(&error) => sleep(millis(200)).await,
+                Err(error) if is_transient(error.code) => sleep(millis(200)).await,
                 result => return result,
             }
         }
@@ -186,7 +205,7 @@ impl Shared {
         job
     }
 
-    /// Fails only if the job is done.
+    /// Ignores the error for a job that is already done.
     async fn control(&self, name: &str, action: Action) {
         let _ = self.ask(async |jobs, _, options| jobs.control(name, action, options).await).await;
         self.nodes.world.log.note(Place::World, format_args!("job {name}: {action:?}"));
@@ -201,8 +220,8 @@ impl Shared {
         at: Option<Timestamp>,
     ) -> Result<Job, ServiceError> {
         // A low rate makes small batches.
-        let (bytes_per_second, interval) =
-            (self.one_of(&[None, Some(8 << 10)]), Some(millis(self.between(100, 2_000))));
+        let bytes_per_second = self.one_of(&[None, Some(8 << 10)]);
+        let interval = Some(millis(self.between(100, 2_000)));
         let created = self.ask(async |jobs, _, options| {
             let (task, range) = (task.clone(), range.clone());
             let new =
@@ -237,8 +256,8 @@ impl Shared {
 
     /// Writes or deletes many rows in one transaction.
     async fn write_bulk(&self) {
-        let (value, first) =
-            (Bytes::from(self.between(0, 1 << 20).to_string()), self.between(0, 100));
+        let value = Bytes::from(self.between(0, 1 << 20).to_string());
+        let first = self.between(0, 100);
         let op = |number: u64| match txn_key(BULK_KEYSPACE, &number.to_be_bytes()) {
             key if (number + first).is_multiple_of(8) => TxnOp::Delete { key },
             key => TxnOp::Put { key, value: value.clone(), ttl_ms: None },
@@ -250,36 +269,31 @@ impl Shared {
             .await;
     }
 
-    /// Creates one of the [`ENDLESS`] jobs. Then pauses it and moves it, so that its runs overlap.
-    async fn meddle_with(&self, name: &str) {
-        let (remote, flag) =
-            (Remote { urls: Vec::new(), token: None, ca: None }, || self.one_of(&[true, false]));
-        let feed = |to, with_rows| Task::Feed { to, with_rows, with_old: flag() };
-        let (task, range) = match name {
-            "backup" => {
-                (Task::Backup { to: BACKUP.to_owned(), key: KEY, is_continuous: true }, None)
-            }
-            "files" => (feed(Destination::Files(FILES.to_owned()), flag()), None),
-            "webhook" => (feed(Destination::Webhook(remote), flag()), None),
-            // Nothing protects raw keys from a late write; see `docs/CHANGES.md`.
-            _ => (
-                feed(Destination::Cluster(remote), true),
-                Some(KeyRange::new(txn_key(0, b""), txn_key(COORDINATOR_KEYSPACE, b""))),
-            ),
-        };
-        self.create(name, task, range, None).await.unwrap();
-        self.while_faults_last(async || {
-            if self.between(0, 5) == 0 {
-                self.control(name, Action::Pause).await;
-                sleep(millis(self.one_of(&[100, 3_000, 20_000]))).await;
-            }
-            // Resuming would hide a failure.
-            self.get(name).await;
-            self.control(name, Action::Resume { here: flag() }).await;
-            // Resuming would also prevent every takeover.
-            sleep(millis(self.one_of(&[0, 0, 0, 15_000]))).await;
-        })
-        .await;
+    /// Returns the task and range of each of the [`CONTINUOUS`] jobs.
+    fn continuous_tasks(&self) -> [(Task, Option<KeyRange>); 4] {
+        let remote = || Remote { urls: Vec::new(), token: None, ca: None };
+        let feed = |to, with_rows| Task::Feed { to, with_rows, with_old: self.flip() };
+        // Nothing protects a standby's raw keys from a late write; see `docs/CHANGES.md`.
+        let transactional = KeyRange::new(txn_key(0, b""), txn_key(COORDINATOR_KEYSPACE, b""));
+        [
+            (Task::Backup { to: BACKUP.to_owned(), key: KEY, is_continuous: true }, None),
+            (feed(Destination::Files(FILES.to_owned()), self.flip()), None),
+            (feed(Destination::Webhook(remote()), self.flip()), None),
+            (feed(Destination::Cluster(remote()), true), Some(transactional)),
+        ]
+    }
+
+    /// Pauses, restarts or moves a job, so that its runs overlap.
+    async fn disturb_job(&self, name: &str) {
+        // Check for a failure first, because pausing or resuming clears it.
+        self.get(name).await;
+        if self.between(0, 5) == 0 {
+            self.control(name, Action::Pause).await;
+            sleep(millis(self.one_of(&[100, 3_000, 20_000]))).await;
+        }
+        self.control(name, Action::Resume { here: self.flip() }).await;
+        // Sometimes wait long enough for another node to take the job over.
+        sleep(self.one_of(&[Duration::ZERO, Duration::ZERO, Duration::ZERO, OUTAGE])).await;
     }
 
     /// Crashes the standby now and then. In some runs, also cuts off a node for so long that its jobs move.
@@ -287,7 +301,7 @@ impl Shared {
         let (world, standby) = (&self.nodes.world, &self.standby.world);
         let cut_off = async {
             sleep(millis(self.between(1_000, 3_000))).await;
-            if self.started.elapsed() < LATEST_OUTAGE && self.one_of(&[true, false]) {
+            if self.started.elapsed() < LATEST_OUTAGE && self.flip() {
                 let node = self.one_of(&world.ids());
                 self.injector.record(
                     "jobs: a long outage",
@@ -304,51 +318,59 @@ impl Shared {
         futures::join!(cut_off, crashes);
     }
 
-    /// Restores one keyspace under a new prefix, and undoes part of that with a flashback.
-    async fn restore(&self, is_last: bool) {
-        let info = self.ask(async |jobs, _, _| jobs.inspect(BACKUP, KEY).await).await;
-        let Ok(info) = info.inspect_err(|error| assert!(!is_last, "{PROMISE}: {error}")) else {
+    fn timestamp_in(&self, times: RangeInclusive<Timestamp>) -> Timestamp {
+        Timestamp(self.between(times.start().get(), times.end().get() + 1))
+    }
+
+    /// Restores a keyspace, if the backup has all rows yet. A flashback then undoes part of a transactional one.
+    async fn restore_at_random(&self) {
+        let Ok(info) = self.ask(async |jobs, _, _| jobs.inspect(BACKUP, KEY).await).await else {
             return;
         };
-        let (base, keyspace) = (info.manifest.base, self.last_keyspace.get() + 1);
-        self.last_keyspace.set(keyspace);
-        let between =
-            |low: Timestamp, high: Timestamp| Timestamp(self.between(low.get(), high.get() + 1));
-        let txn = |from| (txn_range(from, b"", b""), txn_range(keyspace, b"", b""));
-        let ((from, to), at) = match self.between(0, 4) {
-            _ if is_last => (txn(0), info.latest),
-            // Each raw key is written only once, because nothing protects it from a late write.
-            0 => ((raw_range(0, b"", b""), raw_range(keyspace, b"", b"")), base),
-            1 => (txn(BULK_KEYSPACE), between(base, info.latest)),
-            _ => (txn(0), between(base, info.latest)),
-        };
-        let (name, rename) = (
-            format!("restore-{keyspace}"),
-            Some(Rename { from: from.start.clone(), to: to.start.clone() }),
-        );
+        if self.between(0, 4) == 0 {
+            // This writes each key only once, because nothing protects raw keys from a late write.
+            self.restore(raw_range, 0, info.manifest.base).await;
+            return;
+        }
+        let at = self.timestamp_in(info.manifest.base..=info.latest);
+        let (range, times) = self.restore(txn_range, self.one_of(&[0, 0, BULK_KEYSPACE]), at).await;
+        self.flash_back(range, self.timestamp_in(times)).await;
+    }
+
+    /// Restores `keyspace` into a new one. Returns its keys, and the times between which it was written.
+    async fn restore(
+        &self,
+        keys: fn(u32, &[u8], &[u8]) -> KeyRange,
+        keyspace: u32,
+        at: Timestamp,
+    ) -> (KeyRange, RangeInclusive<Timestamp>) {
+        self.last_keyspace.update(|last| last + 1);
+        let name = format!("restore-{}", self.last_keyspace.get());
+        let [from, to] = [keyspace, self.last_keyspace.get()].map(|it| keys(it, b"", b""));
+        let rename = Some(Rename { from: from.start.clone(), to: to.start.clone() });
         let task = Task::Restore { from: BACKUP.to_owned(), key: KEY, rename };
         let created = self.create(&name, task, Some(from.clone()), Some(at)).await;
         let began = created.unwrap_or_else(|error| panic!("{PROMISE}: {error}")).id;
         self.until_done(&name).await;
         let ended = self.now().await;
         self.copies.borrow_mut().push(Copied { from: (from, at), to: (to.clone(), ended) });
-        if !to.is_raw() && !is_last {
-            self.flash_back(&format!("flashback-{keyspace}"), to, between(began, ended)).await;
-        }
+        (to, began..=ended)
     }
 
-    async fn flash_back(&self, name: &str, range: KeyRange, at: Timestamp) {
-        // Those versions may be gone by now.
-        if self.create(name, Task::Flashback, Some(range.clone()), Some(at)).await.is_ok() {
-            self.until_done(name).await;
-            self.copies
-                .borrow_mut()
-                .push(Copied { from: (range.clone(), at), to: (range, Timestamp::MAX) });
+    async fn flash_back(&self, range: KeyRange, at: Timestamp) {
+        let name = format!("flashback-{at}");
+        if let Err(error) = self.create(&name, Task::Flashback, Some(range.clone()), Some(at)).await
+        {
+            return assert_eq!(error.code, Code::SnapshotGone, "{PROMISE}: {error}");
         }
+        self.until_done(&name).await;
+        self.copies
+            .borrow_mut()
+            .push(Copied { from: (range.clone(), at), to: (range, Timestamp::MAX) });
     }
 
     /// Reads the standby's rows, which resolves the locks that its crashes have left.
-    async fn standby_commits_everything(&self) {
+    async fn resolve_standby_locks(&self) {
         let read_all = || {
             self.standby
                 .call(STANDBY, async |_, service, options| {
@@ -377,10 +399,4 @@ impl Shared {
             .unwrap()
             .unwrap()
     }
-}
-
-fn is_transient(error: &ServiceError) -> bool {
-    error.code.is_retryable()
-        || error.code.class() == Class::Unknown
-        || matches!(error.code, Code::WriteConflict | Code::Deadlock | Code::TxnRolledBack)
 }

@@ -51,12 +51,12 @@ impl Nodes {
     }
 
     /// Returns the jobs of a running node. Starts their runner if the node has restarted.
-    fn jobs_of(&self, node: NodeId) -> Option<(Jobs, KvService, Arc<Gate>)> {
+    fn jobs_of(&self, node: NodeId) -> Option<Jobs> {
         let (service, gate) = self.world.door(node)?;
         let mut runners = self.runners.borrow_mut();
         if runners.get(&node).is_none_or(|known| !Arc::ptr_eq(&known.gate, &gate)) {
             let jobs = Jobs::new(JobsParts {
-                service: service.clone(),
+                service,
                 node,
                 outside: Box::new(self.outside.clone()),
                 hold: Duration::from_secs(24 * 3600),
@@ -64,12 +64,12 @@ impl Nodes {
                 render,
             });
             let _actor = gate.within(|| troupe_jobs::start(jobs.clone(), ActorId(0)));
-            runners.insert(node, Runner { gate: gate.clone(), jobs, _actor });
+            runners.insert(node, Runner { gate, jobs, _actor });
         }
-        Some((runners[&node].jobs.clone(), service, gate))
+        Some(runners[&node].jobs.clone())
     }
 
-    /// Gives each node that starts a runner. Never returns.
+    /// Starts a runner on each node that has started or restarted. Never returns.
     pub(super) async fn keep_running(&self) {
         loop {
             self.world.up().into_iter().for_each(|node| drop(self.jobs_of(node)));
@@ -84,13 +84,11 @@ impl Nodes {
         request: impl AsyncFnOnce(&Jobs, &KvService, &CallOptions) -> Result<T, ServiceError>,
     ) -> Result<T, ServiceError> {
         let down = || ServiceError::new(Code::TxnOutcomeUnknown, "the node is down");
-        let (jobs, service, gate) = self.jobs_of(node).ok_or_else(down)?;
-        let options = self.world.options(&service, TIMEOUT);
-        tokio::select! {
-            biased;
-            () = service.env().power.until_cut() => Err(down()),
-            result = gate.gated(request(&jobs, &service, &options)) => result,
-        }
+        let jobs = self.jobs_of(node).ok_or_else(down)?;
+        let reply = self
+            .world
+            .call(node, TIMEOUT, async |service, options| request(&jobs, service, options).await);
+        reply.await.ok_or_else(down)?
     }
 
     /// Applies the batches for this standby, and keeps those for the webhook in `received`.

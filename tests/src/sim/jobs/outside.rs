@@ -1,4 +1,4 @@
-//! The object store and the servers that simulated jobs write to. A request may be lost, lose its
+//! The object store and the servers that simulated jobs write to. A write may be lost, lose its
 //! reply, or take effect long after its sender has given up.
 use crate::sim::net::millis;
 use crate::sim::plan::one_of;
@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::runtime::env::Rng;
-use troupe_jobs::{Outside, Post, Remote};
+use troupe_jobs::{Endpoint, Outside, Remote};
 use troupe_types::Code;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,8 +79,12 @@ impl Outside for SimOutside {
         Ok((Box::new(self.clone()), folder_of(location)))
     }
 
-    fn client(&self, _: &Remote, path: Option<&str>) -> Result<Box<dyn Post>, ServiceError> {
-        Ok(Box::new(Client { outside: self.clone(), is_for_cluster: path.is_some() }))
+    fn endpoint(
+        &self,
+        _: &Remote,
+        is_for_cluster: bool,
+    ) -> Result<Box<dyn Endpoint>, ServiceError> {
+        Ok(Box::new(Client { outside: self.clone(), is_for_cluster }))
     }
 }
 
@@ -94,7 +98,7 @@ struct Client {
 }
 
 #[async_trait::async_trait]
-impl Post for Client {
+impl Endpoint for Client {
     async fn post(&mut self, _content_type: &str, body: Bytes) -> Reply {
         let (servers, is_for_cluster) = (self.outside.servers.clone(), self.is_for_cluster);
         let served = self.outside.send(async move {

@@ -60,6 +60,7 @@ async fn the_json_api_copies_whatever_a_client_can_write() {
             hours.push(ttl.div_ceil(3600));
         }
         let txn_rows = Vec::from_iter(snapshot(&txn).await.scan(.., 99).await.unwrap());
+        // Four short keys, five long ones and the value of 6 MiB are accepted.
         assert_eq!([raw_rows.len(), txn_rows.len()], [10, 10]);
         contents.push((raw_rows, hours, txn_rows));
     }
