@@ -105,7 +105,11 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             received = receive(exchange), if is_open => match received {
                 Ok(Some(requests)) => ready = start_all(&exchange.client, requests, &mut running).await?,
                 Ok(None) => is_open = false,
-                Err(status) => (result, is_open, end) = (Err(status), false, Some(env.now().after(DRAIN))),
+                Err(status) => {
+                    // A message that ends the stream starts no call that would charge it.
+                    exchange.client.charge(exchange.client.received.take());
+                    (result, is_open, end) = (Err(status), false, Some(env.now().after(DRAIN)));
+                }
             },
             _ = async { env.within(end?, std::future::pending::<()>()).await }, if end.is_some() => break,
         }

@@ -202,6 +202,14 @@ fn requests_that_wait_for_a_lock_hold_up_no_others() {
             assert_eq!((handles_in(&wire.select(&free).await), done.get()), (vec![0], 0));
         };
         futures::join!(waiting, other);
+
+        // Each of a crowd keeps its turn for only 50 ms.
+        let crowd = futures::future::join_all((0..640).map(|_| wire.select(&locked)));
+        let other = async {
+            sleep(millis(20)).await;
+            tokio::time::timeout(millis(1200), wire.select(&free)).await.expect("it gets a turn")
+        };
+        futures::join!(crowd, other);
     });
 }
 

@@ -194,6 +194,21 @@ fn a_batch_counts_towards_the_limit_on_bytes_even_if_the_node_is_busy() {
     });
 }
 
+/// Regression: a batch that could be decoded but was invalid was free.
+#[test]
+fn an_invalid_batch_counts_towards_the_limit_on_bytes() {
+    with_wire(async |wire| {
+        create_users(wire);
+        wire.token.set("troupe_slow");
+        let batch = BatchCommandsRequest { requests: Vec::new(), request_ids: vec![1; 50_000] };
+        let mut stream =
+            wire.open(N1, "/tikvpb.Tikv/BatchCommands", frame(&batch.encode_to_vec()), true).await;
+        assert_eq!(stream.next::<()>().await.map_err(|it| it.code()), Err(Code::InvalidArgument));
+        let next = wire.call::<()>(N1, "/pdpb.PD/GetClusterInfo", &()).await;
+        assert_eq!(next.map_err(|it| it.code()), Err(Code::ResourceExhausted));
+    });
+}
+
 #[derive(Default)]
 struct Events(Mutex<Vec<AuditEvent>>);
 

@@ -312,7 +312,8 @@ async fn under_load(
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
     if options.deletes_ranges {
-        clients.start_deleting_ranges();
+        // Only deletions with a history have pages. A job with a low rate would need minutes for large rows.
+        clients.start_deleting_ranges(world.plan.has_history && !options.has_jobs);
     }
     let mut jobs = options.has_jobs.then(|| JobClients::start(world, injector));
     let reshaper = Reshaper::start(world, injector);

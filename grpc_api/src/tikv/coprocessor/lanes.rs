@@ -15,8 +15,7 @@ use troupe_actors::client::kv_service::ServiceError;
 
 const SHORT_REQUESTS: usize = 32;
 const LONG_REQUESTS: usize = 8;
-/// Maximum number of requests that wait for a slow read outside their lane. They keep their memory, so few may be long.
-const WAITING_SHORT_REQUESTS: usize = 256;
+/// Maximum number of long requests that wait for a slow read outside their lane. They keep their memory.
 const WAITING_LONG_REQUESTS: usize = 8;
 const SLOW_READ: Duration = Duration::from_millis(50);
 const STALLED_READ: Duration = Duration::from_secs(1);
@@ -47,7 +46,7 @@ impl Lanes {
         let mut all = call.shared().lanes.lock();
         all.retain(|name, lanes| name == user || Arc::strong_count(lanes) > 1);
         let new = || Self {
-            short: Lane::new(SHORT_REQUESTS, WAITING_SHORT_REQUESTS),
+            short: Lane::new(SHORT_REQUESTS, Semaphore::MAX_PERMITS),
             long: Lane::new(LONG_REQUESTS, WAITING_LONG_REQUESTS),
         };
         all.entry(user.to_owned()).or_insert_with(|| new().into()).clone()
@@ -75,7 +74,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Gives up the place while `read` is slow, so that a lock or a Region that is down holds up nobody else.
+    /// Gives up the place while `read` is slow, so that a lock or a Region that is down does not block others.
     /// If too many requests wait already, the read must have stalled, or a slow disk would let all run at once.
     pub(super) async fn during<T>(
         &mut self,

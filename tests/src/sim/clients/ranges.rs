@@ -23,12 +23,12 @@ fn padding(key: u32) -> Key {
 }
 
 impl Clients {
-    /// Starts the client that deletes ranges.
-    pub fn start_deleting_ranges(self: &Rc<Self>) {
-        actix_rt::spawn(self.clone().delete_ranges());
+    /// Starts the client that deletes ranges. With `pads`, it also writes and deletes large rows.
+    pub fn start_deleting_ranges(self: &Rc<Self>, pads: bool) {
+        actix_rt::spawn(self.clone().delete_ranges(pads));
     }
 
-    async fn delete_ranges(self: Rc<Self>) {
+    async fn delete_ranges(self: Rc<Self>, pads: bool) {
         let mut rng = self.world.rngs.rng("range deletions");
         let mut shared = Vec::from_iter((0..KEYS).chain((0..CROWDED_KEYS).map(crowded_key)));
         shared.sort_by_key(|key| World::key(*key));
@@ -38,7 +38,7 @@ impl Clients {
                 return;
             }
             let node = one_of(&mut *rng, &self.world.ids());
-            if self.world.plan.has_history && rng.between(0, 2) == 0 {
+            if pads && rng.between(0, 2) == 0 {
                 self.delete_in_pages(node, own, millis(rng.between(1, 40))).await;
             } else {
                 let first = rng.between(0, shared.len() as u64) as usize;
