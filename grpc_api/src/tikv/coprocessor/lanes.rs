@@ -75,7 +75,7 @@ impl<'a> Place<'a> {
     }
 
     /// Gives up the place while `read` is slow, so that a lock or a Region that is down does not block others.
-    /// If too many requests wait already, the read must have stalled, or a slow disk would let all run at once.
+    /// Once many requests are waiting, only a stalled read does so. Otherwise a slow disk would let all run at once.
     pub(super) async fn during<T>(
         &mut self,
         call: &Call,
