@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use troupe_storage::engine::{Cf, KvEngine};
 use troupe_storage::raft_log::RaftLog;
-use troupe_storage::region_state::read_replica_state;
 use troupe_types::{KeyRange, Merge, PeerRole, Region, RegionId, StoreId};
 
 type Shapes = BTreeMap<RegionId, Region>;
@@ -69,25 +68,14 @@ fn unserved(shapes: &Shapes) -> Vec<String> {
     spaces.into_iter().filter_map(gap).collect()
 }
 
-/// Returns whether a log holds only the vote of a replica that never had data, and that a crash made
-/// the Store forget. That is a known limitation; see `docs/reliability.md`.
-fn is_stray_vote(node: &SimNode, region: RegionId) -> bool {
-    let log = node.disk.log.state(region).unwrap().unwrap_or_default();
-    (log.hard_state.commit, log.last_index.get()) == (0, 0)
-        && read_replica_state(&*node.disk.engine, region).unwrap().is_none()
-}
-
 fn left_over(node: &SimNode, shapes: &Shapes) -> Vec<String> {
     let (store, engine) = (node.store, &*node.disk.engine);
     let holders = state::holders(engine);
     let running = node.life.iter().flat_map(|life| life.store.router.list());
     let mut found = Vec::new();
     for (what, regions) in [
-        ("a row", holders.iter().map(|holder| holder.region).collect::<Vec<_>>()),
-        (
-            "a log",
-            node.disk.log.regions().into_iter().filter(|it| !is_stray_vote(node, *it)).collect(),
-        ),
+        ("a row", holders.iter().map(|holder| holder.region).collect()),
+        ("a log", node.disk.log.regions()),
         ("an actor", running.map(|(region, _)| region).collect()),
     ] {
         let merged = regions.into_iter().filter(|region| !shapes.contains_key(region));
