@@ -15,8 +15,8 @@ import urllib.parse
 import wire
 
 BODY_BYTES = 4 << 20
-# Without their limits, bodies and messages take 85 to 500 MiB. With them, a message takes up to 56.
-MAX_GROWTH_MIB = {"heads": 64, "bodies": 64, "messages": 72}
+# Without their limits, bodies and messages take 85 to 500 MiB.
+MAX_GROWTH_MIB = 64
 # In CPU time, which a busy machine changes little.
 MAX_SECONDS = {"heads": 0.02, "bodies": 0.4, "messages": 0.4}
 
@@ -180,7 +180,7 @@ def main(kind, target, pid):
     pid, costs = int(pid), []
     for what, request in {"heads": heads, "bodies": bodies, "messages": messages}[kind](target):
         growth, seconds = measure(pid, request)
-        if growth >> 20 > MAX_GROWTH_MIB[kind]:
+        if growth >> 20 > MAX_GROWTH_MIB:
             sys.exit(f"{what} took {growth >> 20} MiB more")
         if seconds > MAX_SECONDS[kind]:
             # The node's background work counts too, but does not repeat.
