@@ -1,22 +1,14 @@
 """Just enough HTTP/2 and protobuf for one BatchCommands stream, so that no packages are needed."""
 import socket
 
+from wire import field, varint
+
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 ACK, END_STREAM, END_HEADERS = 1, 1, 4
 INITIAL_WINDOW_SIZE = b"\0\4"
 WINDOW = (1 << 30).to_bytes(4, "big")
 RAW_GET, RAW_PUT = 13, 15
 API_V2 = 2
-
-
-def varint(number):
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
-
-
-def field(number, value):
-    if isinstance(value, int):
-        return varint(number << 3) + varint(value)
-    return varint(number << 3 | 2) + varint(len(value)) + value
 
 
 def delimited(message):

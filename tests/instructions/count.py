@@ -19,6 +19,7 @@ from itertools import pairwise
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2] / "scenarios"))
 from batch_commands import Stream
 
 EXPECTED = Path(__file__).with_name("expected.json")
