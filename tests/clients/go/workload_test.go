@@ -13,6 +13,7 @@ import (
 	"github.com/pingcap/log"
 	"github.com/stretchr/testify/assert"
 	"github.com/tikv/client-go/v2/kv"
+	"github.com/tikv/client-go/v2/oracle"
 )
 
 // underFaults calls write with unique keys from several goroutines, and returns the acknowledged keys.
@@ -29,7 +30,7 @@ func underFaults(t *testing.T, space string, write func(key b) error) (acknowled
 	for worker := range 4 {
 		workers.Go(func() {
 			for i := 0; !stop.Load(); i++ {
-				key := fmt.Appendf(nil, "bank/%d/%d-%d", i%10, worker, i)
+				key := fmt.Appendf(nil, "bank/%d/%s-%d-%d", i%10, t.Name(), worker, i)
 				if err := write(key); err != nil {
 					log.Warn("workload: " + err.Error())
 					time.Sleep(10 * time.Millisecond)
@@ -94,4 +95,25 @@ func TestTxnFaults(t *testing.T) {
 	receipts := underFaults(t, "kv", s.transfer)
 	equal(t, len(receipts), len(must(s.snapshot().BatchGet(ctx, receipts))(t)))
 	eventually(t, func() bool { return s.transfer(b("bank/last")) == nil })
+}
+
+// The safe point follows so closely that it overtakes the transactions that a fault has delayed.
+func TestGCUnderFaults(t *testing.T) {
+	s := txnClient(t)
+	var (
+		collector sync.WaitGroup
+		rounds    atomic.Int32
+	)
+	t.Cleanup(collector.Wait)
+	collector.Go(func() {
+		for t.Context().Err() == nil {
+			target := oracle.GoTimeToTS(time.Now().Add(-time.Second))
+			if safePoint, err := s.GC(t.Context(), target); err == nil && safePoint == target {
+				rounds.Add(1)
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+	TestTxnFaults(t)
+	assert.Greater(t, rounds.Load(), int32(1))
 }

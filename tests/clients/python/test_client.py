@@ -170,7 +170,7 @@ class Txn(unittest.TestCase):
             # An earlier attempt may have committed without an acknowledgement.
             found = dict(self.snapshot().scan(b"bank/", b"bank0", 9))
             self.assertIn(found, [balances(number), balances(number + 1)])
-            self.write(balances(number + 1))
+            self.write(balances(number + 1), pessimistic=number % 2 == 1)
 
         self.write(balances(0))
         count = under_faults("kv", transfer)

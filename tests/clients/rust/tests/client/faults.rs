@@ -1,18 +1,30 @@
-//! Bank transfers under splits, leader changes and a killed node.
+//! Bank transfers and garbage collection under splits, leader changes and a killed node.
 use super::*;
+use std::collections::BTreeSet;
 use std::io::Write;
 use tikv_client::Result;
 
+/// How far the safe point lags. It is longer than a lock's time to live, so readers resolve locks too.
+const HISTORY_MS: i64 = 4000;
+
 /// Moves 1 between two accounts, and writes a receipt.
-async fn transfer(client: &TransactionClient, number: usize) -> Result<()> {
-    let options = if number % 4 < 2 { optimistic() } else { optimistic().use_async_commit() };
-    let mut txn = client.begin_with_options(options).await?;
+async fn pay(txn: &mut Transaction, number: usize) -> Result<()> {
     for (account, change) in [(number % 10, -1), ((number + 1 + number % 7) % 10, 1)] {
         let account = format!("bank/{account}");
-        let balance: i64 = text(txn.get(account.clone()).await?.unwrap()).parse().unwrap();
-        txn.put(account, (balance + change).to_string()).await?;
+        let balance = text(txn.get_for_update(account.clone()).await?.unwrap());
+        txn.put(account, (balance.parse::<i64>().unwrap() + change).to_string()).await?;
     }
-    txn.put(format!("bank0/{number}"), "paid").await?;
+    txn.put(format!("bank0/{number}"), "paid").await
+}
+
+/// Each worker takes turns with all four commit protocols.
+async fn transfer(client: &TransactionClient, number: usize) -> Result<()> {
+    let mode = if number % 8 < 4 { optimistic() } else { pessimistic() };
+    let options = if number % 4 < 2 { mode } else { mode.use_async_commit() };
+    let mut txn = client.begin_with_options(options).await?;
+    if let Err(error) = pay(&mut txn, number).await {
+        return txn.rollback().await.and(Err(error));
+    }
     let result = txn.commit().await;
     // After any other error, the transaction may have committed.
     if format!("{result:?}").contains("conflict: Some") {
@@ -29,6 +41,12 @@ async fn audit(client: &TransactionClient) -> Result<()> {
     Ok(())
 }
 
+async fn collect_garbage(client: &TransactionClient) -> Result<bool> {
+    let mut safe_point = client.current_timestamp().await?;
+    safe_point.physical -= HISTORY_MS;
+    client.gc(safe_point).await
+}
+
 #[tokio::test]
 async fn transfers_keep_the_total() {
     let client = txn_client().await;
@@ -42,7 +60,7 @@ async fn transfers_keep_the_total() {
         for number in (first..).step_by(2).take_while(|_| !faults.is_finished()) {
             let round = async {
                 transfer(&client, number).await?;
-                receipts.push(format!("bank0/{number}"));
+                receipts.push(number);
                 audit(&client).await
             };
             match round.await {
@@ -55,10 +73,21 @@ async fn transfers_keep_the_total() {
         }
         receipts
     };
-    let (even, odd) = tokio::join!(work(0), work(1));
+    let collect = async {
+        let mut rounds = 0;
+        while !faults.is_finished() {
+            rounds += usize::from(matches!(collect_garbage(&client).await, Ok(true)));
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        rounds
+    };
+    let (even, odd, collections) = tokio::join!(work(0), work(1), collect);
     faults.await.unwrap();
+    assert!(collections > 1, "the safe point has not advanced");
+    let protocols = BTreeSet::from_iter(even.iter().chain(&odd).map(|number| number % 8 / 2));
+    assert_eq!(protocols.len(), 4, "only these protocols have committed: {protocols:?}");
     eventually(async || audit(&client).await).await;
-    let receipts = [even, odd].concat();
+    let receipts = Vec::from_iter(even.iter().chain(&odd).map(|number| format!("bank0/{number}")));
     let found = snapshot(&client).await.batch_get(receipts.clone()).await.unwrap().count();
     assert_eq!(found, receipts.len());
 }
