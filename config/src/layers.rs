@@ -185,7 +185,7 @@ impl Layers {
         if let Some(message) = objection(key, text).map(str::to_owned) {
             return Err(ConfigError::BadValue { origin, key: key.to_owned(), message });
         }
-        // Only the cluster's number of replicas matters once the cluster exists.
+        // All nodes must agree on the numbers of replicas and on the API version.
         let is_overridden = !key.starts_with("cluster.")
             && matches!(self.origins.get(key), Some(Origin::Environment(_) | Origin::Flag(_)));
         let mut ignored = Self::new();

@@ -26,7 +26,10 @@ fn free_addresses() -> [SocketAddr; 2] {
 
 impl Node {
     fn start(data: &Path, more: &[&str]) -> Self {
-        let [http, grpc] = free_addresses();
+        Self::start_at(free_addresses(), data, more)
+    }
+
+    fn start_at([http, grpc]: [SocketAddr; 2], data: &Path, more: &[&str]) -> Self {
         let log = data.with_extension("log");
         let child = Command::new(env!("CARGO_BIN_EXE_troupe"))
             .env_remove("TROUPE_CONFIG")
@@ -87,6 +90,31 @@ fn a_joining_node_uses_the_clusters_replica_count() {
     let mut second = Node::start(&folder.path().join("b"), &["--join", &join]);
     first.wait_until_ready();
     second.wait_until_ready();
+}
+
+/// Regression: each node used its own API version, so clients got routes that they could not decode.
+#[test]
+fn a_node_uses_the_clusters_api_version_even_if_it_starts_first() {
+    let folder = tempfile::tempdir().unwrap();
+    let reserved = TcpListener::bind("127.0.0.1:0").unwrap();
+    let seed = reserved.local_addr().unwrap();
+    let joiner = ["--join", &seed.to_string(), "--set", "cluster.tikv-api=v1-raw"];
+    let mut second = Node::start(&folder.path().join("b"), &joiner);
+    // Its first request fails.
+    drop(reserved.accept().unwrap());
+    let [grpc, _] = free_addresses();
+    drop(reserved);
+
+    let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
+    let founder = [&one[..], &["--set", "cluster.tikv-api=v1-txn"]].concat();
+    let _first = Node::start_at([seed, grpc], &folder.path().join("a"), &founder);
+    second.wait_until_ready();
+    let response = reqwest::blocking::get(format!("http://{}/v1/config/explain", second.http));
+    let settings: serde_json::Value = response.unwrap().json().unwrap();
+    let mut items = settings["items"].as_array().unwrap().iter();
+    let api = items.find(|it| it["key"] == "cluster.tikv-api").unwrap();
+    assert!(api["value"] == "v1-txn" && api["needs_restart"] == false, "{api}");
+    assert!(second.logged().contains("the cluster uses v1-txn"), "{}", second.logged());
 }
 
 /// Regression: all of these failures blamed another process and never showed the real cause.

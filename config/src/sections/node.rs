@@ -72,7 +72,8 @@ section! {
         /// Number of replicas of the Placement Driver's state. Otherwise like `replicas`.
         pd_replicas: u32 = 3,
         /// The API version for TiKV's clients: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
-        /// only the raw or only the transactional keys. All nodes must agree.
+        /// only the raw or only the transactional keys. Read at cluster creation; change it later with
+        /// `troupe ctl config set`, and restart all nodes.
         tikv_api: TikvApi = TikvApi::V2,
         /// Keep the history of raw keys, so that they can be watched, fed to other systems and restored to
         /// any time. Raw writes become slower, and need the Placement Driver. Read at cluster creation.
@@ -99,6 +100,21 @@ pub enum TikvApi {
     V2,
     V1Raw,
     V1Txn,
+}
+
+impl TikvApi {
+    /// The name of the setting.
+    pub const KEY: &str = "cluster.tikv-api";
+
+    /// Returns the value as it is written in the configuration.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::V2 => "v2",
+            Self::V1Raw => "v1-raw",
+            Self::V1Txn => "v1-txn",
+        }
+    }
 }
 
 /// The format of log lines.

@@ -3,6 +3,7 @@ use super::Turn;
 use super::rows::{CLUSTER, ClusterRow, RowChange, initial_key, put};
 use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
+use troupe_types::pd::settings::Settings;
 use troupe_types::pd::{NodeInfo, StoreInfo, StoreRegistration, StoreState};
 use troupe_types::{
     ClusterId, Key, KeyRange, Merge, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
@@ -27,6 +28,8 @@ pub struct BootstrapPlan {
     pub bootstrap_regions: u32,
     /// Storage keys to split the key spaces at, ascending. If empty, [`initial_ranges`] is used.
     pub split_keys: Vec<Key>,
+    /// The first settings for the whole cluster.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// A Store that can hold replicas, and its node.
@@ -117,6 +120,7 @@ impl Serving {
             bootstrapped: false,
         };
         self.put_cluster(cluster);
+        self.put_settings(Settings { version: 0, values: plan.settings.clone() });
         self.put_node(plan.node.clone());
         for (id, identity, labels) in &plan.stores {
             self.put_store(StoreInfo {

@@ -68,13 +68,17 @@ impl Serving {
         cluster.replicas = replicas(&after, REPLICAS)?;
         cluster.pd_replicas = replicas(&after, PD_REPLICAS)?;
         self.put_cluster(cluster);
-        self.writer.stage(put(SETTINGS, &after));
-        self.state.settings = after.clone();
+        self.put_settings(after.clone());
         for (key, to) in changes {
             turn.note(format!("set {key} to {}", to.as_deref().unwrap_or("each node's own value")));
             self.record_change(before.values.get(&key).cloned(), key, to, turn);
         }
         Ok(after)
+    }
+
+    pub(super) fn put_settings(&mut self, settings: Settings) {
+        self.writer.stage(put(SETTINGS, &settings));
+        self.state.settings = settings;
     }
 
     fn record_change(

@@ -127,6 +127,7 @@ pub(crate) fn bootstrap_plan(stores: u32, regions: u32) -> BootstrapPlan {
         bootstrap_stores: stores,
         bootstrap_regions: regions,
         split_keys: Vec::new(),
+        settings: Default::default(),
     }
 }
 

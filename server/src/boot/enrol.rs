@@ -1,16 +1,12 @@
 //! Exchanges a join token for a certificate. The node then joins like one that already had it.
 //!
 //! The order of the writes matters: `tests/simulated/joining.rs` shows what goes wrong otherwise.
-use super::seeds::{self, NoAnswer};
-use super::{BootConfig, BootError, files, identity, settings};
+use super::{BootConfig, BootError, files, identity, seeds, settings};
 use crate::certs;
 use std::path::Path;
-use std::time::Duration;
 use troupe_actors::transport::tls::{Certificate, authority, pinned_config};
 use troupe_http_api::json::joining::{JoinBody, JoinToken, JoinedOut};
 use troupe_types::NodeId;
-
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl BootConfig {
     /// Gets a certificate if the node has a join token, but no certificate that it can use.
@@ -54,25 +50,11 @@ impl BootConfig {
         token: &JoinToken,
         body: &JoinBody,
     ) -> Result<JoinedOut, BootError> {
-        let (began, tls) = (crate::clock::now(), pinned_config(token.fingerprint.clone()));
-        loop {
-            let post = |client: &reqwest::Client, base: &str| {
-                client.post(format!("{base}/v1/join")).json(body)
-            };
-            let why = match seeds::send(&self.config.cluster.join, Some(tls.clone()), post).await {
-                Ok(joined) => return Ok(joined),
-                Err(NoAnswer { why, is_final: true }) => return Err(BootError::Untrusted { why }),
-                Err(NoAnswer { why, .. }) => why,
-            };
-            if began.elapsed() >= identity::JOIN_TIMEOUT {
-                return Err(BootError::JoinFailed {
-                    addresses: self.config.cluster.join.join(", "),
-                    last: why,
-                });
-            }
-            tracing::info!(why, "the cluster has not issued a certificate yet; retrying");
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
+        let (join, tls) = (&self.config.cluster.join, pinned_config(token.fingerprint.clone()));
+        let post = |client: &reqwest::Client, base: &str| {
+            client.post(format!("{base}/v1/join")).json(body)
+        };
+        seeds::wait_for("a certificate", join, || seeds::send(join, Some(tls.clone()), post)).await
     }
 }
 

@@ -152,7 +152,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
     let result = actix_rt::System::new().block_on(async move {
         // First, so that a node that cannot listen does not use up its token.
         let listeners = listen(&boot.config).map_err(|error| boot.explain(error))?;
-        let boot = boot.enrol_if_needed().await?.fetch_if_new().await;
+        let boot = boot.enrol_if_needed().await?.fetch_if_missing().await?;
         let config = boot.config.clone();
         let env = environment(&config);
         let url = boot.url(config.node.reachable_http());

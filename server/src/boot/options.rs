@@ -14,7 +14,7 @@ use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::CellOptions;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
-use troupe_config::Config;
+use troupe_config::{Config, TikvApi};
 use troupe_pd_actor::{MergeLimits, PdOptions};
 use troupe_storage::engine::rocks::RocksOptions;
 use troupe_storage::raft_log::engine::RaftLogOptions;
@@ -60,6 +60,7 @@ pub(super) fn node(config: &Config) -> NodeOptions {
             pd_replicas: config.cluster.pd_replicas,
             stores: config.cluster.bootstrap_stores,
             regions: config.cluster.bootstrap_regions,
+            settings: [(TikvApi::KEY.into(), config.cluster.tikv_api.name().into())].into(),
         },
     }
 }

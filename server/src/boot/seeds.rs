@@ -1,5 +1,6 @@
 //! Asks the nodes in `cluster.join` about their cluster.
-use super::BootConfig;
+use super::identity::JOIN_TIMEOUT;
+use super::{BootConfig, BootError};
 use futures::future::join_all;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder};
@@ -15,6 +16,7 @@ use troupe_types::pd::NodeInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const BRIEFLY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why no node has answered.
 pub(super) struct NoAnswer {
@@ -67,6 +69,27 @@ pub(super) async fn further_addresses(
     // Otherwise every search for PD's leader would try all nodes.
     addresses.retain(|address| known.iter().all(|(node, _)| node.grpc_address != *address));
     addresses
+}
+
+/// Repeats a new node's `attempt` to get `what` from `seeds`, which may not have started yet.
+pub(super) async fn wait_for<T>(
+    what: &str,
+    seeds: &[String],
+    attempt: impl AsyncFn() -> Result<T, NoAnswer>,
+) -> Result<T, BootError> {
+    let began = crate::clock::now();
+    loop {
+        let why = match attempt().await {
+            Ok(answer) => return Ok(answer),
+            Err(NoAnswer { why, is_final: true }) => return Err(BootError::Untrusted { why }),
+            Err(NoAnswer { why, .. }) => why,
+        };
+        if began.elapsed() >= JOIN_TIMEOUT {
+            return Err(BootError::JoinFailed { addresses: seeds.join(", "), last: why });
+        }
+        tracing::info!(why, "the cluster has not sent {what} yet; retrying");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// Returns the first successful response to `GET path`.

@@ -78,6 +78,7 @@ impl Server {
         if config.cluster.raw_history && !parts.options.store.raw_history {
             tracing::warn!("ignoring cluster.raw-history: the cluster was created without it");
         }
+        boot.warn_of_ignored_api();
         network.identity.set(membership.cluster, &parts.info, &membership.stores());
         if let Some(first) = disks.first() {
             let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());

@@ -12,7 +12,7 @@ use std::time::Duration;
 use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::tls::{Tls, TlsError, authority};
-use troupe_config::{Combined, Config, ConfigError, Finding, Layers};
+use troupe_config::{Combined, Config, ConfigError, Finding, Layers, Origin, TikvApi};
 use troupe_http_api::json::joining::JoinToken;
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::settings::Settings;
@@ -61,7 +61,7 @@ impl BootConfig {
         if source.kind() != ErrorKind::AddrNotAvailable || !tls.certificate().names(address) {
             return error;
         }
-        if !self.config.node.data.iter().any(|it| identity::may_have_served(it).unwrap_or(true)) {
+        if !self.may_be_member() {
             return BootError::ForeignCertificate { hosts: tls.certificate().key.hosts.join(", ") };
         }
         let why = format!(
@@ -81,21 +81,42 @@ impl BootConfig {
         format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
     }
 
-    /// Adds the cluster's settings if the node is about to join and has none. If the cluster does not
-    /// respond, the node gets them later, and some of them then need a restart.
-    pub(super) async fn fetch_if_new(self) -> Self {
-        if settings_file(&self.config).exists() {
-            return self;
+    /// Adds the cluster's settings if the node has no copy of them. A new node waits for them. A member
+    /// does not, because the cluster may need it for a quorum.
+    pub(super) async fn fetch_if_missing(self) -> Result<Self, BootError> {
+        let join = &self.config.cluster.join;
+        if join.is_empty() || settings_file(&self.config).exists() {
+            return Ok(self);
         }
-        let Ok(list) = seeds::ask(&self, &self.config.cluster.join, "/v1/config").await else {
-            return self;
+        let ask = || seeds::ask(&self, join, "/v1/config");
+        let list = match self.may_be_member() {
+            true => ask().await.unwrap_or_default(),
+            false => seeds::wait_for("its settings", join, ask).await?,
         };
         let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
         let items = list["items"].as_array().into_iter().flatten();
         let values =
             items.filter_map(|it| text(&it["key"]).zip(text(&it["cluster_value"]))).collect();
-        let Ok(Combined { loaded, .. }) = self.layers.combine(&values) else { return self };
-        Self { config: Arc::new(loaded.config), ..self }
+        let Ok(Combined { loaded, .. }) = self.layers.combine(&values) else { return Ok(self) };
+        Ok(Self { config: Arc::new(loaded.config), ..self })
+    }
+
+    fn may_be_member(&self) -> bool {
+        self.config.node.data.iter().any(|it| identity::may_have_served(it).unwrap_or(true))
+    }
+
+    /// Warns if the node was given another API version than the cluster's.
+    pub(super) fn warn_of_ignored_api(&self) {
+        let (Ok(own), api) = (Layers::clone(&self.layers).load(), self.config.cluster.tikv_api)
+        else {
+            return;
+        };
+        if own.origin(TikvApi::KEY) != Origin::Default && own.config.cluster.tikv_api != api {
+            tracing::warn!(
+                "ignoring this node's cluster.tikv-api: the cluster uses {}; change that with `troupe ctl config set`",
+                api.name()
+            );
+        }
     }
 }
 

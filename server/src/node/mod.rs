@@ -238,6 +238,7 @@ fn bootstrap_plan(parts: &NodeParts) -> Option<BootstrapPlan> {
         bootstrap_stores: new.stores,
         bootstrap_regions: new.regions,
         split_keys: Vec::new(),
+        settings: new.settings.clone(),
     })
 }
 

@@ -1,4 +1,5 @@
 //! What a node is built from: its ports and its options.
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,4 +68,6 @@ pub struct NewCluster {
     pub stores: u32,
     /// Initial Regions per key space.
     pub regions: u32,
+    /// Further settings that all nodes must share, by `section.key`.
+    pub settings: BTreeMap<String, String>,
 }

@@ -124,6 +124,7 @@ impl Cluster {
             bootstrap_stores: 3,
             bootstrap_regions: 1,
             split_keys: Vec::new(),
+            settings: BTreeMap::new(),
         };
         let mut cluster = Self {
             pd: Pd::new(options, plan),

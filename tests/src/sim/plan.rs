@@ -336,6 +336,7 @@ impl Plan {
                 pd_replicas: self.replicas,
                 stores: self.nodes,
                 regions: self.regions,
+                settings: Default::default(),
             },
         }
     }
