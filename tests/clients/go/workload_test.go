@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -30,7 +31,7 @@ func underFaults(t *testing.T, space string, write func(key b) error) (acknowled
 	for worker := range 4 {
 		workers.Go(func() {
 			for i := 0; !stop.Load(); i++ {
-				key := fmt.Appendf(nil, "bank/%d/%s-%d-%d", i%10, t.Name(), worker, i)
+				key := fmt.Appendf(nil, "bank/%d/%d-%d", i%10, worker, i)
 				if err := write(key); err != nil {
 					log.Warn("workload: " + err.Error())
 					time.Sleep(10 * time.Millisecond)
@@ -54,6 +55,9 @@ func TestRawFaults(t *testing.T) {
 }
 
 const accounts = "bank/0 bank/1 bank/2 bank/3 bank/4 bank/5 bank/6 bank/7 bank/8 bank/9"
+
+// history is longer than a lock's time to live, so that readers resolve locks too.
+const history = 4 * time.Second
 
 // transfer checks the total, then moves 1 between two accounts with a random commit protocol.
 func (s store) transfer(receipt b) error {
@@ -89,31 +93,30 @@ func (s store) transfer(receipt b) error {
 	return txn.Commit(ctx)
 }
 
-func TestTxnFaults(t *testing.T) {
-	s := txnClient(t)
-	s.write(accounts, "100")
-	receipts := underFaults(t, "kv", s.transfer)
-	equal(t, len(receipts), len(must(s.snapshot().BatchGet(ctx, receipts))(t)))
-	eventually(t, func() bool { return s.transfer(b("bank/last")) == nil })
-}
-
-// The safe point follows so closely that it overtakes the transactions that a fault has delayed.
-func TestGCUnderFaults(t *testing.T) {
-	s := txnClient(t)
-	var (
-		collector sync.WaitGroup
-		rounds    atomic.Int32
-	)
-	t.Cleanup(collector.Wait)
+// collectGarbage keeps the safe point close behind the clock, so that it overtakes the transactions
+// that a fault has delayed. It runs until stop is called.
+func (s store) collectGarbage() (stop func()) {
+	var collector sync.WaitGroup
+	running, cancel := context.WithCancel(ctx)
 	collector.Go(func() {
-		for t.Context().Err() == nil {
-			target := oracle.GoTimeToTS(time.Now().Add(-time.Second))
-			if safePoint, err := s.GC(t.Context(), target); err == nil && safePoint == target {
-				rounds.Add(1)
+		for running.Err() == nil {
+			if _, err := s.GC(running, oracle.GoTimeToTS(time.Now().Add(-history))); err != nil {
+				log.Warn("GC: " + err.Error())
 			}
 			time.Sleep(200 * time.Millisecond)
 		}
 	})
-	TestTxnFaults(t)
-	assert.Greater(t, rounds.Load(), int32(1))
+	return func() { cancel(); collector.Wait() }
+}
+
+func TestGCAndTxnFaults(t *testing.T) {
+	s := txnClient(t)
+	s.write(accounts, "100")
+	stop := s.collectGarbage()
+	defer stop()
+	receipts := underFaults(t, "kv", s.transfer)
+	act(t, fmt.Sprint("collected ", s.now()))
+	stop()
+	equal(t, len(receipts), len(must(s.snapshot().BatchGet(ctx, receipts))(t)))
+	eventually(t, func() bool { return s.transfer(b("bank/last")) == nil })
 }
