@@ -273,3 +273,6 @@ pub(super) fn key_error(cause: TxnError, view: View) -> KeyError {
     }
     error
 }
+
+#[cfg(test)]
+mod tests;

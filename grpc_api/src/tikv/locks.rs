@@ -48,8 +48,7 @@ pub(super) async fn acquire(
         return_values: request.return_values || is_forced,
         check_existence: request.check_existence,
         lock_only_if_exists: request.lock_only_if_exists,
-        // A key that is skipped must not be reported as locked.
-        allow_conflict: is_forced && !request.lock_only_if_exists,
+        allow_conflict: is_forced,
         unchanged_since: None,
         min_commit_ts: Timestamp(request.min_commit_ts),
     };

@@ -1,5 +1,5 @@
 //! The methods that are not about the data of one Region.
-use super::context::{RegionCall, check_api, clamp};
+use super::context::{RegionCall, check_api, clamp, invalid};
 use super::failure::{Failure, all_written, wait_entry};
 use super::{Access, Request, Response, fail};
 use crate::call::Call;
@@ -80,7 +80,7 @@ async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionRes
     Ok(SplitRegionResponse { regions, region_error: None })
 }
 
-/// Deletes in transactions, so that snapshots, indexes and replicas stay consistent. Garbage collection frees the space.
+/// Deletes with ordinary writes, so that snapshots, indexes and replicas stay consistent. Garbage collection frees the space.
 async fn destroy_range(
     call: &Call,
     request: UnsafeDestroyRangeRequest,
@@ -88,11 +88,18 @@ async fn destroy_range(
     call.administer()?;
     let context = request.context.unwrap_or_default();
     call.check_cluster(context.cluster_id).map_err(Status::failed_precondition)?;
-    if let Some(range) =
-        clamp(call, request.start_key, request.end_key, &check_api(call, &context, Space::Txn)?)?
-    {
-        all_written(call.service().txn_delete_range(range, &call.options).await)?;
-    }
+    let part_in = |space| clamp(call, request.start_key.clone(), request.end_key.clone(), &space);
+    let txn = part_in(check_api(call, &context, Space::Txn)?)?;
+    let raw = call.view().keys(Space::Raw).map_or(Ok(None), part_in)?;
+    let outcome = match (txn, raw) {
+        (Some(range), None) => call.service().txn_delete_range(range, &call.options).await,
+        (None, Some(range)) => call.service().raw_delete_range(range, &call.options).await,
+        (None, None) => return Ok(Default::default()),
+        (Some(_), Some(_)) => {
+            return Err(invalid("destroy raw and transactional keys in separate calls").into());
+        }
+    };
+    all_written(outcome)?;
     Ok(Default::default())
 }
 

@@ -69,7 +69,8 @@ pub(super) fn lock_key(
             return Err(TxnError::Committed { start_ts, commit_ts, key: key.clone() }.into());
         }
     }
-    let conflict_ts = conflict(request, key, history.conflict(is_shared))?;
+    let newest = history.conflict(is_shared);
+    let conflict_ts = conflict(request, key, newest, request.allow_conflict)?;
     let rollbacks = std::mem::take(&mut history.rollbacks);
     let mut locked = LockedKey { conflict_ts, ..LockedKey::default() };
     if wants_value {
@@ -79,7 +80,10 @@ pub(super) fn lock_key(
         read(request, (place, must_be_absent), version, (context, &mut locked))?;
     }
     locked.skipped = request.lock_only_if_exists && !locked.exists;
-    if !locked.skipped {
+    if locked.skipped {
+        // A client would take a tolerated conflict to mean that it holds the lock.
+        conflict(request, key, newest, false)?;
+    } else {
         take((request, is_shared), (place, held), (conflict_ts, rollbacks), (context, draft));
     }
     Ok(locked)
@@ -90,11 +94,12 @@ fn conflict(
     request: &PessimisticLock,
     key: &Key,
     newest: Option<(Timestamp, Timestamp)>,
+    is_tolerated: bool,
 ) -> Result<Timestamp, TxnError> {
     let seen = request.unchanged_since.unwrap_or(Timestamp::MAX).min(request.for_update_ts);
     match newest {
         Some((conflict_start_ts, commit_ts)) if commit_ts > seen => {
-            if request.allow_conflict {
+            if is_tolerated {
                 return Ok(commit_ts);
             }
             Err(TxnError::WriteConflict {

@@ -134,6 +134,103 @@ fn a_lock_with_a_conflict_returns_the_newest_value_and_whether_it_exists() {
     });
 }
 
+/// Regression: it failed with a write conflict even if the key existed.
+#[test]
+fn a_forced_lock_on_existing_keys_tolerates_a_conflict_unless_the_key_is_gone() {
+    with_wire(async |wire| {
+        use PessimisticLockKeyResultType::*;
+        let ts = wire.now().await;
+        wire.store(&[key(0), key(1)], 1, None).await;
+        let then = vec![TxnOp::Delete { key: key(1) }];
+        wire.once(N1, OneShot { then, ..OneShot::default() }, SECOND).await.unwrap();
+        for (key, expected, exists) in [
+            (key(0), LockResultLockedWithConflict, true),
+            (key(1), LockResultFailed, false),
+            (key(2), LockResultNormal, false),
+        ] {
+            let PessimisticLockResponse { results, errors, .. } = tikv!(wire, key, "KvPessimisticLock", PessimisticLockRequest {
+                mutations: put(&key), primary_lock: key.clone(), start_version: ts, for_update_ts: ts,
+                lock_ttl: 20_000, lock_only_if_exists: true, return_values: true,
+                wake_up_mode: PessimisticLockWakeUpMode::WakeUpModeForceLock.into()
+            } -> PessimisticLockResponse);
+            assert_eq!((results[0].r#type(), results[0].existence), (expected, exists));
+            assert_eq!(errors.iter().any(|it| it.conflict.is_some()), expected == LockResultFailed);
+            let other = wire.lock(&key, wire.now().await, -1).await;
+            assert_eq!(other.errors.iter().any(|it| it.locked.is_some()), exists);
+        }
+    });
+}
+
+#[test]
+fn a_commit_after_a_rollback_has_the_text_that_clients_match() {
+    with_wire(async |wire| {
+        let (start_version, commit_version) = (wire.now().await, wire.now().await);
+        wire.prewrite_key(&key(0), &key(0), start_version).await;
+        tikv!(wire, key(0), "KvBatchRollback", BatchRollbackRequest { keys: vec![key(0)], start_version } -> ());
+        let commit = tikv!(wire, key(0), "KvCommit", CommitRequest { keys: vec![key(0)], start_version, commit_version } -> CommitResponse);
+        let error = commit.error.unwrap();
+        assert!(error.retryable.contains("TxnLockNotFound"), "{error:?}");
+    });
+}
+
+#[test]
+fn a_range_deletion_that_only_notifies_deletes_nothing() {
+    with_wire(async |wire| {
+        wire.store(&[key(0)], 1, None).await;
+        for notify_only in [true, false] {
+            let response = tikv!(wire, key(0), "KvDeleteRange", DeleteRangeRequest { start_key: key(0), notify_only } -> DeleteRangeResponse);
+            assert_eq!(response, Default::default());
+            assert_eq!(wire.values(N1, &[key(0)], None).await.0[0].is_some(), notify_only);
+        }
+    });
+}
+
+/// Regression: it reported success, and deleted nothing.
+#[test]
+fn a_range_of_raw_keys_can_be_destroyed() {
+    with_wire(async |wire| {
+        let [a, b] = [b"a", b"b"].map(|name| raw_key(0, name));
+        for key in [&a, &b] {
+            tikv!(wire, key, "RawPut", RawPutRequest { key: key.clone() } -> ());
+        }
+        let destroy = async |end_key| {
+            let context = wire.route(&a).await.1;
+            let request = UnsafeDestroyRangeRequest { context, start_key: a.clone(), end_key };
+            wire.call::<()>(N1, "/tikvpb.Tikv/UnsafeDestroyRange", &request).await
+        };
+        destroy(b.clone()).await.unwrap();
+        assert!(!wire.has_raw(a.clone()).await);
+        assert_eq!(destroy(key(0)).await.unwrap_err().code(), Code::InvalidArgument);
+        assert!(wire.has_raw(b).await);
+    });
+}
+
+#[test]
+fn a_compare_and_swap_can_set_a_time_to_live_or_delete() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"k");
+        tikv!(wire, key, "RawCompareAndSwap", RawCasRequest { key: key.clone(), value: "v".into(), previous_not_exist: true, ttl: 60 } -> ());
+        let found = tikv!(wire, key, "RawGetKeyTTL", RawGetKeyTtlRequest { key: key.clone() } -> RawGetKeyTtlResponse);
+        assert_eq!(found.ttl, 60);
+        for (previous, succeeds) in [("other", false), ("v", true)] {
+            let swap = tikv!(wire, key, "RawCompareAndSwap", RawCasRequest { key: key.clone(), previous_value: previous.into(), delete: true } -> RawCasResponse);
+            assert_eq!((swap.succeed, wire.has_raw(key.clone()).await), (succeeds, !succeeds));
+        }
+    });
+}
+
+#[test]
+fn the_responses_that_are_ready_share_a_message() {
+    with_wire(async |wire| {
+        let hints = [Cmd::GetHealthFeedback, Cmd::BroadcastTxnStatus];
+        let requests = hints.map(|cmd| Request { cmd: Some(cmd(Ignored {})) }).into();
+        let batch = BatchCommandsRequest { requests, request_ids: vec![1, 2] };
+        let first: BatchCommandsResponse =
+            wire.call(N1, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        assert_eq!(first.request_ids, [1, 2]);
+    });
+}
+
 #[test]
 fn a_repeated_one_phase_commit_gets_the_first_response_and_writes_nothing() {
     with_wire(async |wire| {

@@ -310,3 +310,42 @@ fn fuzz_the_http_paths_of_pd() {
         assert!(status < 500, "{method} {path}: {answer}");
     });
 }
+
+/// Requests that change PD's rules. `fuzz_the_rules_of_pd` replaces some of the values after `~`.
+const RULE_CHANGES: [(&str, &str, &str); 2] = [
+    (
+        "POST",
+        "v1/config/placement-rule?partial=true",
+        r#"[{"group_id": ~"table" , "group_index": ~40 , "rules": [{"id": ~"a" , "role": ~"voter" ,
+            "count": ~3 , "start_key": ~"780000006b000000fc" , "end_key": ~"780000006c000000fc" ,
+            "label_constraints": [{"key": ~"zone" , "op": ~"notIn" , "values": [ ~"z" ]}]}]}]"#,
+    ),
+    (
+        "PATCH",
+        "v1/config/region-label/rules",
+        r#"{"sets": [{"id": ~"schema/a" , "index": ~2 }], "deletes": [ ~"schema/b" ]}"#,
+    ),
+];
+
+#[test]
+fn fuzz_the_rules_of_pd() {
+    const VALUES: &str = r#"null 0 -1 4294967295 1e999 [] {} "" "f" "ff" "é" "a/b" "pd" "leader" "in"
+        "7300000000000000f8""#;
+    let accepted = RefCell::new([false; RULE_CHANGES.len()]);
+    fuzz(300, async |wire, generator, case| {
+        let kind = case % RULE_CHANGES.len();
+        let (method, path, template) = RULE_CHANGES[kind];
+        let fill = |word: &str| match word.strip_prefix('~') {
+            Some(_) if generator.below(8) == 0 => generator.word(VALUES),
+            value => value.unwrap_or(word).into(),
+        };
+        let body = Vec::from_iter(template.split_whitespace().flat_map(fill));
+        let body = generator.damage(&body);
+        let text = String::from_utf8_lossy(&body);
+        let (status, answer) =
+            timeout(12 * SECOND, wire.pd_http(method, path, &body)).await.expect(&text);
+        assert!(status < 500, "{text}: {answer}");
+        accepted.borrow_mut()[kind] |= status == 200;
+    });
+    assert_eq!(accepted.take(), [true; RULE_CHANGES.len()], "some requests must be valid");
+}

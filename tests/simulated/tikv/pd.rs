@@ -84,7 +84,26 @@ fn regions_can_be_scattered_one_at_a_time() {
             sleep(3 * SECOND).await;
         }
         let leader = |id| wire.newest_leader(troupe_types::RegionId(id)).unwrap();
-        assert_eq!(BTreeSet::from_iter(ids.into_iter().map(leader)).len(), 3);
+        assert_eq!(BTreeSet::from_iter(ids.iter().copied().map(leader)).len(), 3);
+        let mut finished = 0;
+        for region_id in ids {
+            let last: GetOperatorResponse =
+                wire.pd("GetOperator", GetOperatorRequest { header: None, region_id }).await;
+            finished += u32::from(
+                last.desc == "scatter-region" && last.status() == OperatorStatus::Success,
+            );
+        }
+        assert!(finished >= 2, "only {finished} moves are reported");
+    });
+}
+
+#[test]
+fn an_unknown_store_has_the_text_that_clients_match() {
+    with_wire(async |wire| {
+        let response: GetStoreResponse =
+            wire.pd("GetStore", GetStoreRequest { header: None, store_id: 999 }).await;
+        let error = response.header.unwrap().error.unwrap();
+        assert_eq!(error.message, "invalid store ID 999, not found");
     });
 }
 
@@ -97,6 +116,7 @@ fn pd_issues_ids_and_timestamps() {
         assert_eq!((one.count, five.count, five.id), (1, 5, one.id + 5));
         let config: GetClusterConfigResponse = wire.pd("GetClusterConfig", ()).await;
         assert_eq!(config.cluster.unwrap().max_peer_count, 3);
+        assert!(wire.pd::<IsBootstrappedResponse>("IsBootstrapped", ()).await.bootstrapped);
 
         let before = wire.now().await;
         let min = wire.pd::<GetMinTsResponse>("GetMinTS", ()).await.timestamp.unwrap();

@@ -273,3 +273,17 @@ fn changes_and_refusals_reach_the_audit_log() {
         }
     });
 }
+
+#[test]
+fn a_connection_is_closed_once_its_token_is_revoked() {
+    with_wire(async |wire| {
+        create_users(wire);
+        wire.token.set("troupe_owner");
+        let remote = wire.remote.borrow().clone();
+        let _stream = wire.open(N1, "/tikvpb.Tikv/BatchCommands", Bytes::new(), false).await;
+        sleep(3 * SECOND).await;
+        assert!(!remote.is_closed());
+        wire.access.advance(Access { version: 1, ..Access::default() }.into());
+        wire.until("the connection to close", 2 * SECOND, || remote.is_closed()).await;
+    });
+}

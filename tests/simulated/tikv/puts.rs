@@ -68,7 +68,7 @@ impl Wire {
         self.access.advance(access.into());
     }
 
-    async fn has_raw(&self, key: Key) -> bool {
+    pub(super) async fn has_raw(&self, key: Key) -> bool {
         self.service(N1).raw_get(key, &self.options(N1, SECOND)).await.unwrap().0.is_some()
     }
 }
