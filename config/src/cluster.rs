@@ -24,11 +24,10 @@ impl Scope {
     pub fn of(key: &str) -> Self {
         match key.split_once('.').unwrap_or_default() {
             ("schedule", _)
-            | ("cluster", "replicas" | "pd-replicas")
+            | ("cluster", "replicas" | "pd-replicas" | "tikv-api")
             | ("pd", "operator-timeout" | "certificate-lifetime")
             | ("log", "level") => Self::Online,
             ("regions", name) if name != "check-interval" => Self::Online,
-            ("cluster", "tikv-api") => Self::Restart,
             // Leases are safe only if all nodes agree on these, which a rolling restart would break.
             ("raft", "tick" | "heartbeat-ticks" | "election-ticks" | "lease" | "support")
             | ("gc", "safe-point-trust")
@@ -49,6 +48,7 @@ impl Config {
         config.regions.check_interval = self.regions.check_interval;
         config.cluster.replicas = new.cluster.replicas;
         config.cluster.pd_replicas = new.cluster.pd_replicas;
+        config.cluster.tikv_api = new.cluster.tikv_api;
         config.pd.operator_timeout = new.pd.operator_timeout;
         config.pd.certificate_lifetime = new.pd.certificate_lifetime;
         config.log.level.clone_from(&new.log.level);

@@ -229,7 +229,8 @@ impl Client {
             memory,
             caller,
         };
-        Ok(Call { client: self.clone(), options, user_slot: user.cloned(), message })
+        let view = *self.shared.view.read();
+        Ok(Call { client: self.clone(), view, options, user_slot: user.cloned(), message })
     }
 
     pub(crate) fn audit_refusal(&self, error: &ServiceError) {
@@ -265,6 +266,8 @@ impl Client {
 
 pub(crate) struct Call {
     pub(crate) client: Rc<Client>,
+    /// A call keeps its API version even if the cluster's changes.
+    view: View,
     pub(crate) options: CallOptions,
     /// Counts the call towards the limit of its user.
     pub(crate) user_slot: Option<Arc<()>>,
@@ -282,7 +285,7 @@ impl Call {
     }
 
     pub(crate) fn view(&self) -> View {
-        self.shared().view
+        self.view
     }
 
     pub(crate) fn time_left(&self) -> Duration {

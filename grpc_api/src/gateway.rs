@@ -8,6 +8,7 @@ use crate::view::View;
 use crate::{etcd, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -21,7 +22,7 @@ use troupe_actors::client::kv_service::KvService;
 use troupe_actors::client::memory::MemoryLimit;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::clients::{ClientApi, Remote};
-use troupe_config::Config;
+use troupe_config::{Config, TikvApi};
 use troupe_types::{ClusterId, Moment, NodeId};
 
 /// Maximum number of requests that wait for one thread.
@@ -51,7 +52,7 @@ pub struct GatewayParts {
 /// What all requests share.
 pub(crate) struct Shared {
     pub(crate) parts: GatewayParts,
-    pub(crate) view: View,
+    pub(crate) view: Arc<RwLock<View>>,
     pub(crate) meta: MetaStore,
     pub(crate) watchers: Arc<MemoryLimit>,
     /// Separate, so that users cannot lock out the watchers of metadata.
@@ -91,6 +92,7 @@ enum Job {
 pub struct Gateway {
     threads: Vec<mpsc::Sender<Job>>,
     next: AtomicUsize,
+    view: Arc<RwLock<View>>,
 }
 
 impl Gateway {
@@ -98,7 +100,7 @@ impl Gateway {
     #[must_use]
     pub fn start(parts: GatewayParts, threads: usize) -> Arc<Self> {
         let shared = Arc::new(Shared {
-            view: View(parts.config.cluster.tikv_api),
+            view: RwLock::new(View(parts.config.cluster.tikv_api)).into(),
             meta: MetaStore::default(),
             watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
             user_watchers: MemoryLimit::strict(4 * MAX_WATCHER_BYTES, "etcd watchers"),
@@ -130,7 +132,13 @@ impl Gateway {
         Arc::new(Self {
             threads: (0..threads.max(1)).map(start).collect(),
             next: AtomicUsize::new(0),
+            view: shared.view.clone(),
         })
+    }
+
+    /// Sets the API version for all calls that begin from now on.
+    pub fn set_api(&self, api: TikvApi) {
+        *self.view.write() = View(api);
     }
 
     /// Ends all requests and streams. Their clients see a transport error.

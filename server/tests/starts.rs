@@ -92,29 +92,33 @@ fn a_joining_node_uses_the_clusters_replica_count() {
     second.wait_until_ready();
 }
 
-/// Regression: each node used its own API version, so clients got routes that they could not decode.
+/// Regression: a node that started before its seed ran without the cluster's settings.
 #[test]
-fn a_node_uses_the_clusters_api_version_even_if_it_starts_first() {
+fn a_new_node_waits_for_the_clusters_settings() {
     let folder = tempfile::tempdir().unwrap();
-    let reserved = TcpListener::bind("127.0.0.1:0").unwrap();
-    let seed = reserved.local_addr().unwrap();
-    let joiner = ["--join", &seed.to_string(), "--set", "cluster.tikv-api=v1-raw"];
-    let mut second = Node::start(&folder.path().join("b"), &joiner);
-    // Its first request fails.
-    drop(reserved.accept().unwrap());
-    let [grpc, _] = free_addresses();
-    drop(reserved);
-
+    let (data, addresses) = (folder.path().join("a"), free_addresses());
     let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
-    let founder = [&one[..], &["--set", "cluster.tikv-api=v1-txn"]].concat();
-    let _first = Node::start_at([seed, grpc], &folder.path().join("a"), &founder);
+    let mut first = Node::start_at(addresses, &data, &one);
+    first.wait_until_ready();
+    let client = reqwest::blocking::Client::new();
+    let set = client.put(format!("http://{}/v1/config", first.http));
+    let settings = serde_json::json!({ "settings": { "limits.batch-keys": "77" } });
+    set.json(&settings).send().unwrap().error_for_status().unwrap();
+    let (seed, others) = (first.http.to_string(), free_addresses());
+    drop(first);
+
+    let mut second = Node::start_at(others, &folder.path().join("b"), &["--join", &seed]);
+    let deadline = SystemClock.now().after(TIMEOUT);
+    while !second.logged().contains("retrying") {
+        assert!(SystemClock.now() < deadline, "{}", second.logged());
+        thread::sleep(Duration::from_millis(50));
+    }
+    let _first = Node::start_at(addresses, &data, &one);
     second.wait_until_ready();
-    let response = reqwest::blocking::get(format!("http://{}/v1/config/explain", second.http));
-    let settings: serde_json::Value = response.unwrap().json().unwrap();
-    let mut items = settings["items"].as_array().unwrap().iter();
-    let api = items.find(|it| it["key"] == "cluster.tikv-api").unwrap();
-    assert!(api["value"] == "v1-txn" && api["needs_restart"] == false, "{api}");
-    assert!(second.logged().contains("the cluster uses v1-txn"), "{}", second.logged());
+    let url = format!("http://{}/v1/config/explain?prefix=limits.batch-keys", second.http);
+    let explained: serde_json::Value = client.get(url).send().unwrap().json().unwrap();
+    let setting = &explained["items"][0];
+    assert!(setting["value"] == 77 && setting["needs_restart"] == false, "{setting}");
 }
 
 /// Regression: all of these failures blamed another process and never showed the real cause.

@@ -140,7 +140,11 @@ fn exactly_the_online_keys_change_while_running() {
     fn other(value: &toml::Value) -> Vec<String> {
         let number = value.as_integer().map(|it| (it + 2).to_string());
         let switch = value.as_bool().map(|it| (!it).to_string());
-        number.into_iter().chain(switch).chain(["77s", "77MiB"].map(str::to_owned)).collect()
+        number
+            .into_iter()
+            .chain(switch)
+            .chain(["77s", "77MiB", "v1-raw"].map(str::to_owned))
+            .collect()
     }
     let old = Config::default();
     for key in Layers::new().load().unwrap().explain() {

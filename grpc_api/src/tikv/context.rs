@@ -69,7 +69,7 @@ pub(super) fn check_api(
         }
     };
     let keys = call.view().keys(space).filter(|_| is_v2 == (call.view().0 == TikvApi::V2));
-    keys.ok_or_else(|| invalid(format!("ApiVersionNotMatched: this request needs a cluster with cluster.tikv-api={needed}; see docs/COMPATIBILITY.md")))
+    keys.ok_or_else(|| invalid(format!("ApiVersionNotMatched: this request needs a cluster with cluster.tikv-api={needed}, but this one has {}; see docs/COMPATIBILITY.md", call.view().0.name())))
 }
 
 /// Returns the part of a client's range that lies in `within`.

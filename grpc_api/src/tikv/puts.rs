@@ -7,7 +7,7 @@ use crate::exchange::Exchange;
 use crate::gateway::Shared;
 use crate::proto::errorpb;
 use crate::proto::kvrpcpb::{RawBatchPutRequest, RawPair, RawPutRequest, RawPutResponse};
-use crate::view;
+use crate::view::{self, View};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -98,9 +98,9 @@ impl<T> Group<T> {
     }
 
     /// The Region has counted one request, but the others matter for splitting it by load.
-    fn report_load(&self, shared: &Shared) {
+    fn report_load(&self, shared: &Shared, view: View) {
         let region = view::region_id(self.puts[0].region_id());
-        let mut keys = self.puts[1..].iter().map(|put| shared.view.stored(put.request.key.clone()));
+        let mut keys = self.puts[1..].iter().map(|put| view.stored(put.request.key.clone()));
         shared.parts.service.count_writes(region, &mut keys);
     }
 
@@ -121,12 +121,12 @@ impl<T> Group<T> {
     }
 
     pub(super) async fn write(self, call: Call) -> Vec<Answer<T>> {
-        let client = call.client.clone();
+        let (client, view) = (call.client.clone(), call.view());
         let (env, _message) = (client.shared.env(), call.message.clone());
         let began = env.now();
         let result = match run(Ok(call), self.as_batch(), raw::batch_put).await {
             Ok(_) => {
-                self.report_load(&client.shared);
+                self.report_load(&client.shared, view);
                 Ok(RawPutResponse::default())
             }
             Err(Failure::Region(error)) if error.key_not_in_region.is_none() => {

@@ -19,10 +19,8 @@ const PD_REPLICAS: &str = "cluster.pd-replicas";
 const MAX_VALUE_BYTES: usize = 512;
 
 fn replicas(settings: &Settings, key: &str) -> Result<u32, PdError> {
-    let Some(text) = settings.values.get(key) else {
-        return refuse(Code::BadParameter, format!("{key} cannot be unset"));
-    };
-    match text.parse().ok().filter(|count| (1..=MAX_RULE_REPLICAS).contains(count)) {
+    let count = settings.values.get(key).and_then(|text| text.parse().ok());
+    match count.filter(|count| (1..=MAX_RULE_REPLICAS).contains(count)) {
         Some(count) => Ok(count),
         None => refuse(Code::BadParameter, format!("{key} must be a number from 1 to 7")),
     }
@@ -54,6 +52,10 @@ impl Serving {
         for (key, value) in changes.clone() {
             match value {
                 Some(value) => after.values.insert(key, value),
+                // Each node would fall back to its own value, but all must agree on these.
+                None if key.starts_with("cluster.") => {
+                    return refuse(Code::BadParameter, format!("{key} cannot be unset"));
+                }
                 None => after.values.remove(&key),
             };
         }

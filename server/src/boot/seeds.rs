@@ -87,7 +87,7 @@ pub(super) async fn wait_for<T>(
         if began.elapsed() >= JOIN_TIMEOUT {
             return Err(BootError::JoinFailed { addresses: seeds.join(", "), last: why });
         }
-        tracing::info!(why, "the cluster has not sent {what} yet; retrying");
+        tracing::info!(why, "cannot get {what} from the cluster; retrying");
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -78,7 +78,6 @@ impl Server {
         if config.cluster.raw_history && !parts.options.store.raw_history {
             tracing::warn!("ignoring cluster.raw-history: the cluster was created without it");
         }
-        boot.warn_of_ignored_api();
         network.identity.set(membership.cluster, &parts.info, &membership.stores());
         if let Some(first) = disks.first() {
             let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());
@@ -122,7 +121,7 @@ impl Server {
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self {
-            settings: settings::watch(boot, &node),
+            settings: settings::watch(boot, &node, gateway.clone()),
             node,
             progress,
             http,

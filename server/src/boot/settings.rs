@@ -13,6 +13,7 @@ use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::tls::{Tls, TlsError, authority};
 use troupe_config::{Combined, Config, ConfigError, Finding, Layers, Origin, TikvApi};
+use troupe_grpc_api::Gateway;
 use troupe_http_api::json::joining::JoinToken;
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::settings::Settings;
@@ -91,7 +92,7 @@ impl BootConfig {
         let ask = || seeds::ask(&self, join, "/v1/config");
         let list = match self.may_be_member() {
             true => ask().await.unwrap_or_default(),
-            false => seeds::wait_for("its settings", join, ask).await?,
+            false => seeds::wait_for("the settings", join, ask).await?,
         };
         let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
         let items = list["items"].as_array().into_iter().flatten();
@@ -105,12 +106,9 @@ impl BootConfig {
         self.config.node.data.iter().any(|it| identity::may_have_served(it).unwrap_or(true))
     }
 
-    /// Warns if the node was given another API version than the cluster's.
-    pub(super) fn warn_of_ignored_api(&self) {
-        let (Ok(own), api) = (Layers::clone(&self.layers).load(), self.config.cluster.tikv_api)
-        else {
-            return;
-        };
+    /// Warns if the node's own configuration asks for a version other than the cluster's `api`.
+    fn warn_of_ignored_api(&self, api: TikvApi) {
+        let Ok(own) = Layers::clone(&self.layers).load() else { return };
         if own.origin(TikvApi::KEY) != Origin::Default && own.config.cluster.tikv_api != api {
             tracing::warn!(
                 "ignoring this node's cluster.tikv-api: the cluster uses {}; change that with `troupe ctl config set`",
@@ -159,8 +157,8 @@ fn settings_file(config: &Config) -> PathBuf {
     config.node.data.first().map(|folder| folder.join("settings.json")).unwrap_or_default()
 }
 
-/// Starts the actor that keeps `node` up to date.
-pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
+/// Starts the actor that keeps `node` and its `gateway` up to date.
+pub(super) fn watch(boot: BootConfig, node: &Node, gateway: Arc<Gateway>) -> ChildHandle {
     let interval = boot.poll_interval();
     let (pd, stores, applied) = (node.pd.clone(), node.stores.clone(), RefCell::new(None));
     let saver = Saver::start(settings_file(&boot.config));
@@ -176,6 +174,8 @@ pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
         let config = boot.config.with_online_values(&loaded.config);
         pd.configure(options::pd(&config));
         stores.iter().for_each(|store| store.split_check.configure(options::split(&config)));
+        gateway.set_api(config.cluster.tikv_api);
+        boot.warn_of_ignored_api(config.cluster.tikv_api);
         logs::set_level(&config.log.level);
     };
     let (env, pd) = (node.env.clone(), node.pd_client.clone());

@@ -20,6 +20,7 @@ use crate::output::{print_cursor, print_list, print_object, write_line, write_st
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use troupe_config::TikvApi;
 
 /// Runs a `troupe ctl` command.
 pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
@@ -95,6 +96,9 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         CtlCommand::Rule(RuleCommand::Set(rule)) if !rule.preview.dry_run && rule.voter_count() < 3 => Some(FEW_VOTERS.into()),
         CtlCommand::Config(ConfigCommand::Set { settings })
             if settings.iter().any(|(key, value)| key.ends_with("replicas") && value.parse() == Ok(1)) => Some(FEW_VOTERS.into()),
+        CtlCommand::Config(ConfigCommand::Set { settings }) if settings.iter().any(|(key, _)| key == TikvApi::KEY) => {
+            Some("change the API version? TiKV clients that use the current one will fail.".into())
+        }
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
                 "move the safe point to {safe_point}? Versions superseded before it may be deleted, and older \

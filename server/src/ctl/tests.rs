@@ -52,6 +52,7 @@ fn irreversible_commands_require_confirmation() {
     assert!(question(&parse("rule set a/b --voters 1 --dry-run")).is_none());
     assert!(question(&parse("rule set a/b --voters 2:ssd --voters 1")).is_none());
     assert!(question(&parse("config set cluster.pd-replicas=1")).is_some());
+    assert!(question(&parse("config set cluster.tikv-api=v1-raw")).is_some());
     assert!(question(&parse("config set cluster.replicas=3")).is_none());
     assert!(question(&parse("gc barrier remove backup")).is_none());
     assert!(question(&parse("locks resolve")).is_none());

@@ -61,3 +61,10 @@ fn the_number_of_replicas_changes_while_running() {
         assert_eq!(world.pd.code(change(3, "cluster.replicas", value).into()), "BAD_PARAMETER");
     }
 }
+
+#[test]
+fn the_api_version_cannot_be_unset() {
+    let mut world = World::new();
+    world.pd.schedule(change(0, "cluster.tikv-api", Some("v1-raw")));
+    assert_eq!(world.pd.code(change(1, "cluster.tikv-api", None).into()), "BAD_PARAMETER");
+}
