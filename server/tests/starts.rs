@@ -113,7 +113,8 @@ fn a_new_node_waits_for_the_clusters_settings() {
         assert!(SystemClock.now() < deadline, "{}", second.logged());
         thread::sleep(Duration::from_millis(50));
     }
-    let _first = Node::start_at(addresses, &data, &one);
+    let mut first = Node::start_at(addresses, &data, &one);
+    first.wait_until_ready();
     second.wait_until_ready();
     let url = format!("http://{}/v1/config/explain?prefix=limits.batch-keys", second.http);
     let explained: serde_json::Value = client.get(url).send().unwrap().json().unwrap();

@@ -73,7 +73,7 @@ section! {
         pd_replicas: u32 = 3,
         /// The API version for TiKV's clients: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
         /// only the raw or only the transactional keys. Read at cluster creation; change it later with
-        /// `troupe ctl config set`.
+        /// `troupe ctl config set`. Clients that use another version fail.
         tikv_api: TikvApi = TikvApi::V2,
         /// Keep the history of raw keys, so that they can be watched, fed to other systems and restored to
         /// any time. Raw writes become slower, and need the Placement Driver. Read at cluster creation.

@@ -20,7 +20,7 @@ function Editor({ setting, revision, onClose }) {
     else onClose();
   };
   return html`<${Dialog} title=${setting.key} onClose=${onClose}><form class="stack tight" onSubmit=${submit}>
-    <p class="soft">${prose(setting.about)} A change takes effect ${setting.scope === "online" ? "within seconds" : "when a node restarts"}. An empty value lets each node use its own.</p>
+    <p class="soft">${prose(setting.about)} A change takes effect ${setting.scope === "online" ? "within seconds" : "when a node restarts"}. ${setting.key.startsWith("cluster.") ? "" : "An empty value lets each node use its own."}</p>
     <input aria-label="Value" value=${value} onInput=${(event) => setValue(event.target.value)} />
     <${Curl} request=${request} />
     <${Problem} problem=${problem} />

@@ -111,7 +111,7 @@ impl BootConfig {
         let Ok(own) = Layers::clone(&self.layers).load() else { return };
         if own.origin(TikvApi::KEY) != Origin::Default && own.config.cluster.tikv_api != api {
             tracing::warn!(
-                "ignoring this node's cluster.tikv-api: the cluster uses {}; change that with `troupe ctl config set`",
+                "ignoring this node's cluster.tikv-api: the cluster uses {}; remove the node's value, or change the cluster's with `troupe ctl config set`",
                 api.name()
             );
         }

@@ -97,7 +97,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         CtlCommand::Config(ConfigCommand::Set { settings })
             if settings.iter().any(|(key, value)| key.ends_with("replicas") && value.parse() == Ok(1)) => Some(FEW_VOTERS.into()),
         CtlCommand::Config(ConfigCommand::Set { settings }) if settings.iter().any(|(key, _)| key == TikvApi::KEY) => {
-            Some("change the API version? TiKV clients that use the current one will fail.".into())
+            Some("set the API version? TiKV clients that use another one will fail.".into())
         }
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
