@@ -24,12 +24,14 @@ CASES ?= 20000
 PLANS ?= 10000
 NAME ?= hello
 DIST ?= dist
+PGO ?=
 FROM ?= $(shell git describe --tags --abbrev=0)
 SCENARIO_JOBS ?= 4
 ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
+PGO_DIR := $(CARGO_TARGET_DIR)/pgo
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,$(if $(WATCH),watchers_see_every_change_under_random_faults,a_cluster_keeps_its_promises_under_random_faults))
 # An incremental build inlines less, which slows the server and changes the instruction counts.
 INLINED := --config build.incremental=false
@@ -61,7 +63,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -74,9 +76,13 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-dist: ## build an archive and a Debian package, with manual pages and licences: make dist [DIST=folder]
+dist: $(if $(PGO),pgo) ## build an archive and a Debian package, with manual pages and licences: make dist [DIST=folder PGO=1]
 	@.ci/build $(BUILD)
-	server/dist/build "$(TROUPE)" "$(DIST)"
+	server/dist/build "$(if $(PGO),$(PGO_DIR)/troupe,$(TROUPE))" "$(DIST)"
+
+pgo: ## build with profile-guided optimisation, trained on the benchmarks (two more builds; needs llvm-tools)
+	@.ci/build $(BUILD_WITH_BENCH)
+	server/dist/pgo "$(CARGO_TARGET_DIR)/debug" "$(PGO_DIR)"
 
 test: setup ## check formatting, then run clippy, all tests and all scenarios
 	@.ci/beside test-binaries test-sources

@@ -161,8 +161,8 @@ pub struct PessimisticLock {
     pub check_existence: bool,
     /// Skip keys that do not exist.
     pub lock_only_if_exists: bool,
-    /// Lock a key despite a commit after `for_update_ts`, and report that commit. A key that is skipped
-    /// still fails with a conflict.
+    /// Lock a key despite a commit after `for_update_ts`, and report that commit. Does not apply to
+    /// keys that are skipped.
     pub allow_conflict: bool,
     /// The timestamp at which the transaction read these keys without locking them, if it did. A
     /// later commit is also a [`super::TxnError::WriteConflict`].
