@@ -31,7 +31,7 @@ func underFaults(t *testing.T, space string, write func(key b) error) (acknowled
 	for worker := range 4 {
 		workers.Go(func() {
 			for i := 0; !stop.Load(); i++ {
-				key := fmt.Appendf(nil, "bank/%d/%d-%d", i%10, worker, i)
+				key := fmt.Appendf(nil, "bank/%d/%s-%d-%d", i%10, t.Name(), worker, i)
 				if err := write(key); err != nil {
 					log.Warn("workload: " + err.Error())
 					time.Sleep(10 * time.Millisecond)
@@ -93,6 +93,18 @@ func (s store) transfer(receipt b) error {
 	return txn.Commit(ctx)
 }
 
+func (s store) audit(t *testing.T, receipts []b) {
+	equal(t, len(receipts), len(must(s.snapshot().BatchGet(ctx, receipts))(t)))
+	eventually(t, func() bool { return s.transfer(b("bank/last")) == nil })
+}
+
+// Without garbage collection, readers and writers must resolve every abandoned lock.
+func TestTxnFaults(t *testing.T) {
+	s := txnClient(t)
+	s.write(accounts, "100")
+	s.audit(t, underFaults(t, "kv", s.transfer))
+}
+
 // collectGarbage keeps the safe point close behind the clock, so that it overtakes the transactions
 // that a fault has delayed. It runs until stop is called.
 func (s store) collectGarbage() (stop func()) {
@@ -114,9 +126,15 @@ func TestGCAndTxnFaults(t *testing.T) {
 	s.write(accounts, "100")
 	stop := s.collectGarbage()
 	defer stop()
-	receipts := underFaults(t, "kv", s.transfer)
+	// TestTxnFaults has already made the usual splits.
+	var hasSplit atomic.Bool
+	receipts := underFaults(t, "kv", func(receipt b) error {
+		if !hasSplit.Swap(true) {
+			act(t, "split kv bank/1 bank/8")
+		}
+		return s.transfer(receipt)
+	})
 	act(t, fmt.Sprint("collected ", s.now()))
 	stop()
-	equal(t, len(receipts), len(must(s.snapshot().BatchGet(ctx, receipts))(t)))
-	eventually(t, func() bool { return s.transfer(b("bank/last")) == nil })
+	s.audit(t, receipts)
 }
