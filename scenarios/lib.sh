@@ -170,8 +170,14 @@ checksum() {
     jq -er '"\(.rows) rows, \(.bytes) bytes, checksum \(.checksum)"' <<<"$BODY"
 }
 
+# Prints a port and leaves it in TIME_WAIT. A server can still listen on it, but for a minute the kernel
+# gives it to no other socket.
 free_port() {
-    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
+    python3 -c 'import socket
+server = socket.create_server(("127.0.0.1", 0))
+with socket.create_connection(server.getsockname()):
+    server.accept()[0].close()
+print(server.getsockname()[1])'
 }
 
 # [ARGS]: starts a node with further arguments for `troupe start`. It gets the next number.

@@ -9,6 +9,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::thread::JoinHandle;
 
+/// Nothing listens here. A port that is merely free could go to another test.
+const UNREACHABLE: &str = "http://127.0.0.1:1";
+
 /// Serves one connection and records the request.
 struct Server {
     url: String,
@@ -136,8 +139,7 @@ fn a_rejected_read_is_retryable_with_or_without_an_outcome() {
 
 #[test]
 fn an_unreachable_server_is_reported_with_a_remedy() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let output = troupe(&["kv", "put", "k", "v", "--url", &free.to_string()]);
+    let output = troupe(&["kv", "put", "k", "v", "--url", UNREACHABLE]);
     assert_eq!(code(&output), 5);
     assert!(stderr(&output).contains("troupe demo"), "{output:?}");
 }

@@ -1,11 +1,13 @@
 //! Tests that real nodes start, join and restart, and explain why when they cannot.
 #![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::mem::ManuallyDrop;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
+use tokio::net::TcpSocket;
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
 
@@ -18,15 +20,18 @@ struct Node {
     log: PathBuf,
 }
 
-/// Returns two addresses. Both are bound at once, or the second could get the first one's port.
-fn free_addresses() -> [SocketAddr; 2] {
-    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.each_ref().map(|listener| listener.local_addr().unwrap())
+/// Returns an address that a node can listen on, and that the kernel gives to no other socket.
+fn reserve_address() -> SocketAddr {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    // The socket stays bound until the tests end, so the port also survives a node's restart.
+    ManuallyDrop::new(socket).local_addr().unwrap()
 }
 
 impl Node {
     fn start(data: &Path, more: &[&str]) -> Self {
-        Self::start_at(free_addresses(), data, more)
+        Self::start_at([reserve_address(), reserve_address()], data, more)
     }
 
     fn start_at([http, grpc]: [SocketAddr; 2], data: &Path, more: &[&str]) -> Self {
@@ -58,7 +63,7 @@ impl Node {
                 return;
             }
             let why = answer.and_then(reqwest::blocking::Response::text);
-            assert!(self.child.try_wait().unwrap().is_none(), "the node exited: {}", self.logged());
+            assert!(self.child.try_wait().unwrap().is_none(), "the node exited");
             assert!(SystemClock.now() < deadline, "not ready: {why:?}");
             thread::sleep(Duration::from_millis(50));
         }
@@ -75,6 +80,11 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        // One node often fails a test because of what happened to another.
+        if thread::panicking() {
+            let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("{}:\n{log}", self.log.display());
+        }
     }
 }
 
@@ -96,7 +106,7 @@ fn a_joining_node_uses_the_clusters_replica_count() {
 #[test]
 fn a_new_node_waits_for_the_clusters_settings() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, addresses) = (folder.path().join("a"), free_addresses());
+    let (data, addresses) = (folder.path().join("a"), [reserve_address(), reserve_address()]);
     let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
     let mut first = Node::start_at(addresses, &data, &one);
     first.wait_until_ready();
@@ -104,13 +114,13 @@ fn a_new_node_waits_for_the_clusters_settings() {
     let set = client.put(format!("http://{}/v1/config", first.http));
     let settings = serde_json::json!({ "settings": { "limits.batch-keys": "77" } });
     set.json(&settings).send().unwrap().error_for_status().unwrap();
-    let (seed, others) = (first.http.to_string(), free_addresses());
+    let seed = first.http.to_string();
     drop(first);
 
-    let mut second = Node::start_at(others, &folder.path().join("b"), &["--join", &seed]);
+    let mut second = Node::start(&folder.path().join("b"), &["--join", &seed]);
     let deadline = SystemClock.now().after(TIMEOUT);
     while !second.logged().contains("retrying") {
-        assert!(SystemClock.now() < deadline, "{}", second.logged());
+        assert!(SystemClock.now() < deadline, "the node did not retry");
         thread::sleep(Duration::from_millis(50));
     }
     let mut first = Node::start_at(addresses, &data, &one);

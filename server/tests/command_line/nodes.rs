@@ -1,24 +1,19 @@
 //! Tests `--url` with several nodes: when the client fails over, and what it never sends twice.
-use super::{Server, code, stderr, stdout, troupe};
+use super::{Server, UNREACHABLE, code, stderr, stdout, troupe};
 use std::net::TcpListener;
 
 const VALUE: &str = r#"{"key":"k","value":"v","etag":"00","version":"7"}"#;
 const NOT_READY: &str = r#"{"code":"NOT_READY","title":"The node does not take requests","status":503,
     "outcome":"not_applied"}"#;
 
-/// Returns a URL that nothing is listening on.
-fn unreachable_url() -> String {
-    format!("http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
-}
-
 #[test]
 fn the_next_node_is_tried_if_one_is_unreachable() {
-    let (dead, server) = (unreachable_url(), Server::with("200 OK", VALUE));
-    let urls = format!("{dead}, {}", server.url);
+    let server = Server::with("200 OK", VALUE);
+    let urls = format!("{UNREACHABLE}, {}", server.url);
     let output = troupe(&["kv", "put", "k", "v", "--url", &urls, "-o", "json"]);
     assert_eq!(code(&output), 0, "{output:?}");
     let message =
-        format!("troupe: {dead}: Connection refused (os error 111); trying {}", server.url);
+        format!("troupe: {UNREACHABLE}: Connection refused (os error 111); trying {}", server.url);
     assert!(stderr(&output).contains(&message), "{output:?}");
     assert!(server.received().ends_with("\r\n\r\nv"));
 }
@@ -56,14 +51,14 @@ fn an_in_doubt_write_is_retried_only_with_an_idempotency_key() {
 #[test]
 fn the_last_error_names_its_node_and_keeps_an_unknown_outcome() {
     let starting = Server::with("503 Service Unavailable", NOT_READY);
-    let urls = format!("{},{}", unreachable_url(), starting.url);
+    let urls = format!("{UNREACHABLE},{}", starting.url);
     let output = troupe(&["kv", "put", "k", "v", "--url", &urls]);
     assert_eq!(code(&output), 5, "{output:?}");
     assert!(stderr(&output).contains(&format!("node: {}", starting.url)), "{output:?}");
     starting.received();
 
     let cut = Server::answering(|_| {});
-    let urls = format!("{},{}", cut.url, unreachable_url());
+    let urls = format!("{},{UNREACHABLE}", cut.url);
     let put = ["kv", "put", "k", "v", "--space", "kv", "--idempotency-key", "once", "--url", &urls];
     let output = troupe(&put);
     assert_eq!(code(&output), 7, "{output:?}");

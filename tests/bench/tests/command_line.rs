@@ -1,6 +1,5 @@
 //! Tests the `troupe-bench` binary as scripts see it: exit codes, stdout and files.
 #![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-use std::net::TcpListener;
 use std::process::{Command, Output};
 
 fn bench(arguments: &[&str]) -> Output {
@@ -74,6 +73,5 @@ fn run_rejects_invalid_arguments_and_unreachable_targets() {
     assert_eq!(run(&["--clients", "0"]), 2);
     assert_eq!(run(&["--value-bytes", "4"]), 2);
     assert_eq!(run(&["--open-only"]), 2);
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    assert_eq!(run(&["--url", &free.to_string()]), 5);
+    assert_eq!(run(&["--url", "127.0.0.1:1"]), 5);
 }

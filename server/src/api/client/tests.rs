@@ -62,11 +62,8 @@ fn lost() -> String {
     url
 }
 
-/// Returns the URL of a node that is not running.
-fn down() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
-}
+/// The URL of a node that is not running.
+const DOWN: &str = "http://127.0.0.1:1";
 
 async fn send(urls: [&str; 2], request: ApiRequest) -> Exit {
     let args = ClientArgs {
@@ -107,7 +104,7 @@ async fn a_piped_body_is_sent_to_only_one_node() {
     assert_eq!((busy.bodies(), ready.bodies()), (vec!["value".into()], vec![]));
 
     let (_reader, request) = pipe();
-    assert_eq!(send([&down(), &ready.url], request).await, Exit::Ok);
+    assert_eq!(send([DOWN, &ready.url], request).await, Exit::Ok);
     assert_eq!(ready.bodies(), ["value"], "the first node had read nothing");
 
     let mut file = tempfile::NamedTempFile::new().unwrap();

@@ -164,11 +164,10 @@ async fn a_get_that_finds_nothing_of_the_right_length_is_an_error() {
 
 #[tokio::test]
 async fn an_unreachable_server_is_an_error() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let setup = LoadSetup {
         tls: None,
         protocol: Protocol::Http,
-        addresses: vec![free],
+        addresses: vec!["127.0.0.1:1".to_owned()],
         routes: None,
         threads: 1,
         grpc_connections: 1,

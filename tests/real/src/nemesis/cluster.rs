@@ -82,7 +82,11 @@ pub struct Cluster {
 
 /// Binds a free port without listening on it. The node can still listen there, but the kernel gives
 /// the port to no other socket, even while the node is down.
-fn reserve_port() -> TcpSocket {
+///
+/// # Panics
+/// Panics if no port is free.
+#[must_use]
+pub fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().expect("create a socket");
     socket.set_reuseaddr(true).expect("share the port");
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");

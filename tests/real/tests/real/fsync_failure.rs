@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
-use troupe_real::nemesis::cluster::built_troupe;
+use troupe_real::nemesis::cluster::{built_troupe, reserve_port};
 use troupe_real::nemesis::disk::{FaultyDisk, build_library};
 
 /// Upper bound on any wait.
@@ -28,10 +28,8 @@ struct Node {
 
 impl Node {
     fn start(folder: &Path, disk: Option<&FaultyDisk>) -> Self {
-        // Both are bound at once, or the second could get the first one's port.
-        let ports = [(); 2]
-            .map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
-            .map(|listener| listener.local_addr().expect("its address").port());
+        let reserved = [reserve_port(), reserve_port()];
+        let ports = reserved.each_ref().map(|it| it.local_addr().expect("its address").port());
         let log = std::fs::File::options().create(true).append(true).open(folder.join("log.txt"));
         let mut command = Command::new(built_troupe());
         command
