@@ -154,6 +154,7 @@ fn a_forced_lock_on_existing_keys_tolerates_a_conflict_unless_the_key_is_gone() 
                 wake_up_mode: PessimisticLockWakeUpMode::WakeUpModeForceLock.into()
             } -> PessimisticLockResponse);
             assert_eq!((results[0].r#type(), results[0].existence), (expected, exists));
+            assert_eq!(results[0].value, if exists { "v" } else { "" });
             assert_eq!(errors.iter().any(|it| it.conflict.is_some()), expected == LockResultFailed);
             let other = wire.lock(&key, wire.now().await, -1).await;
             assert_eq!(other.errors.iter().any(|it| it.locked.is_some()), exists);
