@@ -170,8 +170,8 @@ checksum() {
     jq -er '"\(.rows) rows, \(.bytes) bytes, checksum \(.checksum)"' <<<"$BODY"
 }
 
-# Prints a port and leaves it in TIME_WAIT. A server can still listen on it, but for a minute the kernel
-# gives it to no other socket.
+# Prints a port and leaves it in TIME_WAIT. For a minute, the kernel will not assign it again, but a
+# server that sets SO_REUSEADDR can listen on it.
 free_port() {
     python3 -c 'import socket
 server = socket.create_server(("127.0.0.1", 0))

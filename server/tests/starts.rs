@@ -20,7 +20,7 @@ struct Node {
     log: PathBuf,
 }
 
-/// Returns an address that a node can listen on, and that the kernel gives to no other socket.
+/// Returns an address that a node can listen on, but that the kernel will not assign again.
 fn reserve_address() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -98,8 +98,8 @@ fn a_joining_node_uses_the_clusters_replica_count() {
     let mut first = Node::start(&folder.path().join("a"), &founder);
     let join = first.http.to_string();
     let mut second = Node::start(&folder.path().join("b"), &["--join", &join]);
-    first.wait_until_ready();
     second.wait_until_ready();
+    first.wait_until_ready();
 }
 
 /// Regression: a node that started before its seed ran without the cluster's settings.
