@@ -42,7 +42,8 @@ fn a_port_in_use_fails_and_a_free_one_does_not() {
     let taken = port("HTTP port", &address, "--http");
     assert_eq!((taken.verdict, taken.found.as_str()), (Verdict::Fail, "in use"));
     assert!(taken.advice.unwrap().contains("--http"));
-    assert_eq!(port("HTTP port", "127.0.0.1:0", "--http").verdict, Verdict::Ok);
+    drop(listener);
+    assert_eq!(port("HTTP port", &address, "--http").verdict, Verdict::Ok);
     assert_eq!(port("HTTP port", "nonsense", "--http").verdict, Verdict::Fail);
 }
 
