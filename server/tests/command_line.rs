@@ -139,7 +139,7 @@ fn a_rejected_read_is_retryable_with_or_without_an_outcome() {
 
 #[test]
 fn an_unreachable_server_is_reported_with_a_remedy() {
-    let output = troupe(&["kv", "put", "k", "v", "--url", UNREACHABLE]);
+    let output = troupe(&["kv", "put", "k", "v", "--url", "127.0.0.1:1"]);
     assert_eq!(code(&output), 5);
     assert!(stderr(&output).contains("troupe demo"), "{output:?}");
 }
