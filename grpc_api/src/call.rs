@@ -34,6 +34,8 @@ pub(crate) struct Client {
     usage: Option<Arc<Usage>>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) uri: http::Uri,
+    /// The request's `grpc-encoding` header.
+    pub(crate) encoding: Option<http::HeaderValue>,
     remote: Arc<Remote>,
     credential: Credential,
     timeout: Option<Duration>,
@@ -86,6 +88,7 @@ impl Client {
             usage: None,
             shared: shared.clone(),
             uri: request.uri().clone(),
+            encoding: request.headers().get("grpc-encoding").cloned(),
             credential: Credential::new(
                 authorization,
                 remote.certificate.as_ref(),

@@ -247,9 +247,13 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
     let client = exchange.client.clone();
     match client.uri.path().rsplit_once('/').unwrap_or_default() {
         ("/tikvpb.Tikv", method) => tikv::serve(method, exchange).await,
-        ("/pdpb.PD" | "/keyspacepb.Keyspace", method) => {
-            Box::pin(pd::serve(method, exchange)).await
-        }
+        (
+            "/pdpb.PD"
+            | "/keyspacepb.Keyspace"
+            | "/diagnosticspb.Diagnostics"
+            | "/import_sstpb.ImportSST",
+            method,
+        ) => Box::pin(pd::serve(method, exchange)).await,
         ("/meta_storagepb.MetaStorage", method) => {
             Box::pin(pd::meta_storage::serve(method, exchange)).await
         }
