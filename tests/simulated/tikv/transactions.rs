@@ -163,7 +163,12 @@ fn a_waiting_lock_does_not_hold_up_its_batch() {
     with_wire(async |wire| {
         wire.lock(&key(0), wire.now().await, 0).await;
         let (ts, (node, context)) = (wire.now().await, wire.route(&key(0)).await);
-        let get = Cmd::Get(GetRequest { context: context.clone(), key: key(0), version: ts });
+        let get = Cmd::Get(GetRequest {
+            context: context.clone(),
+            key: key(0),
+            version: ts,
+            need_commit_ts: false,
+        });
         let lock = PessimisticLockRequest {
             context,
             mutations: put(&key(0)),
@@ -294,7 +299,8 @@ fn a_follower_serves_stale_reads_at_its_safe_timestamp_without_the_leader() {
             wire.call(follower, "/tikvpb.Tikv/GetStoreSafeTS", &()).await.unwrap();
         assert!((written..wire.now().await).contains(&safe.safe_ts), "{safe:?}");
         let context = context.map(|it| Context { stale_read: true, ..it });
-        let request = GetRequest { context, key: key(0), version: safe.safe_ts };
+        let request =
+            GetRequest { context, key: key(0), version: safe.safe_ts, need_commit_ts: false };
         // The first request also looks up the Region.
         for is_isolated in [false, true] {
             wire.world.set_isolated(leader, is_isolated);
