@@ -130,7 +130,8 @@ fn rc_check_ts_reports_a_blocking_lock_as_a_write_conflict() {
         wire.prewrite_async(&key(0), wire.now().await, vec![key(1)]).await;
         let (node, mut context) = wire.route(&key(0)).await;
         context.as_mut().unwrap().set_isolation_level(IsolationLevel::RcCheckTs);
-        let request = GetRequest { context, key: key(0), version: wire.now().await };
+        let request =
+            GetRequest { context, key: key(0), version: wire.now().await, need_commit_ts: false };
         let response: GetResponse = wire.call(node, "/tikvpb.Tikv/KvGet", &request).await.unwrap();
         let reason = response.error.unwrap().conflict.map(|it| it.reason());
         assert_eq!(reason, Some(write_conflict::Reason::RcCheckTs));
