@@ -25,20 +25,19 @@ pub(super) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
         "UnsafeDestroyRange" => exchange.unary(destroy_range).await,
         "GetLockWaitInfo" => exchange.unary(lock_waits).await,
         "GetStoreSafeTS" => exchange.unary(safe_ts).await,
-        // Clients poll these or send them as hints. An empty response says that nothing is known.
-        "GetHealthFeedback" | "BroadcastTxnStatus" => {
-            exchange.unary(async |_, Ignored {}| Ok(Ignored {})).await
-        }
+        // This is only a hint.
+        "BroadcastTxnStatus" => exchange.unary(async |_, Ignored {}| Ok(Ignored {})).await,
         _ => Err(unimplemented()),
     }
 }
 
-/// Answers the requests in a batch that need no work. A status would end the whole stream.
+/// Answers the requests in a batch that need no work.
 pub(super) fn answer(request: Request) -> Result<Response, Status> {
     let failure = Failure::from(ServiceError::new(Code::NotSupported, unimplemented().message()));
     Ok(match request {
         Request::Empty(it) => Response::Empty(BatchCommandsEmptyResponse { test_id: it.test_id }),
-        Request::GetHealthFeedback(it) => Response::GetHealthFeedback(it),
+        // The stream fills this in when it sends it.
+        Request::GetHealthFeedback(_) => Response::GetHealthFeedback(Default::default()),
         Request::BroadcastTxnStatus(it) => Response::BroadcastTxnStatus(it),
         Request::Gc(_) => Response::Gc(failure.into_response()?),
         Request::Import(_) => Response::Import(failure.into_response()?),

@@ -2,8 +2,8 @@
 use super::*;
 use kvrpcpb::*;
 use troupe_grpc_api::proto::pdpb::*;
-use troupe_grpc_api::proto::tikvpb::BatchCommandsRequest;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 
 impl Wire {
     async fn region(&self, node: NodeId, method: &str, region_key: Bytes) -> GetRegionResponse {
@@ -131,10 +131,10 @@ fn a_write_that_may_still_commit_is_not_a_region_error() {
         let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
         let (result, batched) = futures::join!(
             wire.call::<()>(leader, "/tikvpb.Tikv/KvPrewrite", &prewrite),
-            wire.call::<()>(leader, "/tikvpb.Tikv/BatchCommands", &batch)
+            wire.call::<BatchCommandsResponse>(leader, "/tikvpb.Tikv/BatchCommands", &batch)
         );
         assert_eq!(result.unwrap_err().code(), Code::Unknown);
-        assert_eq!(batched.unwrap_err().code(), Code::Unknown);
+        assert_eq!(batched.unwrap().responses[0].cmd, None);
     });
 }
 
@@ -164,7 +164,6 @@ fn reflection_lists_the_services() {
 
 #[test]
 fn the_puts_in_a_batch_share_a_write_but_not_their_errors() {
-    use troupe_grpc_api::proto::tikvpb::BatchCommandsResponse;
     use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
     with_wire(async |wire| {
         let name = |i: u64| raw_key(0, format!("k{i}").as_bytes());
@@ -218,7 +217,6 @@ fn the_puts_in_a_batch_share_a_write_but_not_their_errors() {
 
 #[test]
 fn only_one_of_many_puts_with_an_old_route_gets_the_new_one() {
-    use troupe_grpc_api::proto::tikvpb::BatchCommandsResponse;
     use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
     with_wire(async |wire| {
         let key = raw_key(0, b"k");
