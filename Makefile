@@ -135,8 +135,13 @@ test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn)
 	$(BUILD)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
 
-test-tidb: ## test what TiDB needs, at full size, and compare with a running TiKV: make test-tidb [TIKV_PD=host:port]
+test-tidb: ## run SQL on your TiDB, or without one, test its requests with other clients: make test-tidb [TIDB_SERVER=path | TIKV_PD=host:port]
+ifdef TIDB_SERVER
+	$(BUILD)
+	TIDB_SERVER="$$(realpath -e "$$(command -v $(TIDB_SERVER) || echo $(TIDB_SERVER))")" "$(TROUPE)" scenario run tests/clients/clusters/tidb-server.sh
+else
 	$(MAKE) test-clients ARGS="go java" CLUSTERS=tidb ROWS=1000000 ELECTION=5m
+endif
 
 OLD := $(CARGO_TARGET_DIR)/upgrade
 # Cargo would take two checkouts of one version for the same crates. With other settings, they share only their dependencies.

@@ -1,0 +1,78 @@
+#!/usr/bin/env bash
+# title: A real TiDB runs SQL beside other clients, and survives the loss of a node
+# nodes: 3
+# regions: 1
+# timeout: 10m
+source "$(dirname "$0")/../../../scenarios/lib.sh"
+
+command -v mysql >/dev/null || fail "this needs the client of MySQL or MariaDB"
+port=$(free_port)
+sql() { mysql --no-defaults --default-character-set=utf8mb4 -h127.0.0.1 -P"$port" -uroot -N test -e "$1"; }
+
+# SQL EXPECTED
+returns() {
+    local actual
+    actual=$(sql "$1" 2>&1) || true
+    [ "$actual" = "$2" ] || fail "$1: expected '$2', got '$actual'"
+}
+
+# CONDITION ID: checks that Troupe evaluates the condition, and finds this order.
+finds() {
+    local query="SELECT id FROM orders WHERE $1"
+    grep -q 'Selection.*cop\[tikv\]' <<<"$(sql "EXPLAIN $query")" || fail "TiDB does not push down $1"
+    returns "$query" "$2"
+}
+
+step "TiDB starts with its default settings"
+put /v1/kv/keys/mine untouched
+"${TIDB_SERVER:?set it to the path of tidb-server}" --store tikv --path "$(control '.nodes[0].listeners.tidb')" \
+    --host 127.0.0.1 -P "$port" --status-host 127.0.0.1 --status "$(free_port)" \
+    --temp-dir "$TROUPE_SCRATCH/tidb" --socket "$TROUPE_SCRATCH/tidb.sock" \
+    --log-slow-query "$TROUPE_SCRATCH/tidb-slow.log" >"$TROUPE_SCRATCH/tidb.log" 2>&1 &
+tidb=$!
+trap 'kill -9 "$tidb"' EXIT
+wait_until 180 "TiDB accepts connections" sql "SELECT 1"
+
+step "Troupe evaluates each family of functions"
+sql "CREATE TABLE orders (id INT PRIMARY KEY, name VARCHAR(40) COLLATE utf8mb4_unicode_ci, city VARCHAR(9) CHARSET gbk,
+        at DATETIME, total DECIMAL(10, 2), doc JSON, place VECTOR(2));
+    INSERT INTO orders VALUES (1, 'Straße', '北京', '2024-02-29 10:00', 10.55, '{\"t\": [1, 2]}', '[1, 0]'),
+        (2, 'Weg', '上海', '2025-12-31 23:59', -3.20, '{\"t\": [3]}', '[0, 1]')"
+finds "name = 'STRASSE'" 1
+finds "city > '南京'" 2
+finds "CONCAT(LOWER(name), '!') = 'weg!'" 2
+finds "name REGEXP '^S.*e$'" 1
+finds "DATE_FORMAT(at + INTERVAL 1 YEAR, '%m-%d') = '02-28'" 1
+finds "ROUND(ABS(total)) = 3" 2
+finds "JSON_CONTAINS(doc, '3', '$.t')" 2
+finds "VEC_L2_DISTANCE(place, '[0, 2]') = 1" 2
+
+step "an index is built on 78 MB of wide rows"
+sql "SET GLOBAL tidb_enable_dist_task = OFF, GLOBAL tidb_ddl_enable_fast_reorg = OFF"
+numbers="WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 260)"
+sql "CREATE TABLE wide (id INT PRIMARY KEY, n INT, body LONGTEXT);
+    INSERT INTO wide $numbers SELECT i, i, REPEAT('x', 300000) FROM n;
+    CREATE INDEX by_n ON wide (n)"
+returns "SELECT SUM(LENGTH(body)) FROM wide USE INDEX (by_n) WHERE n > 0" 78000000
+
+step "concurrent updates of several Regions all succeed"
+sql "CREATE TABLE counts (id INT PRIMARY KEY, n INT, KEY (n)); INSERT INTO counts $numbers SELECT i, 0 FROM n;
+    SPLIT TABLE counts BY (65), (130), (195)" >/dev/null
+writers=()
+for _ in 1 2 3 4; do
+    sql "$(printf 'BEGIN; UPDATE counts SET n = n + 1 WHERE id > 0; COMMIT; %.0s' {1..5})" &
+    writers+=($!)
+done
+for writer in "${writers[@]}"; do wait "$writer"; done
+returns "SELECT DISTINCT n FROM counts" 20
+
+step "SQL and schema changes go on without the node that led PD"
+kill_node "$(node_that_leads_pd)"
+sql "UPDATE counts SET n = n + 1; ALTER TABLE counts ADD COLUMN note TEXT; ADMIN CHECK TABLE counts; ADMIN CHECK TABLE wide"
+returns "SELECT DISTINCT n FROM counts" 21
+
+step "TiDB's rows stay apart from other keys"
+is_running "$(node_pid 1)" || use_node 2
+get /v1/kv/scan
+expect_json '[.rows[].key] | join(",")' mine
+step "done"
