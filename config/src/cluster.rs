@@ -24,7 +24,7 @@ impl Scope {
     pub fn of(key: &str) -> Self {
         match key.split_once('.').unwrap_or_default() {
             ("schedule", _)
-            | ("cluster", "replicas" | "pd-replicas" | "tikv-api")
+            | ("cluster", "replicas" | "pd-replicas" | "tikv-api" | "tikv-listeners")
             | ("pd", "operator-timeout" | "certificate-lifetime")
             | ("log", "level") => Self::Online,
             ("regions", name) if name != "check-interval" => Self::Online,
@@ -49,6 +49,7 @@ impl Config {
         config.cluster.replicas = new.cluster.replicas;
         config.cluster.pd_replicas = new.cluster.pd_replicas;
         config.cluster.tikv_api = new.cluster.tikv_api;
+        config.cluster.tikv_listeners.clone_from(&new.cluster.tikv_listeners);
         config.pd.operator_timeout = new.pd.operator_timeout;
         config.pd.certificate_lifetime = new.pd.certificate_lifetime;
         config.log.level.clone_from(&new.log.level);

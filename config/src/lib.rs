@@ -10,6 +10,7 @@
 //! | [`units`] | sizes (`64MiB`) and durations (`250ms`) |
 //! | [`layers`] | default < file < cluster < environment < flag, and which of them set a key |
 //! | `cluster` | which keys can be set for the whole cluster, and which of those need a restart |
+//! | `listeners` | further ports for TiKV's clients |
 //! | [`validate`](mod@validate) | range checks and rules that span several keys |
 //! | [`sample`](mod@sample) | the commented sample file |
 //!
@@ -28,6 +29,7 @@ mod error;
 mod fast_clock;
 mod file;
 pub mod layers;
+mod listeners;
 pub mod sample;
 pub mod sections;
 mod table;
@@ -37,6 +39,7 @@ pub mod validate;
 pub use cluster::{Combined, Scope, check_key};
 pub use error::{ConfigError, Finding, UnknownKey};
 pub use layers::{Explained, Layers, Loaded, Origin};
+pub use listeners::TikvListener;
 pub use sections::{
     ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
     NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,

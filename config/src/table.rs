@@ -1,4 +1,5 @@
 //! The macro that declares a section, and the metadata it records for each key.
+use crate::listeners::TikvListener;
 use crate::sections::{LogFormat, TikvApi};
 use crate::units::ByteSize;
 use std::collections::BTreeMap;
@@ -81,6 +82,7 @@ kinds! {
     Duration => Duration,
     ByteSize => Size,
     Vec<String> => List,
+    Vec<TikvListener> => List,
     Vec<PathBuf> => List,
     BTreeMap<String, String> => Map,
 }

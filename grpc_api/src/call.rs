@@ -16,6 +16,7 @@ use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind};
 use troupe_actors::transport::clients::Remote;
+use troupe_config::TikvListener;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::Consistency;
 use troupe_types::{Code, TraceTags};
@@ -36,6 +37,8 @@ pub(crate) struct Client {
     pub(crate) uri: http::Uri,
     /// The request's `grpc-encoding` header.
     pub(crate) encoding: Option<http::HeaderValue>,
+    /// The port at which the request has arrived, unless that is the gRPC port.
+    listener: Option<TikvListener>,
     remote: Arc<Remote>,
     credential: Credential,
     timeout: Option<Duration>,
@@ -89,6 +92,7 @@ impl Client {
             shared: shared.clone(),
             uri: request.uri().clone(),
             encoding: request.headers().get("grpc-encoding").cloned(),
+            listener: request.extensions().get().copied(),
             credential: Credential::new(
                 authorization,
                 remote.certificate.as_ref(),
@@ -120,6 +124,12 @@ impl Client {
         self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
     }
 
+    /// Returns where this client gets the same view from the node whose gRPC port is at `grpc`.
+    pub(crate) fn address_of(&self, grpc: &str) -> String {
+        // No address is better than one that shows other keys.
+        self.listener.map_or_else(|| grpc.to_owned(), |it| it.address(grpc).unwrap_or_default())
+    }
+
     pub(crate) fn is_batch(&self) -> bool {
         self.uri.path().ends_with("/BatchCommands")
     }
@@ -133,6 +143,7 @@ impl Client {
             (ours, theirs) => ours == theirs,
         };
         is_as_patient
+            && self.listener == other.listener
             && match (self.caller(), other.caller()) {
                 (Ok(Caller::Trusted), Ok(Caller::Trusted)) => true,
                 (Ok(Caller::User(ours)), Ok(Caller::User(theirs))) => {
@@ -232,7 +243,10 @@ impl Client {
             memory,
             caller,
         };
-        let view = *self.shared.view.read();
+        let view = match self.listener {
+            Some(listener) => View(listener.api(), listener.keyspace()),
+            None => View(*self.shared.api.read(), 0),
+        };
         Ok(Call { client: self.clone(), view, options, user_slot: user.cloned(), message })
     }
 

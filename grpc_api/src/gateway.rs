@@ -4,7 +4,6 @@ use crate::etcd::MetaStore;
 use crate::exchange::{Exchange, Responder};
 use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
 use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
-use crate::view::View;
 use crate::{etcd, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
@@ -22,7 +21,7 @@ use troupe_actors::client::kv_service::KvService;
 use troupe_actors::client::memory::MemoryLimit;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::clients::{ClientApi, Remote};
-use troupe_config::{Config, TikvApi};
+use troupe_config::{Config, TikvApi, TikvListener};
 use troupe_types::{ClusterId, Moment, NodeId};
 
 /// Maximum number of requests that wait for one thread.
@@ -52,7 +51,8 @@ pub struct GatewayParts {
 /// What all requests share.
 pub(crate) struct Shared {
     pub(crate) parts: GatewayParts,
-    pub(crate) view: Arc<RwLock<View>>,
+    /// The API version of the gRPC port.
+    pub(crate) api: Arc<RwLock<TikvApi>>,
     pub(crate) meta: MetaStore,
     pub(crate) watchers: Arc<MemoryLimit>,
     /// Separate, so that users cannot lock out the watchers of metadata.
@@ -92,7 +92,7 @@ enum Job {
 pub struct Gateway {
     threads: Vec<mpsc::Sender<Job>>,
     next: AtomicUsize,
-    view: Arc<RwLock<View>>,
+    api: Arc<RwLock<TikvApi>>,
 }
 
 impl Gateway {
@@ -100,7 +100,7 @@ impl Gateway {
     #[must_use]
     pub fn start(parts: GatewayParts, threads: usize) -> Arc<Self> {
         let shared = Arc::new(Shared {
-            view: RwLock::new(View(parts.config.cluster.tikv_api)).into(),
+            api: RwLock::new(parts.config.cluster.tikv_api).into(),
             meta: MetaStore::default(),
             watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
             user_watchers: MemoryLimit::strict(4 * MAX_WATCHER_BYTES, "etcd watchers"),
@@ -132,13 +132,19 @@ impl Gateway {
         Arc::new(Self {
             threads: (0..threads.max(1)).map(start).collect(),
             next: AtomicUsize::new(0),
-            view: shared.view.clone(),
+            api: shared.api.clone(),
         })
     }
 
-    /// Sets the API version for all calls that begin from now on.
+    /// Sets the gRPC port's API version for all calls that begin from now on.
     pub fn set_api(&self, api: TikvApi) {
-        *self.view.write() = View(api);
+        *self.api.write() = api;
+    }
+
+    /// Returns this gateway as the clients of a further port see it.
+    #[must_use]
+    pub fn at(self: &Arc<Self>, listener: TikvListener) -> Arc<dyn ClientApi> {
+        Arc::new(AtListener(self.clone(), listener))
     }
 
     /// Ends all requests and streams. Their clients see a transport error.
@@ -161,6 +167,19 @@ impl ClientApi for Gateway {
         let _ = self.threads[thread]
             .try_send(Job::Serve(Incoming { request, remote, responder }.into()));
         Box::pin(async { response.await.unwrap_or_else(|_| unavailable().into_http()) })
+    }
+}
+
+struct AtListener(Arc<Gateway>, TikvListener);
+
+impl ClientApi for AtListener {
+    fn call(
+        &self,
+        mut request: http::Request<Body>,
+        remote: Arc<Remote>,
+    ) -> BoxFuture<'static, http::Response<Body>> {
+        request.extensions_mut().insert(self.1);
+        self.0.call(request, remote)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keys and Regions as clients see them. Pure.
 //!
-//! V2 keys are stored keys. V1 keys lack the prefix, and belong to keyspace 0 of one key space.
+//! V2 keys are stored keys. V1 keys lack the prefix, and belong to one keyspace of one key space.
 //! Clients need Regions to cover all keys, so the outermost ones are shown wider than they are:
 //!
 //! ```text
@@ -28,8 +28,9 @@ pub(crate) enum Space {
     Txn,
 }
 
+/// An API version, and the keyspace of its keys if it is V1.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View(pub(crate) TikvApi);
+pub(crate) struct View(pub(crate) TikvApi, pub(crate) u32);
 
 pub(crate) fn region_id(shown: u64) -> RegionId {
     RegionId(shown & !TAIL_BIT)
@@ -53,8 +54,8 @@ impl View {
             (TikvApi::V2, Space::Txn) => {
                 Some(KeyRange::new(txn_key(0, b""), txn_key(COORDINATOR_KEYSPACE, b"")))
             }
-            (TikvApi::V1Raw, Space::Raw) => Some(raw_range(0, b"", b"")),
-            (TikvApi::V1Txn, Space::Txn) => Some(txn_range(0, b"", b"")),
+            (TikvApi::V1Raw, Space::Raw) => Some(raw_range(self.1, b"", b"")),
+            (TikvApi::V1Txn, Space::Txn) => Some(txn_range(self.1, b"", b"")),
             (TikvApi::V1Raw, Space::Txn) | (TikvApi::V1Txn, Space::Raw) => None,
         }
     }
@@ -68,8 +69,8 @@ impl View {
     pub(crate) fn stored(self, key: Bytes) -> Key {
         match self.0 {
             TikvApi::V2 => key,
-            TikvApi::V1Raw => raw_key(0, &key),
-            TikvApi::V1Txn => txn_key(0, &key),
+            TikvApi::V1Raw => raw_key(self.1, &key),
+            TikvApi::V1Txn => txn_key(self.1, &key),
         }
     }
 
@@ -106,7 +107,7 @@ impl View {
     }
 
     fn tail_of(self, range: &KeyRange) -> Option<Key> {
-        let tail = (self.0 == TikvApi::V1Raw).then(|| raw_key(0, &TAIL_START))?;
+        let tail = (self.0 == TikvApi::V1Raw).then(|| raw_key(self.1, &TAIL_START))?;
         (range.start < tail && tail < range.end).then_some(tail)
     }
 

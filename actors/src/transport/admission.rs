@@ -3,7 +3,7 @@
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
 //! send only small messages. Connections that have never carried a member's request are limited in
 //! number, and the oldest are closed first. With TLS, the headers must also fit the certificate.
-use super::clients::Remote;
+use super::clients::{ClientApi, Remote};
 use super::options::ServerOptions;
 use super::sender::Sender;
 use super::server::ServerParts;
@@ -66,6 +66,8 @@ pub(super) struct Admission {
     parts: Arc<ServerParts>,
     members: NodeServer<NodeService>,
     non_members: NodeServer<NodeService>,
+    /// Gets every request, on a port that is not meant for nodes.
+    only_clients: Option<Arc<dyn ClientApi>>,
 }
 
 impl Admission {
@@ -75,7 +77,11 @@ impl Admission {
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
-        Self { parts, members, non_members }
+        Self { parts, members, non_members, only_clients: None }
+    }
+
+    pub(super) fn only_for(&self, clients: Arc<dyn ClientApi>) -> Self {
+        Self { only_clients: Some(clients), ..self.clone() }
     }
 
     pub(super) fn options(&self) -> &ServerOptions {
@@ -88,6 +94,9 @@ impl Admission {
         mut request: http::Request<Body>,
         remote: &Arc<Remote>,
     ) -> BoxFuture<'static, http::Response<Body>> {
+        if let Some(clients) = &self.only_clients {
+            return clients.call(request, remote.clone());
+        }
         let refuse = |status: Status| std::future::ready(status.into_http()).boxed();
         // A web page can send HTTP/1 to a local port, so that must never reach the node service.
         if request.version() != http::Version::HTTP_2

@@ -53,7 +53,7 @@ pub use port::{OutgoingSnapshot, Transport, TransportError};
 pub use runtime::{Identity, NetRuntime};
 pub(crate) use sender::REVOKED;
 pub use sender::wrong_host;
-pub use server::{ServerHandle, ServerParts, serve};
+pub use server::{ClientPorts, ServerHandle, ServerParts, serve};
 pub use tls::Tls;
 
 #[cfg(test)]

@@ -70,9 +70,16 @@ pub struct ServerHandle {
     pub address: SocketAddr,
     phase: watch::Sender<Phase>,
     task: tokio::task::JoinHandle<()>,
+    acceptor: Acceptor,
 }
 
 impl ServerHandle {
+    /// Returns the means to open further ports with this server's certificate, threads and limits.
+    #[must_use]
+    pub fn client_ports(&self) -> ClientPorts {
+        ClientPorts(self.acceptor.clone())
+    }
+
     /// Stops accepting connections and requests, waits up to `timeout` for in-flight requests, then
     /// aborts any that remain.
     pub async fn stop(mut self, env: &Env, timeout: Duration) {
@@ -100,43 +107,85 @@ pub fn serve(
     listener: TcpListener,
     parts: ServerParts,
 ) -> std::io::Result<ServerHandle> {
-    let address = listener.local_addr()?;
-    listener.set_nonblocking(true)?;
-    let handle = runtime.handle();
-    let listener = {
-        let _inside = handle.enter();
-        tokio::net::TcpListener::from_std(listener)?
-    };
-    let (options, tls) = (parts.options.clone(), parts.tls.clone());
+    let tls = parts.tls.clone();
     let strangers = Arc::new(Strangers::new(STRANGERS_PER_SECOND, parts.env.clock.clone()));
     let (phase, phases) = watch::channel(Phase::Serving);
-    let draining = reached(phases.clone(), Phase::Draining);
-    let slots = Arc::new(Slots::new(options.snapshots_in_flight));
-    let limits = (strangers, Arc::new(UnverifiedConnections::default()));
-    let service = NodeService { parts: Arc::new(parts), slots, phases: phases.clone() };
-    let admission = Admission::new(service);
-    // With TLS, clients are not trusted. They get a thread of their own, so that they cannot hold up Raft.
-    let client_runtime = tls.as_ref().map(|_| NetRuntime::start(1)).transpose()?;
-    let incoming = incoming(listener, tls, limits, options.unverified_connections);
-    let task = handle.spawn(async move {
-        let (mut incoming, mut connections) =
-            (incoming.take_until(draining).boxed(), JoinSet::new());
-        while let Some((stream, remote)) = incoming.next().await {
-            while connections.try_join_next().is_some() {}
-            let (limits, runtime) = match &client_runtime {
-                Some(runtime) if !stream.is_from_node() => {
-                    (options.http2.untrusted(), runtime.handle())
-                }
-                Some(_) | None => (options.http2, tokio::runtime::Handle::current()),
-            };
-            let (admission, phases) = (admission.clone(), phases.clone());
-            let connection = Connection { admission, remote, limits, phases };
-            connections.spawn_on(connection.serve(stream), &runtime);
-        }
-        drop(incoming);
-        while connections.join_next().await.is_some() {}
-    });
-    Ok(ServerHandle { address, phase, task })
+    let slots = Arc::new(Slots::new(parts.options.snapshots_in_flight));
+    let acceptor = Acceptor {
+        admission: Admission::new(NodeService { parts: Arc::new(parts), slots, phases }),
+        handle: runtime.handle(),
+        client_runtime: tls.as_ref().map(|_| NetRuntime::start(1)).transpose()?,
+        tls,
+        limits: (strangers, Arc::default()),
+    };
+    acceptor.start(listener, phase)
+}
+
+/// Opens ports that serve clients, but not other nodes.
+pub struct ClientPorts(Acceptor);
+
+impl ClientPorts {
+    /// Passes all requests that arrive at `listener` to `clients`.
+    ///
+    /// # Errors
+    /// Fails if the listener cannot be configured.
+    pub fn serve(
+        &self,
+        listener: TcpListener,
+        clients: Arc<dyn ClientApi>,
+    ) -> std::io::Result<ServerHandle> {
+        let acceptor = Acceptor { admission: self.0.admission.only_for(clients), ..self.0.clone() };
+        acceptor.start(listener, watch::Sender::new(Phase::Serving))
+    }
+}
+
+/// What a port needs to accept and serve connections.
+#[derive(Clone)]
+struct Acceptor {
+    admission: Admission,
+    handle: tokio::runtime::Handle,
+    /// With TLS, clients are not trusted. They get a thread of their own, so that they cannot hold up Raft.
+    client_runtime: Option<NetRuntime>,
+    tls: Option<Tls>,
+    limits: StrangerLimits,
+}
+
+impl Acceptor {
+    fn start(
+        self,
+        listener: TcpListener,
+        phase: watch::Sender<Phase>,
+    ) -> std::io::Result<ServerHandle> {
+        let Self { admission, handle, client_runtime, tls, limits } = self.clone();
+        let address = listener.local_addr()?;
+        listener.set_nonblocking(true)?;
+        let listener = {
+            let _inside = handle.enter();
+            tokio::net::TcpListener::from_std(listener)?
+        };
+        let (options, phases) = (admission.options().clone(), phase.subscribe());
+        let draining = reached(phases.clone(), Phase::Draining);
+        let incoming = incoming(listener, tls, limits, options.unverified_connections);
+        let task = handle.spawn(async move {
+            let (mut incoming, mut connections) =
+                (incoming.take_until(draining).boxed(), JoinSet::new());
+            while let Some((stream, remote)) = incoming.next().await {
+                while connections.try_join_next().is_some() {}
+                let (limits, runtime) = match &client_runtime {
+                    Some(runtime) if !stream.is_from_node() => {
+                        (options.http2.untrusted(), runtime.handle())
+                    }
+                    Some(_) | None => (options.http2, tokio::runtime::Handle::current()),
+                };
+                let (admission, phases) = (admission.clone(), phases.clone());
+                let connection = Connection { admission, remote, limits, phases };
+                connections.spawn_on(connection.serve(stream), &runtime);
+            }
+            drop(incoming);
+            while connections.join_next().await.is_some() {}
+        });
+        Ok(ServerHandle { address, phase, task, acceptor: self })
+    }
 }
 
 /// Yields connections as their handshakes complete. `unverified` limits the handshakes in progress.

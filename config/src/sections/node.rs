@@ -1,4 +1,5 @@
 //! Node, cluster and logging settings.
+use crate::listeners::TikvListener;
 use crate::table::section;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -71,10 +72,14 @@ section! {
         replicas: u32 = 3,
         /// Number of replicas of the Placement Driver's state. Otherwise like `replicas`.
         pd_replicas: u32 = 3,
-        /// The API version for TiKV's clients: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
+        /// The API version of the gRPC port: `v2`, `v1-raw` or `v1-txn`. V1 has no keyspaces, and shows
         /// only the raw or only the transactional keys. Read at cluster creation; change it later with
-        /// `troupe ctl config set`. Clients that use another version fail.
+        /// `troupe ctl config set`. Clients that use another version need `tikv-listeners`.
         tikv_api: TikvApi = TikvApi::V2,
+        /// Further ports for TiKV's clients, which every node opens above its gRPC port: `tidb` (+1040, V1
+        /// in a keyspace of its own), `v1-txn` (+2040), `v1-raw` (+3040) and `v2` (+4040). Read at cluster
+        /// creation; change it later with `troupe ctl config set`.
+        tikv_listeners: Vec<TikvListener> = Vec::new(),
         /// Keep the history of raw keys, so that they can be watched, fed to other systems and restored to
         /// any time. Raw writes become slower, and need the Placement Driver. Read at cluster creation.
         raw_history: bool = false,

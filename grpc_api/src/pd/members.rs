@@ -27,7 +27,7 @@ pub(super) fn member(call: &Call, node: &NodeInfo) -> Member {
     let urls = vec![format!(
         "{}://{}",
         if call.shared().parts.has_tls { "https" } else { "http" },
-        node.grpc_address
+        call.client.address_of(&node.grpc_address)
     )];
     Member {
         name: format!("node-{}", node.id),
@@ -76,6 +76,15 @@ pub(super) async fn cluster_config(
 }
 
 pub(super) async fn stores(call: &Call) -> Result<Vec<metapb::Store>, Status> {
+    Ok(stores_at_grpc_ports(call).await?.into_iter().map(|it| at_callers_port(call, it)).collect())
+}
+
+fn at_callers_port(call: &Call, store: metapb::Store) -> metapb::Store {
+    let address = call.client.address_of(&store.address);
+    metapb::Store { status_address: address.clone(), address, ..store }
+}
+
+async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status> {
     let view = cluster(call).await?;
     let nodes = BTreeMap::from_iter(view.nodes.iter().map(|node| (node.id, node)));
     let stores = view.stores.into_iter().filter_map(|store| {
@@ -121,10 +130,11 @@ pub(super) async fn store(
     };
     let mut store = find(&recent.lock());
     if store.is_none() {
-        let fresh = (now, stores(call).await?);
+        let fresh = (now, stores_at_grpc_ports(call).await?);
         store = find(&fresh);
         *recent.lock() = fresh;
     }
+    let store = store.map(|it| at_callers_port(call, it));
     // Clients match this text.
     let missing =
         refusal(ErrorType::Unknown, format!("invalid store ID {}, not found", request.store_id));

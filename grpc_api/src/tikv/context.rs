@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::ops::Deref;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{Location, RowLimits, ServiceError};
-use troupe_config::TikvApi;
+use troupe_config::{TikvApi, TikvListener};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::request::{Consistency, RegionTarget};
 use troupe_types::{Code, Key, KeyRange, RegionEpoch};
@@ -54,22 +54,41 @@ pub(super) fn check_count(items: usize) -> Result<(), ServiceError> {
     at_most(items, RowLimits::BATCH_KEYS, "the number of items in the request")
 }
 
-/// Returns the keys of `space`, if the client uses the cluster's API version.
+/// Returns the keys of `space`, if the client uses its port's API version.
 pub(super) fn check_api(
     call: &Call,
     context: &Context,
     space: Space,
 ) -> Result<KeyRange, ServiceError> {
-    let (is_v2, needed) = match (ApiVersion::try_from(context.api_version), space) {
-        (Ok(ApiVersion::V2), _) => (true, "v2"),
-        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Raw) => (false, "v1-raw"),
-        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Txn) => (false, "v1-txn"),
+    let needed = match (ApiVersion::try_from(context.api_version), space) {
+        (Ok(ApiVersion::V2), _) => TikvListener::V2,
+        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Raw) => TikvListener::V1Raw,
+        (Ok(ApiVersion::V1 | ApiVersion::V1ttl), Space::Txn) => TikvListener::V1Txn,
         (Ok(ApiVersion::V3) | Err(_), _) => {
             return Err(invalid("ApiVersionNotMatched: use API V1 or V2"));
         }
     };
-    let keys = call.view().keys(space).filter(|_| is_v2 == (call.view().0 == TikvApi::V2));
-    keys.ok_or_else(|| invalid(format!("ApiVersionNotMatched: this request needs a cluster with cluster.tikv-api={needed}, but this one has {}; see docs/COMPATIBILITY.md", call.view().0.name())))
+    let keys = call.view().keys(space).filter(|_| needed.api() == call.view().0);
+    keys.ok_or_else(|| wrong_port(call, needed))
+}
+
+fn wrong_port(call: &Call, needed: TikvListener) -> ServiceError {
+    let grpc = call.shared().parts.config.node.reachable_grpc();
+    let describe = |it: TikvListener| {
+        format!("{} (listener `{}`)", it.address(grpc).unwrap_or_default(), it.name())
+    };
+    let mut advice =
+        if needed.api() == *call.shared().api.read() { grpc.to_owned() } else { describe(needed) };
+    if needed.api() == TikvApi::V1Txn {
+        advice += &format!(", or for a new TiDB to {}", describe(TikvListener::Tidb));
+    }
+    invalid(format!(
+        "ApiVersionNotMatched: this port serves API {}, but the request needs {}; connect to {advice}. \
+         A listener is open if the setting {} names it; see docs/COMPATIBILITY.md",
+        call.view().0.name(),
+        needed.name(),
+        TikvListener::KEY,
+    ))
 }
 
 /// Returns the part of a client's range that lies in `within`.

@@ -12,7 +12,7 @@
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
-//! | `settings.rs` | the cluster's settings |
+//! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs` | each component's options |
 mod access;
@@ -30,6 +30,7 @@ mod raw_history;
 mod seeds;
 mod server;
 mod settings;
+mod tikv_ports;
 
 pub(crate) use identity::nodes_known_to;
 pub use server::{Listeners, Server};

@@ -14,7 +14,7 @@ use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::CellOptions;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
-use troupe_config::{Config, TikvApi};
+use troupe_config::{Config, TikvApi, TikvListener};
 use troupe_pd_actor::{MergeLimits, PdOptions};
 use troupe_storage::engine::rocks::RocksOptions;
 use troupe_storage::raft_log::engine::RaftLogOptions;
@@ -60,9 +60,21 @@ pub(super) fn node(config: &Config) -> NodeOptions {
             pd_replicas: config.cluster.pd_replicas,
             stores: config.cluster.bootstrap_stores,
             regions: config.cluster.bootstrap_regions,
-            settings: [(TikvApi::KEY.into(), config.cluster.tikv_api.name().into())].into(),
+            settings: first_settings(config).collect(),
         },
     }
+}
+
+/// Returns the settings that a new cluster takes from the node that creates it.
+fn first_settings(config: &Config) -> impl Iterator<Item = (String, String)> + use<> {
+    let listeners = Vec::from_iter(config.cluster.tikv_listeners.iter().map(|it| it.name()));
+    [
+        (TikvApi::KEY, config.cluster.tikv_api.name().to_owned()),
+        (TikvListener::KEY, listeners.join(",")),
+    ]
+    .into_iter()
+    .filter(|(_, value)| !value.is_empty())
+    .map(|(key, value)| (key.to_owned(), value))
 }
 
 fn sessions(config: &Config) -> SessionOptions {

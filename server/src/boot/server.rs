@@ -4,10 +4,13 @@ use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
 use super::raw_history;
+use super::tikv_ports::TikvPorts;
 use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use actix_rt::Arbiter;
+use std::cell::RefCell;
 use std::net::TcpListener;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,6 +46,7 @@ pub struct Server {
     progress: Arc<health::Progress>,
     http: HttpServer,
     grpc: ServerHandle,
+    tikv_ports: Rc<RefCell<TikvPorts>>,
     gateway: Arc<Gateway>,
     settings: ChildHandle,
     job_runner: Arbiter,
@@ -88,6 +92,8 @@ impl Server {
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
         let gateway = network.start_gateway(&node, &config);
         let grpc = network.serve(&node, &config, gateway.clone(), listeners.grpc)?;
+        let tikv_ports = Rc::new(RefCell::new(TikvPorts::new(&grpc, gateway.clone())));
+        tikv_ports.borrow_mut().configure(&config.cluster);
         let tasks = AccessTasks {
             env: env.clone(),
             pd,
@@ -121,7 +127,8 @@ impl Server {
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self {
-            settings: settings::watch(boot, &node, gateway.clone()),
+            settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
+            tikv_ports,
             node,
             progress,
             http,
@@ -140,6 +147,7 @@ impl Server {
         // Until its leaders have moved, TiKV's clients still need this node.
         let grpc = async {
             self.grpc.stop(&env, GRPC_GRACE).await;
+            drop(self.tikv_ports);
             self.gateway.stop().await;
         };
         self.node.stop(timeout, self.http.stop(true), grpc).await;

@@ -1,19 +1,19 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
 use super::files::Saver;
+use super::tikv_ports::TikvPorts;
 use super::{BootError, identity, options, seeds};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::tls::{Tls, TlsError, authority};
 use troupe_config::{Combined, Config, ConfigError, Finding, Layers, Origin, TikvApi};
-use troupe_grpc_api::Gateway;
 use troupe_http_api::json::joining::JoinToken;
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::settings::Settings;
@@ -157,12 +157,14 @@ fn settings_file(config: &Config) -> PathBuf {
     config.node.data.first().map(|folder| folder.join("settings.json")).unwrap_or_default()
 }
 
-/// Starts the actor that keeps `node` and its `gateway` up to date.
-pub(super) fn watch(boot: BootConfig, node: &Node, gateway: Arc<Gateway>) -> ChildHandle {
+/// Starts the actor that keeps `node` and its `ports` up to date.
+pub(super) fn watch(boot: BootConfig, node: &Node, ports: Weak<RefCell<TikvPorts>>) -> ChildHandle {
     let interval = boot.poll_interval();
     let (pd, stores, applied) = (node.pd.clone(), node.stores.clone(), RefCell::new(None));
     let saver = Saver::start(settings_file(&boot.config));
     let apply = move |Settings { values, .. }| {
+        let Some(ports) = ports.upgrade() else { return };
+        ports.borrow_mut().retry();
         if applied.replace(Some(values.clone())).as_ref() == Some(&values) {
             return;
         }
@@ -174,7 +176,7 @@ pub(super) fn watch(boot: BootConfig, node: &Node, gateway: Arc<Gateway>) -> Chi
         let config = boot.config.with_online_values(&loaded.config);
         pd.configure(options::pd(&config));
         stores.iter().for_each(|store| store.split_check.configure(options::split(&config)));
-        gateway.set_api(config.cluster.tikv_api);
+        ports.borrow_mut().configure(&config.cluster);
         boot.warn_of_ignored_api(config.cluster.tikv_api);
         logs::set_level(&config.log.level);
     };

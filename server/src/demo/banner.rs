@@ -2,6 +2,7 @@
 use super::{DemoError, READY_TIMEOUT};
 use std::path::Path;
 use std::time::Duration;
+use troupe_config::{Config, TikvListener};
 
 /// Polls `/readyz` at each of `urls` until all are ready.
 pub(super) async fn until_ready(urls: &[String], certs: Option<&Path>) -> Result<(), DemoError> {
@@ -54,17 +55,18 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
 }
 
 /// Prints URLs and the first commands to try.
-pub(super) fn print(urls: &[String], grpc: &str, folder: Option<&Path>, certs: Option<&Path>) {
+pub(super) fn print(urls: &[String], config: &Config, folder: Option<&Path>, certs: Option<&Path>) {
     let Some(first) = urls.first() else { return };
     let noun = if urls.len() == 1 { "node" } else { "nodes" };
     println!("\nTroupe is ready: {} {noun}", urls.len());
     for (i, url) in urls.iter().enumerate() {
         println!("  node {}   {url}", i + 1);
     }
-    println!("  PD       {grpc} (for TiKV's clients)");
+    println!("  PD       {} (for TiKV's clients)", config.node.grpc_address);
     if let Some(folder) = folder {
         println!("  data     {}", folder.display());
     }
+    print_tikv_ports(config, certs);
     println!("\nOpen in a browser:");
     println!("  dashboard       {first}/ui/");
     println!("  API reference   {first}/docs/");
@@ -82,6 +84,31 @@ pub(super) fn print(urls: &[String], grpc: &str, folder: Option<&Path>, certs: O
         println!("  export TROUPE_URL={first} PATH={}:$PATH", folder.display());
     }
     println!("\nPress Ctrl-C to stop.");
+}
+
+fn print_tikv_ports(config: &Config, certs: Option<&Path>) {
+    let grpc = &config.node.grpc_address;
+    println!("\nPD's address for each API version:");
+    println!("  {:8} {grpc}", config.cluster.tikv_api.name());
+    let mut tidb = None;
+    for &listener in &config.cluster.tikv_listeners {
+        match listener.address(grpc) {
+            address if listener == TikvListener::Tidb => tidb = address,
+            Some(address) => println!("  {:8} {address}", listener.name()),
+            None => {}
+        }
+    }
+    let Some(address) = tidb else { return };
+    println!("\nTo run TiDB:");
+    println!(
+        "  tidb-server --store tikv --path {address} --host 127.0.0.1 --status-host 127.0.0.1"
+    );
+    if let Some(certs) = certs {
+        println!(
+            "  with ca.crt, client.crt and client.key from {} as its security.cluster-ssl-*",
+            certs.display()
+        );
+    }
 }
 
 fn print_curl_lines(first: &str) {

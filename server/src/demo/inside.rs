@@ -16,7 +16,7 @@ struct Running {
 /// Runs all nodes until the process receives a stop signal.
 pub(super) fn run(plans: Vec<NodePlan>, certs: Option<&std::path::Path>) -> Result<(), DemoError> {
     failure::install_panic_hook(|_| {});
-    let grpc = plans[0].config.node.grpc_address.clone();
+    let first = plans[0].config.clone();
     let urls: Vec<String> = plans.iter().map(NodePlan::url).collect();
     let (stop, stopped) = watch::channel(false);
     let system = actix_rt::System::new();
@@ -36,7 +36,7 @@ pub(super) fn run(plans: Vec<NodePlan>, certs: Option<&std::path::Path>) -> Resu
             }
         }
         banner::until_ready(&urls, certs).await?;
-        banner::print(&urls, &grpc, None, certs);
+        banner::print(&urls, &first, None, certs);
         shutdown_signal().await;
         eprintln!("stopping; press Ctrl-C again to force it");
         Ok(())

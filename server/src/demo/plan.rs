@@ -5,7 +5,7 @@ use crate::error::CliError;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use troupe_actors::transport::tls::authority;
-use troupe_config::{Config, Layers};
+use troupe_config::{Config, Layers, TikvListener};
 
 /// A node to start. The plan holds its ports until it starts.
 pub(super) struct NodePlan {
@@ -91,6 +91,8 @@ fn configure(
     // The number of replicas must be odd.
     config.cluster.replicas = if options.nodes < 3 { 1 } else { 3 };
     config.cluster.pd_replicas = config.cluster.replicas;
+    config.cluster.tikv_listeners =
+        vec![TikvListener::Tidb, TikvListener::V1Txn, TikvListener::V1Raw];
     config.storage.block_cache = troupe_config::ByteSize::mib(64);
     config.http.workers = 1;
     config.actors.network_threads = 0;

@@ -5,6 +5,7 @@ use super::{DemoError, DemoOptions, banner};
 use crate::boot::{STOP_TIMEOUT, shutdown_signal};
 use crate::sys::signal_process;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -14,6 +15,8 @@ struct Process {
     number: u32,
     url: String,
     grpc: String,
+    /// The addresses of the further ports for TiKV's clients, by name.
+    listeners: BTreeMap<&'static str, Option<String>>,
     data: PathBuf,
     command: Vec<String>,
     child: Child,
@@ -25,7 +28,7 @@ pub(super) fn run(
     plans: Vec<NodePlan>,
     certs: Option<&Path>,
 ) -> Result<(), DemoError> {
-    let grpc = plans[0].config.node.grpc_address.clone();
+    let first = plans[0].config.clone();
     let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
     let system = actix_rt::System::new();
     let mut processes: Vec<Process> = Vec::new();
@@ -44,7 +47,7 @@ pub(super) fn run(
             write_control_file(path, &processes)?;
         }
         banner::until_ready(&urls, certs).await?;
-        banner::print(&urls, &grpc, folder.as_deref(), certs);
+        banner::print(&urls, &first, folder.as_deref(), certs);
         println!("Kill a node:");
         for process in &processes {
             println!("  kill -9 {}   (node {})", process.child.id(), process.number);
@@ -110,7 +113,9 @@ fn start(plan: NodePlan) -> Result<Process, DemoError> {
         .spawn()
         .map_err(|error| failed(error.to_string()))?;
     let grpc = config.node.grpc_address;
-    Ok(Process { number, url, grpc, data, command, child })
+    let listeners =
+        config.cluster.tikv_listeners.iter().map(|it| (it.name(), it.address(&grpc))).collect();
+    Ok(Process { number, url, grpc, listeners, data, command, child })
 }
 
 fn write_control_file(path: &Path, processes: &[Process]) -> Result<(), DemoError> {
@@ -120,6 +125,7 @@ fn write_control_file(path: &Path, processes: &[Process]) -> Result<(), DemoErro
             "pid": process.child.id(),
             "http": process.url,
             "grpc": process.grpc,
+            "listeners": process.listeners,
             "data": process.data,
             "command": process.command,
         })

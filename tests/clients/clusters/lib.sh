@@ -36,7 +36,7 @@ run_java() {
 }
 
 run_suite() {
-    TROUPE_PD=$(control '[.nodes[].grpc] | join(",")')
+    TROUPE_PD=$(control "[.nodes[] | .listeners[\"$1\"] // .grpc] | join(\",\")")
     export TROUPE_PD TIKV_API=$1 TROUPE_ACT=$here/act
     "run_${CLIENT:?run me with tests/clients/run}"
 }

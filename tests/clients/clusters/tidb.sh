@@ -2,7 +2,7 @@
 # title: Real clients do what TiDB does, and get the answers that TiKV gives
 # nodes: 3
 # regions: 1
-# options: --fixed-regions --set cluster.tikv-api=v1-txn
+# options: --fixed-regions
 # timeout: 30m
 source "$(dirname "$0")/lib.sh"
 

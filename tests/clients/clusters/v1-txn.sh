@@ -2,7 +2,7 @@
 # title: An unmodified TiKV client works with API v1-txn
 # nodes: 3
 # regions: 1
-# options: --fixed-regions --set cluster.tikv-api=v1-txn
+# options: --fixed-regions
 # timeout: 10m
 source "$(dirname "$0")/lib.sh"
 run_suite v1-txn

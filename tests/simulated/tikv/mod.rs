@@ -6,6 +6,7 @@ mod fuzz;
 mod gc;
 mod hostile;
 mod limits;
+mod listeners;
 mod pd;
 mod permissions;
 mod protocol;
@@ -36,7 +37,7 @@ use tonic::codegen::http;
 use tonic::{Code, Status};
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::transport::clients::{ClientApi, Remote};
-use troupe_config::{Config, TikvApi};
+use troupe_config::{Config, TikvApi, TikvListener};
 use troupe_grpc_api::proto::pdpb::UpdateGcSafePointRequest;
 use troupe_grpc_api::proto::{kvrpcpb, metapb};
 use troupe_grpc_api::{Gateway, GatewayParts};
@@ -52,6 +53,8 @@ struct Wire {
     config: Arc<Config>,
     access: SharedAccess,
     token: Cell<&'static str>,
+    /// The port that gets requests, instead of the gRPC port.
+    listener: Cell<Option<TikvListener>>,
     /// The `grpc-timeout` of requests.
     timeout: Cell<Option<Duration>>,
     /// The connection of the next request. Each request leaves a new one here.
@@ -95,6 +98,7 @@ impl Wire {
             config: config.into(),
             access: SharedAccess::default(),
             token: Cell::new(""),
+            listener: Cell::new(None),
             timeout: Cell::new(None),
             remote: RefCell::default(),
         };
@@ -153,7 +157,11 @@ impl Wire {
         if let Some(timeout) = self.timeout.get() {
             request = request.header("grpc-timeout", format!("{}m", timeout.as_millis()));
         }
-        self.gateway(node).call(request.body(body).unwrap(), self.remote.take())
+        let port = match self.listener.get() {
+            Some(listener) => self.gateway(node).at(listener),
+            None => self.gateway(node),
+        };
+        port.call(request.body(body).unwrap(), self.remote.take())
     }
 
     async fn call<R: Message + Default>(
