@@ -124,6 +124,13 @@ impl Client {
         self.shared.parts.access.caller(&self.credential, || self.shared.env().clock.unix())
     }
 
+    pub(crate) fn view(&self) -> View {
+        match self.listener {
+            Some(listener) => View(listener.api(), listener.keyspace()),
+            None => View(*self.shared.api.read(), 0),
+        }
+    }
+
     /// Returns where this client gets the same view from the node whose gRPC port is at `grpc`.
     pub(crate) fn address_of(&self, grpc: &str) -> String {
         // No address is better than one that shows other keys.
@@ -243,10 +250,7 @@ impl Client {
             memory,
             caller,
         };
-        let view = match self.listener {
-            Some(listener) => View(listener.api(), listener.keyspace()),
-            None => View(*self.shared.api.read(), 0),
-        };
+        let view = self.view();
         Ok(Call { client: self.clone(), view, options, user_slot: user.cloned(), message })
     }
 
