@@ -25,10 +25,8 @@ impl Checksum {
         }
         Ok(Self { rule: request.rule.unwrap_or_default(), total: ChecksumResponse::default() })
     }
-}
 
-impl Job for Checksum {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
+    fn add_row(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
         let rest = row.key.strip_prefix(&self.rule.new_prefix[..]);
         let rest =
             rest.ok_or_else(|| Error::invalid("a key lacks the rewrite rule's new prefix"))?;
@@ -41,6 +39,12 @@ impl Job for Checksum {
         self.total.checksum ^= digest.finalize();
         self.total.total_kvs += 1;
         Ok(())
+    }
+}
+
+impl Job for Checksum {
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()> {
+        rows.iter().try_for_each(|row| self.add_row(*row, session))
     }
 
     fn bytes(&self) -> usize {

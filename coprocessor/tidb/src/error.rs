@@ -55,6 +55,7 @@ impl Error {
         Self::Sql(1292, format!("Incorrect datetime value: '{:.128}'", value.to_string()))
     }
 
+    #[cold]
     pub(crate) fn wrong_types() -> Self {
         Self::invalid("a function has arguments of the wrong types")
     }

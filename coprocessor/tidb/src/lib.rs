@@ -3,17 +3,19 @@
 //! ```text
 //! keys and values ─► scan ─► selection, projection, aggregation, top-N, limit ─► output
 //! ```
-//! Results follow TiKV where it differs from MySQL. `docs/TIDB.md` lists what is supported.
+//! ADR 28 explains the design, and `docs/TIDB.md` lists what is supported.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `task` | one request, and its limits |
 //! | `dag`, `analyze`, `checksum` | the three kinds of request |
+//! | `batch` | rows held by column, and decoded on demand |
 //! | `expr` | scalar functions |
 //! | `codec` | how rows, index entries and results are encoded |
 //! | `types` | MySQL's types, values and collations |
 //! | `session`, `error` | the statement's settings, warnings and errors |
 mod analyze;
+mod batch;
 mod checksum;
 mod codec;
 mod dag;

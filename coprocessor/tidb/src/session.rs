@@ -3,6 +3,7 @@ use crate::error::{Error, Result};
 use crate::task::Environment;
 use crate::tipb;
 use jiff::tz::{Offset, TimeZone};
+use std::time::Duration;
 
 // Flags of a statement.
 const IGNORE_TRUNCATE: u64 = 1;
@@ -24,8 +25,16 @@ const DEFAULT_WARNINGS: u64 = 64;
 const MAX_WARNINGS: u64 = 1024;
 /// A unit of work is about a nanosecond, or a byte that is copied.
 const MAX_ROW_WORK: usize = 128 << 20;
-/// Maximum number of columns, expression nodes and executors in a request.
-const MAX_PLAN_ITEMS: usize = 100_000;
+/// The further work that each byte of a row allows, so that the largest rows can be processed too.
+const WORK_PER_ROW_BYTE: usize = 16;
+/// A batch that needs more is repeated in smaller ones.
+const MAX_TRIAL_WORK: usize = 8 << 20;
+/// Estimated memory of a compiled column or expression node.
+const PLAN_ITEM_BYTES: usize = 256;
+/// Within these bounds, a plan may take as much memory as its result.
+const MIN_PLAN_ITEMS: usize = 100_000;
+const MAX_PLAN_ITEMS: usize = 500_000;
+const DEFAULT_MAX_ALLOWED_PACKET: u64 = 64 << 20;
 
 pub(crate) struct Session {
     pub(crate) environment: Environment,
@@ -33,14 +42,23 @@ pub(crate) struct Session {
     /// The number of digits that a division adds after the decimal point.
     pub(crate) division_digits: u8,
     flags: u64,
-    mode: u64,
+    /// TiDB sends none. Its flags alone then say whether a statement is strict.
+    mode: Option<u64>,
+    pub(crate) max_allowed_packet: usize,
+    /// The time since 1970.
+    pub(crate) clock: Duration,
+    pub(crate) seed: u64,
+    random_count: u64,
     warnings: Vec<tipb::Error>,
     warning_count: i64,
     max_warnings: usize,
-    /// The work for the current row or response, and its limit.
+    /// The work for the current batch or response, and its limit.
     pub(crate) work: usize,
     max_work: usize,
-    pub(crate) plan_items: usize,
+    /// While the current batch can still be undone, the number of warnings before it.
+    trial: Option<i64>,
+    /// The memory of the request and of what has been compiled from it.
+    pub(crate) plan_bytes: usize,
 }
 
 fn time_zone(request: &tipb::DagRequest) -> Result<TimeZone> {
@@ -57,34 +75,76 @@ fn time_zone(request: &tipb::DagRequest) -> Result<TimeZone> {
 }
 
 impl Session {
-    pub(crate) fn new(request: &tipb::DagRequest, environment: Environment) -> Result<Self> {
+    pub(crate) fn new(
+        request: &tipb::DagRequest,
+        mode: Option<u64>,
+        environment: Environment,
+    ) -> Result<Self> {
         Ok(Self {
             environment,
             zone: time_zone(request)?,
             division_digits: request.div_precision_increment.unwrap_or(4).min(30) as u8,
             flags: request.flags,
-            mode: request.sql_mode,
+            mode,
+            max_allowed_packet: request.max_allowed_packet.unwrap_or(DEFAULT_MAX_ALLOWED_PACKET)
+                as usize,
+            clock: Duration::from_millis(environment.read_ts.physical_ms()),
+            seed: environment.read_ts.get(),
+            random_count: 0,
             warnings: Vec::new(),
             warning_count: 0,
             max_warnings: request.max_warning_count.unwrap_or(DEFAULT_WARNINGS).min(MAX_WARNINGS)
                 as usize,
             work: 0,
             max_work: MAX_ROW_WORK,
-            plan_items: 0,
+            trial: None,
+            plan_bytes: 0,
         })
     }
 
-    pub(crate) fn start_row(&mut self) {
-        (self.work, self.max_work) = (0, MAX_ROW_WORK);
+    pub(crate) fn now(&self) -> jiff::Timestamp {
+        jiff::Timestamp::UNIX_EPOCH.checked_add(self.clock).unwrap_or(jiff::Timestamp::MAX)
+    }
+
+    /// Not fit for secrets.
+    pub(crate) fn random(&mut self) -> u64 {
+        self.random_count += 1;
+        let input = [self.seed, self.random_count].map(u64::to_le_bytes);
+        mur3::murmurhash3_x64_128(input.as_flattened(), 0).0
+    }
+
+    /// A batch of several rows starts as a trial, with a low limit on its work.
+    pub(crate) fn start_batch(&mut self, rows: usize, bytes: usize) {
+        self.trial = (rows > 1).then_some(self.warning_count);
+        let limit =
+            if rows > 1 { MAX_TRIAL_WORK } else { MAX_ROW_WORK + bytes * WORK_PER_ROW_BYTE };
+        (self.work, self.max_work) = (0, limit);
+    }
+
+    /// Ends the trial. Call it before the batch changes any state that would have to be undone.
+    pub(crate) fn commit_batch(&mut self) {
+        if self.trial.take().is_some() {
+            self.max_work = MAX_ROW_WORK;
+        }
+    }
+
+    /// Drops the warnings of a batch that has failed. Returns false if it cannot be repeated.
+    pub(crate) fn undo_batch(&mut self) -> bool {
+        let Some(count) = self.trial.take() else { return false };
+        self.warning_count = count;
+        self.warnings.truncate(count as usize);
+        true
     }
 
     /// A response also processes all rows that have been held back.
     pub(crate) fn start_response(&mut self) {
+        self.trial = None;
         (self.work, self.max_work) =
             (0, MAX_ROW_WORK + self.environment.max_bytes.saturating_mul(4));
     }
 
     /// Charges work. Call it before the costly operation.
+    #[inline]
     pub(crate) fn spend(&mut self, work: usize) -> Result<()> {
         self.work = self.work.saturating_add(work);
         if self.work > self.max_work {
@@ -96,10 +156,16 @@ impl Session {
     }
 
     pub(crate) fn count_plan_items(&mut self, items: usize) -> Result<()> {
-        self.plan_items += items;
-        if self.plan_items > MAX_PLAN_ITEMS {
+        self.count_plan_bytes(items * PLAN_ITEM_BYTES)
+    }
+
+    pub(crate) fn count_plan_bytes(&mut self, bytes: usize) -> Result<()> {
+        self.plan_bytes += bytes;
+        let items =
+            (self.environment.max_bytes / PLAN_ITEM_BYTES).clamp(MIN_PLAN_ITEMS, MAX_PLAN_ITEMS);
+        if self.plan_bytes > items * PLAN_ITEM_BYTES {
             return Err(Error::too_costly(format!(
-                "the request has more than {MAX_PLAN_ITEMS} columns and expressions"
+                "the request needs more memory than {items} columns and expressions; shorten the statement"
             )));
         }
         Ok(())
@@ -116,7 +182,7 @@ impl Session {
     }
 
     pub(crate) fn has_mode(&self, mode: u64) -> bool {
-        self.mode & mode != 0
+        self.mode.unwrap_or(0) & mode != 0
     }
 
     fn has_flag(&self, flag: u64) -> bool {
@@ -168,14 +234,18 @@ impl Session {
     }
 
     pub(crate) fn on_invalid_time(&mut self, error: Error) -> Result<()> {
+        if self.mode.is_none() && self.is_writing() {
+            return self.on_truncation(error);
+        }
         self.warn_or_fail(!(self.is_writing() && self.has_mode(STRICT_TABLES)), error)
     }
 
     pub(crate) fn on_division_by_zero(&mut self) -> Result<()> {
-        if self.is_writing() && !self.has_mode(ERROR_FOR_DIVISION_BY_ZERO) {
+        let mode = self.mode.unwrap_or(ERROR_FOR_DIVISION_BY_ZERO | STRICT_TABLES);
+        if self.is_writing() && mode & ERROR_FOR_DIVISION_BY_ZERO == 0 {
             return Ok(());
         }
-        let is_strict = self.is_writing() && self.has_mode(STRICT_TABLES);
+        let is_strict = self.is_writing() && mode & STRICT_TABLES != 0;
         let is_tolerated = !is_strict || self.has_flag(DIVIDED_BY_ZERO_AS_WARNING);
         self.warn_or_fail(is_tolerated, Error::Sql(1365, "Division by 0".to_owned()))
     }

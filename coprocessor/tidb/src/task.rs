@@ -1,5 +1,13 @@
 //! One request to one Region. The caller feeds it rows, and takes its response at the end or in parts.
+//!
+//! The task cuts the rows into batches. The cost of a row is not known in advance: `SPACE(n)` may take
+//! a nanosecond or fill megabytes. So a batch runs as a *trial* with a small budget, until an executor is
+//! about to change its state. If a trial fails for any reason, the task goes on with single rows and lets
+//! the batches grow again. That bounds the memory of a batch, and it means that only a row which the
+//! result depends on can fail the request.
+use crate::batch::MAX_ROWS;
 use crate::codec::Row;
+use crate::codec::request::{self, decode};
 use crate::dag::Dag;
 use crate::error::{Error, Result};
 use crate::session::Session;
@@ -14,9 +22,10 @@ const DAG: i64 = 103;
 const ANALYZE: i64 = 104;
 const CHECKSUM: i64 = 105;
 
-const MAX_REQUEST_BYTES: usize = 2 << 20;
-/// Estimated memory of a compiled column or expression node.
-const PLAN_ITEM_BYTES: usize = 256;
+/// Batches start small, and double while they are cheap.
+const FIRST_BATCH_ROWS: usize = 32;
+/// A batch ends with the row that brings it to this size.
+const BATCH_BYTES: usize = 256 << 10;
 /// [`Task::add`] returns after this much work, so that other requests get their turn.
 const SLICE_WORK: usize = 2 << 20;
 /// A page ends once its result has this size.
@@ -36,7 +45,13 @@ pub struct Environment {
 
 /// The work of one kind of request.
 pub(crate) trait Job: Send {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()>;
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()>;
+
+    /// Returns the most rows that the next batch should have. A job that takes more than one must
+    /// call [`Session::commit_batch`].
+    fn wanted_rows(&self, _page_rows: Option<usize>) -> usize {
+        1
+    }
 
     /// Estimates the memory in use.
     fn bytes(&self) -> usize;
@@ -67,28 +82,32 @@ pub(crate) trait Job: Send {
 pub struct Task {
     job: Box<dyn Job>,
     session: Session,
-    request_bytes: usize,
+    /// The most rows that the next batch may have, judging by the cost of the last.
+    batch_rows: usize,
 }
 
 impl Task {
     /// Compiles the `request` of a coprocessor call with the type `kind`.
     pub fn new(kind: i64, request: Bytes, environment: Environment) -> Result<Self> {
-        let request_bytes = request.len();
-        if request_bytes > MAX_REQUEST_BYTES {
-            return Err(Error::too_costly(format!(
-                "the request has {request_bytes} bytes, and the limit is {MAX_REQUEST_BYTES}"
-            )));
-        }
-        let dag: tipb::DagRequest =
-            if kind == DAG { Message::decode(request.clone())? } else { Default::default() };
-        let mut session = Session::new(&dag, environment)?;
+        let (dag, mode): (tipb::DagRequest, tipb::SqlMode) = match kind {
+            DAG => (decode(request.clone(), request::DAG)?, Message::decode(request.clone())?),
+            _ => Default::default(),
+        };
+        let mut session = Session::new(&dag, mode.sql_mode, environment)?;
+        session.count_plan_bytes(request.len())?;
         let job: Box<dyn Job> = match kind {
             DAG => Box::new(Dag::new(dag, &mut session)?),
-            ANALYZE => analyze::job(tipb::AnalyzeReq::decode(request)?, &mut session)?,
-            CHECKSUM => Box::new(checksum::Checksum::new(Message::decode(request)?)?),
+            ANALYZE => analyze::job(decode(request, request::PLAIN)?, &mut session)?,
+            CHECKSUM => Box::new(checksum::Checksum::new(decode(request, request::PLAIN)?)?),
             _ => return Err(Error::unsupported(format!("the request type {kind}"))),
         };
-        Ok(Self { job, session, request_bytes })
+        Ok(Self { job, session, batch_rows: FIRST_BATCH_ROWS })
+    }
+
+    /// Sets the time for `SYSDATE`, and the seed for `UUID`, which must differ between tasks.
+    /// By default, both come from the snapshot's timestamp.
+    pub fn set_clock_and_seed(&mut self, unix_time: Duration, seed: u64) {
+        (self.session.clock, self.session.seed) = (unix_time, seed);
     }
 
     /// Returns whether the task wants its rows in descending order.
@@ -121,22 +140,44 @@ impl Task {
     /// Estimates the memory in use.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.request_bytes + self.session.plan_items * PLAN_ITEM_BYTES + self.job.bytes()
+        self.session.plan_bytes + self.job.bytes()
     }
 
     /// Processes a prefix of `rows`, and returns its length. It stops once it is done, has a full page,
-    /// or has worked for some milliseconds.
+    /// or has worked for some milliseconds. It may take more rows from the iterator than it processes.
     pub fn add<'a>(&mut self, rows: impl IntoIterator<Item = Row<'a>>) -> Result<usize> {
+        let (mut rows, mut taken) = (rows.into_iter().fuse(), Vec::new());
         let (mut count, mut work) = (0, 0);
-        for row in rows {
-            self.session.start_row();
-            self.job.add(row, &mut self.session)?;
-            self.session.check_memory(self.job.bytes())?;
-            (count, work) = (count + 1, work + self.session.work);
-            if work >= SLICE_WORK || self.is_done() || self.has_full_page() {
-                break;
+        loop {
+            let wanted = self.job.wanted_rows(self.session.environment.page_rows);
+            let wanted = wanted.clamp(1, self.batch_rows);
+            taken.extend(rows.by_ref().take(wanted.saturating_sub(taken.len())));
+            if taken.is_empty() {
+                return Ok(count);
+            }
+            let added = self.add_batch(&taken[..wanted.min(taken.len())])?;
+            taken.drain(..added);
+            (count, work) = (count + added, work + self.session.work);
+            if count > 0 && (work >= SLICE_WORK || self.is_done() || self.has_full_page()) {
+                return Ok(count);
             }
         }
+    }
+
+    /// Processes a prefix of `rows` as one batch. Returns its length, or 0 if the trial has failed.
+    fn add_batch(&mut self, rows: &[Row<'_>]) -> Result<usize> {
+        let (mut count, mut bytes) = (0, 0);
+        while count < rows.len() && bytes < BATCH_BYTES {
+            (count, bytes) = (count + 1, bytes + rows[count].bytes());
+        }
+        self.session.start_batch(count, bytes);
+        if let Err(error) = self.job.add(&rows[..count], &mut self.session) {
+            self.batch_rows = 1;
+            return if self.session.undo_batch() { Ok(0) } else { Err(error) };
+        }
+        self.session.check_memory(self.job.bytes())?;
+        let affordable = count * SLICE_WORK / self.session.work.max(1);
+        self.batch_rows = affordable.clamp(1, MAX_ROWS.min(2 * self.batch_rows));
         Ok(count)
     }
 

@@ -1,4 +1,5 @@
 //! Builds requests for the tests. `tests/clients/go/compare` checks far more against a running TiKV.
+mod expressions;
 mod limits;
 mod recorded;
 
@@ -7,6 +8,7 @@ use crate::tipb::{self, ExecType, ExprType};
 use crate::types::{Decimal, code};
 use crate::{Environment, Error, Row, Task};
 use bytes::Bytes;
+use expressions::*;
 use prost::Message;
 use std::time::Duration;
 use troupe_types::Timestamp;
@@ -54,45 +56,6 @@ fn values_in(response: &[u8]) -> Vec<String> {
     values
 }
 
-fn of_type(tp: u8) -> Option<tipb::FieldType> {
-    Some(tipb::FieldType {
-        tp: tp.into(),
-        flen: -1,
-        decimal: -1,
-        collate: -46,
-        ..Default::default()
-    })
-}
-
-fn leaf(of: ExprType, tp: u8, val: &[u8]) -> tipb::Expr {
-    tipb::Expr {
-        tp: of.into(),
-        val: val.to_vec().into(),
-        field_type: of_type(tp),
-        ..Default::default()
-    }
-}
-
-fn int(number: i64) -> tipb::Expr {
-    leaf(ExprType::Int64, code::BIGINT, &(number ^ i64::MIN).to_be_bytes())
-}
-
-fn text(text: &str) -> tipb::Expr {
-    leaf(ExprType::String, code::VARCHAR, text.as_bytes())
-}
-
-/// Refers to the only column.
-fn column() -> tipb::Expr {
-    tipb::Expr { tp: ExprType::ColumnRef.into(), ..int(0) }
-}
-
-fn call(name: &str, tp: u8, arguments: impl IntoIterator<Item = tipb::Expr>) -> tipb::Expr {
-    let mut all = include_str!("../data/signatures.txt").split_whitespace();
-    let sig = all.find_map(|it| it.strip_suffix(name)?.strip_suffix('=')?.parse().ok()).unwrap();
-    let children = arguments.into_iter().map(encoded).collect();
-    tipb::Expr { sig, children, ..leaf(ExprType::ScalarFunc, tp, &[]) }
-}
-
 fn projection(expr: tipb::Expr) -> tipb::Executor {
     let projection = Some(tipb::Expressions { exprs: vec![encoded(expr)] });
     tipb::Executor { tp: ExecType::TypeProjection.into(), projection, ..Default::default() }
@@ -130,28 +93,27 @@ fn int_datum(number: i64, is_unsigned: bool) -> Vec<u8> {
     datum
 }
 
-fn evaluate(expr: tipb::Expr) -> Result<String, Error> {
-    Ok(values_in(&run_on(dag(code::BIGINT, [projection(expr)]), &[vec![datum::NULL]])?).concat())
-}
-
 #[test]
 fn what_is_not_supported_is_named() {
     let join = tipb::Executor { tp: ExecType::TypeJoin.into(), ..Default::default() };
-    let mut in_gbk = call("EQString", code::BIGINT, [text("a"), text("b")]);
-    in_gbk.field_type.as_mut().unwrap().collate = -28;
+    let in_big5 = typed(text("a"), |ty| ty.collate = -1);
+    let aggregation =
+        Some(tipb::Aggregation { group_by: vec![encoded(in_big5)], agg_func: Vec::new() });
+    let by_big5 =
+        tipb::Executor { tp: ExecType::TypeAggregation.into(), aggregation, ..Default::default() };
     let agg_func = vec![encoded(tipb::Expr { tp: ExprType::GroupConcat.into(), ..int(0) })];
     let aggregation = Some(tipb::Aggregation { agg_func, group_by: Vec::new() });
     let concat =
         tipb::Executor { tp: ExecType::TypeAggregation.into(), aggregation, ..Default::default() };
     for (request, name) in [
         (
-            dag(code::BIGINT, [projection(call("SHA1", code::VARCHAR, [text("a")]))]),
-            "the function SHA1",
+            dag(code::BIGINT, [projection(call("Sleep", code::VARCHAR, [text("a")]))]),
+            "the function Sleep",
         ),
-        (dag(code::BIGINT, [projection(in_gbk)]), "the collation gbk_chinese_ci"),
+        (dag(code::BIGINT, [by_big5]), "the collation 1"),
         (dag(code::BIGINT, [join]), "the executor Join"),
         (dag(code::BIGINT, [concat]), "the aggregate GroupConcat"),
-        (dag(225, []), "the type VECTOR"),
+        (dag(200, []), "the type 200"),
     ] {
         assert_eq!(run_on(request, &[]), Err(Error::unsupported(name)));
     }

@@ -100,10 +100,8 @@ impl Columns {
             reader,
         })
     }
-}
 
-impl Job for Columns {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
+    fn add_row(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
         let (values, weight) =
             (datums(&self.reader, row, session)?, random_weight(row.key, session));
         if let Some((keys, columns)) = &mut self.clustered_key {
@@ -123,6 +121,12 @@ impl Job for Columns {
             collector.add(counted, weight);
         }
         Ok(())
+    }
+}
+
+impl Job for Columns {
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()> {
+        rows.iter().try_for_each(|row| self.add_row(*row, session))
     }
 
     fn bytes(&self) -> usize {

@@ -91,12 +91,16 @@ impl Keys {
             }),
         }
     }
+
+    fn add_row(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
+        let split = if self.is_clustered { split_row_key } else { split_index_key };
+        self.add_datums(split(row.key)?.1, session)
+    }
 }
 
 impl Job for Keys {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
-        let split = if self.is_clustered { split_row_key } else { split_index_key };
-        self.add_datums(split(row.key)?.1, session)
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()> {
+        rows.iter().try_for_each(|row| self.add_row(*row, session))
     }
 
     fn bytes(&self) -> usize {

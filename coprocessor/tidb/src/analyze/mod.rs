@@ -12,7 +12,7 @@ mod keys;
 mod rows;
 mod sketches;
 
-use crate::codec::{Column, Row, TableReader, datum};
+use crate::codec::{Row, StoredColumn, TableReader, datum};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::task::Job;
@@ -36,7 +36,7 @@ pub(crate) fn job(request: AnalyzeReq, session: &mut Session) -> Result<Box<dyn 
 }
 
 fn reader(request: &AnalyzeColumnsReq, session: &mut Session) -> Result<TableReader> {
-    let columns = Column::decode_all(request.columns_info.clone(), session)?;
+    let columns = StoredColumn::decode_all(request.columns_info.clone(), session)?;
     TableReader::new(columns, request.primary_column_ids.clone())
 }
 

@@ -63,10 +63,8 @@ impl Rows {
             rate_limit: has_rate.then_some(request.sample_rate * i64::MAX as f64),
         })
     }
-}
 
-impl Job for Rows {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
+    fn add_row(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
         let (values, mut counted) = (datums(&self.reader, row, session)?, Vec::new());
         let keys = values.iter().zip(&self.reader.columns);
         let keys = keys
@@ -96,6 +94,12 @@ impl Job for Rows {
             self.samples.add(weight, sample.encode_to_vec(), sample.encoded_len());
         }
         Ok(())
+    }
+}
+
+impl Job for Rows {
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()> {
+        rows.iter().try_for_each(|row| self.add_row(*row, session))
     }
 
     fn bytes(&self) -> usize {

@@ -3,11 +3,12 @@ use super::datum;
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::tipb;
-use crate::types::{Decimal, Duration, FieldType, Json, Kind, Time, Value, code};
+use crate::types::{Decimal, Duration, FieldType, Json, Kind, Time, Values, Vector, code};
 use bytes::Bytes;
 use prost::Message;
+use std::borrow::Cow;
 
-pub(crate) struct Column {
+pub(crate) struct StoredColumn {
     pub(crate) id: i64,
     pub(crate) ty: FieldType,
     /// Whether the column is an integer handle, which only the key holds.
@@ -16,14 +17,15 @@ pub(crate) struct Column {
     pub(super) default: Bytes,
 }
 
-impl Column {
+impl StoredColumn {
     pub(crate) fn decode_all(columns: Vec<Bytes>, session: &mut Session) -> Result<Vec<Self>> {
         let decode = |encoded| {
             let info = tipb::ColumnInfo::decode(encoded)?;
             let (id, is_handle, default) =
                 (info.column_id, info.pk_handle, info.default_val.clone());
             let ty = FieldType::of_column(info)?;
-            session.count_plan_items(1 + ty.members())?;
+            session.count_plan_items(1)?;
+            session.count_plan_bytes(ty.member_bytes())?;
             Ok(Self { id, ty, is_handle, default })
         };
         columns.into_iter().map(decode).collect()
@@ -42,9 +44,14 @@ pub(crate) enum Cell<'a> {
 
 /// Reads an integer of 1, 2, 4 or 8 bytes.
 pub(super) fn bare_int(bytes: &[u8], is_signed: bool) -> Option<i64> {
-    let mut wide = [if is_signed && *bytes.last()? >= 0x80 { 0xff } else { 0 }; 8];
-    wide.get_mut(..bytes.len()).filter(|it| it.len().is_power_of_two())?.copy_from_slice(bytes);
-    Some(i64::from_le_bytes(wide))
+    let bits = match *bytes {
+        [a] => a.into(),
+        [a, b] => u16::from_le_bytes([a, b]).into(),
+        [a, b, c, d] => u32::from_le_bytes([a, b, c, d]).into(),
+        _ => i64::from_le_bytes(bytes.try_into().ok()?),
+    };
+    let unused = 64 - 8 * bytes.len();
+    Some(if is_signed { bits << unused >> unused } else { bits })
 }
 
 fn is_stored_signed(ty: &FieldType) -> bool {
@@ -74,11 +81,11 @@ impl Cell<'_> {
         }
     }
 
-    fn string(&self) -> Option<Bytes> {
+    fn string(&self) -> Option<Cow<'_, [u8]>> {
         match self {
-            Self::Datum(datum) => datum::string(datum).map(|it| it.into_owned().into()),
-            Self::Bare(text) => Some(Bytes::copy_from_slice(text)),
-            Self::Restored(text) => Some(text.clone().into()),
+            Self::Datum(datum) => datum::string(datum),
+            Self::Bare(text) => Some(Cow::Borrowed(text)),
+            Self::Restored(text) => Some(Cow::Borrowed(text)),
             Self::Int(_) => None,
         }
     }
@@ -91,40 +98,45 @@ impl Cell<'_> {
         }
     }
 
-    pub(crate) fn decode(&self, ty: &FieldType, session: &mut Session) -> Result<Value> {
-        let value = match self {
-            Self::Datum([datum::NULL]) => Some(Value::Null),
-            _ => self.decode_value(ty, session),
-        };
-        let value = value.ok_or_else(|| Error::malformed(&format!("a value as {:?}", ty.kind)))?;
-        session.spend(value.bytes()).map(|()| value)
+    /// Appends the value to `values`, which are of the type `ty`.
+    #[inline]
+    pub(super) fn decode(
+        &self,
+        ty: &FieldType,
+        values: &mut Values,
+        session: &mut Session,
+    ) -> Result<()> {
+        session.spend(self.bytes())?;
+        self.append_to(values, ty, session)
+            .ok_or_else(|| Error::malformed(&format!("a value as {:?}", ty.kind)))
     }
 
-    fn decode_value(&self, ty: &FieldType, session: &Session) -> Option<Value> {
-        Some(match ty.kind {
-            Kind::Int | Kind::Enum | Kind::Set => ty.int(self.int(ty)?.into()),
-            Kind::Real => {
+    fn append_to(&self, values: &mut Values, ty: &FieldType, session: &Session) -> Option<()> {
+        match values {
+            _ if matches!(self, Self::Datum([datum::NULL])) => values.push_null(),
+            Values::Int(list, _) => list.push(Some(self.int(ty)?)),
+            Values::Real(list) => {
                 let number = datum::ordered_real(*self.payload(datum::REAL)?.first_chunk()?);
-                if ty.code == code::FLOAT { f64::from(number as f32) } else { number }.into()
+                let number = if ty.code == code::FLOAT { f64::from(number as f32) } else { number };
+                list.push((!number.is_nan()).then_some(number));
             }
-            Kind::Decimal => Value::Decimal(Decimal::decode(self.payload(datum::DECIMAL)?)?),
-            Kind::String => Value::String(self.string()?),
-            Kind::Time => {
-                let stored = self.int(ty)?.cast_unsigned();
-                Value::Time(Time::from_stored(
-                    stored,
-                    ty.time_type(),
-                    ty.precision(),
-                    &session.zone,
-                )?)
+            Values::Decimal(list) => {
+                list.push(Some(Decimal::decode(self.payload(datum::DECIMAL)?)?))
             }
-            // A client that does not declare the precision must still get the fraction.
-            Kind::Duration => Value::Duration(Duration {
-                precision: ty.precision(),
-                ..Duration::new(self.int(ty)?, 6)?
-            }),
-            Kind::Json => Json::decode(self.payload(datum::JSON)?)?.into(),
-        })
+            Values::String(list) => list.push(Some(&self.string()?)),
+            Values::Time(list) => {
+                let (stored, zone) = (self.int(ty)?.cast_unsigned(), &session.zone);
+                list.push(Some(Time::from_stored(stored, ty.time_type(), ty.precision(), zone)?));
+            }
+            Values::Duration(list) => {
+                // A client that does not declare the precision must still get the fraction.
+                let exact = Duration::new(self.int(ty)?, 6)?;
+                list.push(Some(Duration { precision: ty.precision(), ..exact }));
+            }
+            Values::Json(list) => list.push(Some(Json::decode(self.payload(datum::JSON)?)?.into())),
+            Values::Vector(list) => list.push(Some(Vector::decode(self.payload(datum::VECTOR)?)?)),
+        }
+        Some(())
     }
 
     /// Converts the value without interpreting it.
@@ -138,6 +150,7 @@ impl Cell<'_> {
             (Self::Bare(payload), Kind::Real) => output = [&[datum::REAL], *payload].concat(),
             (Self::Bare(payload), Kind::Decimal) => output = [&[datum::DECIMAL], *payload].concat(),
             (Self::Bare(payload), Kind::Json) => output = [&[datum::JSON], *payload].concat(),
+            (Self::Bare(payload), Kind::Vector) => output = [&[datum::VECTOR], *payload].concat(),
             (_, Kind::Duration) => datum::put_duration(int()?, &mut output),
             _ => datum::put_int(int()?, !is_stored_signed(ty), &mut output),
         }

@@ -1,6 +1,6 @@
 //! Datums: the encoding of keys, of rows in format 1, and of results by default.
 use super::json;
-use crate::types::{Decimal, FieldType, Value};
+use crate::types::{Decimal, FieldType, Value, Vector};
 use bytes::BufMut;
 use prost::encoding::{decode_varint, encode_varint};
 use std::borrow::Cow;
@@ -17,6 +17,7 @@ const DURATION: u8 = 7;
 const VAR_INT: u8 = 8;
 const VAR_UINT: u8 = 9;
 pub(super) const JSON: u8 = 10;
+pub(super) const VECTOR: u8 = 20;
 
 const SIGN: u64 = 1 << 63;
 
@@ -49,6 +50,7 @@ pub(crate) fn take<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
         ORDERED_BYTES => 9 * (1 + rest.chunks_exact(9).position(|group| group[8] != 0xff)?),
         DECIMAL => Decimal::stored_bytes(rest)?,
         JSON => json::stored_bytes(rest)?,
+        VECTOR => Vector::stored_bytes(rest)?,
         _ => return None,
     };
     input.split_off(..(input.len() - rest.len()).checked_add(more)?)
@@ -135,6 +137,10 @@ pub(crate) fn put(value: &Value, ty: &FieldType, output: &mut Vec<u8>) {
         Value::Json(json) => {
             output.push(JSON);
             json.encode(output);
+        }
+        Value::Vector(vector) => {
+            output.push(VECTOR);
+            vector.encode(output);
         }
     }
 }

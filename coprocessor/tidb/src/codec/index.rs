@@ -6,10 +6,13 @@
 //! ```text
 //! length of the tail, [125 version], [127 length handle], [126 partition], [a row in format 2], tail
 //! ```
-use super::cell::{Cell, Column, bare_int};
+use super::cell::{Cell, StoredColumn, bare_int};
 use super::table::{FORMAT_2, Format2};
-use super::{MAX_KEY_COLUMNS, PARTITION_ID, PHYSICAL_TABLE_ID, Row, datum, split_index_key};
+use super::{
+    MAX_KEY_COLUMNS, PARTITION_ID, PHYSICAL_TABLE_ID, Row, StoredRows, datum, split_index_key,
+};
 use crate::error::{Error, Result};
+use crate::session::Session;
 use crate::types::{Collation, FieldType, Kind, code};
 
 const MAX_SHORT_VALUE: usize = 9;
@@ -60,7 +63,12 @@ impl<'a> Extras<'a> {
     }
 
     /// Returns the value of `column`, given its datum in a key.
-    fn restore(&self, column: &Column, datum: &'a [u8], is_indexed: bool) -> Option<Cell<'a>> {
+    fn restore(
+        &self,
+        column: &StoredColumn,
+        datum: &'a [u8],
+        is_indexed: bool,
+    ) -> Option<Cell<'a>> {
         let is_restored = if self.is_version_1 { is_lossy(&column.ty) } else { is_indexed };
         let Some(row) = self.restored.as_ref().filter(|_| is_restored && datum != [datum::NULL])
         else {
@@ -87,20 +95,20 @@ fn is_lossy(ty: &FieldType) -> bool {
         && match ty.collation() {
             Ok(Collation::Binary | Collation::Characters) => false,
             Ok(Collation::Padded) => matches!(ty.code, code::VARCHAR | code::VAR_STRING),
-            Ok(Collation::General | Collation::Unicode9) | Err(_) => true,
+            _ => true,
         }
 }
 
 pub(crate) struct IndexReader {
     /// The indexed columns, then any handle, then any ids of the partition.
-    pub(crate) columns: Vec<Column>,
+    pub(crate) columns: Vec<StoredColumn>,
     indexed: usize,
     handle_end: usize,
 }
 
 impl IndexReader {
     /// `clustered` is the number of columns in the table's clustered primary key, if it has one.
-    pub(crate) fn new(columns: Vec<Column>, clustered: usize) -> Result<Self> {
+    pub(crate) fn new(columns: Vec<StoredColumn>, clustered: usize) -> Result<Self> {
         let ids =
             columns.iter().rev().take_while(|it| matches!(it.id, PARTITION_ID | PHYSICAL_TABLE_ID));
         let handle_end = columns.len() - ids.count();
@@ -117,14 +125,30 @@ impl IndexReader {
         Ok(Self { columns, indexed, handle_end })
     }
 
-    /// Returns one cell for each column.
-    pub(crate) fn read<'a>(&self, row: Row<'a>) -> Result<Vec<Cell<'a>>> {
-        let (table, key) = split_index_key(row.key)?;
-        self.cells(table, key, row.value).ok_or_else(|| Error::malformed("an index entry"))
+    pub(crate) fn open<'a>(
+        &'a self,
+        rows: &[Row<'a>],
+        session: &mut Session,
+    ) -> Result<StoredRows<'a>> {
+        let mut cells = Vec::with_capacity(rows.len() * self.columns.len());
+        for row in rows {
+            let (start, (table, key)) = (cells.len(), split_index_key(row.key)?);
+            self.append_cells(table, key, row.value, &mut cells)
+                .ok_or_else(|| Error::malformed("an index entry"))?;
+            session.spend(cells[start..].iter().map(|it| size_of_val(it) + it.bytes()).sum())?;
+        }
+        Ok(StoredRows::Index(&self.columns, cells))
     }
 
-    fn cells<'a>(&self, table: i64, mut key: &'a [u8], value: &'a [u8]) -> Option<Vec<Cell<'a>>> {
-        let (extras, mut cells) = (Extras::new(value)?, Vec::with_capacity(self.columns.len()));
+    /// Appends one cell for each column.
+    fn append_cells<'a>(
+        &self,
+        table: i64,
+        mut key: &'a [u8],
+        value: &'a [u8],
+        cells: &mut Vec<Cell<'a>>,
+    ) -> Option<()> {
+        let (extras, end) = (Extras::new(value)?, cells.len() + self.columns.len());
         for column in &self.columns[..self.indexed] {
             cells.push(extras.restore(column, datum::take(&mut key)?, true)?);
         }
@@ -136,8 +160,7 @@ impl IndexReader {
                 false => extras.restore(column, datum::take(&mut handle)?, false)?,
             });
         }
-        cells
-            .resize(self.columns.len(), Cell::Int(extras.partition.or(partition).unwrap_or(table)));
-        Some(cells)
+        cells.resize(end, Cell::Int(extras.partition.or(partition).unwrap_or(table)));
+        Some(())
     }
 }

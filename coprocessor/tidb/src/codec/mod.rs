@@ -11,11 +11,14 @@ mod chunk;
 pub(crate) mod datum;
 mod index;
 mod json;
+pub(crate) mod request;
+mod stored;
 mod table;
 
-pub(crate) use cell::Column;
+pub(crate) use cell::StoredColumn;
 pub(crate) use chunk::ChunkColumn;
 pub(crate) use index::IndexReader;
+pub(crate) use stored::StoredRows;
 pub(crate) use table::TableReader;
 
 use crate::error::{Error, Result};
@@ -36,6 +39,12 @@ pub struct Row<'a> {
     pub key: &'a [u8],
     pub value: &'a [u8],
     pub commit_ts: u64,
+}
+
+impl Row<'_> {
+    pub(crate) fn bytes(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
 }
 
 /// Returns the table's id and what follows `separator`.

@@ -4,8 +4,8 @@
 //! format 1   (ID VALUE)*, all as datums
 //! format 2   128, flags, two counts, the ids of values, the ids of NULLs, where each value ends, the values
 //! ```
-use super::cell::{Cell, Column};
-use super::{COMMIT_TS, MAX_KEY_COLUMNS, PHYSICAL_TABLE_ID, Row, datum, split_row_key};
+use super::cell::{Cell, StoredColumn};
+use super::{COMMIT_TS, MAX_KEY_COLUMNS, PHYSICAL_TABLE_ID, Row, StoredRows, datum, split_row_key};
 use crate::error::{Error, Result};
 use crate::types::flag;
 
@@ -96,14 +96,30 @@ impl<'a> Stored<'a> {
     }
 }
 
+/// A row whose key and header have been read.
+pub(crate) struct TableRow<'a> {
+    table: i64,
+    handle: &'a [u8],
+    stored: Stored<'a>,
+    commit_ts: u64,
+}
+
+impl<'a> TableRow<'a> {
+    fn new(row: Row<'a>) -> Result<Self> {
+        let (table, handle) = split_row_key(row.key)?;
+        let stored = Stored::new(row.value).ok_or_else(malformed)?;
+        Ok(Self { table, handle, stored, commit_ts: row.commit_ts })
+    }
+}
+
 pub(crate) struct TableReader {
-    pub(crate) columns: Vec<Column>,
+    pub(crate) columns: Vec<StoredColumn>,
     /// The ids of the columns of a clustered primary key.
     key_ids: Vec<i64>,
 }
 
 impl TableReader {
-    pub(crate) fn new(columns: Vec<Column>, key_ids: Vec<i64>) -> Result<Self> {
+    pub(crate) fn new(columns: Vec<StoredColumn>, key_ids: Vec<i64>) -> Result<Self> {
         if key_ids.len() > MAX_KEY_COLUMNS {
             return Err(Error::invalid(format!(
                 "a primary key has over {MAX_KEY_COLUMNS} columns"
@@ -118,24 +134,36 @@ impl TableReader {
 
     /// Returns one cell for each column.
     pub(crate) fn read<'a>(&'a self, row: Row<'a>) -> Result<Vec<Cell<'a>>> {
-        let (table, handle) = split_row_key(row.key)?;
-        let stored = Stored::new(row.value).ok_or_else(malformed)?;
-        let mut cells = Vec::with_capacity(self.columns.len());
-        for column in &self.columns {
-            cells.push(match column.id {
-                _ if column.is_handle => {
-                    Cell::Int(datum::ordered_int(*handle.first_chunk().ok_or_else(malformed)?))
-                }
-                PHYSICAL_TABLE_ID => Cell::Int(table),
-                COMMIT_TS => Cell::Int(row.commit_ts.cast_signed()),
-                id => stored.get(id)?.map_or_else(|| self.unstored(column, handle), Ok)?,
-            });
+        let row = TableRow::new(row)?;
+        self.columns.iter().map(|column| self.cell(&row, column)).collect()
+    }
+
+    pub(crate) fn open<'a>(&'a self, rows: &[Row<'a>]) -> Result<StoredRows<'a>> {
+        let mut opened = Vec::with_capacity(rows.len());
+        for row in rows {
+            opened.push(TableRow::new(*row)?);
         }
-        Ok(cells)
+        Ok(StoredRows::Table(self, opened))
+    }
+
+    #[inline]
+    pub(super) fn cell<'a>(
+        &self,
+        row: &TableRow<'a>,
+        column: &'a StoredColumn,
+    ) -> Result<Cell<'a>> {
+        Ok(match column.id {
+            _ if column.is_handle => {
+                Cell::Int(datum::ordered_int(*row.handle.first_chunk().ok_or_else(malformed)?))
+            }
+            PHYSICAL_TABLE_ID => Cell::Int(row.table),
+            COMMIT_TS => Cell::Int(row.commit_ts.cast_signed()),
+            id => row.stored.get(id)?.map_or_else(|| self.unstored(column, row.handle), Ok)?,
+        })
     }
 
     /// A row omits the columns that its key holds exactly, and those that were added later.
-    fn unstored<'a>(&self, column: &'a Column, mut handle: &'a [u8]) -> Result<Cell<'a>> {
+    fn unstored<'a>(&self, column: &'a StoredColumn, mut handle: &'a [u8]) -> Result<Cell<'a>> {
         if let Some(position) = self.key_ids.iter().position(|id| *id == column.id) {
             let found = std::iter::from_fn(|| datum::take(&mut handle)).nth(position);
             return found.map(Cell::Datum).ok_or_else(malformed);

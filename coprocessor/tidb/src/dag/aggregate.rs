@@ -1,18 +1,11 @@
-//! Simple, hash and stream aggregation. The results are partial: `AVG` returns its count and its
-//! sum, and no rows give no group, even without `GROUP BY`.
+//! The aggregate functions. Their results are partial: `AVG` returns its count and its sum.
 use crate::error::{Error, Result};
-use crate::expr::{self, Expr};
+use crate::expr::{Expr, add_decimals, fit_int};
 use crate::session::Session;
-use crate::tipb::{self, ExprType};
-use crate::types::{Collation, FieldType, Kind, Value, code, flag};
+use crate::tipb::ExprType;
+use crate::types::{Collation, Column, Decimal, FieldType, Kind, Value, Values, code, flag};
 use bytes::Bytes;
-use indexmap::IndexMap;
 use std::cmp::Ordering;
-
-/// Estimated memory of a group, apart from its key and values.
-const GROUP_BYTES: usize = 96;
-/// The buffer for keys is not counted, so it must stay small between rows.
-const SPARE_KEY_BYTES: usize = 256;
 
 #[derive(Clone, Copy)]
 enum Function {
@@ -26,223 +19,185 @@ enum Function {
     Bitwise(fn(u64, u64) -> u64, u64),
 }
 
-struct Aggregate {
+pub(super) struct Aggregate {
     function: Function,
-    argument: Expr,
+    /// Only `COUNT` can have more than one.
+    pub(super) arguments: Vec<Expr>,
     ty: FieldType,
 }
 
+/// What an aggregate has seen of one group.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    count: u64,
+    value: Value,
+}
+
+impl State {
+    /// Adds the change in memory to `bytes`.
+    fn replace(&mut self, value: Value, bytes: &mut usize) {
+        *bytes = *bytes + value.bytes() - self.value.bytes();
+        self.value = value;
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() - size_of::<Value>() + self.value.bytes()
+    }
+
+    #[inline]
+    fn add_decimal(&mut self, more: &Decimal, bytes: &mut usize) -> Result<()> {
+        match &mut self.value {
+            Value::Decimal(sum) => *sum = add_decimals(sum, more)?,
+            _ => self.replace(Value::Decimal(more.clone()), bytes),
+        }
+        Ok(())
+    }
+}
+
 impl Aggregate {
-    fn new(encoded: Bytes, input: &[FieldType], session: &mut Session) -> Result<Self> {
-        let (node, of, ty) = Expr::decode_node(encoded, session)?;
+    pub(super) fn new(encoded: Bytes, input: &[FieldType], session: &mut Session) -> Result<Self> {
+        let (node, of, ty) = Expr::decode_node(encoded)?;
+        session.count_plan_bytes(size_of::<Self>() + ty.member_bytes())?;
         let name = of.as_str_name();
+        let collation = || if ty.has_members() { ty.function_collation() } else { ty.collation() };
         let function = match of {
+            ExprType::Min => Function::Extreme(Ordering::Less, collation()?),
+            ExprType::Max => Function::Extreme(Ordering::Greater, collation()?),
+            ExprType::First => Function::First,
+            ExprType::AggBitAnd => Function::Bitwise(|a, b| a & b, u64::MAX),
+            ExprType::AggBitOr => Function::Bitwise(|a, b| a | b, 0),
+            // Duplicates do not affect the functions above.
             _ if node.has_distinct => {
                 return Err(Error::unsupported(format!("{name} with DISTINCT")));
             }
             ExprType::Count => Function::Count,
             ExprType::Sum | ExprType::SumInt => Function::Sum,
             ExprType::Avg => Function::Average,
-            ExprType::Min => Function::Extreme(Ordering::Less, ty.collation()?),
-            ExprType::Max => Function::Extreme(Ordering::Greater, ty.collation()?),
-            ExprType::First => Function::First,
-            ExprType::AggBitAnd => Function::Bitwise(|a, b| a & b, u64::MAX),
-            ExprType::AggBitOr => Function::Bitwise(|a, b| a | b, 0),
             ExprType::AggBitXor => Function::Bitwise(|a, b| a ^ b, 0),
             _ => return Err(Error::unsupported(format!("the aggregate {name}"))),
         };
-        let [argument] = node
-            .children
-            .try_into()
-            .map_err(|_| Error::unsupported(format!("{name} without exactly one argument")))?;
-        let mut argument = Expr::compile(argument, input, session)?;
-        let has_valid_type = match function {
-            Function::Count => ty.kind == Kind::Int,
-            // These order by name, and not by number.
-            Function::Extreme(..) if ty.kind == Kind::Set => {
-                return Err(Error::unsupported(format!("{name} of a SET")));
+        let mut arguments = Expr::compile_all(node.children, input, session)?;
+        let is_sum = matches!(function, Function::Sum | Function::Average);
+        match (function, &mut arguments[..], ty.kind) {
+            (Function::Count, [_, ..], Kind::Int) => {}
+            (Function::Extreme(..) | Function::First, [argument], _) => {
+                argument.convert(ty.without_limits(), session)?;
             }
-            Function::Extreme(..) | Function::First => ty.kind == argument.ty.kind,
-            Function::Sum | Function::Average | Function::Bitwise(..) => {
-                let (is_sum, kind) = (!matches!(function, Function::Bitwise(..)), ty.kind);
-                let code = match kind {
-                    Kind::Real if is_sum => code::DOUBLE,
-                    Kind::Decimal if is_sum => code::DECIMAL,
-                    _ => code::BIGINT,
-                };
-                argument.convert(FieldType::plain(code, 0));
-                argument.ty.kind == kind
+            (_, [argument], Kind::Decimal) if is_sum && argument.ty.kind == Kind::Int => {}
+            (
+                Function::Sum | Function::Average,
+                [argument],
+                Kind::Int | Kind::Real | Kind::Decimal,
+            )
+            | (Function::Bitwise(..), [argument], Kind::Int) => {
+                argument.convert(ty.with_kind(ty.kind).with_sign(false), session)?;
             }
-        };
-        if !has_valid_type {
-            return Err(Error::invalid(format!("{name} cannot return {:?}", ty.kind)));
+            (_, all, kind) => {
+                let count = all.len();
+                return Err(Error::invalid(format!(
+                    "{name} of {count} arguments cannot return {kind:?}"
+                )));
+            }
         }
-        Ok(Self { function, argument, ty })
+        Ok(Self { function, arguments, ty })
     }
 
-    fn add(&mut self, state: &mut State, row: &[Value], session: &mut Session) -> Result<()> {
-        let value = self.argument.eval(row, session)?;
-        let is_first = state.count == 0;
-        if value.is_null() && !matches!(self.function, Function::First) {
+    pub(super) fn types(&self) -> impl Iterator<Item = FieldType> {
+        let count = matches!(self.function, Function::Average)
+            .then(|| FieldType::plain(code::BIGINT, flag::UNSIGNED));
+        count.into_iter().chain([self.ty.clone()])
+    }
+
+    /// Adds one row to `state`, and the change in memory to `bytes`.
+    #[inline]
+    pub(super) fn add(
+        &self,
+        state: &mut State,
+        arguments: &[Column],
+        row: usize,
+        bytes: &mut usize,
+        session: &mut Session,
+    ) -> Result<()> {
+        if !matches!(self.function, Function::First) && arguments.iter().any(|it| it.is_null(row)) {
             return Ok(());
         }
         state.count += 1;
-        match (self.function, &state.value, &value) {
-            (Function::Count, ..) => {}
-            // A sum starts at 0, and so is never -0.
-            (Function::Sum | Function::Average, Value::Null, Value::Real(first)) => {
-                state.value = Value::Real(0.0 + first)
-            }
-            _ if is_first => state.value = value,
-            // Unlike `+`, this overflows to infinity.
-            (Function::Sum | Function::Average, Value::Real(sum), Value::Real(more))
-                if !(sum + more).is_nan() =>
-            {
-                state.value = Value::Real(sum + more);
-            }
-            (Function::Sum | Function::Average, sum, _) => {
-                state.value = expr::add(sum, &value, self.ty.is_unsigned(), session)?
-            }
-            (Function::Extreme(wanted, collation), old, new) => {
-                let order = match (old, new) {
-                    (Value::Int(old), Value::Int(new)) if self.ty.kind == Kind::Enum => {
-                        let (old, new) = (self.ty.member(*old), self.ty.member(*new));
-                        session.spend(new.len())?;
-                        new.cmp(&old)
-                    }
-                    _ => new.compare(old, collation),
-                };
-                if order == wanted {
-                    state.value = value;
+        let column = &arguments[0];
+        match self.function {
+            Function::Count => {}
+            Function::Sum | Function::Average => self.add_to_sum(state, column, row, bytes)?,
+            _ if state.count == 1 => state.replace(column.value(row), bytes),
+            Function::First => {}
+            Function::Extreme(wanted, collation) => {
+                let value = column.value(row);
+                if self.order(&value, &state.value, collation, session)? == wanted {
+                    state.replace(value, bytes);
                 }
             }
-            (Function::Bitwise(operation, _), Value::Int(a), Value::Int(b)) => {
-                state.value = Value::Int(operation(*a as u64, *b as u64).into());
+            Function::Bitwise(operation, _) => {
+                if let (Value::Int(bits), Some(more)) = (&mut state.value, column.int(row)) {
+                    *bits = operation(*bits as u64, more as u64).into();
+                }
             }
-            (Function::First | Function::Bitwise(..), ..) => {}
         }
         Ok(())
     }
 
-    fn finish(&self, State { count, value }: State, row: &mut Vec<Value>) {
+    fn add_to_sum(
+        &self,
+        state: &mut State,
+        column: &Column,
+        row: usize,
+        bytes: &mut usize,
+    ) -> Result<()> {
+        if let (Values::Decimal(list), row) = column.locate(row) {
+            return list[row].iter().try_for_each(|more| state.add_decimal(more, bytes));
+        }
+        state.value = match (&state.value, column.value(row)) {
+            (_, Value::Int(more)) if self.ty.kind == Kind::Decimal => {
+                return state.add_decimal(&more.into(), bytes);
+            }
+            (Value::Int(sum), Value::Int(more)) => {
+                Value::Int(fit_int(sum + more, self.ty.is_unsigned(), (*sum, "+", more))?)
+            }
+            (Value::Real(sum), Value::Real(more)) if (sum + more).is_nan() => {
+                return Err(Error::out_of_range("DOUBLE", format!("({sum} + {more})")));
+            }
+            // Unlike `+`, this overflows to infinity.
+            (Value::Real(sum), Value::Real(more)) => Value::Real(sum + more),
+            // A sum starts at 0, and so is never -0.
+            (_, Value::Real(first)) => Value::Real(0.0 + first),
+            (_, first) => first,
+        };
+        Ok(())
+    }
+
+    /// Unlike `ORDER BY`, `MIN` and `MAX` compare enums and sets by their names.
+    fn order(
+        &self,
+        a: &Value,
+        b: &Value,
+        collation: Collation,
+        session: &mut Session,
+    ) -> Result<Ordering> {
+        let name = |number| Value::String(self.ty.member(number));
+        let (a, b) = match (a, b) {
+            (Value::Int(a), Value::Int(b)) if self.ty.has_members() => (&name(*a), &name(*b)),
+            values => values,
+        };
+        // A comparison of strings ends with the shorter one.
+        let other = if matches!(b, Value::String(_)) { b.bytes() / 64 } else { b.bytes() };
+        session.spend(a.bytes() * collation.work_per_byte() + other)?;
+        Ok(a.compare(b, collation))
+    }
+
+    pub(super) fn finish(&self, State { count, value }: State, row: &mut Vec<Value>) {
         let count = Value::Int(count.into());
         match (self.function, value) {
             (Function::Count, _) => row.push(count),
             (Function::Average, sum) => row.extend([count, sum]),
-            (Function::Bitwise(_, initial), Value::Null) => row.push(self.ty.int(initial.into())),
-            (_, Value::Int(number)) => row.push(self.ty.int(number)),
+            (Function::Bitwise(_, initial), Value::Null) => row.push(Value::Int(initial.into())),
             (_, value) => row.push(value),
         }
-    }
-}
-
-#[derive(Clone, Default)]
-struct State {
-    count: u64,
-    value: Value,
-}
-
-struct Group {
-    /// As in the first row of the group.
-    key_values: Vec<Value>,
-    states: Vec<State>,
-}
-
-pub(super) struct Aggregation {
-    aggregates: Vec<Aggregate>,
-    keys: Vec<Expr>,
-    collations: Vec<Collation>,
-    /// If set, the rows of a group arrive together, so each group ends when the next begins.
-    is_sorted: bool,
-    groups: IndexMap<Box<[u8]>, Group>,
-    /// The key of the current row. Kept to reuse its memory.
-    key: Vec<u8>,
-    pub(super) bytes: usize,
-}
-
-impl Aggregation {
-    pub(super) fn new(
-        from: tipb::Aggregation,
-        is_sorted: bool,
-        input: &[FieldType],
-        session: &mut Session,
-    ) -> Result<Self> {
-        let keys = Expr::compile_all(from.group_by, input, session)?;
-        Ok(Self {
-            aggregates: from
-                .agg_func
-                .into_iter()
-                .map(|it| Aggregate::new(it, input, session))
-                .collect::<Result<_>>()?,
-            collations: keys.iter().map(|it| it.ty.collation()).collect::<Result<_>>()?,
-            keys,
-            is_sorted,
-            groups: IndexMap::new(),
-            key: Vec::new(),
-            bytes: 0,
-        })
-    }
-
-    /// Returns the types of the output: first the aggregates, then the keys.
-    pub(super) fn types(&self) -> Vec<FieldType> {
-        let results = self.aggregates.iter().flat_map(|it| {
-            let count = matches!(it.function, Function::Average)
-                .then(|| FieldType::plain(code::BIGINT, flag::UNSIGNED));
-            count.into_iter().chain([it.ty.clone()])
-        });
-        results.chain(self.keys.iter().map(|it| it.ty.clone())).collect()
-    }
-
-    pub(super) fn groups(&self) -> usize {
-        self.groups.len()
-    }
-
-    /// Returns the result for the previous group, if that has ended.
-    pub(super) fn push(
-        &mut self,
-        row: &[Value],
-        session: &mut Session,
-    ) -> Result<Option<Vec<Value>>> {
-        let key_values = Expr::eval_all(&mut self.keys, row, session)?;
-        for (value, collation) in key_values.iter().zip(&self.collations) {
-            session.spend(value.key_work(*collation))?;
-            value.append_group_key(*collation, &mut self.key);
-        }
-        let mut ended = None;
-        let position = self.groups.get_index_of(&self.key[..]).unwrap_or_else(|| {
-            ended = self.is_sorted.then(|| self.take_rows().pop()).flatten();
-            self.add_group(key_values)
-        });
-        self.key.clear();
-        self.key.shrink_to(SPARE_KEY_BYTES);
-        for (aggregate, state) in self.aggregates.iter_mut().zip(&mut self.groups[position].states)
-        {
-            let before = state.value.bytes();
-            session.spend(before)?;
-            aggregate.add(state, row, session)?;
-            self.bytes = self.bytes + state.value.bytes() - before;
-        }
-        Ok(ended)
-    }
-
-    fn add_group(&mut self, key_values: Vec<Value>) -> usize {
-        let states = vec![State::default(); self.aggregates.len()];
-        self.bytes += GROUP_BYTES + self.key.len() + size_of_val(&states[..]);
-        self.bytes += key_values.iter().map(Value::bytes).sum::<usize>();
-        self.groups.insert_full(self.key[..].into(), Group { key_values, states }).0
-    }
-
-    pub(super) fn take_rows(&mut self) -> Vec<Vec<Value>> {
-        let row = |(_, group): (_, Group)| {
-            let mut row = Vec::new();
-            self.aggregates
-                .iter()
-                .zip(group.states)
-                .for_each(|(aggregate, state)| aggregate.finish(state, &mut row));
-            row.extend(group.key_values);
-            row
-        };
-        self.bytes = 0;
-        self.groups.drain(..).map(row).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! The executors that follow a scan.
-use super::aggregate::Aggregation;
+use super::aggregation::Aggregation;
 use super::top_n::TopN;
+use crate::batch::Batch;
 use crate::error::{Error, Result};
 use crate::expr::Expr;
 use crate::session::Session;
@@ -10,7 +11,7 @@ use crate::types::{FieldType, Value};
 pub(super) enum Executor {
     Selection(Vec<Expr>),
     Projection(Vec<Expr>),
-    /// The number of rows that may still pass.
+
     Limit(u64),
     TopN(TopN),
     Aggregation(Aggregation),
@@ -29,9 +30,7 @@ impl Executor {
         session: &mut Session,
     ) -> Result<Self> {
         let (limit, top_n) = (from.limit.unwrap_or_default(), from.top_n.unwrap_or_default());
-        if !limit.partition_by.is_empty() || !top_n.partition_by.is_empty() {
-            return Err(Error::unsupported("a limit for each partition of a window"));
-        } else if !limit.truncate_key_expr.is_empty() {
+        if !limit.truncate_key_expr.is_empty() {
             return Err(Error::unsupported("a limit that keeps ties"));
         }
         Ok(match ExecType::try_from(from.tp) {
@@ -46,7 +45,13 @@ impl Executor {
                 *types = columns.iter().map(|it| it.ty.clone()).collect();
                 Self::Projection(columns)
             }
-            Ok(ExecType::TypeLimit) => Self::Limit(limit.limit),
+            Ok(ExecType::TypeLimit) if limit.partition_by.is_empty() => Self::Limit(limit.limit),
+            // Without an order, a top-N keeps the first rows of each partition.
+            Ok(ExecType::TypeLimit) => {
+                let tipb::Limit { limit, partition_by, .. } = limit;
+                let unordered = tipb::TopN { order_by: Vec::new(), limit, partition_by };
+                Self::TopN(TopN::new(unordered, types, session)?)
+            }
             Ok(ExecType::TypeTopN) => Self::TopN(TopN::new(top_n, types, session)?),
             Ok(kind @ (ExecType::TypeAggregation | ExecType::TypeStreamAgg)) => {
                 let is_sorted = kind == ExecType::TypeStreamAgg;
@@ -56,50 +61,53 @@ impl Executor {
                     types,
                     session,
                 )?;
-                *types = aggregation.types();
+                types.clone_from(&aggregation.types);
                 Self::Aggregation(aggregation)
             }
             _ => return Err(Error::unsupported(name(from.tp))),
         })
     }
 
-    /// Returns the row for the next executor, if there is one yet.
+    /// Replaces `batch` with the rows for the next executor. It has `produced` that many before.
     pub(super) fn push(
         &mut self,
-        row: Vec<Value>,
+        batch: &mut Batch<'_>,
+        produced: u64,
         session: &mut Session,
-    ) -> Result<Option<Vec<Value>>> {
+    ) -> Result<()> {
         match self {
             Self::Selection(conditions) => {
                 for condition in conditions {
-                    if !condition.is_true(&row, session)? {
-                        return Ok(None);
+                    if batch.rows() > 0 {
+                        condition.filter(batch, session)?;
                     }
                 }
-                Ok(Some(row))
             }
-            Self::Projection(columns) => Expr::eval_all(columns, &row, session).map(Some),
-            Self::Limit(0) => Ok(None),
-            Self::Limit(left) => {
-                *left -= 1;
-                Ok(Some(row))
+            Self::Projection(columns) => {
+                *batch = Batch::of_columns(Expr::eval_all(columns, batch, session)?, batch.rows())
             }
-            Self::TopN(top_n) => top_n.push(row, session).map(|()| None),
-            Self::Aggregation(aggregation) => aggregation.push(&row, session),
+            Self::Limit(limit) => {
+                let rows = batch.rows().min((*limit - produced) as usize);
+                batch.keep(&Vec::from_iter(0..rows), session)?;
+            }
+            Self::TopN(it) => *batch = Batch::of_rows(it.push(batch, session)?, &it.types)?,
+            Self::Aggregation(it) => *batch = Batch::of_rows(it.push(batch, session)?, &it.types)?,
         }
+        Ok(())
     }
 
-    /// Returns the rows that the executor has held back.
-    pub(super) fn take_rows(&mut self) -> Vec<Vec<Value>> {
+    /// Returns the rows that the executor has held back, and their types.
+    pub(super) fn take_rows(&mut self) -> (Vec<Vec<Value>>, Vec<FieldType>) {
         match self {
-            Self::TopN(top_n) => top_n.take_rows(),
-            Self::Aggregation(aggregation) => aggregation.take_rows(),
-            Self::Selection(_) | Self::Projection(_) | Self::Limit(_) => Vec::new(),
+            Self::TopN(it) => (it.take_rows(), it.types.clone()),
+            Self::Aggregation(it) => (it.take_rows(), it.types.clone()),
+            Self::Selection(_) | Self::Projection(_) | Self::Limit(_) => Default::default(),
         }
     }
 
-    pub(super) fn is_done(&self) -> bool {
-        matches!(self, Self::Limit(0))
+    /// Returns the most rows that the executor will ever produce.
+    pub(super) fn limit(&self) -> u64 {
+        if let Self::Limit(limit) = self { *limit } else { u64::MAX }
     }
 
     /// Returns the number of groups that could go into a page. The last one may still grow.
@@ -113,7 +121,7 @@ impl Executor {
 
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::TopN(top_n) => top_n.bytes,
+            Self::TopN(top_n) => top_n.bytes(),
             Self::Aggregation(aggregation) => aggregation.bytes,
             Self::Selection(_) | Self::Projection(_) | Self::Limit(_) => 0,
         }

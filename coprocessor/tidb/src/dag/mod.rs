@@ -1,19 +1,27 @@
-//! A DAG request, which despite its name is a scan followed by a list of executors. Each row is
+//! A DAG request, which despite its name is a scan followed by a list of executors. Each batch is
 //! pushed through that list. Aggregation and top-N hold rows back until the response.
 //!
 //! A response may cover just a part of the Region, and then has partial aggregates and a partial
 //! top-N. TiDB merges those as it does for different Regions.
+//!
+//! An *index lookup* asks the Store to follow index entries to their rows. The protocol lets it hand
+//! back any entry instead, because the row may be in another Region. A task sees one range of keys, so
+//! it hands back all of them, and TiDB reads the rows as it does without the push-down.
 mod aggregate;
+mod aggregation;
 mod executor;
+mod keys;
 mod output;
 mod top_n;
 
-use crate::codec::{Column, IndexReader, Row, TableReader};
+use crate::batch::{Batch, MAX_ROWS};
+use crate::codec::{IndexReader, Row, StoredColumn, TableReader, request};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::task::Job;
 use crate::tipb::{self, ExecType};
-use crate::types::{FieldType, Value};
+use crate::types::FieldType;
+use bytes::Bytes;
 use executor::Executor;
 use output::Output;
 use prost::Message;
@@ -31,11 +39,11 @@ impl Scan {
     fn new(executor: tipb::Executor, session: &mut Session) -> Result<(Self, bool)> {
         match (ExecType::try_from(executor.tp), executor.tbl_scan, executor.idx_scan) {
             (Ok(ExecType::TypeTableScan), Some(scan), _) => {
-                let columns = Column::decode_all(scan.columns, session)?;
+                let columns = StoredColumn::decode_all(scan.columns, session)?;
                 Ok((Self::Table(TableReader::new(columns, scan.primary_column_ids)?), scan.desc))
             }
             (Ok(ExecType::TypeIndexScan), _, Some(scan)) => {
-                let columns = Column::decode_all(scan.columns, session)?;
+                let columns = StoredColumn::decode_all(scan.columns, session)?;
                 Ok((
                     Self::Index(IndexReader::new(columns, scan.primary_column_ids.len())?),
                     scan.desc,
@@ -45,108 +53,172 @@ impl Scan {
         }
     }
 
-    fn columns(&self) -> &[Column] {
+    fn columns(&self) -> &[StoredColumn] {
         match self {
             Self::Table(reader) => &reader.columns,
             Self::Index(reader) => &reader.columns,
         }
     }
 
-    fn read(&self, row: Row<'_>, session: &mut Session) -> Result<Vec<Value>> {
-        session.spend(row.key.len() + row.value.len())?;
-        let cells = match self {
-            Self::Table(reader) => reader.read(row)?,
-            Self::Index(reader) => reader.read(row)?,
+    fn read<'a>(&'a self, rows: &[Row<'a>], session: &mut Session) -> Result<Batch<'a>> {
+        session.spend(rows.iter().map(Row::bytes).sum::<usize>() + self.columns().len())?;
+        let stored = match self {
+            Self::Table(reader) => reader.open(rows)?,
+            Self::Index(reader) => reader.open(rows, session)?,
         };
-        let mut values = Vec::with_capacity(cells.len());
-        for (cell, column) in cells.iter().zip(self.columns()) {
-            values.push(cell.decode(&column.ty, session)?);
-        }
-        Ok(values)
+        Ok(Batch::of_stored(stored, rows.len()))
     }
 }
 
-pub(crate) struct Dag {
-    scan: Scan,
-    is_reverse: bool,
+/// Returns the channel for the entries of an index lookup, if the request has one.
+fn lookup_channel(
+    request: &tipb::DagRequest,
+    session: &Session,
+) -> Result<Option<tipb::IntermediateOutputChannel>> {
+    let channel: tipb::IntermediateOutputChannel = match &request.intermediate_output_channels[..] {
+        [] => return Ok(None),
+        [channel] if !session.environment.is_stream => Message::decode(channel.clone())?,
+        _ => return Err(Error::unsupported("an index lookup in a stream or after another")),
+    };
+    let lookup = request.executors.get(channel.executor_idx as usize).cloned().unwrap_or_default();
+    if decode_executor(&lookup)?.tp() != ExecType::TypeIndexLookUp {
+        return Err(Error::invalid("an intermediate output must belong to an index lookup"));
+    }
+    Ok(Some(channel))
+}
+
+fn decode_executor(encoded: &Bytes) -> Result<tipb::Executor> {
+    request::decode(encoded.clone(), request::EXECUTOR)
+}
+
+/// Everything after the scan.
+struct Pipeline {
     executors: Vec<Executor>,
     output: Output,
-    /// The rows that the scan and each executor have produced since the last response.
+    /// The rows that the scan and each executor of the request have produced.
     produced: Vec<u64>,
-    wants_summaries: bool,
 }
 
-impl Dag {
-    pub(crate) fn new(request: tipb::DagRequest, session: &mut Session) -> Result<Self> {
-        let count = request.executors.len();
-        let Some((first, others)) =
-            request.executors.split_first().filter(|_| count <= MAX_EXECUTORS)
-        else {
-            return Err(Error::invalid(format!(
-                "a DAG request needs 1 to {MAX_EXECUTORS} executors"
-            )));
-        };
-        let (scan, is_reverse) = Scan::new(Message::decode(first.clone())?, session)?;
-        let mut types: Vec<FieldType> = scan.columns().iter().map(|it| it.ty.clone()).collect();
-        let executors = others
-            .iter()
-            .map(|it| Executor::new(Message::decode(it.clone())?, &mut types, session));
-        Ok(Self {
-            scan,
-            is_reverse,
-            executors: executors.collect::<Result<_>>()?,
-            output: Output::new(&request, &types, session)?,
-            produced: vec![0; count],
-            wants_summaries: request.collect_execution_summaries,
-        })
-    }
-
-    /// Passes a row to the executor at `position` and those after it.
-    fn push(&mut self, position: usize, mut row: Vec<Value>, session: &mut Session) -> Result<()> {
-        self.produced[position] += 1;
-        for (executor, produced) in
-            self.executors.iter_mut().zip(&mut self.produced[1..]).skip(position)
+impl Pipeline {
+    /// Passes a batch to the executor at `position` and those after it.
+    fn push(&mut self, position: usize, mut batch: Batch<'_>, session: &mut Session) -> Result<()> {
+        // A trial that fails must leave the counts as they were.
+        let mut produced = self.produced.clone();
+        produced[position] += batch.rows() as u64;
+        for (executor, produced) in self.executors.iter_mut().zip(&mut produced[1..]).skip(position)
         {
-            match executor.push(row, session)? {
-                Some(next) => (row, *produced) = (next, *produced + 1),
-                None => return Ok(()),
+            if batch.rows() > 0 {
+                executor.push(&mut batch, *produced, session)?;
+                *produced += batch.rows() as u64;
             }
         }
-        self.output.push(&row, session)
+        if batch.rows() > 0 {
+            self.output.push(&mut batch, session)?;
+        }
+        self.produced = produced;
+        Ok(())
     }
 
     fn flush(&mut self, session: &mut Session) -> Result<()> {
         for position in 0..self.executors.len() {
-            for row in self.executors[position].take_rows() {
-                self.push(position + 1, row, session)?;
+            let (rows, types) = self.executors[position].take_rows();
+            let mut rows = rows.into_iter();
+            while rows.len() > 0 {
+                let batch = Batch::of_rows(rows.by_ref().take(MAX_ROWS).collect(), &types)?;
+                self.push(position + 1, batch, session)?;
                 session.check_memory(self.bytes())?;
             }
         }
         Ok(())
-    }
-}
-
-impl Job for Dag {
-    fn add(&mut self, row: Row<'_>, session: &mut Session) -> Result<()> {
-        let values = self.scan.read(row, session)?;
-        self.push(0, values, session)
     }
 
     fn bytes(&self) -> usize {
         self.output.bytes() + self.executors.iter().map(Executor::bytes).sum::<usize>()
     }
 
+    fn pending_rows(&self) -> usize {
+        self.output.rows() + self.executors.iter().map(Executor::groups).sum::<usize>()
+    }
+
+    /// Returns the number of rows that the limits will still let pass.
+    fn room(&self) -> u64 {
+        let rooms = self.executors.iter().zip(&self.produced[1..]);
+        rooms.map(|(it, produced)| it.limit() - produced).min().unwrap_or(u64::MAX)
+    }
+}
+
+pub(crate) struct Dag {
+    scan: Scan,
+    is_reverse: bool,
+    pipeline: Pipeline,
+    /// What the pipeline had produced at the last response.
+    reported: Vec<u64>,
+    wants_summaries: bool,
+}
+
+impl Dag {
+    pub(crate) fn new(request: tipb::DagRequest, session: &mut Session) -> Result<Self> {
+        let count = request.executors.len();
+        if !(1..=MAX_EXECUTORS).contains(&count) {
+            return Err(Error::invalid(format!(
+                "a DAG request needs 1 to {MAX_EXECUTORS} executors"
+            )));
+        }
+        let channel = lookup_channel(&request, session)?;
+        let first = decode_executor(&request.executors[0])?;
+        let mut parent = first.parent_idx;
+        let (scan, is_reverse) = Scan::new(first, session)?;
+        let mut types: Vec<FieldType> = scan.columns().iter().map(|it| it.ty.clone()).collect();
+        let mut executors = Vec::new();
+        for encoded in &request.executors[1..] {
+            if channel.as_ref().is_some_and(|it| it.executor_idx == parent) {
+                break;
+            }
+            let executor = decode_executor(encoded)?;
+            parent = executor.parent_idx;
+            executors.push(Executor::new(executor, &mut types, session)?);
+        }
+        let output = Output::new(&request, channel.as_ref(), &types, session)?;
+        Ok(Self {
+            scan,
+            is_reverse,
+            pipeline: Pipeline { executors, output, produced: vec![0; count] },
+            reported: vec![0; count],
+            wants_summaries: request.collect_execution_summaries,
+        })
+    }
+}
+
+impl Job for Dag {
+    fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()> {
+        self.pipeline.push(0, self.scan.read(rows, session)?, session)
+    }
+
+    /// Aims to end exactly at the limit or the page. If few rows get that far, such batches would stay
+    /// tiny, so it allows a quarter of the rows that have been dropped or merged.
+    fn wanted_rows(&self, page_rows: Option<usize>) -> usize {
+        let pending = self.pipeline.pending_rows();
+        let page_room = page_rows.unwrap_or(usize::MAX).saturating_sub(pending);
+        let scanned = (self.pipeline.produced[0] - self.reported[0]) as usize;
+        page_room.min(self.pipeline.room() as usize).max(scanned.saturating_sub(pending) / 4)
+    }
+
+    fn bytes(&self) -> usize {
+        self.pipeline.bytes()
+    }
+
     fn respond(&mut self, took: Duration, session: &mut Session) -> Result<Vec<u8>> {
-        self.flush(session)?;
+        self.pipeline.flush(session)?;
         // The executors run as one loop, so each reports the time of all.
-        let summary = |rows: &mut u64| tipb::ExecutorExecutionSummary {
+        let summary = |(produced, reported)| tipb::ExecutorExecutionSummary {
             time_processed_ns: Some(took.as_nanos() as u64),
-            num_produced_rows: Some(std::mem::take(rows)),
+            num_produced_rows: Some(produced - reported),
             num_iterations: Some(1),
         };
-        let summaries =
-            self.produced.iter_mut().filter(|_| self.wants_summaries).map(summary).collect();
-        Ok(self.output.respond(summaries, session))
+        let counts = self.pipeline.produced.iter().zip(&self.reported);
+        let summaries = counts.filter(|_| self.wants_summaries).map(summary).collect();
+        self.reported.clone_from(&self.pipeline.produced);
+        Ok(self.pipeline.output.respond(summaries, session))
     }
 
     fn is_reverse(&self) -> bool {
@@ -158,10 +230,10 @@ impl Job for Dag {
     }
 
     fn is_done(&self) -> bool {
-        self.executors.iter().any(Executor::is_done)
+        self.pipeline.room() == 0
     }
 
     fn pending_rows(&self) -> Option<usize> {
-        Some(self.output.rows() + self.executors.iter().map(Executor::groups).sum::<usize>())
+        Some(self.pipeline.pending_rows())
     }
 }

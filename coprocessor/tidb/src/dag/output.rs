@@ -1,20 +1,20 @@
 //! Encodes the rows of a response.
+use crate::batch::{Batch, MAX_ROWS};
 use crate::codec::{ChunkColumn, datum};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::tipb::{self, EncodeType};
-use crate::types::{FieldType, Kind, Value};
+use crate::types::{Column, FieldType};
 use prost::Message;
 use std::mem::take;
-
-/// TiDB's default for the rows in one of its chunks.
-const CHUNK_ROWS: usize = 1024;
 
 pub(super) struct Output {
     /// The position of each column in the rows that arrive, and its type.
     columns: Vec<(usize, FieldType)>,
     encoding: EncodeType,
     is_stream: bool,
+    /// Whether the rows are index entries that TiDB has yet to look up.
+    is_intermediate: bool,
     chunks: Vec<tipb::Chunk>,
     /// The chunk in progress, in the default encoding or in columns.
     datums: Vec<u8>,
@@ -26,14 +26,14 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn new(
         request: &tipb::DagRequest,
+        channel: Option<&tipb::IntermediateOutputChannel>,
         types: &[FieldType],
         session: &mut Session,
     ) -> Result<Self> {
-        session.count_plan_items(request.output_offsets.len())?;
-        let columns = request
-            .output_offsets
-            .iter()
-            .map(|it| Some((*it as usize, types.get(*it as usize)?.clone())));
+        let offsets = channel.map_or(&request.output_offsets, |it| &it.output_offsets);
+        session.count_plan_items(offsets.len())?;
+        let columns =
+            offsets.iter().map(|it| Some((*it as usize, types.get(*it as usize)?.clone())));
         let columns: Vec<_> = columns.collect::<Option<_>>().ok_or_else(|| {
             Error::invalid(format!(
                 "an output offset is beyond the {} columns of the result",
@@ -42,12 +42,11 @@ impl Output {
         })?;
         // A response names its encoding, and every client reads the default one.
         let is_stream = session.environment.is_stream;
-        let has_chunks = request.encode_type() == EncodeType::TypeChunk
-            && !is_stream
-            && columns.iter().all(|(_, ty)| ty.kind != Kind::Set);
+        let has_chunks = request.encode_type() == EncodeType::TypeChunk && !is_stream;
         Ok(Self {
             encoding: if has_chunks { EncodeType::TypeChunk } else { EncodeType::TypeDefault },
             is_stream,
+            is_intermediate: channel.is_some(),
             chunks: Vec::new(),
             datums: Vec::new(),
             chunk_columns: columns
@@ -69,23 +68,35 @@ impl Output {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, row: &[Value], session: &mut Session) -> Result<()> {
-        for (i, (position, ty)) in self.columns.iter().enumerate() {
-            let (value, before) = (&row[*position], self.datums.len());
-            let bytes = match self.chunk_columns.get_mut(i) {
-                Some(column) => column.push(value, ty),
+    pub(super) fn push(&mut self, batch: &mut Batch<'_>, session: &mut Session) -> Result<()> {
+        let mut columns = Vec::with_capacity(self.columns.len());
+        let mut text_bytes = 0;
+        for (position, _) in &self.columns {
+            let column = batch.column(*position, session)?;
+            // A row that is too large should get this error, which has a remedy, and not the work limit's.
+            text_bytes += column.string(0).map_or(0, <[u8]>::len);
+            session.check_memory(text_bytes)?;
+            columns.push(column);
+        }
+        session.commit_batch();
+        (0..batch.rows()).try_for_each(|row| self.push_row(&columns, row, session))
+    }
+
+    fn push_row(&mut self, columns: &[Column], row: usize, session: &Session) -> Result<()> {
+        for (i, (column, (_, ty))) in columns.iter().zip(&self.columns).enumerate() {
+            self.bytes += match self.chunk_columns.get_mut(i) {
+                Some(encoded) => encoded.push(column, row, ty),
                 None => {
-                    datum::put(value, ty, &mut self.datums);
+                    let before = self.datums.len();
+                    datum::put(&column.value(row), ty, &mut self.datums);
                     self.datums.len() - before
                 }
             };
-            self.bytes += bytes;
-            session.spend(value.bytes())?;
             session.check_memory(self.bytes)?;
         }
         self.rows += 1;
         // A message of a stream has room for only one chunk.
-        if self.rows.is_multiple_of(CHUNK_ROWS) && !self.is_stream {
+        if self.rows.is_multiple_of(MAX_ROWS) && !self.is_stream {
             self.end_chunk();
         }
         Ok(())
@@ -112,7 +123,11 @@ impl Output {
             return tipb::StreamResponse { error, data: chunks.pop(), warnings, warning_count }
                 .encode_to_vec();
         }
+        let intermediate = self
+            .is_intermediate
+            .then(|| tipb::IntermediateOutput { encode_type, chunks: take(&mut chunks) });
         tipb::SelectResponse {
+            intermediate_outputs: intermediate.into_iter().collect(),
             error,
             chunks,
             warnings,

@@ -1,9 +1,12 @@
-//! `ORDER BY` with `LIMIT`.
+//! `ORDER BY` with `LIMIT`, for all rows or for each partition of a window. The rows of a partition
+//! arrive together.
+use super::keys::{KeyColumns, Keys};
+use crate::batch::Batch;
 use crate::error::Result;
-use crate::expr::Expr;
 use crate::session::Session;
 use crate::tipb;
 use crate::types::{Collation, FieldType, Value};
+use bytes::Bytes;
 use prost::Message;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -11,12 +14,17 @@ use std::collections::BinaryHeap;
 const COMPARISON_WORK: usize = 20;
 
 pub(super) struct TopN {
-    keys: Vec<(Expr, Collation, bool)>,
+    keys: Keys,
+    descending: Vec<bool>,
+    partition_by: Keys,
+    /// The key of the partition that is in `kept`.
+    partition: Vec<u8>,
+    pub(super) types: Vec<FieldType>,
     limit: usize,
     /// The top is the worst row, which is evicted first.
     kept: BinaryHeap<Candidate>,
     arrivals: u64,
-    pub(super) bytes: usize,
+    bytes: usize,
 }
 
 struct Candidate {
@@ -58,21 +66,32 @@ impl PartialEq for Candidate {
 
 impl Eq for Candidate {}
 
+/// Also returns whether each key sorts in descending order.
+fn compile(
+    items: Vec<Bytes>,
+    input: &[FieldType],
+    session: &mut Session,
+) -> Result<(Keys, Vec<bool>)> {
+    let items =
+        items.into_iter().map(|it| Ok(tipb::ByItem::decode(it).map(|it| (it.expr, it.desc))?));
+    let (keys, descending) = items.collect::<Result<_>>()?;
+    Ok((Keys::new(keys, input, session)?, descending))
+}
+
 impl TopN {
     pub(super) fn new(
         from: tipb::TopN,
         input: &[FieldType],
         session: &mut Session,
     ) -> Result<Self> {
-        let key = |encoded| {
-            let item = tipb::ByItem::decode(encoded)?;
-            let expr = Expr::compile(item.expr, input, session)?;
-            let collation = expr.ty.collation()?;
-            Ok((expr, collation, item.desc))
-        };
-        let keys = from.order_by.into_iter().map(key).collect::<Result<_>>()?;
+        session.count_plan_items(input.len())?;
+        let (keys, descending) = compile(from.order_by, input, session)?;
         Ok(Self {
             keys,
+            descending,
+            partition_by: compile(from.partition_by, input, session)?.0,
+            partition: Vec::new(),
+            types: input.to_vec(),
             limit: from.limit as usize,
             kept: BinaryHeap::new(),
             arrivals: 0,
@@ -80,15 +99,51 @@ impl TopN {
         })
     }
 
-    pub(super) fn push(&mut self, row: Vec<Value>, session: &mut Session) -> Result<()> {
-        let keys = self.keys.iter_mut().map(|(expr, collation, is_descending)| {
-            let value = expr.eval(&row, session)?;
-            session.spend(value.key_work(*collation))?;
-            Ok((value.into_sort_key(*collation), *is_descending))
-        });
-        let candidate =
-            Candidate { keys: keys.collect::<Result<_>>()?, arrival: self.arrivals, row };
-        self.arrivals += 1;
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.partition.len()
+    }
+
+    /// Returns the results for the partitions that have ended.
+    pub(super) fn push(
+        &mut self,
+        batch: &mut Batch<'_>,
+        session: &mut Session,
+    ) -> Result<Vec<Vec<Value>>> {
+        let keys = self.keys.eval(batch, session)?;
+        let partitions = self.partition_by.eval(batch, session)?;
+        // Most rows lose against the worst one that is kept, and need no further decoding.
+        let worst =
+            self.kept.peek().filter(|_| self.kept.len() == self.limit && partitions.0.is_empty());
+        let (rows, candidates): (Vec<_>, Vec<_>) = (0..batch.rows())
+            .map(|row| (row, self.candidate(&keys, row)))
+            .filter(|(_, candidate)| worst.is_none_or(|worst| candidate < worst))
+            .unzip();
+        self.arrivals += batch.rows() as u64;
+        batch.keep(&rows, session)?;
+        let columns = batch.all_columns(session)?;
+        session.commit_batch();
+
+        let (mut ended, mut partition) = (Vec::new(), Vec::new());
+        for (row, mut candidate) in candidates.into_iter().enumerate() {
+            partitions.write_group_key(row, &mut partition);
+            if partition != self.partition {
+                ended.extend(self.take_rows());
+                self.partition = partition.clone();
+            }
+            candidate.row = columns.iter().map(|it| it.value(row)).collect();
+            self.offer(candidate, session)?;
+        }
+        Ok(ended)
+    }
+
+    /// Returns a candidate that has only its keys so far.
+    fn candidate(&self, keys: &KeyColumns, row: usize) -> Candidate {
+        let keys = keys.0.iter().map(|(it, collation)| it.value(row).into_sort_key(*collation));
+        let keys = keys.zip(self.descending.iter().copied()).collect();
+        Candidate { keys, arrival: self.arrivals + row as u64, row: Vec::new() }
+    }
+
+    fn offer(&mut self, candidate: Candidate, session: &mut Session) -> Result<()> {
         let depth = 1 + self.kept.len().max(1).ilog2() as usize;
         session.spend(candidate.bytes() + depth * COMPARISON_WORK)?;
         if self.kept.len() < self.limit {

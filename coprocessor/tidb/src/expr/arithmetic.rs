@@ -1,145 +1,166 @@
-//! Arithmetic on two numbers of one kind.
+//! Arithmetic on numbers of one kind. Integers are computed in 128 bits, so one kernel serves all
+//! combinations of signs.
+use super::kernel::{Call, Kernel, kernels};
 use crate::error::{Error, Result};
-use crate::session::Session;
-use crate::types::{Decimal, Loss, Value};
+use crate::types::{Decimal, FieldType, Loss};
 use std::fmt::Display;
 
-/// The work of multiplying or dividing the longest decimals.
-const DECIMAL_WORK: usize = 500;
+/// The work of dividing the longest decimals.
+const DIVISION_WORK: usize = 500;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Arithmetic {
-    Add,
-    Subtract,
-    Multiply,
-    /// Takes the bits of both integers as unsigned.
-    MultiplyUnsigned,
-    Divide,
-    /// `DIV`.
-    DivideToInt,
-    Remainder,
+pub(super) const KERNELS: &[Kernel] = kernels! {
+    PlusInt | PlusIntSignedSigned | PlusIntSignedUnsigned | PlusIntUnsignedSigned
+        | PlusIntUnsignedUnsigned => add_ints,
+    MinusInt | MinusIntSignedSigned | MinusIntSignedUnsigned | MinusIntUnsignedSigned
+        | MinusIntUnsignedUnsigned => subtract_ints,
+    MultiplyInt => |a: i128, b: i128, call: &mut Call<'_>| multiply_ints(a, b, has_unsigned(call)),
+    MultiplyIntUnsigned => |a: u64, b: u64| multiply_ints(a.into(), b.into(), true),
+    IntDivideInt | IntDivideIntSignedSigned | IntDivideIntSignedUnsigned
+        | IntDivideIntUnsignedSigned | IntDivideIntUnsignedUnsigned => divide_ints,
+    ModInt | ModIntSignedSigned | ModIntSignedUnsigned | ModIntUnsignedSigned
+        | ModIntUnsignedUnsigned => int_remainder,
+    UnaryMinusInt => negate_int,
+
+    PlusReal => |a: f64, b: f64| fit_real(a + b, (a, "+", b)),
+    MinusReal => |a: f64, b: f64| fit_real(a - b, (a, "-", b)),
+    MultiplyReal => |a: f64, b: f64| fit_real(a * b, (a, "*", b)),
+    DivideReal => divide_reals,
+    ModReal => real_remainder,
+    UnaryMinusReal => |a: f64| -a,
+
+    PlusDecimal => add_decimals,
+    MinusDecimal => |a: &Decimal, b: &Decimal| exact(a.subtract(b), (a, "-", b)),
+    MultiplyDecimal => multiply_decimals,
+    DivideDecimal => divide_decimals,
+    IntDivideDecimal => divide_decimals_to_int,
+    ModDecimal => decimal_remainder,
+    UnaryMinusDecimal => Decimal::negated,
+};
+
+/// Two operands and their operator, for the message of an error.
+type Operation<T> = (T, &'static str, T);
+
+#[cold]
+fn overflow(name: &str, (a, operator, b): Operation<impl Display>) -> Error {
+    Error::out_of_range(name, format!("({a} {operator} {b})"))
 }
 
-/// Adds to a sum. For integers, `is_unsigned` selects the range.
-pub(crate) fn add(a: &Value, b: &Value, is_unsigned: bool, session: &mut Session) -> Result<Value> {
-    Arithmetic::Add.apply(a, b, is_unsigned, session)
+fn division_by_zero<T>(call: &mut Call<'_>) -> Result<Option<T>> {
+    call.session.on_division_by_zero().map(|()| None)
 }
 
-pub(super) fn negate(value: &Value) -> Result<Value> {
-    match value {
-        Value::Int(number) if i64::try_from(-number).is_ok() => Ok(Value::Int(-number)),
-        Value::Int(number) => Err(Error::out_of_range("BIGINT", format!("-{number}"))),
-        Value::Real(number) => Ok(Value::Real(-number)),
-        Value::Decimal(number) => Ok(Value::Decimal(number.negated())),
-        _ => Err(Error::wrong_types()),
+fn has_unsigned(call: &Call<'_>) -> bool {
+    call.argument_types.iter().any(FieldType::is_unsigned)
+}
+
+/// Fails unless `result` fits in 64 bits with the given sign.
+pub(crate) fn fit_int(
+    result: i128,
+    is_unsigned: bool,
+    operation: Operation<impl Display>,
+) -> Result<i128> {
+    match is_unsigned {
+        true if u64::try_from(result).is_err() => Err(overflow("BIGINT UNSIGNED", operation)),
+        false if i64::try_from(result).is_err() => Err(overflow("BIGINT", operation)),
+        _ => Ok(result),
     }
 }
 
-impl Arithmetic {
-    /// An integer result must fit the unsigned range if `is_unsigned` is set, and the signed one if not.
-    pub(super) fn apply(
-        self,
-        a: &Value,
-        b: &Value,
-        is_unsigned: bool,
-        session: &mut Session,
-    ) -> Result<Value> {
-        match (a, b) {
-            (Value::Int(a), Value::Int(b)) => self.on_ints(*a, *b, is_unsigned),
-            (Value::Real(a), Value::Real(b)) => self.on_reals(*a, *b, session),
-            (Value::Decimal(a), Value::Decimal(b)) => self.on_decimals(a, b, is_unsigned, session),
-            _ => Err(Error::wrong_types()),
-        }
-    }
+fn add_ints(a: i128, b: i128, call: &mut Call<'_>) -> Result<i128> {
+    fit_int(a + b, has_unsigned(call), (a, "+", b))
+}
 
-    fn overflow(self, name: &str, a: impl Display, b: impl Display) -> Error {
-        let symbol = match self {
-            Self::Add => "+",
-            Self::Subtract => "-",
-            Self::Multiply | Self::MultiplyUnsigned => "*",
-            Self::Divide => "/",
-            Self::DivideToInt => "DIV",
-            Self::Remainder => "%",
-        };
-        Error::out_of_range(name, format!("({a} {symbol} {b})"))
-    }
+/// With `NO_UNSIGNED_SUBTRACTION`, the result's type is signed even if an argument is not.
+fn subtract_ints(a: i128, b: i128, call: &mut Call<'_>) -> Result<i128> {
+    fit_int(a - b, has_unsigned(call) && call.ty.is_unsigned(), (a, "-", b))
+}
 
-    fn in_range(
-        self,
-        result: Option<i128>,
-        is_unsigned: bool,
-        a: impl Display,
-        b: impl Display,
-    ) -> Result<Value> {
-        let fits = |it: &i128| {
-            if is_unsigned { u64::try_from(*it).is_ok() } else { i64::try_from(*it).is_ok() }
-        };
-        let name = if is_unsigned { "BIGINT UNSIGNED" } else { "BIGINT" };
-        result.filter(fits).map(Value::Int).ok_or_else(|| self.overflow(name, a, b))
-    }
+fn multiply_ints(a: i128, b: i128, is_unsigned: bool) -> Result<i128> {
+    // TiKV rejects a negative factor even if the other one is zero.
+    let product = if is_unsigned && a.min(b) < 0 { -1 } else { a.saturating_mul(b) };
+    fit_int(product, is_unsigned, (a, "*", b))
+}
 
-    fn on_ints(self, a: i128, b: i128, is_unsigned: bool) -> Result<Value> {
-        let result = match self {
-            Self::Add => Some(a + b),
-            Self::Subtract => Some(a - b),
-            // TiKV rejects a negative factor even if the other one is zero.
-            Self::Multiply => a.checked_mul(b).filter(|_| !is_unsigned || a.min(b) >= 0),
-            Self::MultiplyUnsigned => {
-                return Self::Multiply.on_ints((a as u64).into(), (b as u64).into(), true);
-            }
-            _ if b == 0 => return Ok(Value::Null),
-            Self::Divide | Self::DivideToInt => Some(a / b),
-            Self::Remainder => return Ok(Value::Int(a % b)),
-        };
-        self.in_range(result, is_unsigned, a, b)
+fn divide_ints(a: i128, b: i128, call: &mut Call<'_>) -> Result<Option<i128>> {
+    if b == 0 {
+        return division_by_zero(call);
     }
+    fit_int(a / b, has_unsigned(call), (a, "DIV", b)).map(Some)
+}
 
-    fn on_reals(self, a: f64, b: f64, session: &mut Session) -> Result<Value> {
-        let result = match self {
-            Self::Add => a + b,
-            Self::Subtract => a - b,
-            Self::Multiply | Self::MultiplyUnsigned => a * b,
-            Self::Remainder => return Ok((a % b).into()),
-            _ if b == 0.0 => return session.on_division_by_zero().map(|()| Value::Null),
-            Self::Divide | Self::DivideToInt => a / b,
-        };
-        let overflow = || self.overflow("DOUBLE", format!("{a:e}"), format!("{b:e}"));
-        match self {
-            _ if result.is_finite() => Ok(result.into()),
-            Self::Divide => session.on_overflow(overflow()).map(|()| Value::Null),
-            _ => Err(overflow()),
-        }
-    }
+fn int_remainder(a: i128, b: i128, call: &mut Call<'_>) -> Result<Option<i128>> {
+    if b == 0 { division_by_zero(call) } else { Ok(Some(a % b)) }
+}
 
-    fn on_decimals(
-        self,
-        a: &Decimal,
-        b: &Decimal,
-        is_unsigned: bool,
-        session: &mut Session,
-    ) -> Result<Value> {
-        session.spend(DECIMAL_WORK)?;
-        let outcome = match self {
-            Self::Add => Some(a.add(b)),
-            Self::Subtract => Some(a.subtract(b)),
-            Self::Multiply | Self::MultiplyUnsigned => Some(a.multiply(b)),
-            Self::Divide | Self::DivideToInt => a.divide(b, session.division_digits),
-            Self::Remainder => a.remainder(b),
-        };
-        let Some((result, loss)) = outcome else {
-            return session.on_division_by_zero().map(|()| Value::Null);
-        };
-        let overflow = || self.overflow("DECIMAL", a, b);
-        match (self, loss) {
-            (_, Loss::Nothing) | (Self::Multiply, Loss::Fraction) => {}
-            (Self::Add | Self::Subtract, Loss::Fraction) => return Err(Error::truncated()),
-            (Self::Add | Self::Subtract | Self::Multiply, Loss::Overflow) => return Err(overflow()),
-            (_, Loss::Fraction) => session.on_truncation(Error::truncated())?,
-            (_, Loss::Overflow) => session.on_overflow(overflow())?,
-        }
-        match self {
-            Self::DivideToInt => self.in_range(Some(result.to_int()), is_unsigned, a, b),
-            _ => Ok(Value::Decimal(result)),
-        }
+fn negate_int(a: i128) -> Result<i64> {
+    i64::try_from(-a).map_err(|_| Error::out_of_range("BIGINT", format!("-{a}")))
+}
+
+fn fit_real(result: f64, (a, operator, b): Operation<f64>) -> Result<f64> {
+    if !result.is_finite() {
+        return Err(overflow("DOUBLE", (format!("{a:e}"), operator, format!("{b:e}"))));
     }
+    Ok(result)
+}
+
+fn divide_reals(a: f64, b: f64, call: &mut Call<'_>) -> Result<Option<f64>> {
+    if b == 0.0 {
+        return division_by_zero(call);
+    }
+    let quotient = fit_real(a / b, (a, "/", b));
+    quotient.map(Some).or_else(|error| call.session.on_overflow(error).map(|()| None))
+}
+
+fn real_remainder(a: f64, b: f64, call: &mut Call<'_>) -> Result<Option<f64>> {
+    if b == 0.0 { division_by_zero(call) } else { Ok(Some(a % b)) }
+}
+
+#[inline]
+fn exact((result, loss): (Decimal, Loss), operation: Operation<&Decimal>) -> Result<Decimal> {
+    match loss {
+        Loss::Nothing => Ok(result),
+        Loss::Fraction => Err(Error::truncated()),
+        Loss::Overflow => Err(overflow("DECIMAL", operation)),
+    }
+}
+
+#[inline]
+pub(crate) fn add_decimals(a: &Decimal, b: &Decimal) -> Result<Decimal> {
+    exact(a.add(b), (a, "+", b))
+}
+
+fn multiply_decimals(a: &Decimal, b: &Decimal) -> Result<Decimal> {
+    match a.multiply(b) {
+        (_, Loss::Overflow) => Err(overflow("DECIMAL", (a, "*", b))),
+        (product, _) => Ok(product),
+    }
+}
+
+/// Reports what a division has lost. `outcome` is `None` for a zero divisor.
+fn divided(
+    outcome: Option<(Decimal, Loss)>,
+    operation: Operation<&Decimal>,
+    call: &mut Call<'_>,
+) -> Result<Option<Decimal>> {
+    call.session.spend(DIVISION_WORK)?;
+    let Some((result, loss)) = outcome else { return division_by_zero(call) };
+    match loss {
+        Loss::Nothing => {}
+        Loss::Fraction => call.session.on_truncation(Error::wrong_value("DECIMAL", &result))?,
+        Loss::Overflow => call.session.on_overflow(overflow("DECIMAL", operation))?,
+    }
+    Ok(Some(result))
+}
+
+fn divide_decimals(a: &Decimal, b: &Decimal, call: &mut Call<'_>) -> Result<Option<Decimal>> {
+    divided(a.divide(b, call.session.division_digits), (a, "/", b), call)
+}
+
+fn divide_decimals_to_int(a: &Decimal, b: &Decimal, call: &mut Call<'_>) -> Result<Option<i128>> {
+    let quotient = divide_decimals(a, b, call)?;
+    quotient.map(|it| fit_int(it.to_int(), has_unsigned(call), (a, "DIV", b))).transpose()
+}
+
+fn decimal_remainder(a: &Decimal, b: &Decimal, call: &mut Call<'_>) -> Result<Option<Decimal>> {
+    divided(a.remainder(b), (a, "%", b), call)
 }

@@ -1,153 +1,184 @@
 //! Turns the tree of an expression into steps. It walks the tree without recursion.
-use super::call::{Call, Operation};
-use super::cast::Cast;
-use super::signature::{Function, Signature};
-use super::{Expr, Step};
-use crate::codec::datum;
+use super::control::Guard;
+use super::kernel::Shape;
+use super::signature::{Form, Signature};
+use super::{CallSite, Expr, Step, constant};
+use crate::codec::{datum, request};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::tipb::{self, ExprType};
-use crate::types::{Collation, Decimal, Duration, FieldType, Json, Kind, Time, Value, code};
+use crate::types::{Collation, FieldType, Kind, Value, code, flag};
 use bytes::Bytes;
-use prost::Message;
 
 /// A call whose arguments are being compiled.
 struct OpenCall {
-    signature: Signature,
-    ty: FieldType,
-    metadata: Bytes,
-    arity: usize,
+    site: CallSite,
+    shape: Shape,
     remaining: std::vec::IntoIter<Bytes>,
-    argument_types: Vec<FieldType>,
+    /// The number of its `Narrow` steps that are in force.
+    guards: usize,
 }
 
 impl OpenCall {
-    fn new(node: tipb::Expr, ty: FieldType) -> Result<Self> {
+    fn new(node: tipb::Expr, mut ty: FieldType, session: &mut Session) -> Result<Self> {
         let (signature, arity) = (Signature::with_number(node.sig)?, node.children.len());
-        if !signature.arity().contains(&arity) {
-            return Err(Error::invalid(format!(
-                "{} cannot take {arity} arguments",
-                signature.name
-            )));
+        let (name, shape) = (signature.name, (signature.kernel.shape)());
+        match signature.form {
+            Form::In => session.count_plan_bytes(arity * size_of::<Value>())?,
+            _ => session.count_plan_items(arity)?,
         }
-        // A cast goes by the types. TiDB does not always name the matching signature.
-        let is_cast = matches!(signature.function, Function::Cast)
-            && !matches!(ty.kind, Kind::Enum | Kind::Set);
-        if !is_cast && ty.kind != signature.result() {
-            return Err(Error::invalid(format!("{} cannot return {:?}", signature.name, ty.kind)));
+        let count = shape.parameters.len();
+        if if shape.is_variadic { arity + 1 < count } else { arity != count } {
+            return Err(Error::invalid(format!("{name} cannot take {arity} arguments")));
         }
-        let remaining = node.children.into_iter();
-        Ok(Self { signature, ty, metadata: node.val, arity, remaining, argument_types: Vec::new() })
+        match shape.result.filter(|kind| *kind != ty.kind.stored()) {
+            Some(kind) if ty.is_hybrid() => ty = ty.with_kind(kind),
+            Some(_) => return Err(Error::invalid(format!("{name} cannot return {:?}", ty.kind))),
+            None => {}
+        }
+        let site = CallSite::new(signature, ty, node.val);
+        Ok(Self { site, shape, remaining: node.children.into_iter(), guards: 0 })
+    }
+
+    /// Returns the kind that the current argument, of the type `ty`, must have.
+    fn expected(&self, ty: &FieldType) -> Kind {
+        let (position, parameters) = (self.site.argument_types.len(), self.shape.parameters);
+        match (self.site.signature.form, parameters[position.min(parameters.len() - 1)]) {
+            (Form::Case, _) if position.is_multiple_of(2) && self.remaining.len() > 0 => Kind::Int,
+            (_, Some(kind)) => kind,
+            (Form::Case | Form::Coalesce, None) => self.site.ty.kind.stored(),
+            (Form::Plain, None) if ty.has_members() && !ty.has(flag::MEMBERS_AS_INT) => {
+                Kind::String
+            }
+            (_, None) => ty.kind.stored(),
+        }
     }
 
     /// Checks the argument that `steps` end with.
-    fn accept(&mut self, ty: FieldType, steps: &mut Vec<Step>) -> Result<()> {
-        let is_null = matches!(steps.last(), Some(Step::Constant(Value::Null)));
-        match (self.signature.parameter(self.argument_types.len(), self.arity), ty.kind) {
-            (_, Kind::Set) => return Err(Error::unsupported("an expression on the type SET")),
-            (None, _) | (Some(Kind::Int), Kind::Enum) => {}
-            (Some(Kind::String), Kind::Enum) => {
-                push_cast(ty.clone(), FieldType::plain(code::VARCHAR, 0), false, steps)
-            }
-            (Some(expected), actual) if expected == actual || is_null => {}
-            (Some(expected), actual) => {
+    fn accept(
+        &mut self,
+        mut ty: FieldType,
+        steps: &mut Vec<Step>,
+        session: &mut Session,
+    ) -> Result<()> {
+        let (expected, Signature { name, form, .. }) = (self.expected(&ty), self.site.signature);
+        if expected != ty.kind.stored() {
+            // TiDB sends a cast for everything else.
+            if !ty.is_hybrid() && !matches!(steps.last(), Some(Step::Constant(_))) {
                 return Err(Error::invalid(format!(
-                    "{} takes {expected:?}, not {actual:?}",
-                    self.signature.name
+                    "{name} takes {expected:?}, not {:?}",
+                    ty.kind
                 )));
             }
+            ty = push_cast(ty.with_kind(expected), ty, steps, session)?;
         }
-        self.argument_types.push(ty);
+        if form == Form::In {
+            if let Some(Step::Constant(constant)) = steps.last()
+                && !self.site.argument_types.is_empty()
+            {
+                self.add_to_list(constant.value(0), session)?;
+                steps.pop();
+                return Ok(());
+            }
+            session.count_plan_items(1)?;
+        }
+        self.site.argument_types.push(ty);
+        if self.remaining.len() > 0 {
+            self.guard_next_argument(steps);
+        }
         Ok(())
     }
 
-    fn close(mut self, steps: &mut Vec<Step>) -> Result<FieldType> {
-        // The type of a comparison carries the collation of its strings.
-        let collation = match self.signature.compares_strings() {
-            true if self.ty.collation_id >= 0 => Collation::Characters,
-            true => Collation::with_id(self.ty.collation_id)?,
-            false => Collation::Binary,
-        };
-        let is_constant = |step: &Step| matches!(step, Step::Constant(_));
-        let operation = match self.signature.function {
-            Function::Cast => {
-                let is_in_union = tipb::InUnionMetadata::decode(self.metadata)?.in_union;
-                push_cast(self.argument_types.remove(0), self.ty.clone(), is_in_union, steps);
-                return Ok(self.ty);
+    fn add_to_list(&mut self, constant: Value, session: &mut Session) -> Result<()> {
+        let mut collation = Collation::Binary;
+        if let Value::String(text) = &constant {
+            collation = self.site.ty.function_collation()?;
+            session.spend(text.len() * collation.work_per_byte())?;
+        }
+        let key = constant.into_sort_key(collation);
+        session.count_plan_bytes(key.bytes() - size_of::<Value>())?;
+        self.site.list.push(key);
+        Ok(())
+    }
+
+    fn guard_next_argument(&mut self, steps: &mut Vec<Step>) {
+        let guard = match self.site.signature.form {
+            Form::Plain | Form::Cast | Form::In => return,
+            Form::And => Guard::NotFalse,
+            Form::Or => Guard::NotTrue,
+            Form::Coalesce => Guard::Null,
+            Form::Case if self.site.argument_types.len().is_multiple_of(2) => {
+                steps.push(Step::Widen);
+                self.guards -= 1;
+                Guard::NotChosen
             }
-            Function::In if steps[steps.len() + 1 - self.arity..].iter().all(is_constant) => {
-                let list = steps.drain(steps.len() + 1 - std::mem::replace(&mut self.arity, 1)..);
-                let values = list.filter_map(|it| {
-                    if let Step::Constant(value) = it { Some(value) } else { None }
-                });
-                Operation::in_constants(values, collation)
-            }
-            function => Operation::Function(function),
+            Form::Case => Guard::True,
         };
-        let has_unsigned = self.argument_types.iter().any(FieldType::is_unsigned);
-        let call =
-            Call { operation, arity: self.arity, ty: self.ty.clone(), collation, has_unsigned };
-        steps.push(Step::Call(call.into()));
-        Ok(self.ty)
+        steps.push(Step::Narrow(guard));
+        self.guards += 1;
+    }
+
+    fn close(mut self, steps: &mut Vec<Step>) -> FieldType {
+        self.site.list.sort_unstable_by(|a, b| a.compare(b, Collation::Binary));
+        let ty = self.site.ty.clone();
+        steps.extend((0..self.guards).map(|_| Step::Widen));
+        steps.push(Step::Call(self.site.into()));
+        ty
     }
 }
 
-fn push_cast(from: FieldType, ty: FieldType, is_in_union: bool, steps: &mut Vec<Step>) {
-    let is_binary_literal =
-        from.is_binary_string() && matches!(steps.last(), Some(Step::Constant(_)));
-    let operation = Operation::Cast(Cast { from, is_binary_literal, is_in_union });
-    let call = Call { operation, arity: 1, ty, collation: Collation::Binary, has_unsigned: false };
-    steps.push(Step::Call(call.into()));
+/// Converts the result of `steps`, and returns its new type.
+fn push_cast(
+    to: FieldType,
+    from: FieldType,
+    steps: &mut Vec<Step>,
+    session: &mut Session,
+) -> Result<FieldType> {
+    session.count_plan_items(1)?;
+    let mut site = CallSite::new(Signature::CAST, to.clone(), Bytes::new());
+    site.argument_types = vec![from];
+    steps.push(Step::Call(site.into()));
+    Ok(to)
 }
 
-fn constant(of: ExprType, bytes: &Bytes, ty: &FieldType, session: &Session) -> Option<Value> {
-    let eight = || bytes.first_chunk::<8>().copied();
-    Some(match (of, ty.kind) {
-        (ExprType::Null, _) => Value::Null,
-        (ExprType::Int64, Kind::Int) => ty.int(datum::ordered_int(eight()?).into()),
-        (ExprType::Uint64, Kind::Int) | (ExprType::MysqlEnum, Kind::Enum) => {
-            ty.int(u64::from_be_bytes(eight()?).into())
-        }
-        (ExprType::MysqlBit, Kind::Int) if bytes.len() <= 8 => {
-            ty.int(bytes.iter().fold(0, |number, byte| number << 8 | i128::from(*byte)))
-        }
-        (ExprType::Float32 | ExprType::Float64, Kind::Real) => datum::ordered_real(eight()?).into(),
-        (ExprType::MysqlDecimal, Kind::Decimal) => Value::Decimal(Decimal::decode(bytes)?),
-        (ExprType::String | ExprType::Bytes, Kind::String) => Value::String(bytes.clone()),
-        (ExprType::MysqlTime, Kind::Time) => Value::Time(Time::from_stored(
-            u64::from_be_bytes(eight()?),
-            ty.time_type(),
-            ty.precision(),
-            &session.zone,
-        )?),
-        (ExprType::MysqlDuration, Kind::Duration) => {
-            Value::Duration(Duration::new(datum::ordered_int(eight()?), 6)?)
-        }
-        (ExprType::MysqlJson, Kind::Json) => Json::decode(bytes)?.into(),
-        _ => return None,
-    })
-}
-
-fn column(position: &Bytes, input: &[FieldType]) -> Result<(Step, FieldType)> {
+fn push_column(
+    position: &Bytes,
+    declared: &FieldType,
+    input: &[FieldType],
+    steps: &mut Vec<Step>,
+) -> Result<FieldType> {
     let position =
         position.first_chunk().and_then(|it| usize::try_from(datum::ordered_int(*it)).ok());
-    let found = position.and_then(|it| Some((Step::Column(it), input.get(it)?.clone())));
-    found.ok_or_else(|| {
+    let position = position.filter(|it| *it < input.len()).ok_or_else(|| {
         Error::invalid(format!("a column is out of range; the input has {} columns", input.len()))
-    })
+    })?;
+    steps.push(Step::Column(position));
+    Ok(input[position].referred_to_as(declared))
+}
+
+fn push_constant(
+    of: ExprType,
+    bytes: &Bytes,
+    declared: FieldType,
+    steps: &mut Vec<Step>,
+    session: &mut Session,
+) -> Result<FieldType> {
+    let (constant, ty) = constant::decode(of, bytes, &declared, session)?;
+    session.count_plan_bytes(constant.bytes(1).saturating_sub(size_of::<Value>()))?;
+    steps.push(Step::Constant(constant));
+    if ty.kind == declared.kind || declared.has_members() || declared.code == code::NULL {
+        return Ok(ty);
+    }
+    push_cast(declared.without_limits(), ty, steps, session)
 }
 
 impl Expr {
-    /// Decodes one node, and counts it towards the size of the plan.
-    pub(crate) fn decode_node(
-        encoded: Bytes,
-        session: &mut Session,
-    ) -> Result<(tipb::Expr, ExprType, FieldType)> {
-        let mut node = tipb::Expr::decode(encoded)?;
+    /// Decodes one node, but not its children.
+    pub(crate) fn decode_node(encoded: Bytes) -> Result<(tipb::Expr, ExprType, FieldType)> {
+        let mut node: tipb::Expr = request::decode(encoded, request::EXPRESSION)?;
         let of = ExprType::try_from(node.tp)
             .map_err(|_| Error::unsupported(format!("the expression {}", node.tp)))?;
         let ty = FieldType::new(node.field_type.take().unwrap_or_default())?;
-        session.count_plan_items(node.children.len() + ty.members())?;
         Ok((node, of, ty))
     }
 
@@ -160,39 +191,28 @@ impl Expr {
         let (mut steps, mut open) = (Vec::new(), Vec::new());
         session.count_plan_items(1)?;
         loop {
-            let (node, of, ty) = Self::decode_node(next, session)?;
-            let mut finished = if of == ExprType::ScalarFunc {
-                open.push(OpenCall::new(node, ty)?);
-                None
-            } else {
-                let (step, ty) = match of {
-                    ExprType::ColumnRef => column(&node.val, input)?,
-                    _ => match constant(of, &node.val, &ty, session) {
-                        Some(value) => (Step::Constant(value), ty),
-                        None => {
-                            return Err(Error::unsupported(format!(
-                                "a {} constant of the type {:?}",
-                                of.as_str_name(),
-                                ty.kind
-                            )));
-                        }
-                    },
-                };
-                steps.push(step);
-                Some(ty)
+            let (node, of, ty) = Self::decode_node(next)?;
+            session.count_plan_bytes(ty.member_bytes())?;
+            let mut finished = match of {
+                ExprType::ScalarFunc => {
+                    open.push(OpenCall::new(node, ty, session)?);
+                    None
+                }
+                ExprType::ColumnRef => Some(push_column(&node.val, &ty, input, &mut steps)?),
+                _ => Some(push_constant(of, &node.val, ty, &mut steps, session)?),
             };
             next = loop {
                 let Some(mut call) = open.pop() else {
                     let ty = finished.expect("invariant: the root has been compiled");
-                    return Ok(Self { ty, steps, stack: Vec::new() });
+                    return Ok(Self { ty, steps });
                 };
-                finished.take().map(|ty| call.accept(ty, &mut steps)).transpose()?;
+                finished.take().map(|ty| call.accept(ty, &mut steps, session)).transpose()?;
                 match call.remaining.next() {
                     Some(argument) => {
                         open.push(call);
                         break argument;
                     }
-                    None => finished = Some(call.close(&mut steps)?),
+                    None => finished = Some(call.close(&mut steps)),
                 }
             };
         }
@@ -207,9 +227,10 @@ impl Expr {
     }
 
     /// Converts the result to `ty`, unless it already is of that kind.
-    pub(crate) fn convert(&mut self, ty: FieldType) {
+    pub(crate) fn convert(&mut self, ty: FieldType, session: &mut Session) -> Result<()> {
         if self.ty.kind != ty.kind {
-            push_cast(std::mem::replace(&mut self.ty, ty.clone()), ty, false, &mut self.steps);
+            self.ty = push_cast(ty, self.ty.clone(), &mut self.steps, session)?;
         }
+        Ok(())
     }
 }

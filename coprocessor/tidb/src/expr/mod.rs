@@ -1,73 +1,142 @@
-//! Expressions. Each is compiled to steps on a stack, so its depth needs no limit. As in TiKV, all
-//! arguments are evaluated, even those of `AND` and `IF` that cannot affect the result.
+//! Expressions. Each is compiled to steps on a stack of columns, so its depth needs no limit.
+//! A step works on all rows of a batch. `IF(b, a / b, 0)` becomes:
+//!
+//! ```text
+//! Column b   Narrow to b true   Column a   Column b   Call Divide   Widen   …   Call If
+//! ```
+//! Between `Narrow` and `Widen`, calls skip the other rows. So, as in TiDB, a branch that a row does
+//! not take raises no error or warning.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `compile` | from the request's tree to steps, with a check of all types |
-//! | `signature` | which functions exist, and what they take |
-//! | `call` | applies a function |
-//! | `arithmetic`, `cast`, `like`, `json_path` | the functions that need more than a few lines |
+//! | `compile`, `constant` | from the request's tree to steps, with a check of all types |
+//! | `signature` | the table from signature to kernel |
+//! | `kernel` | how a function is written |
+//! | all others | one family of functions each |
 mod arithmetic;
-mod call;
 mod cast;
+mod compare;
 mod compile;
-mod json_path;
-mod like;
+mod constant;
+mod control;
+mod kernel;
+mod logic;
 mod signature;
 
-pub(crate) use arithmetic::add;
+pub(crate) use arithmetic::{add_decimals, fit_int};
 
+use crate::batch::Batch;
 use crate::error::Result;
 use crate::session::Session;
-use crate::types::{FieldType, Value};
-use call::Call;
+use crate::types::{Column, FieldType, Kind, Value, Values};
+use bytes::Bytes;
+use control::Guard;
+use kernel::{Call, Prepared};
+use signature::Signature;
 
 pub(crate) struct Expr {
     pub(crate) ty: FieldType,
     steps: Vec<Step>,
-    /// Empty between rows.
-    stack: Vec<Value>,
 }
 
 enum Step {
-    Constant(Value),
+    Constant(Column),
     Column(usize),
     /// Replaces its arguments on the stack with its result.
-    Call(Box<Call>),
+    Call(Box<CallSite>),
+    /// Limits the following calls to the rows that pass the guard.
+    Narrow(Guard),
+    /// Undoes the last `Narrow`.
+    Widen,
+}
+
+/// The parts of a [`Call`] that outlast a batch.
+struct CallSite {
+    signature: Signature,
+    ty: FieldType,
+    argument_types: Vec<FieldType>,
+    metadata: Bytes,
+    list: Vec<Value>,
+    state: Prepared,
+}
+
+impl CallSite {
+    fn new(signature: Signature, ty: FieldType, metadata: Bytes) -> Self {
+        let (argument_types, list, state) = Default::default();
+        Self { signature, ty, argument_types, metadata, list, state }
+    }
+
+    fn run(
+        &mut self,
+        stack: &mut Vec<Column>,
+        wanted: &[bool],
+        session: &mut Session,
+    ) -> Result<Column> {
+        let start = stack.len() - self.argument_types.len();
+        let mut results = Values::with_capacity(&self.ty, wanted.len());
+        let mut call = Call {
+            session,
+            name: self.signature.name,
+            ty: &self.ty,
+            argument_types: &self.argument_types,
+            metadata: &self.metadata,
+            list: &self.list,
+            arguments: &stack[start..],
+            wanted,
+            state: &mut self.state,
+        };
+        (self.signature.kernel.run)(&mut call, &mut results)?;
+        stack.truncate(start);
+        Ok(results.into())
+    }
 }
 
 impl Expr {
-    pub(crate) fn eval(&mut self, row: &[Value], session: &mut Session) -> Result<Value> {
-        let stack = &mut self.stack;
-        for step in &self.steps {
-            let value = match step {
-                Step::Constant(value) => value.clone(),
-                Step::Column(position) => row[*position].clone(),
-                Step::Call(call) => {
-                    let start = stack.len() - call.arity;
-                    let result = call.apply(&mut stack[start..], session)?;
-                    stack.truncate(start);
-                    result
+    pub(crate) fn eval(&mut self, batch: &mut Batch<'_>, session: &mut Session) -> Result<Column> {
+        let rows = batch.rows();
+        let (mut stack, mut wanted, mut wider) = (Vec::new(), vec![true; rows], Vec::new());
+        for step in &mut self.steps {
+            match step {
+                Step::Constant(constant) => {
+                    session.spend(constant.bytes(rows))?;
+                    stack.push(constant.clone());
                 }
-            };
-            session.spend(value.bytes())?;
-            stack.push(value);
+                Step::Column(position) => stack.push(batch.column(*position, session)?),
+                Step::Call(site) => {
+                    let result = site.run(&mut stack, &wanted, session)?;
+                    session.spend(result.bytes(rows))?;
+                    stack.push(result);
+                }
+                Step::Narrow(guard) => {
+                    wider.push(wanted.clone());
+                    guard.narrow(&stack, &mut wanted);
+                }
+                Step::Widen => wanted = wider.pop().expect("invariant: a Narrow came before"),
+            }
         }
-        Ok(stack.pop().expect("invariant: an expression leaves one value"))
-    }
-
-    pub(crate) fn is_true(&mut self, row: &[Value], session: &mut Session) -> Result<bool> {
-        Ok(match self.eval(row, session)? {
-            Value::String(text) => !text.is_empty() && cast::text_to_real(&text, session)? != 0.0,
-            value => call::truth(&value) == Some(true),
-        })
+        Ok(stack.pop().expect("invariant: an expression leaves one column"))
     }
 
     pub(crate) fn eval_all(
         all: &mut [Self],
-        row: &[Value],
+        batch: &mut Batch<'_>,
         session: &mut Session,
-    ) -> Result<Vec<Value>> {
-        all.iter_mut().map(|it| it.eval(row, session)).collect()
+    ) -> Result<Vec<Column>> {
+        all.iter_mut().map(|it| it.eval(batch, session)).collect()
+    }
+
+    /// Removes the rows for which the expression is false or NULL.
+    pub(crate) fn filter(&mut self, batch: &mut Batch<'_>, session: &mut Session) -> Result<()> {
+        let (results, mut kept) = (self.eval(batch, session)?, Vec::with_capacity(batch.rows()));
+        for row in 0..batch.rows() {
+            let is_true = match self.ty.kind {
+                Kind::Int => results.int(row).is_some_and(|it| it != 0),
+                _ => logic::is_true(&results.value(row), session)?,
+            };
+            if is_true {
+                kept.push(row);
+            }
+        }
+        batch.keep(&kept, session)
     }
 }

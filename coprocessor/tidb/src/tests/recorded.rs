@@ -84,19 +84,27 @@ fn statistics_in(request: &[u8], response: &[u8]) -> String {
 fn the_answers_equal_those_of_tikv() {
     let cases = cases();
     assert!(cases.len() > 300);
+    let mut differences = Vec::new();
     for Case { line, kind, request, pairs, response } in cases {
-        let ours =
-            run(kind, request.clone().into(), pairs.iter().collect()).unwrap_or_else(|error| {
-                assert!(matches!(error, Error::Sql(..)), "line {line}: {error}");
-                error.response()
-            });
+        let ours = match run(kind, request.clone().into(), pairs.iter().collect()) {
+            Ok(response) => response,
+            Err(error @ Error::Sql(..)) => error.response(),
+            Err(error) => {
+                differences.push(format!("line {line}: {error}"));
+                continue;
+            }
+        };
         let describe = |response: &[u8]| match kind {
             DAG => rows_in(&request, response),
             104 => vec![statistics_in(&request, response)],
             _ => vec![format!("{:?}", tipb::ChecksumResponse::decode(response))],
         };
-        assert_eq!(describe(&ours), describe(&response), "line {line}");
+        let (ours, theirs) = (describe(&ours), describe(&response));
+        if ours != theirs {
+            differences.push(format!("line {line}: {ours:?}, but TiKV has {theirs:?}"));
+        }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]

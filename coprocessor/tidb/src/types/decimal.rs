@@ -1,25 +1,21 @@
 //! MySQL's `DECIMAL`. MySQL stores up to nine words of nine digits, and no word spans the point.
 //! That decides where results are cut off, and what the encodings look like.
-use num_bigint::{BigInt, Sign};
-use std::borrow::Cow;
+use super::digits::Digits::{self, Small};
 use std::cmp::Ordering;
 use std::fmt;
-use std::sync::LazyLock;
 
 const WORD_DIGITS: usize = 9;
 const MAX_WORDS: usize = 9;
 const MAX_DIGITS: usize = MAX_WORDS * WORD_DIGITS;
 /// Maximum number of digits after the point that a column can declare.
 pub(crate) const MAX_SCALE: usize = 30;
-/// A number of this size fits in the words with any scale.
-const SAFE_BITS: u64 = 200;
 /// The bytes that 0 to 9 digits take in the stored form.
 const GROUP_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Decimal {
     /// The number without its point.
-    digits: BigInt,
+    digits: Digits,
     scale: u8,
     /// The scale that TiDB shows. A quotient has more digits than that.
     shown: u8,
@@ -33,20 +29,18 @@ pub(crate) enum Loss {
     Overflow,
 }
 
-fn ten_to(exponent: usize) -> &'static BigInt {
-    static POWERS: LazyLock<Vec<BigInt>> =
-        LazyLock::new(|| (0..=256).map(|it| BigInt::from(10).pow(it)).collect());
-    &POWERS[exponent]
-}
-
 fn words(digits: usize) -> usize {
     digits.div_ceil(WORD_DIGITS)
 }
 
 /// Returns the number of digits in each group of the stored form.
-fn groups(whole: usize, scale: usize) -> impl Iterator<Item = usize> + Clone {
+fn groups(whole: usize, scale: usize) -> impl DoubleEndedIterator<Item = usize> {
     let full = std::iter::repeat_n(WORD_DIGITS, whole / WORD_DIGITS + scale / WORD_DIGITS);
     [whole % WORD_DIGITS].into_iter().chain(full).chain([scale % WORD_DIGITS]).filter(|it| *it > 0)
+}
+
+fn group_bytes(digits: usize) -> usize {
+    digits / WORD_DIGITS * 4 + GROUP_BYTES[digits % WORD_DIGITS]
 }
 
 fn word_of(digits: &[u8]) -> u32 {
@@ -66,30 +60,40 @@ fn split_sign(text: &[u8]) -> (bool, &[u8]) {
 
 impl From<i128> for Decimal {
     fn from(number: i128) -> Self {
-        Self { digits: number.into(), scale: 0, shown: 0 }
+        Self { digits: Small(number), scale: 0, shown: 0 }
     }
 }
 
 impl Decimal {
-    pub(crate) fn new(digits: BigInt, scale: usize) -> Self {
+    /// Returns `digits` with the point before the last `scale` of them.
+    pub(crate) fn new(digits: i128, scale: usize) -> Self {
+        Self::of(Small(digits), scale)
+    }
+
+    fn of(digits: Digits, scale: usize) -> Self {
         Self { digits, scale: scale as u8, shown: scale as u8 }
     }
 
     /// Returns the number of the largest magnitude for `DECIMAL(precision, scale)`.
     pub(crate) fn limit(is_negative: bool, precision: usize, scale: usize) -> Self {
-        let digits: BigInt = ten_to(precision) - 1;
-        Self::new(if is_negative { -digits } else { digits }, scale)
+        Self::of(Digits::ten_to(precision).plus(&Small(-1)).negated_if(is_negative), scale)
     }
 
-    fn fit(digits: BigInt, scale: usize, shown: u8) -> (Self, Loss) {
-        let mut number = Self { digits, scale: scale as u8, shown };
-        if number.digits.bits() <= SAFE_BITS && scale <= MAX_DIGITS {
+    #[inline]
+    fn fit(digits: Digits, scale: usize, shown: u8) -> (Self, Loss) {
+        let number = Self { digits, scale: scale as u8, shown };
+        if matches!(number.digits, Small(_)) && scale <= MAX_DIGITS {
             return (number, Loss::Nothing);
         }
+        Self::fit_long(number)
+    }
+
+    #[cold]
+    fn fit_long(mut number: Self) -> (Self, Loss) {
         let Some(spare_words) = MAX_WORDS.checked_sub(words(number.whole_digits())) else {
             return (Self::limit(number.is_negative(), MAX_DIGITS, 0), Loss::Overflow);
         };
-        if words(scale) <= spare_words {
+        if words(number.scale()) <= spare_words {
             return (number, Loss::Nothing);
         }
         number.cut(spare_words * WORD_DIGITS);
@@ -98,7 +102,7 @@ impl Decimal {
 
     fn cut(&mut self, scale: usize) {
         if let Some(excess) = self.scale().checked_sub(scale) {
-            self.digits /= ten_to(excess);
+            self.digits = self.digits.quotient(&Digits::ten_to(excess));
             self.scale = scale as u8;
         }
     }
@@ -128,11 +132,11 @@ impl Decimal {
         }
         let excess = (scale - MAX_DIGITS as i64).max(0);
         let kept = &digits[..digits.len().saturating_sub(excess as usize)];
-        let magnitude = BigInt::parse_bytes(kept, 10).unwrap_or_default();
-        let magnitude = magnitude * ten_to((-scale).max(0) as usize);
+        let magnitude =
+            kept.chunks(WORD_DIGITS).fold(Small(0), |all, it| all.append(it.len(), word_of(it)));
+        let magnitude = magnitude.shifted((-scale).max(0) as usize);
         let scale = (scale - excess).max(0) as usize;
-        let (mut number, loss) =
-            Self::fit(if is_negative { -magnitude } else { magnitude }, scale, 0);
+        let (mut number, loss) = Self::fit(magnitude.negated_if(is_negative), scale, 0);
         number.shown = number.scale;
         Some((number, if has_garbage || excess > 0 { Loss::Fraction } else { loss }))
     }
@@ -143,51 +147,53 @@ impl Decimal {
 
     /// Returns the number of digits before the point, which is 0 for a fraction.
     pub(crate) fn whole_digits(&self) -> usize {
-        self.parts().0.len()
+        self.digits.count().saturating_sub(self.scale())
     }
 
     pub(crate) fn is_zero(&self) -> bool {
-        self.digits.sign() == Sign::NoSign
+        matches!(self.digits, Small(0))
     }
 
     pub(crate) fn is_negative(&self) -> bool {
-        self.digits.sign() == Sign::Minus
+        self.digits.saturated() < 0
     }
 
-    fn digits_at(&self, scale: usize) -> Cow<'_, BigInt> {
-        match scale - self.scale() {
-            0 => Cow::Borrowed(&self.digits),
-            more => Cow::Owned(&self.digits * ten_to(more)),
-        }
+    #[inline]
+    fn digits_at(&self, scale: usize) -> Digits {
+        self.digits.shifted(scale - self.scale())
     }
 
     pub(crate) fn compare(&self, other: &Self) -> Ordering {
         let scale = self.scale().max(other.scale());
-        self.digits_at(scale).cmp(&other.digits_at(scale))
+        self.digits_at(scale).compare(&other.digits_at(scale))
     }
 
     pub(crate) fn negated(&self) -> Self {
-        Self { digits: -&self.digits, ..*self }
+        Self { digits: self.digits.clone().negated_if(true), ..*self }
+    }
+
+    pub(crate) fn abs(&self) -> Self {
+        if self.is_negative() { self.negated() } else { self.clone() }
     }
 
     pub(crate) fn add(&self, other: &Self) -> (Self, Loss) {
         let scale = self.scale().max(other.scale());
-        let sum = &*self.digits_at(scale) + &*other.digits_at(scale);
+        let sum = self.digits_at(scale).plus(&other.digits_at(scale));
         // In TiKV, two numbers that cancel out leave no digits after the point.
-        let cancels = sum.sign() == Sign::NoSign && !self.is_zero();
+        let cancels = matches!(sum, Small(0)) && !self.is_zero();
         Self::fit(sum, if cancels { 0 } else { scale }, self.shown.max(other.shown))
     }
 
     pub(crate) fn subtract(&self, other: &Self) -> (Self, Loss) {
         if self.is_zero() && other.is_zero() {
-            return Self::fit(BigInt::ZERO, 0, self.shown.max(other.shown));
+            return Self::fit(Small(0), 0, self.shown.max(other.shown));
         }
         self.add(&other.negated())
     }
 
     pub(crate) fn multiply(&self, other: &Self) -> (Self, Loss) {
         let shown = (self.shown + other.shown).min(MAX_SCALE as u8);
-        let mut product = Self::new(&self.digits * &other.digits, self.scale() + other.scale());
+        let mut product = Self::of(self.digits.times(&other.digits), self.scale() + other.scale());
         product.cut(MAX_SCALE + 1);
         if product.is_zero() && self.is_negative() != other.is_negative() {
             return (Self::default(), Loss::Nothing);
@@ -199,20 +205,20 @@ impl Decimal {
     pub(crate) fn divide(&self, other: &Self, extra: u8) -> Option<(Self, Loss)> {
         let shown = (self.shown + extra).min(MAX_SCALE as u8);
         if other.is_zero() || self.is_zero() {
-            return (!other.is_zero()).then(|| Self::fit(BigInt::ZERO, shown.into(), shown));
+            return (!other.is_zero()).then(|| Self::fit(Small(0), shown.into(), shown));
         }
         let fraction_words = (words(self.scale()) + words(other.scale()))
             .max(words(self.scale() + other.scale() + usize::from(extra)));
         let scale = fraction_words.min(MAX_WORDS + 1) * WORD_DIGITS;
-        let dividend = &self.digits * ten_to(scale + other.scale() - self.scale());
-        Some(Self::fit(dividend / &other.digits, scale, shown))
+        let dividend = self.digits.shifted(scale + other.scale() - self.scale());
+        Some(Self::fit(dividend.quotient(&other.digits), scale, shown))
     }
 
     /// Returns `None` for a zero divisor.
     pub(crate) fn remainder(&self, other: &Self) -> Option<(Self, Loss)> {
         let (scale, shown) = (self.scale().max(other.scale()), self.shown.max(other.shown));
         (!other.is_zero()).then(|| {
-            let rest = &*self.digits_at(scale) % &*other.digits_at(scale);
+            let rest = self.digits_at(scale).remainder(&other.digits_at(scale));
             Self::fit(rest, if self.is_zero() { shown.into() } else { scale }, shown)
         })
     }
@@ -220,13 +226,30 @@ impl Decimal {
     /// Rounds halves away from zero.
     pub(crate) fn round(&self, scale: usize) -> (Self, Loss) {
         let digits = match self.scale().checked_sub(scale) {
-            None | Some(0) => self.digits_at(scale).into_owned(),
+            None | Some(0) => self.digits_at(scale),
             Some(excess) => {
-                let half = ten_to(excess - 1) * if self.is_negative() { -5 } else { 5 };
-                (&self.digits + half) / ten_to(excess)
+                let half = Small(if self.is_negative() { -5 } else { 5 }).shifted(excess - 1);
+                self.digits.plus(&half).quotient(&Digits::ten_to(excess))
             }
         };
         Self::fit(digits, scale, scale as u8)
+    }
+
+    /// Drops all but `scale` digits after the point.
+    pub(crate) fn truncate(&self, scale: usize) -> Self {
+        let mut number = self.clone();
+        number.cut(scale);
+        Self { shown: number.scale, ..number }
+    }
+
+    pub(crate) fn ceil(&self) -> (Self, Loss) {
+        let whole = self.truncate(0);
+        whole.add(&i128::from(self.compare(&whole).is_gt()).into())
+    }
+
+    pub(crate) fn floor(&self) -> (Self, Loss) {
+        let (number, loss) = self.negated().ceil();
+        (number.negated(), loss)
     }
 
     /// Returns the number as TiDB shows it.
@@ -237,34 +260,30 @@ impl Decimal {
     /// Returns the same number without trailing zeros.
     pub(crate) fn trimmed(&self) -> Self {
         let mut number = self.clone();
-        number.cut(self.parts().1.trim_end_matches('0').len());
+        while number.scale > 0 && matches!(number.digits.remainder(&Small(10)), Small(0)) {
+            number.cut(number.scale() - 1);
+        }
         number
     }
 
     /// Drops the fraction, and saturates.
     pub(crate) fn to_int(&self) -> i128 {
-        let limit = if self.is_negative() { i128::MIN } else { i128::MAX };
-        (&self.digits / ten_to(self.scale())).try_into().unwrap_or(limit)
+        self.truncate(0).digits.saturated()
     }
 
     pub(crate) fn to_real(&self) -> f64 {
-        self.to_string().parse().expect("invariant: a decimal is a valid float")
-    }
-
-    /// Returns the digits before the point, without leading zeros, and those after it.
-    fn parts(&self) -> (String, String) {
-        let digits = self.digits.magnitude().to_string();
-        let mut whole = format!("{:0>1$}", digits.trim_start_matches('0'), self.scale());
-        let fraction = whole.split_off(whole.len() - self.scale());
-        (whole, fraction)
-    }
-
-    /// Like [`Self::parts`], but never without any digit.
-    fn encoded_parts(&self) -> (String, String) {
-        match self.parts() {
-            (whole, fraction) if whole.is_empty() && fraction.is_empty() => ("0".into(), fraction),
-            parts => parts,
+        match self.digits {
+            // Both numbers are exact as floats, so their quotient is rounded correctly.
+            Small(digits) if digits.unsigned_abs() < 1 << 53 && self.scale < 19 => {
+                digits as i64 as f64 / 10_u64.pow(self.scale.into()) as f64
+            }
+            _ => self.to_string().parse().expect("invariant: a decimal is a valid float"),
         }
+    }
+
+    /// An encoded number has at least one digit.
+    fn encoded_whole_digits(&self) -> usize {
+        self.whole_digits().max((self.scale == 0).into())
     }
 
     /// Returns the size of the stored form at the start of `input`.
@@ -272,7 +291,7 @@ impl Decimal {
         let [precision, scale] = input.first_chunk()?.map(usize::from);
         let whole = precision.checked_sub(scale)?;
         (precision > 0 && words(whole) + words(scale) <= MAX_WORDS)
-            .then(|| 2 + groups(whole, scale).map(|it| GROUP_BYTES[it]).sum::<usize>())
+            .then(|| 2 + group_bytes(whole) + group_bytes(scale))
     }
 
     /// Reads the stored form: precision, scale, and groups of digits that sort as bytes. A negative
@@ -285,36 +304,38 @@ impl Decimal {
         let mask = if is_negative { 0xff } else { 0 };
         let mut bytes =
             stored.iter().enumerate().map(|(i, it)| it ^ mask ^ (u8::from(i == 0) << 7));
-        let mut digits = BigInt::ZERO;
-        for group in groups(usize::from(precision - scale), usize::from(*scale)) {
+        let mut digits = Small(0);
+        groups(usize::from(precision - scale), usize::from(*scale)).try_for_each(|group| {
             let word =
                 bytes.by_ref().take(GROUP_BYTES[group]).fold(0, |w, it| w << 8 | u32::from(it));
-            let base = 10_u32.pow(group as u32);
-            digits = digits * base + Some(word).filter(|it| *it < base)?;
-        }
-        Some(Self::new(if is_negative { -digits } else { digits }, usize::from(*scale)))
+            digits = digits.append(group, word);
+            (word < 10_u32.pow(group as u32)).then_some(())
+        })?;
+        Some(Self::of(digits.negated_if(is_negative), usize::from(*scale)))
     }
 
     pub(crate) fn encode(&self, output: &mut Vec<u8>) {
-        let (whole, fraction) = self.encoded_parts();
-        output.extend([(whole.len() + fraction.len()) as u8, self.scale]);
+        let (whole, mut digits) = (self.encoded_whole_digits(), self.digits.clone());
+        output.extend([whole as u8 + self.scale, self.scale]);
         let (start, mask) = (output.len(), if self.is_negative() { u32::MAX } else { 0 });
-        let mut digits = whole.bytes().chain(fraction.bytes());
-        for group in groups(whole.len(), fraction.len()) {
-            let word = word_of(&Vec::from_iter(digits.by_ref().take(group))) ^ mask;
-            output.extend(&word.to_be_bytes()[4 - GROUP_BYTES[group]..]);
+        // Division yields the last digits first.
+        for group in groups(whole, self.scale()).rev() {
+            output.extend(&(digits.pop(group) ^ mask).to_le_bytes()[..GROUP_BYTES[group]]);
         }
+        output[start..].reverse();
         output[start] ^= 0x80;
     }
 
     /// Appends the 40 bytes that TiDB keeps in memory.
     pub(crate) fn encode_for_chunk(&self, output: &mut Vec<u8>) {
-        let (whole, fraction) = self.encoded_parts();
-        output.extend([whole.len() as u8, self.scale, self.shown, self.is_negative().into()]);
-        let width = words(whole.len()) * WORD_DIGITS;
-        let digits = format!("{whole:0>width$}{fraction:0<0$}", MAX_DIGITS - width);
-        output
-            .extend(digits.as_bytes().chunks(WORD_DIGITS).flat_map(|it| word_of(it).to_le_bytes()));
+        let (whole, fraction_words) = (self.encoded_whole_digits(), words(self.scale()));
+        output.extend([whole as u8, self.scale, self.shown, self.is_negative().into()]);
+        let (mut digits, mut all) =
+            (self.digits_at(fraction_words * WORD_DIGITS), [[0; 4]; MAX_WORDS]);
+        for word in all.iter_mut().take(words(whole) + fraction_words).rev() {
+            *word = digits.pop(WORD_DIGITS).to_le_bytes();
+        }
+        output.extend(all.as_flattened());
     }
 }
 
@@ -327,8 +348,9 @@ fn parse_exponent(text: &[u8]) -> i64 {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, fraction) = self.parts();
+        let digits = format!("{:01$}", self.digits, self.scale() + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - self.scale());
         let sign = if self.is_negative() { "-" } else { "" };
-        write!(f, "{sign}{whole:0>1}{}{fraction}", if fraction.is_empty() { "" } else { "." })
+        write!(f, "{sign}{whole}{}{fraction}", if fraction.is_empty() { "" } else { "." })
     }
 }

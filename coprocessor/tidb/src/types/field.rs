@@ -9,13 +9,20 @@ use std::sync::Arc;
 pub(crate) mod code {
     pub(crate) const FLOAT: u8 = 4;
     pub(crate) const DOUBLE: u8 = 5;
+    pub(crate) const NULL: u8 = 6;
     pub(crate) const TIMESTAMP: u8 = 7;
     pub(crate) const BIGINT: u8 = 8;
     pub(crate) const DATE: u8 = 10;
+    pub(crate) const DURATION: u8 = 11;
+    pub(crate) const DATETIME: u8 = 12;
     pub(crate) const YEAR: u8 = 13;
     pub(crate) const VARCHAR: u8 = 15;
     pub(crate) const BIT: u8 = 16;
+    pub(crate) const VECTOR: u8 = 225;
+    pub(crate) const JSON: u8 = 245;
     pub(crate) const DECIMAL: u8 = 246;
+    pub(crate) const ENUM: u8 = 247;
+    pub(crate) const SET: u8 = 248;
     pub(crate) const VAR_STRING: u8 = 253;
     pub(crate) const CHAR: u8 = 254;
 }
@@ -25,6 +32,8 @@ pub(crate) mod flag {
     pub(crate) const UNSIGNED: u32 = 1 << 5;
     pub(crate) const PARSE_TO_JSON: u32 = 1 << 18;
     pub(crate) const BOOLEAN: u32 = 1 << 19;
+    /// An enum or a set stands for its number, and not for its name.
+    pub(crate) const MEMBERS_AS_INT: u32 = 1 << 21;
 }
 
 /// How the values of a type are represented. `Enum` and `Set` are integers with names.
@@ -37,9 +46,19 @@ pub(crate) enum Kind {
     Time,
     Duration,
     Json,
+    Vector,
     Enum,
     Set,
 }
+
+impl Kind {
+    /// Returns the kind of the values in a column of this kind.
+    pub(crate) fn stored(self) -> Self {
+        if matches!(self, Self::Enum | Self::Set) { Self::Int } else { self }
+    }
+}
+
+const CHARSETS: [&str; 7] = ["binary", "ascii", "latin1", "utf8", "utf8mb4", "gbk", "gb18030"];
 
 #[derive(Clone, Debug)]
 pub(crate) struct FieldType {
@@ -52,6 +71,8 @@ pub(crate) struct FieldType {
     pub(crate) scale: Option<u32>,
     /// Negative if TiDB's collations are in force. Otherwise all strings compare as bytes.
     pub(crate) collation_id: i32,
+    /// Empty if the request does not name a known one.
+    pub(crate) charset: &'static str,
     /// Whether `length` counts characters and not bytes.
     pub(crate) is_multibyte: bool,
     members: Option<Arc<[Bytes]>>,
@@ -68,7 +89,7 @@ fn kind_of(code: i32) -> Result<Kind> {
         245 => Kind::Json,
         247 => Kind::Enum,
         248 => Kind::Set,
-        225 => return Err(Error::unsupported("the type VECTOR")),
+        225 => Kind::Vector,
         _ => return Err(Error::unsupported(format!("the type {code}"))),
     })
 }
@@ -84,8 +105,9 @@ impl FieldType {
             length: from.flen.try_into().ok(),
             scale: from.decimal.try_into().ok(),
             collation_id: from.collate,
+            charset: CHARSETS.into_iter().find(|it| *it == from.charset).unwrap_or_default(),
             is_multibyte: matches!(&*from.charset, "utf8" | "utf8mb4" | "gbk" | "gb18030"),
-            members: (kind == Kind::Enum).then(|| from.elems.into()),
+            members: matches!(kind, Kind::Enum | Kind::Set).then(|| from.elems.into()),
         })
     }
 
@@ -106,6 +128,54 @@ impl FieldType {
         let from =
             tipb::FieldType { tp: code.into(), flag, flen: -1, decimal: -1, ..Default::default() };
         Self::new(from).expect("invariant: the type is known")
+    }
+
+    /// Returns the widest type of `kind`, with this type's sign and collation.
+    pub(crate) fn with_kind(&self, kind: Kind) -> Self {
+        let code = match kind {
+            Kind::Int => code::BIGINT,
+            Kind::Real => code::DOUBLE,
+            Kind::Decimal => code::DECIMAL,
+            Kind::String => code::VAR_STRING,
+            Kind::Time => code::DATETIME,
+            Kind::Duration => code::DURATION,
+            Kind::Json => code::JSON,
+            Kind::Vector => code::VECTOR,
+            Kind::Enum => code::ENUM,
+            Kind::Set => code::SET,
+        };
+        let scale = matches!(kind, Kind::Time | Kind::Duration).then_some(6);
+        Self { code, kind, length: None, scale, members: None, ..*self }
+    }
+
+    pub(crate) fn with_sign(self, is_unsigned: bool) -> Self {
+        let sign = if is_unsigned { flag::UNSIGNED } else { 0 };
+        Self { flags: self.flags & !flag::UNSIGNED | sign, ..self }
+    }
+
+    /// Returns a type to which a cast cuts nothing off. The length of a `BIT` is part of its encoding.
+    pub(crate) fn without_limits(&self) -> Self {
+        Self { length: self.length.filter(|_| self.code == code::BIT), ..self.clone() }
+    }
+
+    /// Adds what only a `reference` to a column says about its type.
+    pub(crate) fn referred_to_as(&self, reference: &Self) -> Self {
+        let Self { charset, is_multibyte, flags, .. } = *reference;
+        Self {
+            charset,
+            is_multibyte,
+            flags: self.flags | flags & flag::MEMBERS_AS_INT,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn has_members(&self) -> bool {
+        self.members.is_some()
+    }
+
+    /// Returns whether TiDB uses the type as both a number and a string, without a cast.
+    pub(crate) fn is_hybrid(&self) -> bool {
+        self.has_members() || matches!(self.code, code::BIT | code::NULL)
     }
 
     pub(crate) fn has(&self, flag: u32) -> bool {
@@ -147,14 +217,28 @@ impl FieldType {
         }
     }
 
-    /// Returns the name of an enum's member. It is empty for 0, which stands for an invalid one.
-    pub(crate) fn member(&self, number: i128) -> Bytes {
-        let position = usize::try_from(number - 1).ok();
-        position.and_then(|it| self.members.as_ref()?.get(it).cloned()).unwrap_or_default()
+    /// Returns the collation of a function with this result, of whatever kind.
+    pub(crate) fn function_collation(&self) -> Result<Collation> {
+        if self.collation_id >= 0 {
+            Ok(Collation::Characters)
+        } else {
+            Collation::with_id(self.collation_id)
+        }
     }
 
-    /// Returns the number of members, which take memory in a plan.
-    pub(crate) fn members(&self) -> usize {
-        self.members.as_ref().map_or(0, |it| it.len())
+    /// Returns the name of an enum's member, or the names in a set. It is empty for 0.
+    pub(crate) fn member(&self, number: i128) -> Bytes {
+        let members = self.members.as_deref().unwrap_or_default();
+        if self.kind == Kind::Set {
+            let chosen = members.iter().zip(0..64).filter(|(_, bit)| number >> bit & 1 == 1);
+            return Vec::from_iter(chosen.map(|(name, _)| &name[..])).join(&b',').into();
+        }
+        let position = usize::try_from(number - 1).ok();
+        position.and_then(|it| members.get(it).cloned()).unwrap_or_default()
+    }
+
+    /// Returns the memory of the list of members. Their names stay in the request.
+    pub(crate) fn member_bytes(&self) -> usize {
+        self.members.as_deref().map_or(0, size_of_val)
     }
 }

@@ -1,5 +1,5 @@
 //! A value of any type.
-use super::{Collation, Decimal, Duration, Json, Time};
+use super::{Collation, Decimal, Duration, Json, Kind, Time, Vector};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::fmt;
@@ -18,6 +18,7 @@ pub(crate) enum Value {
     Time(Time),
     Duration(Duration),
     Json(Arc<Json>),
+    Vector(Vector),
 }
 
 impl From<bool> for Value {
@@ -43,12 +44,28 @@ impl Value {
         matches!(self, Self::Null)
     }
 
+    /// Returns `None` for NULL.
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        Some(match self {
+            Self::Null => return None,
+            Self::Int(_) => Kind::Int,
+            Self::Real(_) => Kind::Real,
+            Self::Decimal(_) => Kind::Decimal,
+            Self::String(_) => Kind::String,
+            Self::Time(_) => Kind::Time,
+            Self::Duration(_) => Kind::Duration,
+            Self::Json(_) => Kind::Json,
+            Self::Vector(_) => Kind::Vector,
+        })
+    }
+
     /// Estimates the memory of the value.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::String(text) => text.len(),
                 Self::Json(json) => json.bytes(),
+                Self::Vector(vector) => size_of_val(vector.elements()),
                 Self::Decimal(_) => 40,
                 Self::Null | Self::Int(_) | Self::Real(_) | Self::Time(_) | Self::Duration(_) => 0,
             }
@@ -64,17 +81,13 @@ impl Value {
             (Self::String(a), Self::String(b)) => collation.compare(a, b),
             (Self::Time(a), Self::Time(b)) => a.packed.cmp(&b.packed),
             (Self::Duration(a), Self::Duration(b)) => a.nanos.cmp(&b.nanos),
+            (Self::Vector(a), Self::Vector(b)) => a.compare(b),
             (Self::Json(_), Self::Json(_)) => {
                 let key = |it: &Self| it.clone().into_sort_key(collation);
                 key(self).compare(&key(other), Collation::Binary)
             }
             _ => other.is_null().cmp(&self.is_null()),
         }
-    }
-
-    /// Estimates the work of making a key for sorting or grouping. It also bounds the key's size.
-    pub(crate) fn key_work(&self, collation: Collation) -> usize {
-        self.bytes() * collation.work_per_byte()
     }
 
     /// Returns a value that sorts with the binary collation as this one does with `collation`.
@@ -86,24 +99,6 @@ impl Value {
             _ => return self,
         }
         Self::String(key.into_boxed_slice().into())
-    }
-
-    /// Appends bytes that are the same for exactly the values that belong in one group.
-    pub(crate) fn append_group_key(&self, collation: Collation, key: &mut Vec<u8>) {
-        key.push(self.is_null().into());
-        let start = key.len();
-        match self {
-            Self::Null => {}
-            Self::Int(number) => key.extend(number.to_le_bytes()),
-            Self::Real(number) => key.extend((number + 0.0).to_le_bytes()),
-            Self::Decimal(number) => key.extend(number.trimmed().to_string().bytes()),
-            Self::String(text) => collation.append_key(text, key),
-            Self::Time(time) => key.extend(time.packed.to_le_bytes()),
-            Self::Duration(duration) => key.extend(duration.nanos.to_le_bytes()),
-            Self::Json(json) => json.encode(key),
-        }
-        let length = (key.len() - start) as u32;
-        key.extend(length.to_le_bytes());
     }
 }
 
@@ -118,6 +113,7 @@ impl fmt::Display for Value {
             Self::Time(time) => time.fmt(f),
             Self::Duration(duration) => duration.fmt(f),
             Self::Json(json) => json.fmt(f),
+            Self::Vector(vector) => vector.fmt(f),
         }
     }
 }

@@ -1,0 +1,54 @@
+//! Conversions to strings.
+use crate::error::{Error, Result};
+use crate::session::Session;
+use crate::types::{FieldType, Value, code};
+use bytes::Bytes;
+
+pub(super) fn to_string(
+    value: Value,
+    from: &FieldType,
+    to: &FieldType,
+    session: &mut Session,
+) -> Result<Bytes> {
+    let text = match (value, from.code) {
+        (Value::Json(json), _) => return Ok(json.to_string().into()),
+        (Value::Int(bits), code::BIT) => {
+            let length = to.length.filter(|it| (1..=8).contains(it)).unwrap_or(8) as usize;
+            return Ok(Bytes::copy_from_slice(&(bits as u64).to_be_bytes()[8 - length..]));
+        }
+        (Value::String(text), _) => text,
+        (Value::Int(0), code::YEAR) => "0000".into(),
+        (Value::Real(number), code::FLOAT) => (number as f32).to_string().into(),
+        (value, _) => value.to_string().into(),
+    };
+    fit_string(text, to, session)
+}
+
+/// Applies the limit of `CHAR(N)` or `BINARY(N)`.
+fn fit_string(text: Bytes, to: &FieldType, session: &mut Session) -> Result<Bytes> {
+    let Some(length) = to.length.map(|it| it as usize) else { return Ok(text) };
+    let sizes = text.utf8_chunks().flat_map(|chunk| {
+        chunk.valid().chars().map(char::len_utf8).chain(chunk.invalid().iter().map(|_| 1))
+    });
+    let end = if to.is_multibyte { sizes.take(length).sum() } else { length.min(text.len()) };
+    if end < text.len() {
+        session
+            .on_truncation(Error::Sql(1406, format!("Data too long for a length of {length}")))?;
+        // A slice would keep the whole text in memory.
+        return Ok(Bytes::copy_from_slice(&text[..end]));
+    }
+    pad(text, to, session)
+}
+
+/// Fills a `BINARY(N)` with zeros.
+pub(super) fn pad(text: Bytes, ty: &FieldType, session: &mut Session) -> Result<Bytes> {
+    let length =
+        ty.length.filter(|_| ty.code == code::CHAR && ty.is_binary_string()).unwrap_or(0) as usize;
+    if length <= text.len() {
+        return Ok(text);
+    }
+    session.spend(length)?;
+    let mut padded = Vec::from(text);
+    padded.resize(length, 0);
+    Ok(padded.into())
+}
