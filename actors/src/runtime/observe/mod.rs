@@ -51,6 +51,8 @@ pub enum Query {
     SaveRecording(u64),
     /// Returns [`Report::Audit`].
     Audit { kind: AuditKind, limit: usize },
+    /// Raises [`Observer::etcd_notices`], and returns [`Report::Noted`]. Best effort.
+    EtcdChanged,
 }
 
 /// A node's answer to a [`Query`].
@@ -68,6 +70,7 @@ pub enum Report {
     Saved(Option<Result<Saved, String>>),
     /// Newest first.
     Audit(Vec<AuditEvent>),
+    Noted,
 }
 
 /// A recording that was saved on request.
@@ -93,6 +96,8 @@ pub struct Observer {
     pub audit: Option<Arc<dyn AuditLog>>,
     /// The memory that the tapes of all actors take.
     pub tape_bytes: Arc<AtomicUsize>,
+    /// Counts the notices from other nodes that they have changed etcd's keys. Watchers wait on it.
+    pub etcd_notices: tokio::sync::watch::Sender<u64>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
     window: Mutex<Window>,
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -122,6 +127,10 @@ impl Observer {
 
 /// Runs [`answer`] on a thread that may block, one query at a time. Returns `None` if it panics.
 pub async fn ask(env: &Env, node: NodeId, query: Query) -> Option<Report> {
+    // This takes no time, and a schema change waits for it.
+    if query == Query::EtcdChanged {
+        return Some(answer(env, node, &query));
+    }
     let Observer { turn, turn_at_disk, .. } = &*env.observer;
     let turn = if matches!(query, Query::SaveRecording(_) | Query::Audit { .. }) {
         turn_at_disk
@@ -154,6 +163,10 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),
         Query::Audit { kind, limit } => {
             Report::Audit(observer.audit.iter().flat_map(|log| log.last(kind, limit)).collect())
+        }
+        Query::EtcdChanged => {
+            observer.etcd_notices.send_modify(|count| *count += 1);
+            Report::Noted
         }
         Query::SaveRecording(id) => Report::Saved(
             env.registry.get(ActorId(id)).map(|actor| save(env, &actor, Cause::Request)),
