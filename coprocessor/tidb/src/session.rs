@@ -230,7 +230,15 @@ impl Session {
     }
 
     pub(crate) fn on_overflow(&mut self, error: Error) -> Result<()> {
+        if self.mode.is_none() && self.has_flag(IGNORE_TRUNCATE) {
+            return Ok(());
+        }
         self.warn_or_fail(self.has_flag(OVERFLOW_AS_WARNING), error)
+    }
+
+    /// For the overflows that TiDB words differently as a `warning`.
+    pub(crate) fn on_overflow_as(&mut self, error: Error, warning: Error) -> Result<()> {
+        self.on_overflow(warning).map_err(|_| error)
     }
 
     pub(crate) fn on_invalid_time(&mut self, error: Error) -> Result<()> {

@@ -1,6 +1,9 @@
 //! Builds requests for the tests. `tests/clients/go/compare` checks far more against a running TiKV.
+mod batches;
+mod executors;
 mod expressions;
 mod limits;
+mod numbers;
 mod recorded;
 
 use crate::codec::datum;

@@ -55,7 +55,7 @@ fn cast(mut value: Value, call: &mut Call<'_>) -> Result<Value> {
     if let Value::String(bytes) = &value
         && from.is_binary_string()
         && call.is_constant(0)
-        && matches!(to.kind, Kind::Int | Kind::Real)
+        && is_number(to)
     {
         value = to.int(literal_to_int(bytes, call.session)?);
         if to.kind == Kind::Real {

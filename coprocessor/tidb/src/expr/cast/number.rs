@@ -19,10 +19,9 @@ pub(super) fn literal_to_int(bytes: &[u8], session: &mut Session) -> Result<i128
 
 /// Returns the number that `text` starts with, or "0".
 fn number_in<'a>(text: &'a [u8], may_be_real: bool, session: &mut Session) -> Result<&'a str> {
-    let chunk = text.utf8_chunks().next();
-    if chunk.as_ref().is_some_and(|it| !it.invalid().is_empty()) {
-        session.on_truncation(Error::truncated())?;
-    }
+    let whole = text.trim_ascii();
+    let chunk = whole.utf8_chunks().next();
+    let is_utf8 = chunk.as_ref().is_none_or(|it| it.invalid().is_empty());
     let text = chunk.map_or("", |it| it.valid()).trim();
     let skip =
         |from: usize, symbols: &[char]| from + usize::from(text[from..].starts_with(symbols));
@@ -37,11 +36,13 @@ fn number_in<'a>(text: &'a [u8], may_be_real: bool, session: &mut Session) -> Re
         let exponent = skip(end + 1, &['+', '-']);
         end = Some(digits(exponent)).filter(|it| *it > exponent).unwrap_or(end);
     }
-    if end == 0 || end < text.len() {
-        session.on_truncation(Error::wrong_value(
-            if may_be_real { "DOUBLE" } else { "INTEGER" },
-            text,
-        ))?;
+    // A float may be followed by the padding of a `BINARY`, or by an `e` without an exponent.
+    let rest = &text.as_bytes()[end..];
+    let is_complete =
+        (is_utf8 && rest.is_empty()) || (may_be_real && matches!(rest, [0, ..] | [b'e' | b'E']));
+    if end == 0 || !is_complete {
+        let name = if may_be_real { "DOUBLE" } else { "INTEGER" };
+        session.on_truncation(Error::wrong_value(name, String::from_utf8_lossy(whole)))?;
     }
     Ok(if end == 0 { "0" } else { &text[..end] })
 }
@@ -55,37 +56,64 @@ pub(crate) fn text_to_real(text: &[u8], session: &mut Session) -> Result<f64> {
     Ok(number.clamp(f64::MIN, f64::MAX))
 }
 
+fn wrong_text(name: &str, text: &[u8]) -> Error {
+    Error::wrong_value(name, String::from_utf8_lossy(text.trim_ascii()))
+}
+
 /// A number in range for either sign keeps its bits, with a warning.
 fn text_to_int(text: &[u8], is_unsigned: bool, session: &mut Session) -> Result<i128> {
     let digits = number_in(text, false, session)?;
     let is_negative = text.trim_ascii_start().starts_with(b"-");
     let (min, max) = (i64::MIN.into(), u64::MAX.into());
     let Some(number) = digits.parse().ok().filter(|it| (min..=max).contains(it)) else {
-        session.on_overflow(Error::out_of_range("BIGINT", digits))?;
+        let error =
+            Error::out_of_range(if is_negative { "BIGINT" } else { "BIGINT UNSIGNED" }, digits);
+        session.on_overflow_as(error, wrong_text("INTEGER", text))?;
         return Ok(if is_negative { min } else { max });
     };
-    if if is_unsigned { is_negative } else { number > i64::MAX.into() } {
-        session.warn(Error::Sql(1105, format!("The cast of {digits:.40} has wrapped around")));
+    if is_unsigned && is_negative {
+        let message = "Cast to unsigned converted negative integer to it's positive complement";
+        session.warn(Error::Sql(8031, message.to_owned()));
+    } else if !is_unsigned && number > i64::MAX.into() {
+        let message =
+            "Cast to signed converted positive out-of-range integer to its negative complement";
+        session.warn(Error::Sql(8030, message.to_owned()));
     }
     Ok(number)
 }
 
-fn clamp(number: i128, is_unsigned: bool, session: &mut Session) -> Result<i128> {
-    let clamped = match is_unsigned {
+fn clamp(number: i128, is_unsigned: bool) -> i128 {
+    match is_unsigned {
         true => number.clamp(0, u64::MAX.into()),
         false => number.clamp(i64::MIN.into(), i64::MAX.into()),
-    };
-    if clamped != number {
-        session.on_overflow(Error::out_of_range("BIGINT", number))?;
+    }
+}
+
+fn decimal_to_int(number: &Decimal, is_unsigned: bool, session: &mut Session) -> Result<i128> {
+    let rounded = number.round(0).0.to_int();
+    let clamped = clamp(rounded, is_unsigned);
+    if clamped != rounded {
+        session.on_overflow_as(
+            Error::out_of_range("BIGINT", number),
+            Error::wrong_value("DECIMAL", number),
+        )?;
     }
     Ok(clamped)
 }
 
 fn real_to_int(number: f64, is_unsigned: bool, session: &mut Session) -> Result<i128> {
-    let rounded = if is_unsigned { number.round() } else { number.round_ties_even() } as i128;
+    let rounded = number.round_ties_even() as i128;
     // The largest integer is not a float, so the next one stands for it.
     let limit = if is_unsigned { 1 << 64 } else { 1 << 63 };
-    let clamped = clamp(if rounded == limit { limit - 1 } else { rounded }, is_unsigned, session)?;
+    let clamped = clamp(rounded, is_unsigned);
+    if clamped != rounded && rounded != limit {
+        let shown = if number.abs() < 1e6 {
+            rounded.to_string()
+        } else {
+            format!("{number:e}").replace('e', "e+")
+        };
+        session.on_overflow(Error::Sql(1690, format!("constant {shown} overflows bigint")))?;
+    }
     Ok(if is_unsigned && rounded < 0 && !session.clips_to_zero() {
         rounded.max(i64::MIN.into())
     } else {
@@ -110,7 +138,7 @@ pub(super) fn to_int(value: Value, is_unsigned: bool, session: &mut Session) -> 
     let rounded = match &value {
         Value::Int(number) => return Ok(*number),
         Value::Real(number) => return real_to_int(*number, is_unsigned, session),
-        Value::Decimal(number) => return clamp(number.round(0).0.to_int(), is_unsigned, session),
+        Value::Decimal(number) => return decimal_to_int(number, is_unsigned, session),
         Value::String(text) => return text_to_int(text, is_unsigned, session),
         Value::Json(json) => return json_to_int(json, is_unsigned, session),
         Value::Time(time) => time.round(0, session).map(Value::Time),
@@ -125,21 +153,23 @@ fn json_to_int(json: &Json, is_unsigned: bool, session: &mut Session) -> Result<
         Json::Real(number) => real_to_int(*number, is_unsigned, session),
         Json::String(text) => {
             let number = Decimal::parse(number_in(text, true, session)?.as_bytes());
-            clamp(number.map_or(0, |(number, _)| number.round(0).0.to_int()), is_unsigned, session)
+            decimal_to_int(&number.map(|it| it.0).unwrap_or_default(), is_unsigned, session)
         }
-        _ => json.as_int().map_or_else(|| json_to_real(json, session).map(|it| it as i128), Ok),
+        _ => json
+            .as_int()
+            .map_or_else(|| json_to_real(json, "INTEGER", session).map(|it| it as i128), Ok),
     }
 }
 
-fn json_to_real(json: &Json, session: &mut Session) -> Result<f64> {
+/// A warning calls the result's type `name`.
+fn json_to_real(json: &Json, name: &str, session: &mut Session) -> Result<f64> {
     Ok(match json {
-        Json::Null => 0.0,
         Json::Bool(value) => u8::from(*value).into(),
         Json::Int(number) => *number as f64,
         Json::Uint(number) => *number as f64,
         Json::Real(number) => *number,
         Json::String(text) => text_to_real(text, session)?,
-        _ => session.on_truncation(Error::wrong_value("DOUBLE", json)).map(|()| 0.0)?,
+        _ => session.on_truncation(Error::wrong_value(name, json)).map(|()| 0.0)?,
     })
 }
 
@@ -149,9 +179,9 @@ pub(super) fn to_real(value: Value, to: &FieldType, session: &mut Session) -> Re
         Value::Int(number) => *number as f64,
         Value::Real(number) => *number,
         Value::Decimal(number) => number.to_real(),
-        Value::String(text) if text.is_empty() && !to.is_unsigned() => 0.0,
+        Value::String(text) if text.trim_ascii().is_empty() => 0.0,
         Value::String(text) => fit_real(text_to_real(text, session)?, to, session)?,
-        Value::Json(json) => json_to_real(json, session)?,
+        Value::Json(json) => json_to_real(json, "FLOAT", session)?,
         Value::Time(_) | Value::Duration(_) | Value::Null | Value::Vector(_) => {
             digits_of(&value).to_real()
         }
@@ -175,38 +205,43 @@ pub(super) fn fit_real(mut number: f64, to: &FieldType, session: &mut Session) -
     Ok(clamped)
 }
 
-fn report(loss: Loss, session: &mut Session) -> Result<()> {
+fn text_to_decimal(text: &[u8], session: &mut Session) -> Result<Decimal> {
+    let (number, loss) = Decimal::parse(text).unwrap_or((Decimal::default(), Loss::Fraction));
     match loss {
-        Loss::Nothing => Ok(()),
-        Loss::Fraction => session.on_truncation(Error::truncated()),
-        Loss::Overflow => session.on_overflow(Error::out_of_range("DECIMAL", "CAST")),
+        Loss::Nothing => {}
+        Loss::Fraction => session.on_truncation(wrong_text("DECIMAL", text))?,
+        Loss::Overflow => {
+            session.on_overflow(Error::out_of_range("DECIMAL", String::from_utf8_lossy(text)))?
+        }
     }
+    Ok(number)
+}
+
+fn real_to_decimal(real: f64, session: &mut Session) -> Result<Decimal> {
+    let text = format!("{real:e}");
+    let (number, loss) =
+        Decimal::parse(text.as_bytes()).unwrap_or((Decimal::default(), Loss::Overflow));
+    if loss == Loss::Overflow {
+        session.on_overflow_as(
+            Error::out_of_range("DECIMAL", &text),
+            Error::wrong_value("DECIMAL", &text),
+        )?;
+    }
+    Ok(number)
 }
 
 pub(super) fn to_decimal(value: Value, to: &FieldType, session: &mut Session) -> Result<Decimal> {
-    let exact = |text: &[u8]| {
-        Decimal::parse(text).filter(|(_, loss)| *loss == Loss::Nothing).map(|it| it.0)
-    };
-    let from_real = |number: f64| {
-        exact(number.to_string().as_bytes())
-            .ok_or_else(|| Error::out_of_range("DECIMAL", format!("{number:e}")))
-    };
     match &value {
         Value::Int(number) => {
             Ok(if to.is_unsigned() { (*number as u64).into() } else { *number }.into())
         }
-        Value::Real(number) => from_real(*number),
+        Value::Real(number) => real_to_decimal(*number, session),
         Value::Decimal(number) => Ok(number.clone()),
-        Value::String(text) => {
-            let (number, loss) =
-                Decimal::parse(text).unwrap_or((Decimal::default(), Loss::Nothing));
-            report(loss, session).map(|()| number)
-        }
-        Value::Json(json) => match &**json {
-            Json::String(text) => {
-                Ok(or_truncated(exact(text), "DECIMAL", &value, session)?.unwrap_or_default())
-            }
-            _ => from_real(json_to_real(json, session)?),
+        Value::String(text) => text_to_decimal(text, session),
+        Value::Json(json) => match (&**json, json.as_int()) {
+            (Json::String(text), _) => text_to_decimal(text, session),
+            (_, Some(number)) => Ok(number.into()),
+            _ => real_to_decimal(json_to_real(json, "DECIMAL", session)?, session),
         },
         Value::Time(_) | Value::Duration(_) | Value::Null | Value::Vector(_) => {
             Ok(digits_of(&value))
@@ -224,17 +259,14 @@ pub(super) fn fit_decimal(
         let too_few = || Error::Sql(1427, "For DECIMAL(M, D), M must be at least D".to_owned());
         let whole = length.checked_sub(scale).ok_or_else(too_few)? as usize;
         let scale = (scale as usize).min(MAX_SCALE);
-        if number.whole_digits() > whole {
+        let (rounded, _) = number.round(scale);
+        if rounded.whole_digits() > whole {
             session.on_overflow(Error::out_of_range("DECIMAL", format!("({length}, {scale})")))?;
             number =
                 Decimal::limit(number.is_negative(), (whole + scale).min(MAX_PRECISION), scale);
         } else if number.scale() != scale {
-            let (rounded, loss) = number.round(scale);
-            report(loss, session)?;
-            match !rounded.is_zero() && rounded.compare(&number).is_ne() {
-                true if session.is_writing() => session.warn(Error::truncated()),
-                true => session.on_truncation(Error::truncated())?,
-                false => {}
+            if rounded.compare(&number).is_ne() {
+                session.warn(Error::wrong_value("DECIMAL", number.shown()));
             }
             number = rounded;
         }

@@ -11,10 +11,9 @@ pub(super) fn to_string(
     session: &mut Session,
 ) -> Result<Bytes> {
     let text = match (value, from.code) {
-        (Value::Json(json), _) => return Ok(json.to_string().into()),
         (Value::Int(bits), code::BIT) => {
-            let length = to.length.filter(|it| (1..=8).contains(it)).unwrap_or(8) as usize;
-            return Ok(Bytes::copy_from_slice(&(bits as u64).to_be_bytes()[8 - length..]));
+            let length = from.length.unwrap_or(64).clamp(1, 64).div_ceil(8) as usize;
+            Bytes::copy_from_slice(&(bits as u64).to_be_bytes()[8 - length..])
         }
         (Value::String(text), _) => text,
         (Value::Int(0), code::YEAR) => "0000".into(),
@@ -30,10 +29,12 @@ fn fit_string(text: Bytes, to: &FieldType, session: &mut Session) -> Result<Byte
     let sizes = text.utf8_chunks().flat_map(|chunk| {
         chunk.valid().chars().map(char::len_utf8).chain(chunk.invalid().iter().map(|_| 1))
     });
-    let end = if to.is_multibyte { sizes.take(length).sum() } else { length.min(text.len()) };
+    let end =
+        if to.is_multibyte { sizes.clone().take(length).sum() } else { length.min(text.len()) };
     if end < text.len() {
-        session
-            .on_truncation(Error::Sql(1406, format!("Data too long for a length of {length}")))?;
+        let actual = if to.is_multibyte { sizes.count() } else { text.len() };
+        let message = format!("Data Too Long, field len {length}, data len {actual}");
+        session.on_truncation(Error::Sql(1406, message))?;
         // A slice would keep the whole text in memory.
         return Ok(Bytes::copy_from_slice(&text[..end]));
     }
