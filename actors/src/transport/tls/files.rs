@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
@@ -144,10 +144,10 @@ impl Files {
             );
             return Err(self.chain.error(problem));
         }
-        let mut from_nodes = incoming(&[&rustls::version::TLS13], required, key.clone());
+        let mut from_nodes = incoming(required, key.clone());
         // gRPC libraries insist on this.
         from_nodes.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let mut from_clients = incoming(rustls::ALL_VERSIONS, optional, key.clone());
+        let mut from_clients = incoming(optional, key.clone());
         // A client that offers both gets HTTP/1.1, because users with limits may not use HTTP/2.
         from_clients.alpn_protocols = ["http/1.1", "h2", "http/1.0"].map(Vec::from).into();
         Ok(NodeCredentials {
@@ -198,13 +198,10 @@ fn verify_as_server(
     verify_server_cert_signed_by_trust_anchor(&own, roots, issuers, UnixTime::now(), algorithms.all)
 }
 
-fn incoming(
-    versions: &[&'static SupportedProtocolVersion],
-    verifier: Arc<dyn ClientCertVerifier>,
-    key: Arc<CertifiedKey>,
-) -> ServerConfig {
+/// Accepts TLS 1.2 for older clients. Nodes offer 1.3, whose handshake detects a downgrade.
+fn incoming(verifier: Arc<dyn ClientCertVerifier>, key: Arc<CertifiedKey>) -> ServerConfig {
     let mut config = ServerConfig::builder_with_provider(CRYPTO.clone())
-        .with_protocol_versions(versions)
+        .with_protocol_versions(rustls::ALL_VERSIONS)
         .expect("invariant: ring supports every version")
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));

@@ -102,6 +102,26 @@ async fn the_node_port_reads_little_from_anyone_but_a_node() {
     }
 }
 
+#[tokio::test]
+async fn the_node_port_accepts_tls_1_2_but_only_with_a_certificate() {
+    use rustls::pki_types::{CertificateDer, pem::PemObject};
+    let ours = Authority::new("ours");
+    let server = ours.node(tempdir().unwrap().path(), &[HOST]);
+    let folder = issued(&ours, Holder::Client, &[HOST]);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ours.pem.as_bytes()).unwrap()).unwrap();
+    let mut client = ClientConfig::builder_with_provider(files::CRYPTO.clone())
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    assert!(ends_at(Port::Nodes, &server, client.clone()).await.0.is_err());
+    client.client_auth_cert_resolver =
+        client_config(folder.path()).unwrap().client_auth_cert_resolver;
+    let accepted = ends_at(Port::Nodes, &server, client).await.0.unwrap();
+    assert!(accepted.certificate().is_some() && !accepted.is_from_node());
+}
+
 #[test]
 fn a_certificate_names_hosts_but_not_ports() {
     let tls = Authority::new("ours").node(tempdir().unwrap().path(), &["db1.example", "::1", HOST]);
