@@ -19,6 +19,8 @@ use troupe_types::Code;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A socket drains in bursts, so it takes this long to tell that a client is slow.
 const MIN_PATIENCE: Duration = Duration::from_secs(3);
+/// A large backlog gets the time that it takes at this many bytes per second.
+const BULK_RATE: u64 = 256 << 10;
 
 pub(crate) struct Connection {
     /// The size of the responses since the last check that have not been written to the socket.
@@ -112,8 +114,8 @@ struct Backlog(VecDeque<Interval>);
 
 impl Backlog {
     /// Returns whether a response has stayed unsent for too long. A slow client gets `limits.body-base`,
-    /// and any other twice that. A slow one with a large backlog gets less once half of the node's
-    /// memory for requests is `in_use`.
+    /// or less with a large backlog once half of the node's memory for requests is `in_use`. Any other
+    /// gets twice that, or up to `limits.deadline-max` for many megabytes.
     fn is_stalled(&mut self, written: u64, in_use: u64, limits: &LimitsConfig) -> bool {
         let unsent = |interval: &Interval| interval.unsent.load(Ordering::Relaxed);
         while self.0.pop_front_if(|interval| unsent(interval) == 0).is_some() {}
@@ -121,12 +123,14 @@ impl Backlog {
         let waited = CHECK_INTERVAL * self.0.len() as u32;
         let expected = limits.body_min_rate.bytes().saturating_mul(waited.as_secs());
         let is_slow = written - oldest.written < expected;
-        let is_large = self.0.iter().map(unsent).sum::<u64>() > SMALL;
+        let bytes: u64 = self.0.iter().map(unsent).sum();
         let is_memory_short = in_use > limits.in_flight_bytes.bytes() / 2;
         let patience = match is_slow {
-            true if is_large && is_memory_short => MIN_PATIENCE.min(limits.body_base),
+            true if bytes > SMALL && is_memory_short => MIN_PATIENCE.min(limits.body_base),
             true => limits.body_base,
-            false => limits.body_base.saturating_mul(2),
+            false => Duration::from_secs(bytes / BULK_RATE)
+                .min(limits.deadline_max)
+                .max(limits.body_base.saturating_mul(2)),
         };
         waited >= patience
     }

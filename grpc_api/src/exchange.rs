@@ -1,21 +1,22 @@
 //! One gRPC request: the messages that arrive, those that go back, and the final status.
+pub(crate) mod input;
+
 use crate::call::{Call, Client};
-use crate::framing::{self, HEADER_BYTES};
+use crate::framing;
 use crate::gateway::unavailable;
-use bytes::{Buf, Bytes, BytesMut};
-use futures::{FutureExt, Stream, StreamExt, stream};
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
 use http_body::Frame;
-use http_body_util::{BodyExt, StreamBody};
+use http_body_util::StreamBody;
+use input::Input;
 use prost::Message;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
 use troupe_actors::client::memory::MemoryShare;
-use troupe_types::Moment;
 
 /// The limit for messages that carry no user data.
 const SMALL_MESSAGE_BYTES: usize = 1 << 20;
@@ -27,10 +28,7 @@ pub(crate) type Received<M> = (M, Arc<MemoryShare>);
 pub(crate) struct Exchange {
     pub(crate) client: Rc<Client>,
     pub(crate) max_message_bytes: usize,
-    body: Body,
-    buffer: BytesMut,
-    /// When the message in `buffer` began to arrive, and the memory for it.
-    partial: Option<(Moment, Arc<MemoryShare>)>,
+    input: Input,
     responder: Option<Responder>,
     /// A single response waits here, so that it is written together with the headers and the status.
     response: Option<Bytes>,
@@ -42,10 +40,6 @@ pub(crate) fn busy(full: String) -> Status {
     Status::unavailable(format!("SERVER_BUSY: {full}"))
 }
 
-fn too_slow() -> Status {
-    Status::deadline_exceeded("the message arrived too slowly")
-}
-
 impl Exchange {
     pub(crate) fn new(
         client: Rc<Client>,
@@ -54,11 +48,9 @@ impl Exchange {
         permit: OwnedSemaphorePermit,
     ) -> Self {
         Self {
+            input: Input::new(client.clone(), body),
             client,
             max_message_bytes: SMALL_MESSAGE_BYTES,
-            body,
-            buffer: BytesMut::new(),
-            partial: None,
             responder: Some(responder),
             response: None,
             stream: None,
@@ -75,61 +67,26 @@ impl Exchange {
     pub(crate) async fn receive<M: Message + Default>(
         &mut self,
     ) -> Result<Option<Received<M>>, Status> {
-        // A stream of messages that start no call would otherwise never let other tasks run.
-        tokio::task::coop::consume_budget().await;
-        let Some(bytes) = self.fill().await? else { return Ok(None) };
-        let decoded = framing::decode(&self.buffer[HEADER_BYTES..bytes]);
-        // An invalid message starts no call, so it is charged at once.
-        let (message, memory_bytes) = decoded.inspect_err(|_| drop(self.client.charge(bytes)))?;
-        Ok(Some((message, self.consume(bytes, memory_bytes)?)))
-    }
-
-    /// Reads until the buffer starts with a whole frame, and returns its size.
-    async fn fill(&mut self) -> Result<Option<usize>, Status> {
-        let (env, limits) = (self.client.shared.env(), &self.client.shared.parts.config.limits);
-        loop {
-            let wanted = framing::frame_bytes(&self.buffer, self.max_message_bytes)?;
-            if wanted.is_some_and(|bytes| bytes <= self.buffer.len()) {
-                return Ok(wanted);
-            }
-            let frame = if self.buffer.is_empty()
-                && let Some(frame) = self.body.frame().now_or_never()
-            {
-                frame
-            } else if self.buffer.is_empty() && self.stream.is_some() {
-                self.body.frame().await
-            } else {
-                let (since, memory) =
-                    self.partial.get_or_insert_with(|| (env.now(), self.client.charge(0)));
-                memory.grow(self.buffer.len() as u64).map_err(busy)?;
-                let earned =
-                    Duration::from_secs(self.buffer.len() as u64 / limits.body_min_rate.bytes());
-                let next = env.timeout(limits.body_base, self.body.frame());
-                env.within(since.after(limits.body_base + earned), next)
-                    .await
-                    .flatten()
-                    .ok_or_else(too_slow)?
-            };
-            match frame.transpose()? {
-                Some(frame) => {
-                    self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default())
-                }
-                None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(Status::invalid_argument("the message is truncated")),
-            }
+        let input = &mut self.input;
+        if !input.begin(self.max_message_bytes, self.stream.is_some()).await? {
+            return Ok(None);
         }
-    }
-
-    fn consume(&mut self, bytes: usize, memory_bytes: u64) -> Result<Arc<MemoryShare>, Status> {
-        self.buffer.advance(bytes);
-        // An idle stream must not keep the space of its largest message.
-        if bytes > self.buffer.len() {
-            self.buffer = BytesMut::from(&self.buffer[..]);
+        while !input.is_complete() {
+            input.reserve().map_err(busy)?;
+            input.read_more().await.inspect_err(|_| input.abandon())?;
         }
-        self.partial = None;
-        self.client.received.update(|before| before + bytes);
+        let (message, bytes) =
+            framing::decode(input.available()).inspect_err(|_| input.abandon())?;
+        input.consume(input.available().len());
+        input.end();
         let memory = self.client.charge(0);
-        memory.grow(memory_bytes).map(|()| memory).map_err(busy)
+        memory.grow(bytes).map_err(busy)?;
+        Ok(Some((message, memory)))
+    }
+
+    /// Hands the input to a caller that reads messages piece by piece.
+    pub(crate) fn take_input(&mut self) -> Input {
+        std::mem::replace(&mut self.input, Input::new(self.client.clone(), Body::empty()))
     }
 
     /// Returns the only message of a request.
@@ -166,7 +123,7 @@ impl Exchange {
 
     /// Discards any further input, which HTTP/2 would otherwise buffer.
     pub(crate) fn close_input(&mut self) {
-        (self.body, self.buffer) = Default::default();
+        self.take_input();
     }
 
     /// Sends the headers now, and from then on each message as it is ready.
@@ -183,7 +140,8 @@ impl Exchange {
         &mut self,
         message: &M,
     ) -> impl Future<Output = Result<(), Status>> + use<'_, M> {
-        self.send_frame(self.client.outgoing(framing::encode(message)))
+        let frame = framing::encode(message).map(|it| self.client.outgoing(it));
+        async { self.send_frame(frame?).await }
     }
 
     /// Like [`Self::send`], but fails if memory is short. The watcher must then open a new stream.

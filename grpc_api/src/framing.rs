@@ -3,6 +3,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tonic::Status;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_types::Code;
 
 /// A flag for compression, and the length.
 pub(crate) const HEADER_BYTES: usize = 5;
@@ -11,41 +13,53 @@ const MAX_READS: u64 = 400_000;
 /// Estimated bytes allocated per read.
 const BYTES_PER_READ: u64 = 32;
 /// Maximum length of a varint. prost would panic if the input shrank in the middle of the last one.
-const MAX_VARINT_BYTES: usize = 10;
+pub(crate) const MAX_VARINT_BYTES: usize = 10;
 
-/// Returns the size of the first frame, including its header, once that header is complete.
-pub(crate) fn frame_bytes(input: &[u8], max_bytes: usize) -> Result<Option<usize>, Status> {
-    let Some(&[is_compressed, ref length @ ..]) = input.first_chunk::<HEADER_BYTES>() else {
+pub(crate) struct Header {
+    pub(crate) is_compressed: bool,
+    pub(crate) length: usize,
+}
+
+/// Returns the header of the first frame, once it is complete.
+pub(crate) fn header(input: &[u8], max_bytes: usize) -> Result<Option<Header>, Status> {
+    let Some(&[flag, ref length @ ..]) = input.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
     };
     match u32::from_be_bytes(*length) as usize {
-        _ if is_compressed != 0 => Err(Status::unimplemented("compression is not supported")),
-        length if length <= max_bytes => Ok(Some(HEADER_BYTES + length)),
+        _ if flag > 1 => Err(Status::invalid_argument("the flag for compression must be 0 or 1")),
+        length if length <= max_bytes => Ok(Some(Header { is_compressed: flag == 1, length })),
         length => Err(Status::resource_exhausted(format!(
             "TOO_LARGE: the message has {length} bytes, and the limit is {max_bytes}"
         ))),
     }
 }
 
-pub(crate) fn encode(message: &impl Message) -> Vec<u8> {
-    let mut frame = Vec::with_capacity(HEADER_BYTES + message.encoded_len());
-    frame.put_bytes(0, HEADER_BYTES);
+/// Returns the frame for a response. Like TiKV by default, Troupe does not compress responses.
+pub(crate) fn encode(message: &impl Message) -> Result<Vec<u8>, Status> {
+    // The message may also carry the responses to writes.
+    let length = u32::try_from(message.encoded_len())
+        .map_err(|_| Status::unknown("the response exceeds gRPC's limit of 4 GiB"))?;
+    let mut frame = Vec::with_capacity(HEADER_BYTES + length as usize);
+    frame.put_u8(0);
+    frame.put_u32(length);
     message.encode_raw(&mut frame);
-    let length = (frame.len() - HEADER_BYTES) as u32;
-    frame[1..HEADER_BYTES].copy_from_slice(&length.to_be_bytes());
-    frame
+    Ok(frame)
+}
+
+pub(crate) fn too_many_fields() -> ServiceError {
+    ServiceError::new(Code::TooLarge, "the message has too many fields")
 }
 
 /// Returns a message and an estimate of its memory. Fields are copied, so that a key in a lock
 /// does not keep a whole message alive.
-pub(crate) fn decode<M: Message + Default>(encoded: &[u8]) -> Result<(M, u64), Status> {
+pub(crate) fn decode<M: Message + Default>(encoded: &[u8]) -> Result<(M, u64), ServiceError> {
     let mut input = Metered { rest: encoded, reads: 0 };
     match M::decode(&mut input) {
-        _ if input.reads > MAX_READS => {
-            Err(Status::resource_exhausted("TOO_LARGE: the message has too many fields"))
-        }
+        _ if input.reads > MAX_READS => Err(too_many_fields()),
         Ok(message) => Ok((message, encoded.len() as u64 + input.reads * BYTES_PER_READ)),
-        Err(error) => Err(Status::invalid_argument(format!("{:.300}", error.to_string()))),
+        Err(error) => {
+            Err(ServiceError::new(Code::BadParameter, format!("{:.300}", error.to_string())))
+        }
     }
 }
 

@@ -1,208 +1,215 @@
-//! Runs each request of a `BatchCommands` stream, or each group of puts, as a task of its own, and sends all
-//! responses that are ready in one message. An unknown outcome ends the stream, which is the only way to
-//! report it to every client.
+//! Serves a `BatchCommands` stream. Each request, or each group of puts, runs as a task of its own, and
+//! all responses that are ready share a message.
+//!
+//! A stream carries the requests of unrelated transactions, so the fate of one must not affect the others:
+//!
+//! | case | answer |
+//! |---|---|
+//! | a request breaks a limit | an error in its response |
+//! | its outcome is unknown | a response without a command |
+//! | the message itself is broken | a status, which ends the stream |
+//!
+//! client-go treats a response without a command as it does a lost one: it retries, and otherwise calls
+//! the commit undetermined. The Region error `undetermined_result` would be unsafe, because versions
+//! that predate it take every Region error to mean that nothing happened.
+mod reader;
+
+use super::health::Reporter;
 use super::puts::{self, Put};
 use super::{Request, Response, start};
 use crate::call::{Call, Client};
-use crate::exchange::{Exchange, Received};
-use crate::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, batch_commands_response};
-use bytes::{Buf, BufMut};
-use futures::FutureExt;
-use prost::encoding::{DecodeContext, WireType, skip_field};
-use prost::{DecodeError, Message};
+use crate::exchange::Exchange;
+use crate::proto::tikvpb::{BatchCommandsResponse, batch_commands_response};
+use futures::{FutureExt, StreamExt};
+use reader::{Ids, Wave};
+use std::future::{pending, ready};
+use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tonic::{Code, Status};
+use tonic::Status;
 use troupe_actors::client::memory::MemoryShare;
+use troupe_types::{Code, Moment};
 
-/// Maximum number of requests in one message. Clients send up to 128 by default.
-const MAX_REQUESTS: usize = 4096;
 /// No more responses are added to a message of this size.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// The memory of a finished request, apart from the data in its response.
 const ANSWER_BYTES: usize = 512;
 /// How long other requests get to finish before an error ends the stream.
 const DRAIN: Duration = Duration::from_secs(1);
+/// While memory is short, a stream stops reading until a wave of this size has finished.
+const LARGE_WAVE_BYTES: u64 = 1 << 20;
+/// The longest such pause. The wave may be waiting for a lock that a later request releases.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The id of a request, and its response.
-type Answer = (u64, Result<Response, Status>);
-type Running = JoinSet<Finished>;
+/// The position of a request in its message, and its response unless the outcome is unknown.
+type Answer = (usize, Option<Response>);
 
 /// Responses that have not been encoded yet. They count towards their user's requests but not the
 /// node's, so that a client that stops reading holds up no others.
 struct Finished {
     answers: Vec<Answer>,
+    ids: Ids,
+    encoded_bytes: usize,
     _memory: Arc<MemoryShare>,
     _user_slot: Option<Arc<()>>,
 }
 
-/// A batch that skips requests beyond the limit. A decoded request takes 300 bytes, even if it is empty.
-#[derive(Default)]
-struct LimitedBatch(BatchCommandsRequest);
-
-impl Message for LimitedBatch {
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        input: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        if self.0.requests.len() > MAX_REQUESTS {
-            return skip_field(wire_type, tag, input, context);
-        }
-        self.0.merge_field(tag, wire_type, input, context)
-    }
-
-    fn encode_raw(&self, output: &mut impl BufMut) {
-        self.0.encode_raw(output);
-    }
-
-    fn encoded_len(&self) -> usize {
-        self.0.encoded_len()
-    }
-
-    fn clear(&mut self) {
-        self.0.clear();
+impl Finished {
+    fn new(
+        answers: Vec<Answer>,
+        ids: Ids,
+        memory: Arc<MemoryShare>,
+        user_slot: Option<Arc<()>>,
+    ) -> Self {
+        let responses = answers.iter().filter_map(|(_, response)| response.as_ref());
+        let encoded_bytes: usize = responses.map(Response::encoded_len).sum();
+        memory.hold((encoded_bytes + answers.len() * ANSWER_BYTES) as u64);
+        Self { answers, ids, encoded_bytes, _memory: memory, _user_slot: user_slot }
     }
 }
 
-impl BatchCommandsResponse {
-    /// Returns the size of the response.
-    fn add(&mut self, id: u64, cmd: Response) -> usize {
-        let bytes = cmd.encoded_len();
-        self.request_ids.push(id);
-        self.responses.push(batch_commands_response::Response { cmd: Some(cmd) });
-        bytes
-    }
+/// The requests of a stream that have not been answered.
+struct Requests {
+    client: Rc<Client>,
+    running: JoinSet<Finished>,
+    /// Finished before the ids at the end of their message have arrived.
+    early: Vec<Finished>,
+    /// The memory of the latest wave if it is large, and when the pause for it ends at the latest.
+    large_wave: Option<(Weak<MemoryShare>, Moment)>,
 }
 
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     exchange.start_stream();
-    let (mut running, mut is_open) = (Running::new(), true);
-    let (env, mut result, mut end) = (exchange.client.shared.env().clone(), Ok(()), None);
-    while is_open || !running.is_empty() {
-        let mut ready = BatchCommandsResponse::default();
+    let (client, env) = (exchange.client.clone(), exchange.client.shared.env().clone());
+    let mut waves = pin!(reader::waves(client.clone(), exchange.take_input()));
+    let mut requests =
+        Requests { client, running: JoinSet::new(), early: Vec::new(), large_wave: None };
+    let (mut health, mut is_open, mut result, mut end) = (Reporter::default(), true, Ok(()), None);
+    let until = async |moment: Option<Moment>| env.within(moment?, pending::<()>()).await;
+    while is_open || !requests.running.is_empty() {
+        let (mut message, pause) = (BatchCommandsResponse::default(), requests.paused_until());
         tokio::select! {
             biased;
-            Some(first) = running.join_next() => {
-                let mut bytes = 0;
-                for ended in [first].into_iter().chain(std::iter::from_fn(|| running.try_join_next())) {
+            Some(first) = requests.running.join_next() => {
+                let (mut next, mut bytes) = (Some(first), 0);
+                while let Some(ended) = next {
                     let finished = ended.map_err(|_| Status::unknown("a request crashed"))?;
-                    for (id, response) in finished.answers {
-                        match response {
-                            Ok(response) => bytes += ready.add(id, response),
-                            Err(status) => (result, is_open, end) = (Err(status), false, end.or(Some(env.now().after(DRAIN)))),
-                        }
-                    }
-                    if bytes >= MESSAGE_BYTES {
-                        break;
-                    }
+                    bytes += finished.encoded_bytes;
+                    requests.answer(finished, &mut message);
+                    next = if bytes < MESSAGE_BYTES { requests.running.try_join_next() } else { None };
                 }
             }
-            received = receive(exchange), if is_open => match received {
-                Ok(Some(requests)) => ready = start_all(&exchange.client, requests, &mut running).await?,
-                Ok(None) => is_open = false,
-                Err(status) => {
-                    // A message that ends the stream starts no call that would charge it.
-                    exchange.client.charge(exchange.client.received.take());
-                    (result, is_open, end) = (Err(status), false, Some(env.now().after(DRAIN)));
-                }
+            wave = waves.next(), if is_open && pause.is_none() => match wave {
+                Some(Ok(wave)) => requests.accept(wave, &mut message).await,
+                Some(Err(status)) => (result, is_open, end) = (Err(status), false, Some(env.now().after(DRAIN))),
+                None => is_open = false,
             },
-            _ = async { env.within(end?, std::future::pending::<()>()).await }, if end.is_some() => break,
+            _ = until(pause), if pause.is_some() => requests.large_wave = None,
+            _ = until(end), if end.is_some() => break,
         }
-        if !ready.request_ids.is_empty() {
-            let sent = exchange.send(&ready);
-            drop(ready);
+        if !message.request_ids.is_empty() {
+            health.attach(&env, &mut message);
+            let sent = exchange.send(&message);
+            drop(message);
             sent.await?;
         }
     }
     result.map_err(|status| {
-        if running.is_empty() || status.code() == Code::Unknown {
+        if requests.running.is_empty() && requests.early.is_empty() {
             return status;
         }
         Status::unknown(format!("earlier requests may still take effect: {}", status.message()))
     })
 }
 
-/// Returns the requests of the next message. Safe to cancel.
-async fn receive(exchange: &mut Exchange) -> Result<Option<Received<Vec<(u64, Request)>>>, Status> {
-    let Some((LimitedBatch(batch), memory)) = exchange.receive().await? else { return Ok(None) };
-    // Refusing each request would take more memory.
-    exchange.client.check_memory()?;
-    Ok(Some((requests(batch)?, memory)))
-}
+impl Requests {
+    /// Returns when the stream reads again at the latest, if it should not now.
+    fn paused_until(&self) -> Option<Moment> {
+        let ((wave, end), parts) = (self.large_wave.as_ref()?, &self.client.shared.parts);
+        let half = parts.config.limits.in_flight_bytes.bytes() / 2;
+        (wave.strong_count() > 0 && parts.service.memory().bytes() > half).then_some(*end)
+    }
 
-/// Starts the requests of one message. Returns the responses to those that are refused.
-async fn start_all(
-    client: &Rc<Client>,
-    (requests, message): Received<Vec<(u64, Request)>>,
-    running: &mut Running,
-) -> Result<BatchCommandsResponse, Status> {
-    // The message is charged last, so that its own size refuses none of its requests.
-    let (bytes, already_running) = (client.received.take(), running.len());
-    let (mut puts, mut others) = (Vec::with_capacity(requests.len()), Vec::new());
-    for (id, request) in requests {
-        match request {
-            Request::RawPut(request) => puts.push(Put { id, client: client.clone(), request }),
-            other => others.push((id, other)),
+    /// Adds responses to `message`, or keeps them until their ids are known.
+    fn answer(&mut self, finished: Finished, message: &mut BatchCommandsResponse) {
+        let Some(ids) = finished.ids.get() else { return self.early.push(finished) };
+        for (position, cmd) in finished.answers {
+            message.request_ids.push(ids[position]);
+            message.responses.push(batch_commands_response::Response { cmd });
         }
     }
-    for group in puts::group(puts) {
-        let answer = |(id, result): (u64, Result<_, _>)| (id, result.map(Response::RawPut));
-        match (group.len() > 1).then(|| client.begin(Some(message.clone()))) {
-            Some(Ok(call)) => spawn(running, call, |call| {
-                group.write(call).map(move |all| all.into_iter().map(answer).collect())
-            }),
-            Some(Err(_)) | None => {
-                others.extend(group.into_puts().map(|it| (it.id, Request::RawPut(it.request))))
+
+    /// Starts the requests of `wave`, and answers those that are refused.
+    async fn accept(&mut self, wave: Wave, message: &mut BatchCommandsResponse) {
+        let Wave { requests, mut refused, memory, ids, .. } = wave;
+        self.large_wave = (memory.bytes() >= LARGE_WAVE_BYTES)
+            .then(|| (Arc::downgrade(&memory), self.client.shared.env().now().after(MAX_PAUSE)));
+        if ids.get().is_some() {
+            self.early.drain(..).for_each(|it| drop(self.running.spawn_local(ready(it))));
+        }
+        // The wave is charged last, so that its own size refuses none of its requests.
+        let (bytes, already_running) = (self.client.received.take(), self.running.len());
+        let mut is_over_rate = false;
+        for (position, request) in self.start_puts(requests, &memory, &ids) {
+            match self.client.begin(Some(memory.clone())) {
+                Ok(call) => self.spawn(call, &ids, |call| {
+                    start(Ok(call), request).map(move |it| vec![(position, it.ok())])
+                }),
+                Err(error) => {
+                    is_over_rate |= error.code == Code::RateLimited;
+                    refused.push((position, start(Err(error), request).await.ok()));
+                }
             }
         }
-    }
-    let mut refused = Vec::new();
-    for (id, request) in others {
-        match client.begin(Some(message.clone())) {
-            Ok(call) => {
-                spawn(running, call, |call| start(Ok(call), request).map(move |it| vec![(id, it)]))
-            }
-            Err(error) => refused.push((id, request, error)),
+        // As with a unary call, a wave that is refused for its user's rate adds nothing to the debt.
+        if self.running.len() > already_running || !is_over_rate {
+            self.client.charge(bytes);
+        }
+        if !refused.is_empty() {
+            self.answer(Finished::new(refused, ids, memory.sibling(), None), message);
         }
     }
-    // As with a unary call, a message that is refused for its user's rate adds nothing to the debt.
-    let is_over_rate =
-        refused.first().is_some_and(|(.., it)| it.code == troupe_types::Code::RateLimited);
-    if running.len() > already_running || !is_over_rate {
-        client.charge(bytes);
-    }
-    let mut responses = BatchCommandsResponse::default();
-    for (id, request, error) in refused {
-        responses.add(id, start(Err(error), request).await?);
-    }
-    Ok(responses)
-}
 
-fn spawn<F: Future<Output = Vec<Answer>> + 'static>(
-    running: &mut Running,
-    call: Call,
-    work: impl FnOnce(Call) -> F,
-) {
-    let (memory, _user_slot) = (call.options.memory.sibling(), call.user_slot.clone());
-    running.spawn_local(work(call).map(|answers| {
-        let responses = answers.iter().filter_map(|(_, response)| response.as_ref().ok());
-        memory.hold(responses.map(|it| it.encoded_len() + ANSWER_BYTES).sum::<usize>() as u64);
-        Finished { answers, _memory: memory, _user_slot }
-    }));
-}
-
-fn requests(batch: BatchCommandsRequest) -> Result<Vec<(u64, Request)>, Status> {
-    let BatchCommandsRequest { requests, request_ids } = batch;
-    if requests.len() != request_ids.len() || requests.len() > MAX_REQUESTS {
-        return Err(Status::invalid_argument(format!(
-            "a batch needs one id for each of at most {MAX_REQUESTS} requests"
-        )));
+    /// Starts the puts that can share a write, and returns all other requests.
+    fn start_puts(
+        &mut self,
+        requests: Vec<(usize, Request)>,
+        memory: &Arc<MemoryShare>,
+        ids: &Ids,
+    ) -> Vec<(usize, Request)> {
+        let (mut puts, mut others) = (Vec::with_capacity(requests.len()), Vec::new());
+        for (id, request) in requests {
+            match request {
+                Request::RawPut(request) => {
+                    puts.push(Put { id, client: self.client.clone(), request })
+                }
+                other => others.push((id, other)),
+            }
+        }
+        let answer = |(id, result): (usize, Result<_, _>)| (id, result.ok().map(Response::RawPut));
+        for group in puts::group(puts) {
+            match (group.len() > 1).then(|| self.client.begin(Some(memory.clone()))) {
+                Some(Ok(call)) => self.spawn(call, ids, |call| {
+                    group.write(call).map(move |all| all.into_iter().map(answer).collect())
+                }),
+                Some(Err(_)) | None => {
+                    others.extend(group.into_puts().map(|it| (it.id, Request::RawPut(it.request))))
+                }
+            }
+        }
+        others
     }
-    let all = request_ids.into_iter().zip(requests).map(|(id, request)| Some((id, request.cmd?)));
-    all.collect::<Option<_>>().ok_or_else(crate::gateway::unimplemented)
+
+    fn spawn<F: Future<Output = Vec<Answer>> + 'static>(
+        &mut self,
+        call: Call,
+        ids: &Ids,
+        work: impl FnOnce(Call) -> F,
+    ) {
+        let (ids, memory, slot) =
+            (ids.clone(), call.options.memory.sibling(), call.user_slot.clone());
+        self.running.spawn_local(work(call).map(|it| Finished::new(it, ids, memory, slot)));
+    }
 }

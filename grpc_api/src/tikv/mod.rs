@@ -5,6 +5,7 @@
 //! | this one | the table of methods |
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
 //! | `puts` | combines puts that arrive together |
+//! | `health` | tells clients how slow this node is |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
 //! | `record` | latencies, traces and slow requests |
@@ -14,6 +15,7 @@ mod batch;
 mod context;
 mod coprocessor;
 mod failure;
+mod health;
 mod locks;
 mod puts;
 mod raw;
@@ -68,6 +70,7 @@ macro_rules! methods {
                 $($name => Box::pin(unary(exchange, $serve)),)*
                 "CoprocessorStream" => Box::pin(coprocessor::stream(exchange)),
                 "BatchCommands" => Box::pin(batch::serve(exchange)),
+                "GetHealthFeedback" => Box::pin(exchange.unary(health::get)),
                 _ => Box::pin(store::serve(method, exchange)),
             }
         }

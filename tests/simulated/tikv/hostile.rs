@@ -1,4 +1,7 @@
 //! Each kind of bad request gets a clear error.
+mod batches;
+mod gzip;
+
 use super::*;
 use kvrpcpb::*;
 use troupe_actors::transport::tls::secrets::digest;
@@ -19,12 +22,11 @@ fn a_bad_message_gets_a_status() {
             ("/tikvpb.Tikv/RawPut", frame(b"ab").slice(..6), false, "too slowly"),
             ("/tikvpb.Tikv/RawPut", vec![0, 255, 0, 0, 0].into(), false, "TOO_LARGE"),
             ("/tikvpb.Tikv/RawPut", vec![1, 0, 0, 0, 0].into(), true, "compression"),
-            (
-                "/tikvpb.Tikv/BatchCommands",
-                frame(&[10, 0].repeat(1 << 20)),
-                true,
-                "too many fields",
-            ),
+            ("/tikvpb.Tikv/KvPrewrite", frame(&[18, 0].repeat(1 << 20)), true, "too many fields"),
+            (batches::BATCH, frame(&[24, 0].repeat(1 << 20)), true, "too many fields"),
+            (batches::BATCH, frame(&[10, 0].repeat(1 << 20)), true, "at most 4096 requests"),
+            (batches::BATCH, frame(&[10, 9, 0]), false, "truncated"),
+            (batches::BATCH, frame(&[10, 0]).slice(..6), false, "too slowly"),
             ("/tikvpb.Tikv/KvGC", frame(b""), true, "does not serve"),
             (
                 "/pdpb.PD/GetAllStores",
@@ -235,6 +237,8 @@ fn a_client_that_does_not_read_is_disconnected_and_sooner_if_memory_is_short() {
     with_wire(async |wire| {
         let (large, missing) = (raw_key(0, b"k"), raw_key(0, b"k2"));
         tikv!(wire, large, "RawPut", RawPutRequest { key: large.clone(), value: vec![0; 100 << 10].into() } -> RawPutResponse);
+        let huge = raw_key(0, b"k3");
+        tikv!(wire, huge, "RawPut", RawPutRequest { key: huge.clone(), value: vec![0; 5632 << 10].into() } -> RawPutResponse);
         let (node, context) = wire.route(&large).await;
         let others = wire.service(node).memory().share();
         // The memory in use, the bytes read each second, and whether those include the response.
@@ -243,6 +247,7 @@ fn a_client_that_does_not_read_is_disconnected_and_sooner_if_memory_is_short() {
             (&large, 200, 0, false, 4),
             (&missing, 200, 0, false, 11),
             (&large, 200, 64 << 10, false, 21),
+            (&huge, 0, 64 << 10, false, 23),
             (&large, 200, 0, true, 25),
         ] {
             others.hold(mib << 20);

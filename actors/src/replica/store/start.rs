@@ -299,6 +299,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let apply_shared = Arc::new(ApplyShared::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
+    env.observer.set_slow_score(ident.store, 0);
     let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
         LogWriter::new(
             me,

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use troupe_types::NodeId;
+use troupe_types::{NodeId, StoreId};
 
 /// A question to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +99,7 @@ pub struct Observer {
     /// Counts the notices from other nodes that they have changed etcd's keys. Watchers wait on it.
     pub etcd_notices: tokio::sync::watch::Sender<u64>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
+    slow_scores: Mutex<BTreeMap<StoreId, u8>>,
     window: Mutex<Window>,
     turn: Arc<tokio::sync::Mutex<()>>,
     /// A stalled disk must not hold up the other queries.
@@ -116,6 +117,16 @@ impl Observer {
     #[must_use]
     pub fn syncs_of(&self, store: &str) -> Arc<Histogram> {
         self.syncs.lock().entry(store.to_owned()).or_default().clone()
+    }
+
+    pub(crate) fn set_slow_score(&self, store: StoreId, score: u8) {
+        self.slow_scores.lock().insert(store, score);
+    }
+
+    /// Returns how slow each Store's disk is, from 0 to 100.
+    #[must_use]
+    pub fn slow_scores(&self) -> Vec<(StoreId, u8)> {
+        self.slow_scores.lock().iter().map(|(store, score)| (*store, *score)).collect()
     }
 
     /// Returns each Store's name and the times of its Raft log syncs.

@@ -46,7 +46,7 @@ impl BatchStream {
 
     pub(super) async fn call(&self, command: Command) -> Result<Reply, ClientError> {
         let reply = self.enqueue(command).await;
-        reply.map_err(|_| failed(lock(&self.calls).failure.as_deref().unwrap_or("stream closed")))
+        reply.map_err(|_| failed(lock(&self.calls).failure.as_deref().unwrap_or("unknown outcome")))
     }
 
     fn enqueue(&self, command: Command) -> oneshot::Receiver<Reply> {
@@ -74,10 +74,12 @@ async fn run(
     while let Some(batch) = responses.message().await? {
         let mut calls = lock(calls);
         for (id, response) in batch.request_ids.into_iter().zip(batch.responses) {
-            let Some((reply_tx, reply)) = calls.waiting.remove(&id).zip(response.reply) else {
+            let Some(reply_tx) = calls.waiting.remove(&id) else {
                 return Err(failed(&format!("unexpected response to request {id}")));
             };
-            let _ = reply_tx.send(reply);
+            if let Some(reply) = response.reply {
+                let _ = reply_tx.send(reply);
+            }
         }
     }
     Ok(())

@@ -120,6 +120,7 @@ impl Store {
             is_full: self.parts.space.room() != Room::Enough,
             is_stopping: self.stopping.is_some(),
         };
+        self.parts.env.observer.set_slow_score(self.parts.ident.store, health.slow_score);
         let is_old_news = [health, self.reported_health] == [StoreHealth::default(); 2];
         if is_old_news || (self.health_in_flight && !health.is_stopping) {
             return;
