@@ -12,6 +12,10 @@ use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
 
+mod snapshot;
+
+pub use snapshot::{Freshness, Lender, LentSnapshot, SnapshotRefusal, SnapshotRequest};
+
 /// The cluster's nodes and their Stores, as last reported by PD or by the nodes themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
@@ -143,6 +147,15 @@ pub trait RegionService: Send + Sync + 'static {
     /// Counts one more request for each of `keys` towards the load of `region`, if it is led here. They have
     /// been written as part of another request.
     fn count_writes(&self, _region: RegionId, _keys: &mut dyn Iterator<Item = Key>) {}
+
+    /// Returns a snapshot of a replica on this node, for the caller to read by itself.
+    fn lend_snapshot(
+        &self,
+        _request: SnapshotRequest,
+        _deadline: Moment,
+    ) -> BoxFuture<'static, Result<LentSnapshot, SnapshotRefusal>> {
+        Box::pin(async { Err(RegionError::WrongRecipient.into()) })
+    }
 
     /// Serves `request` as part of the caller's current traces.
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult>;

@@ -23,15 +23,19 @@
 //! | `walk` | the newest change to each key in a range |
 //! | [`scan`] | paginated scans |
 //! | [`batch`] | rows for queries |
+//! | [`ranges`] | rows for TiDB's requests |
+//! | `values` | the long values of a scan |
 //! | [`locks`], [`history`], [`expired`] | queries for cleanup and debugging |
 pub mod batch;
 pub mod expired;
 pub mod history;
 pub mod keys;
 pub mod locks;
+pub mod ranges;
 pub mod reader;
 pub mod record;
 pub mod scan;
+mod values;
 pub mod view;
 mod walk;
 

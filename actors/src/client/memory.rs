@@ -15,14 +15,18 @@
 //! A lock may be held for a minute, so a request may wait for a lock, or in a transaction's queue,
 //! only if all waiters together hold at most a quarter of the limit. The rest is left for requests
 //! that can make progress.
+//!
+//! Responses that cannot be paged wait by the rules in `memory/unpaged.rs`.
 use crate::runtime::env::Env;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedMutexGuard};
 use troupe_types::Moment;
+
+mod unpaged;
 
 #[cfg(test)]
 mod tests;
@@ -66,6 +70,8 @@ pub struct MemoryLimit {
     returned: [Notify; 2],
     /// Counts the requests waiting for memory; each holds a clone.
     waiters: Arc<()>,
+    /// Held by the one response that may exceed the limit.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl MemoryLimit {
@@ -92,6 +98,7 @@ impl MemoryLimit {
             line: tokio::sync::Mutex::default(),
             returned: Default::default(),
             waiters: Arc::default(),
+            turn: Arc::default(),
         })
     }
 
@@ -132,6 +139,8 @@ impl MemoryLimit {
             user: OnceLock::new(),
             revoked: Notify::new(),
             dependent: Mutex::default(),
+            is_unpaged: AtomicBool::new(false),
+            turn: OnceLock::new(),
         })
     }
 
@@ -174,6 +183,9 @@ pub struct MemoryShare {
     user: OnceLock<Arc<AtomicU64>>,
     revoked: Notify,
     dependent: Mutex<Weak<Self>>,
+    is_unpaged: AtomicBool,
+    /// Once this is set, any size fits and `bytes` stays 0.
+    turn: OnceLock<OwnedMutexGuard<()>>,
 }
 
 impl MemoryShare {
@@ -271,7 +283,7 @@ impl MemoryShare {
 
     /// Grows the share to at least `bytes` if that fits.
     fn fits(&self, bytes: u64) -> bool {
-        self.is_fair(bytes) && self.set(bytes.max(self.bytes()), self.limit.max)
+        self.is_fair(bytes) && self.set(bytes.max(self.bytes()), self.ceiling(bytes))
     }
 
     /// Sets the size to `bytes` even if it exceeds the limit, for data that is already in memory.
@@ -283,7 +295,7 @@ impl MemoryShare {
 
     /// Grows the share to at least `bytes`, waiting for memory until `deadline`. A share that is
     /// already large does not wait, because other requests may be waiting for its memory. Neither does
-    /// a share from [`MemoryLimit::own_share`].
+    /// a share from [`MemoryLimit::own_share`]. After [`MemoryShare::allow_unpaged`], any size may wait.
     ///
     /// # Errors
     /// Fails if the memory is not available in time, or is held by other waiters. Fails at once if the
@@ -294,6 +306,12 @@ impl MemoryShare {
         env: &Env,
         deadline: Moment,
     ) -> Result<(), String> {
+        if (self.is_unpaged() || bytes <= self.limit.small) && self.fits(bytes) {
+            return Ok(());
+        }
+        if self.is_unpaged() {
+            return Box::pin(self.wait_for_room_or_turn(bytes, env, deadline)).await;
+        }
         if self.bytes() > MAX_WAITER_BYTES || self.holder == Holder::Node {
             return self.grow(bytes);
         }
@@ -345,11 +363,12 @@ impl MemoryShare {
     /// Marks the request as waiting for a lock until the guard is dropped.
     ///
     /// # Errors
-    /// Fails if waiters would hold too much memory. Small shares are exempt.
+    /// Fails if waiters would hold too much memory. Small shares are exempt. So are responses that
+    /// cannot be paged, because every retry would be as large at the same lock.
     pub fn wait_for_lock(self: &Arc<Self>) -> Result<Waiting, String> {
         let (waiting, limit) = (self.begin_wait(), &self.limit);
-        let is_small = self.bytes() <= SMALL || self.holder == Holder::Node;
-        if is_small || limit.held.lock().waiting <= limit.max / LOCK_WAIT_DIVISOR {
+        let is_exempt = self.bytes() <= SMALL || self.holder == Holder::Node || self.is_unpaged();
+        if is_exempt || limit.held.lock().waiting <= limit.max / LOCK_WAIT_DIVISOR {
             return Ok(waiting);
         }
         let MemoryLimit { max, setting, .. } = &**limit;
@@ -388,6 +407,9 @@ impl MemoryShare {
 
     /// Sets the size to `bytes` if the total stays within `max`. Shrinking always succeeds.
     fn set(&self, bytes: u64, max: u64) -> bool {
+        if self.has_turn() {
+            return true;
+        }
         let mut held = self.limit.held.lock();
         let before = self.bytes();
         let after = held.all - before + bytes;

@@ -4,7 +4,7 @@ use super::context::{RegionCall, check_count, invalid};
 use super::failure::all_written;
 use crate::proto::kvrpcpb::*;
 use bytes::Bytes;
-use troupe_actors::client::kv_service::{CallOptions, ScanOptions, ServiceError};
+use troupe_actors::client::kv_service::{ScanOptions, ServiceError};
 use troupe_types::command::{Found, RawChange, RawExpectation, RawRow, SMALL_READ, SMALL_VALUE};
 use troupe_types::{Code, Footprint, Key, UnixMillis};
 
@@ -49,22 +49,26 @@ impl RegionCall {
         all_written(self.service().raw_write(changes, &self.options).await)
     }
 
-    /// Visits up to `scan.limit` rows in each range.
+    /// Visits up to `scan.limit` rows in each range. `visit` returns how many bytes of the row it keeps.
     async fn walk(
         &self,
         ranges: Vec<KeyRange>,
         scan: ScanOptions,
-        visit: &mut dyn FnMut(RawRow) -> Result<()>,
+        visit: &mut dyn FnMut(RawRow) -> u64,
     ) -> Result<()> {
         check_count(ranges.len())?;
-        let options = CallOptions { memory: self.options.memory.sibling(), ..self.options.clone() };
+        let (options, mut kept) = (&self.options, 0);
+        options.memory.allow_unpaged();
         for range in ranges {
             let (mut left, mut scan) =
                 (self.range(range.start_key, range.end_key, scan.reverse)?, scan);
             while let Some(range) = left.filter(|_| scan.limit > 0) {
-                let page = self.service().raw_scan(range, scan, &options).await?;
+                let page = self.service().raw_scan(range, scan, options).await?;
                 (left, scan.limit) = (page.rest, scan.limit - page.rows.len() as u32);
-                page.rows.into_iter().try_for_each(&mut *visit)?;
+                kept += page.rows.into_iter().map(&mut *visit).sum::<u64>();
+                self.service().reserve_unpaged(kept, options).await?;
+                page.memory.keep();
+                options.memory.hold(kept);
             }
         }
         Ok(())
@@ -99,7 +103,7 @@ pub(super) async fn batch_get(
     request: RawBatchGetRequest,
 ) -> Result<RawBatchGetResponse> {
     check_family(&request.cf)?;
-    let rows = call.service().raw_batch_get(call.keys(request.keys)?, &call.options).await?;
+    let rows = call.service().external_raw_get(call.keys(request.keys)?, &call.options).await?;
     Ok(RawBatchGetResponse {
         pairs: rows.into_iter().flatten().map(|row| call.raw_pair(row)).collect(),
         region_error: None,
@@ -132,11 +136,11 @@ pub(super) async fn batch_scan(
             ranges[i - 1].end_key = ranges[i].start_key.clone();
         }
     }
-    let (mut kvs, mut bytes) = (Vec::new(), 0);
+    let mut kvs = Vec::new();
     let mut add = |row: RawRow| {
-        call.service()
-            .grow_response(&mut bytes, row.footprint(), &call.options)
-            .map(|()| kvs.push(call.raw_pair(row)))
+        let bytes = row.footprint();
+        kvs.push(call.raw_pair(row));
+        bytes
     };
     call.walk(ranges, ScanOptions { limit, max_bytes: SMALL_READ, reverse, keys_only }, &mut add)
         .await?;
@@ -156,7 +160,7 @@ pub(super) async fn checksum(
         sum.checksum ^= digest.finalize();
         sum.total_kvs += 1;
         sum.total_bytes += (key.len() + value.len()) as u64;
-        Ok(())
+        0
     };
     let all =
         ScanOptions { limit: u32::MAX, max_bytes: SMALL_READ, reverse: false, keys_only: false };

@@ -1,27 +1,36 @@
-//! Transactional reads.
+//! Transactional reads. Who deals with a lock depends on the request:
+//!
+//! | request | a blocking lock |
+//! |---|---|
+//! | a get from client-go, which alone uses `BatchCommands` | goes to the client at once, as with TiKV |
+//! | a get from another client, which cannot read past a live transaction | the node pushes or resolves it |
+//! | a scan, whose locks clients resolve one by one | the node pushes or resolves it |
+//! | any read with `RCCheckTS` | is a write conflict, and so is a newer commit |
 use super::context::RegionCall;
 use super::failure::{lock_info, locked};
 use crate::proto::kvrpcpb::*;
 use crate::view::View;
-use troupe_actors::client::kv_service::{CallOptions, ExternalScan, ServiceError};
-use troupe_types::request::Consistency;
-use troupe_types::txn::error::ConflictReason;
-use troupe_types::txn::{
-    LockKind, MvccHistory, ReadIsolation, ReadView, TxnError, TxnValue, WriteKind,
+use bytes::Bytes;
+use troupe_actors::client::kv_service::{
+    CallOptions, ExternalScan, LocalScan, OpenScan, ServiceError,
 };
-use troupe_types::{Key, Timestamp};
+use troupe_types::key::successor;
+use troupe_types::request::Consistency;
+use troupe_types::txn::{
+    LockKind, MvccHistory, ReadIsolation, ReadView, TxnRow, TxnValue, WriteKind,
+};
+use troupe_types::{Footprint, Key, KeyRange, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
-pub(super) enum Wanted {
-    Keys(Vec<Key>),
-    Range(ExternalScan),
-}
+/// How many of a request's `committed_locks` count. Each lock that a read meets is compared with all.
+const MAX_COMMITTED_LOCKS: usize = 16_384;
+const BATCH_ROWS: usize = 1024;
 
 impl RegionCall {
-    async fn pairs_at(&self, wanted: &Wanted, ts: Timestamp) -> Result<Vec<KvPair>> {
-        let (mut view, mut options): (_, CallOptions) = (ReadView::at(ts), self.options.clone());
-        // `committed_locks` is only a hint. The node finds out for itself, so no client can read uncommitted data.
+    fn read_at(&self, version: u64) -> (ReadView, CallOptions) {
+        let ts = Timestamp(version);
+        let (mut view, mut options) = (ReadView::at(ts), self.options.clone());
         view.bypass = self.context.resolved_locks.iter().copied().map(Timestamp).collect();
         if self.context.isolation_level() == IsolationLevel::Rc {
             view.isolation = ReadIsolation::ReadCommitted;
@@ -29,47 +38,81 @@ impl RegionCall {
         if self.context.stale_read && ts != Timestamp::MAX {
             options.consistency = Consistency::Stale { at: ts, oldest: ts };
         }
-        let values = match wanted {
-            Wanted::Keys(keys) => self.service().external_get(keys, &view, &options).await?,
-            Wanted::Range(scan) => {
-                Box::pin(self.service().external_scan(scan.clone(), &view, &options)).await?
-            }
-        };
-        Ok(values.into_iter().filter_map(|value| pair(value, self.view())).collect())
+        (view, options)
     }
 
-    /// With `RCCheckTS`, a read fails if a lock blocks it, or if it would now return something else.
-    pub(super) async fn pairs(&self, wanted: Wanted, version: u64) -> Result<Vec<KvPair>> {
-        let pairs = self.pairs_at(&wanted, Timestamp(version)).await?;
-        if self.context.isolation_level() != IsolationLevel::RcCheckTs {
-            return Ok(pairs);
+    fn rejects_newer(&self) -> bool {
+        self.context.isolation_level() == IsolationLevel::RcCheckTs
+    }
+
+    /// Prepares a scan of this node's replica, with the isolation and consistency of the request.
+    pub(super) async fn open_scan(&self, ranges: Vec<KeyRange>, version: u64) -> Result<OpenScan> {
+        let (view, options) = self.read_at(version);
+        self.service().open_scan(ranges, &view, self.rejects_newer(), &options).await
+    }
+
+    /// Returns up to `limit` rows: the first of every `step`. Only a local scan sees newer versions
+    /// in the same pass as the rows, which `RCCheckTS` needs.
+    async fn collect(
+        &self,
+        mut scan: LocalScan,
+        limit: usize,
+        step: usize,
+    ) -> Result<Vec<TxnValue>> {
+        let (service, options) = (self.service(), &self.options);
+        let (mut values, mut bytes, mut seen) = (Vec::new(), 0, 0_usize);
+        while values.len() < limit && !scan.is_done() {
+            if scan.is_blocked() {
+                scan = service.unblock_local_scan(scan, options).await?;
+            }
+            let rows = (limit - values.len()).saturating_mul(step).min(BATCH_ROWS);
+            let advance = move || scan.advance(rows).map(|_| scan);
+            scan = service.run_pushed_down(0, options, advance).await??;
+            for row in scan.consume(rows) {
+                let [key, value] = [row.key, row.value].map(Bytes::copy_from_slice);
+                let row = TxnRow { key, value, commit_ts: row.commit_ts, expires_at: None };
+                if seen.is_multiple_of(step) {
+                    bytes += row.footprint();
+                    values.push(TxnValue::Row(Some(row)));
+                } else {
+                    options.caller.charge_bytes(row.footprint(), self.shared().env().now());
+                }
+                seen += 1;
+            }
+            service.reserve_unpaged(bytes, options).await?;
         }
-        let latest = self.pairs_at(&wanted, self.service().timestamp(&self.options).await?).await?;
-        let same = pairs
-            .iter()
-            .zip(&latest)
-            .take_while(|(then, now)| then == now && now.error.is_none())
-            .count();
-        let Some(changed) = latest.get(same).or(pairs.get(same)) else { return Ok(pairs) };
-        let key = self.view().stored(changed.key.clone());
-        Err(ServiceError::from(TxnError::WriteConflict {
-            start_ts: Timestamp(version),
-            conflict_start_ts: Timestamp::ZERO,
-            conflict_commit_ts: Timestamp(changed.commit_ts),
-            primary: key.clone(),
-            key,
-            reason: ConflictReason::ReadChanged,
-        }))
+        Ok(values)
+    }
+
+    async fn look_up(
+        &self,
+        keys: &[Key],
+        version: u64,
+        needs_commit_ts: bool,
+    ) -> Result<Vec<KvPair>> {
+        let (service, (mut view, options)) = (self.service(), self.read_at(version));
+        let values = if self.rejects_newer() {
+            let ranges = keys.iter().map(|it| KeyRange::new(it.clone(), successor(it))).collect();
+            let scan = Box::pin(self.open_scan(ranges, version)).await?;
+            Box::pin(self.collect(scan.start(false, false), keys.len(), 1)).await?
+        } else if self.client.is_batch() {
+            let committed = self.context.committed_locks.iter().take(MAX_COMMITTED_LOCKS);
+            view.access = committed.copied().map(Timestamp).collect();
+            service.external_get_or_locks(keys, &view, needs_commit_ts, &options).await?
+        } else {
+            service.external_get(keys, &view, &options).await?
+        };
+        Ok(values.into_iter().filter_map(|it| pair(it, self.view(), needs_commit_ts)).collect())
     }
 }
 
-fn pair(value: TxnValue, view: View) -> Option<KvPair> {
+fn pair(value: TxnValue, view: View, needs_commit_ts: bool) -> Option<KvPair> {
     match value {
         TxnValue::Row(row) => row.map(|row| KvPair {
             error: None,
             key: view.shown(row.key),
             value: row.value,
-            commit_ts: row.commit_ts.get(),
+            commit_ts: if needs_commit_ts { row.commit_ts.get() } else { 0 },
         }),
         TxnValue::Locked(lock) => Some(KvPair {
             key: view.shown(lock.key.clone()),
@@ -80,7 +123,10 @@ fn pair(value: TxnValue, view: View) -> Option<KvPair> {
 }
 
 pub(super) async fn get(call: &RegionCall, request: GetRequest) -> Result<GetResponse> {
-    let pair = call.pairs(Wanted::Keys(vec![call.key(request.key)?]), request.version).await?.pop();
+    let pair = call
+        .look_up(&[call.key(request.key)?], request.version, request.need_commit_ts)
+        .await?
+        .pop();
     let (not_found, KvPair { error, value, commit_ts, .. }) =
         (pair.is_none(), pair.unwrap_or_default());
     Ok(GetResponse { region_error: None, error, value, not_found, commit_ts })
@@ -90,7 +136,8 @@ pub(super) async fn batch_get(
     call: &RegionCall,
     request: BatchGetRequest,
 ) -> Result<BatchGetResponse> {
-    let pairs = call.pairs(Wanted::Keys(call.keys(request.keys)?), request.version).await?;
+    let pairs =
+        call.look_up(&call.keys(request.keys)?, request.version, request.need_commit_ts).await?;
     Ok(BatchGetResponse { pairs, ..Default::default() })
 }
 
@@ -100,18 +147,18 @@ pub(super) async fn scan(call: &RegionCall, request: ScanRequest) -> Result<Scan
     let Some(range) = call.range(start_key, end_key, reverse)? else {
         return Ok(Default::default());
     };
-    let scan = ExternalScan {
-        range,
-        limit,
-        reverse,
-        keys_only: key_only,
-        step: sample_step.max(1),
-        page_bytes: None,
+    let step = sample_step.max(1);
+    let values = if call.rejects_newer() {
+        let scan = call.open_scan(vec![range], version).await?.start(reverse, key_only);
+        call.collect(scan, limit as usize, step as usize).await?
+    } else {
+        let scan =
+            ExternalScan { range, limit, reverse, keys_only: key_only, step, page_bytes: None };
+        let (view, options) = call.read_at(version);
+        call.service().external_scan(scan, &view, &options).await?
     };
-    Ok(ScanResponse {
-        pairs: call.pairs(Wanted::Range(scan), version).await?,
-        ..Default::default()
-    })
+    let pairs = values.into_iter().filter_map(|it| pair(it, call.view(), false)).collect();
+    Ok(ScanResponse { pairs, ..Default::default() })
 }
 
 pub(super) async fn buffer_get(
@@ -127,7 +174,7 @@ pub(super) async fn buffer_get(
         .into_iter()
         .filter(|it| !matches!(it, TxnValue::Locked(lock) if lock.kind != LockKind::Delete));
     let pairs = changes
-        .filter_map(|it| pair(it, call.view()))
+        .filter_map(|it| pair(it, call.view(), false))
         .map(|it| KvPair { error: None, ..it })
         .collect();
     Ok(BufferBatchGetResponse { pairs, ..Default::default() })

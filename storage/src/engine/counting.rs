@@ -1,5 +1,5 @@
 //! A snapshot that counts its reads, for tests.
-use super::{Cf, KvSnapshot, Visit};
+use super::{Cf, Cursor, KvSnapshot, Visit};
 use crate::error::StorageError;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -22,6 +22,10 @@ impl KvSnapshot for CountingSnapshot {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.gets.fetch_add(1, Relaxed);
         self.inner.get(cf, key)
+    }
+
+    fn cursor(&self, cf: Cf, range: &KeyRange) -> Option<Box<dyn Cursor + '_>> {
+        self.inner.cursor(cf, range)
     }
 
     fn scan(

@@ -179,6 +179,12 @@ pub struct Collected {
 /// A scan callback. Receives each key and value, and may stop the scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
+/// Looks up keys, and is fastest if each is next to the previous one.
+pub trait Cursor {
+    /// Returns the value of `key`. Fails like [`KvSnapshot::get`].
+    fn find(&mut self, key: &[u8]) -> Result<Option<&[u8]>, StorageError>;
+}
+
 /// A consistent view of the engine. It pins resources, so drop it promptly.
 pub trait KvSnapshot: Send + Sync {
     /// Returns the value of `key`.
@@ -209,6 +215,11 @@ pub trait KvSnapshot: Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError> {
         self.scan(Cf::Write, &key.versions(newest), false, visit)
+    }
+
+    /// Returns a cursor for the keys in `range`, or `None` if it would be no faster than gets.
+    fn cursor(&self, _cf: Cf, _range: &KeyRange) -> Option<Box<dyn Cursor + '_>> {
+        None
     }
 
     /// Returns a view for threads that must not block on I/O: reads that need the disk, and long scans, fail with

@@ -21,7 +21,7 @@
 //! space every five seconds and resumes automatically. Until then, writes block and flushes return
 //! [`StorageError::DiskFull`].
 use super::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Survey, Visit,
+    Cf, Collected, Cursor, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Survey, Visit,
     WriteBatch,
 };
 use crate::error::StorageError;
@@ -42,6 +42,7 @@ use std::time::Duration;
 use troupe_types::{KeyRange, Timestamp};
 
 mod collect;
+mod cursor;
 mod files;
 mod options;
 mod reclaim;
@@ -392,6 +393,10 @@ impl KvSnapshot for OwnedSnapshot {
         View::new(self).scan_versions(key, newest, visit)
     }
 
+    fn cursor(&self, cf: Cf, range: &KeyRange) -> Option<Box<dyn Cursor + '_>> {
+        Some(Box::new(View::new(self).iterator(ReadOptions::default(), cf, range)))
+    }
+
     fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         Some(Box::new(View { tier: ReadTier::BlockCache, ..View::new(self) }))
     }
@@ -420,9 +425,22 @@ impl<'a> View<'a> {
         options
     }
 
-    fn scan_with(
+    fn iterator(
         &self,
         mut options: ReadOptions,
+        cf: Cf,
+        range: &KeyRange,
+    ) -> DBRawIteratorWithThreadMode<'a, DB> {
+        options.set_iterate_lower_bound(range.start.as_ref());
+        if !range.end.is_empty() {
+            options.set_iterate_upper_bound(range.end.as_ref());
+        }
+        self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options)
+    }
+
+    fn scan_with(
+        &self,
+        options: ReadOptions,
         cf: Cf,
         range: &KeyRange,
         reverse: bool,
@@ -431,11 +449,7 @@ impl<'a> View<'a> {
         if range.is_empty() {
             return Ok(());
         }
-        options.set_iterate_lower_bound(range.start.as_ref());
-        if !range.end.is_empty() {
-            options.set_iterate_upper_bound(range.end.as_ref());
-        }
-        let rows = self.of.get().raw_iterator_cf_opt(handle(self.of.db(), cf), options);
+        let rows = self.iterator(options, cf, range);
         let max_rows =
             if self.tier == ReadTier::BlockCache { MAX_ROWS_IN_MEMORY } else { usize::MAX };
         walk(rows, reverse, max_rows, visit)

@@ -1,8 +1,9 @@
 //! Reads rows for queries. They share one buffer, because most are looked at once and dropped.
-use super::keys::{Ordered, append_stored_key, rows_of, stored_key};
+use super::keys::{append_stored_key, rows_of, stored_key};
 use super::reader::{Reader, Version};
 use super::record::Lock;
 use super::scan::MAX_SKIPPED;
+use super::values::Values;
 use super::view::{LockEffect, get, lock_effect};
 use super::walk::{Route, Sink, walk};
 use crate::engine::{Cf, KvSnapshot};
@@ -92,7 +93,10 @@ impl<'a> Batch<'a> {
         self.clear();
         let max_rows = MAX_SKIPPED + BATCH_ROWS as u64;
         let route = Route { range, newest: self.view.ts, reverse: false, max_rows };
-        self.next = walk(Reader::new(self.snapshot), &route, self)?.map(|rest| rest.start);
+        let (reader, values) =
+            (Reader::new(self.snapshot), Values::new(self.snapshot, range.clone()));
+        self.next =
+            walk(reader, &route, &mut Filler { batch: self, values })?.map(|rest| rest.start);
         let end = self.next.clone().unwrap_or_else(|| range.end.clone());
         self.check_locks(&KeyRange::new(range.start.clone(), end))
     }
@@ -159,12 +163,18 @@ impl<'a> Batch<'a> {
     }
 }
 
-impl Sink for Batch<'_> {
+/// Adds the rows of a walk to a batch.
+struct Filler<'a, 'b> {
+    batch: &'b mut Batch<'a>,
+    values: Values<'a>,
+}
+
+impl Sink for Filler<'_, '_> {
     fn visit(&mut self, commit_ts: Timestamp) {
-        self.skipped += 1;
-        if commit_ts > self.view.ts {
+        self.batch.skipped += 1;
+        if commit_ts > self.batch.view.ts {
             // The walk may jump over versions between the two.
-            self.same_until = self.same_until.min(self.view.ts.next());
+            self.batch.same_until = self.batch.same_until.min(self.batch.view.ts.next());
         }
     }
 
@@ -173,28 +183,22 @@ impl Sink for Batch<'_> {
         key: &[u8],
         newest: Version<&[u8]>,
     ) -> Result<ControlFlow<()>, StorageError> {
-        if !newest.is_live(self.view.expiry_clock()) {
+        if !newest.is_live(self.batch.view.expiry_clock()) {
             return Ok(ControlFlow::Continue(()));
         }
-        self.skipped -= 1;
-        if self.is_full() {
+        self.batch.skipped -= 1;
+        if self.batch.is_full() {
             return Ok(ControlFlow::Break(()));
         }
         let record = newest.record;
         if let Some(end) =
-            record.expires_at.filter(|end| end.get() <= self.same_until.physical_ms())
+            record.expires_at.filter(|end| end.get() <= self.batch.same_until.physical_ms())
         {
-            self.same_until = Timestamp::compose(end.get(), 0);
+            self.batch.same_until = Timestamp::compose(end.get(), 0);
         }
-        append_stored_key(key, &mut self.data)?;
-        match record.short_value {
-            _ if self.keys_only => self.end_row(&[]),
-            Some(value) => self.end_row(value),
-            None => {
-                let key = Ordered::from_encoded(key);
-                self.end_row(&Reader::new(self.snapshot).existing_value(&key, record.start_ts)?);
-            }
-        }
+        append_stored_key(key, &mut self.batch.data)?;
+        let value = if self.batch.keys_only { &[] } else { self.values.of(key, &record)? };
+        self.batch.end_row(value);
         Ok(ControlFlow::Continue(()))
     }
 }

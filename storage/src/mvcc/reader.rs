@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         key: &Ordered,
         start_ts: Timestamp,
     ) -> Result<Bytes, StorageError> {
-        self.long_value(key, start_ts)?.ok_or_else(|| missing(key, start_ts))
+        self.long_value(key, start_ts)?.ok_or_else(|| missing(key.bytes(), start_ts))
     }
 
     /// Returns the long value written by the transaction, if it still exists.
@@ -214,8 +214,8 @@ impl<V> Walk<V> {
     }
 }
 
-fn missing(key: &Ordered, start_ts: Timestamp) -> StorageError {
-    let length = key.bytes().len();
+pub(super) fn missing(key: &[u8], start_ts: Timestamp) -> StorageError {
+    let length = key.len();
     StorageError::Inconsistent {
         detail: format!("a key of {length} bytes is missing the value written at {start_ts}"),
     }

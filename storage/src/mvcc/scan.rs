@@ -3,6 +3,7 @@
 use super::keys::{Ordered, rows_of, stored_key};
 use super::reader::{Reader, Version};
 use super::record::Lock;
+use super::values::Values;
 use super::view::{LockEffect, is_expired, lock_effect, locked_row};
 use super::walk::{Route, Sink, rest, walk};
 use crate::engine::{Cf, KvSnapshot};
@@ -35,7 +36,7 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
     let reader = Reader::new(snapshot);
     let max_rows = usize::try_from(scan.limit).unwrap_or(usize::MAX).max(1);
     let mut filling = PageBuilder {
-        reader,
+        values: Values::new(snapshot, scan.range.clone()),
         scan,
         clock: scan.view.expiry_clock(),
         max_rows,
@@ -83,7 +84,7 @@ struct Page {
 }
 
 struct PageBuilder<'a> {
-    reader: Reader<'a>,
+    values: Values<'a>,
     scan: &'a Scan<'a>,
     clock: UnixMillis,
     max_rows: usize,
@@ -106,17 +107,14 @@ impl Sink for PageBuilder<'_> {
             self.skipped += 1;
             return Ok(ControlFlow::Continue(()));
         }
-        let value = match record.short_value {
-            _ if self.scan.keys_only => Bytes::new(),
-            Some(value) => Bytes::copy_from_slice(value),
-            None => self.reader.existing_value(&Ordered::from_encoded(key), record.start_ts)?,
-        };
+        let value = if self.scan.keys_only { &[] } else { self.values.of(key, &record)? };
         let stored = stored_key(key)?;
         let bytes = self.bytes + (stored.len() + value.len()) as u64;
         if bytes > self.scan.max_bytes && !self.rows.is_empty() {
             return Ok(ControlFlow::Break(()));
         }
         self.bytes = bytes;
+        let value = Bytes::copy_from_slice(value);
         self.rows.push(TxnRow { key: stored, value, commit_ts, expires_at: record.expires_at });
         Ok(ControlFlow::Continue(()))
     }
@@ -126,7 +124,7 @@ impl Sink for PageBuilder<'_> {
 fn check_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(), StorageError> {
     let (mut passed, mut added) = (0, 0);
     let mut end: Option<(Key, Option<Lock>)> = None;
-    let stretch = covered(scan, page.rest.as_ref());
+    let stretch = covered(scan.range, scan.reverse, page.rest.as_ref());
     reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
         let lock = Lock::decode(stored)?;
         let lock_effect = lock_effect(&lock, scan.view);
@@ -166,7 +164,7 @@ fn passed_lock(
     page: &Page,
 ) -> Result<Option<Box<LockInfo>>, StorageError> {
     let view = ReadView { isolation: ReadIsolation::Snapshot, ..scan.view.clone() };
-    let stretch = covered(scan, page.rest.as_ref());
+    let stretch = covered(scan.range, scan.reverse, page.rest.as_ref());
     let (mut passed, mut found) = (0, None);
     reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
         let lock = Lock::decode(stored)?;
@@ -180,12 +178,12 @@ fn passed_lock(
     Ok(found)
 }
 
-/// Returns the part of the range that the page covers, given that `left` remains.
-fn covered(scan: &Scan<'_>, left: Option<&KeyRange>) -> KeyRange {
+/// Returns the part of `range` that a page covers, given that `left` remains.
+pub(super) fn covered(range: &KeyRange, reverse: bool, left: Option<&KeyRange>) -> KeyRange {
     match left {
-        None => scan.range.clone(),
-        Some(left) if scan.reverse => KeyRange::new(left.end.clone(), scan.range.end.clone()),
-        Some(left) => KeyRange::new(scan.range.start.clone(), left.start.clone()),
+        None => range.clone(),
+        Some(left) if reverse => KeyRange::new(left.end.clone(), range.end.clone()),
+        Some(left) => KeyRange::new(range.start.clone(), left.start.clone()),
     }
 }
 

@@ -1,8 +1,9 @@
 //! How TiDB's requests read a Region: pages, streams, single rows and locks.
 use super::*;
 use std::sync::atomic::Ordering;
-use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response};
+use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response, StoreBatchTask};
 use troupe_tests::sim::net::CallVerdict;
+use troupe_tests::sim::plan::Plan;
 use troupe_tidb::tipb;
 use troupe_types::txn::session::{OneShot, TxnOp};
 
@@ -300,5 +301,138 @@ fn a_request_needs_permission_to_read_its_rows() {
             let error = wire.select(&scan(ranges, false, 9)).await.other_error;
             assert!(error.contains("FORBIDDEN"), "{error}");
         }
+    });
+}
+
+#[test]
+fn unpaged_results_may_exceed_the_memory_of_the_node() {
+    in_cluster(Plan { memory_bytes: 4 << 20, ..plan(1) }, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
+        wire.insert(20, 300_000).await;
+        wire.hold_gc().await;
+        wire.prewrite_key(&row_key(19), &row_key(19), wire.now().await).await;
+        let request = copies((0..20).map(|it| rows(it..it + 1)).collect());
+        let rows_in = async || wire.select(&request).await.data.len() / 300_000;
+        assert_eq!(futures::future::join_all((0..12).map(|_| rows_in())).await, [20; 12]);
+    });
+}
+
+#[test]
+fn a_request_may_have_as_many_ranges_and_as_long_bounds_as_tidb_sends() {
+    with_wire(async |wire| {
+        wire.insert(10, 10).await;
+        let many = (0..25_000).map(|it| rows(2 * it..2 * it + 1)).collect();
+        assert_eq!(handles_in(&wire.select(&scan(many, false, 99)).await), [0, 2, 4, 6, 8]);
+        let [start, end] = [3, 5].map(|it| [&row_key(it)[..], &[0; 70_000]].concat().into());
+        let long = vec![KeyRange { start, end }];
+        assert_eq!(handles_in(&wire.select(&scan(long, false, 99)).await), [4, 5]);
+    });
+}
+
+#[test]
+fn each_attached_task_gets_its_own_answer() {
+    with_wire(async |wire| {
+        wire.insert(10, 10).await;
+        wire.hold_gc().await;
+        wire.prewrite_async(&row_key(9), wire.now().await, vec![row_key(500)]).await;
+        let kvrpcpb::Context { region_id, region_epoch, .. } =
+            wire.route(&row_key(0)).await.1.unwrap();
+        let tasks = [(7, region_id, 9..10), (8, 9999, 0..1), (9, region_id, 4..6)].map(
+            |(task_id, region_id, handles)| StoreBatchTask {
+                region_id,
+                region_epoch,
+                ranges: vec![rows(handles)],
+                task_id,
+            },
+        );
+        let request = Request { tasks: tasks.into(), ..scan(vec![rows(0..2)], false, 9) };
+        let response = wire.select(&request).await;
+        assert_eq!(handles_in(&response), [0, 1]);
+        let [locked, lost, served]: [_; 3] = response.batch_responses.try_into().unwrap();
+        assert_eq!([locked.task_id, lost.task_id, served.task_id], [7, 8, 9]);
+        assert_eq!(locked.locked.unwrap().key, row_key(9));
+        assert!(lost.region_error.unwrap().region_not_found.is_some());
+        assert_eq!(handles_in(&Response { data: served.data, ..Default::default() }), [4, 5]);
+    });
+}
+
+#[test]
+fn a_scan_continues_past_locks_on_any_replica_and_reports_its_cost() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        wire.insert(50, 10).await;
+        wire.insert(50, 300).await;
+        let (leader, context) = wire.route(&row_key(0)).await;
+        let follower = wire.others(leader)[0];
+        let readers = [(leader, false, false), (follower, true, false), (follower, false, true)];
+        for (handle, (node, replica_read, stale_read)) in (20..).zip(readers) {
+            wire.prewrite_key(&row_key(handle), &row_key(handle), wire.now().await).await;
+            let context =
+                context.clone().map(|it| kvrpcpb::Context { replica_read, stale_read, ..it });
+            let request = Request {
+                context,
+                start_ts: wire.now().await,
+                ..scan(vec![rows(0..99)], false, 99)
+            };
+            let select = async || {
+                wire.call::<Response>(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap()
+            };
+            if stale_read {
+                assert!(select().await.region_error.unwrap().data_is_not_ready.is_some());
+                sleep(5 * SECOND).await;
+            }
+            let response = select().await;
+            assert_eq!(handles_in(&response), Vec::from_iter(0..50));
+            let details = response.exec_details_v2.unwrap();
+            let read = details.scan_detail_v2.unwrap();
+            assert!(read.processed_versions == 50 && read.total_versions >= 100, "{read:?}");
+            assert!(details.time_detail_v2.unwrap().wait_wall_time_ns > 0);
+        }
+    });
+}
+
+/// A one-phase commit stores no lock, so only the leader's memory shows that it is under way.
+#[test]
+fn a_snapshot_is_repeatable_while_commits_are_in_flight() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let (leader, context) = wire.route(&row_key(0)).await;
+        for node in wire.world.ids() {
+            wire.world.with_node(node, |node| node.disk.slow_ms.store(10, Ordering::Relaxed));
+        }
+        let select = async |node, start_ts| {
+            let context =
+                context.clone().map(|it| kvrpcpb::Context { replica_read: node != leader, ..it });
+            let request = Request { context, start_ts, ..scan(vec![rows(0..99)], false, 99) };
+            handles_in(&wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap())
+        };
+        for (count, node) in (1..30).zip(wire.world.ids().into_iter().cycle()) {
+            let racing = async {
+                sleep(millis(count)).await;
+                let ts = wire.now().await;
+                (ts, select(node, ts).await)
+            };
+            let ((), (ts, first)) = futures::join!(wire.insert(count, 10), racing);
+            assert_eq!(first, select(leader, ts).await);
+        }
+    });
+}
+
+#[test]
+fn a_stream_fails_once_garbage_collection_passes_its_snapshot() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        wire.insert(1100, 10).await;
+        let request = scan(vec![rows(0..9999); 6], false, u64::MAX);
+        let mut stream = wire.push_down("CoprocessorStream", &request).await;
+        assert!(!handles_in(&stream.next().await.unwrap()).is_empty());
+        let update = UpdateGcSafePointRequest { header: None, safe_point: wire.now().await };
+        wire.call::<()>(N1, "/pdpb.PD/UpdateGCSafePoint", &update).await.unwrap();
+        sleep(30 * SECOND).await;
+        let mut error = String::new();
+        while let Ok(response) = stream.next::<Response>().await {
+            error = response.other_error;
+        }
+        assert!(error.contains("SNAPSHOT_GONE"), "{error}");
     });
 }

@@ -4,8 +4,10 @@ use super::*;
 use kvrpcpb::*;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use troupe_actors::client::kv_service::ExternalScan;
+use troupe_grpc_api::proto::tikvpb::{self, batch_commands_request, batch_commands_response};
 use troupe_tests::sim::net::CallVerdict;
 use troupe_types::request::RegionBody;
+use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::txn::{ReadView, TxnCommand, TxnValue};
 
 /// Returns keys in one Region, in order.
@@ -24,6 +26,34 @@ impl Wire {
         } -> PrewriteResponse);
         assert_eq!(response, Default::default());
         start_version
+    }
+
+    /// Reads `keys` as client-go does. Returns each value, or `locked`.
+    async fn get_in_batch(
+        &self,
+        keys: &[Key],
+        version: u64,
+        need_commit_ts: bool,
+        committed: &[u64],
+    ) -> Vec<Bytes> {
+        let (node, mut context) = self.route(&keys[0]).await;
+        context.as_mut().unwrap().committed_locks = committed.to_vec();
+        let get = BatchGetRequest { context, keys: keys.to_vec(), version, need_commit_ts };
+        let cmd = Some(batch_commands_request::request::Cmd::BatchGet(get));
+        let requests = vec![batch_commands_request::Request { cmd }];
+        let batch = tikvpb::BatchCommandsRequest { requests, request_ids: vec![1] };
+        let mut batch: tikvpb::BatchCommandsResponse =
+            self.call(node, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        let Some(batch_commands_response::response::Cmd::BatchGet(response)) =
+            batch.responses.remove(0).cmd
+        else {
+            panic!("the response is of another kind")
+        };
+        let shown = |pair: KvPair| match pair.error {
+            Some(error) => error.locked.map(|_| "locked".into()).unwrap(),
+            None => pair.value,
+        };
+        response.pairs.into_iter().map(shown).collect()
     }
 
     async fn get_at(&self, key: &Key, version: u64) -> GetResponse {
@@ -79,7 +109,8 @@ fn a_scan_resolves_the_locks_of_a_committed_transaction_in_pages() {
             let pairs = tikv!(wire, keys[0], "KvScan", ScanRequest { limit: 9999, version, reverse } -> ScanResponse).pairs;
             let written = entries().await - before;
             assert!(written < 10, "{written} Raft entries");
-            assert_eq!(pairs.iter().filter(|it| it.commit_ts > start_version).count(), keys.len());
+            assert_eq!(pairs.iter().filter(|it| it.value == "new").count(), keys.len());
+            assert_eq!(wire.locks().await, 0);
         }
     });
 }
@@ -135,5 +166,87 @@ fn rc_check_ts_reports_a_blocking_lock_as_a_write_conflict() {
         let response: GetResponse = wire.call(node, "/tikvpb.Tikv/KvGet", &request).await.unwrap();
         let reason = response.error.unwrap().conflict.map(|it| it.reason());
         assert_eq!(reason, Some(write_conflict::Reason::RcCheckTs));
+    });
+}
+
+#[test]
+fn rc_check_ts_reports_whatever_is_newer_than_the_read() {
+    with_wire(async |wire| {
+        let keys = many_keys(4);
+        wire.hold_gc().await;
+        wire.store(&keys, 1, None).await;
+        let version = wire.now().await;
+        wire.store(&keys[1..2], 1, None).await;
+        let then = vec![TxnOp::Delete { key: keys[2].clone() }];
+        wire.once(N1, OneShot { then, ..OneShot::default() }, 5 * SECOND).await.unwrap();
+        wire.prewrite_all(&keys[3..], true).await;
+        let (node, mut context) = wire.route(&keys[0]).await;
+        context.as_mut().unwrap().set_isolation_level(IsolationLevel::RcCheckTs);
+        let conflict = |error: Option<Box<KeyError>>| Some(error?.conflict.unwrap().key);
+        for key in &keys {
+            let get = GetRequest {
+                context: context.clone(),
+                key: key.clone(),
+                version,
+                need_commit_ts: false,
+            };
+            let found: GetResponse = wire.call(node, "/tikvpb.Tikv/KvGet", &get).await.unwrap();
+            assert_eq!(conflict(found.error), (*key != keys[0]).then(|| key.clone()));
+        }
+        for (limit, expected) in [(1, None), (2, Some(keys[1].clone()))] {
+            let scan =
+                ScanRequest { context: context.clone(), limit, version, ..Default::default() };
+            let mut found: ScanResponse =
+                wire.call(node, "/tikvpb.Tikv/KvScan", &scan).await.unwrap();
+            assert_eq!(conflict(found.pairs.remove(0).error), expected);
+        }
+    });
+}
+
+#[test]
+fn the_commit_timestamp_comes_only_on_request() {
+    with_wire(async |wire| {
+        wire.store(&[key(0)], 1, None).await;
+        let version = wire.now().await;
+        for need_commit_ts in [false, true] {
+            let one = tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version, need_commit_ts } -> GetResponse);
+            let many = tikv!(wire, key(0), "KvBatchGet", BatchGetRequest { keys: vec![key(0)], version, need_commit_ts } -> BatchGetResponse);
+            assert_eq!([one.commit_ts > 0, many.pairs[0].commit_ts > 0], [need_commit_ts; 2]);
+        }
+        let scan = tikv!(wire, key(0), "KvScan", ScanRequest { limit: 1, version } -> ScanResponse);
+        assert_eq!((&scan.pairs[0].key, scan.pairs[0].commit_ts), (&key(0), 0));
+    });
+}
+
+#[test]
+fn client_go_gets_locks_untouched_and_reads_through_committed_ones() {
+    with_wire(async |wire| {
+        let keys = many_keys(4);
+        wire.store(&keys, 1, None).await;
+        let start = wire.prewrite_all(&keys[1..3], true).await;
+        let get = async |need_commit_ts, committed: &[u64]| {
+            wire.get_in_batch(&keys, wire.now().await, need_commit_ts, committed).await
+        };
+        assert_eq!(get(false, &[]).await, ["v", "locked", "locked", "v"]);
+        assert_eq!(wire.get_in_batch(&keys[1..2], u64::MAX, false, &[]).await, ["v"]);
+        assert_eq!(wire.get_in_batch(&keys[2..3], u64::MAX, false, &[]).await, ["locked"]);
+        wire.commit_key(&keys[1], start).await;
+        assert_eq!(get(false, &[]).await, ["v", "new", "locked", "v"]);
+        for (need_commit_ts, locks_left) in [(false, 1), (true, 0)] {
+            assert_eq!(get(need_commit_ts, &[start]).await, ["v", "new", "new", "v"]);
+            assert_eq!(wire.locks().await, locks_left);
+        }
+    });
+}
+
+#[test]
+fn a_user_cannot_read_an_uncommitted_value_by_calling_it_committed() {
+    with_wire(async |wire| {
+        let keys = many_keys(1);
+        wire.store(&keys, 1, None).await;
+        let start = wire.prewrite_all(&keys, true).await;
+        permissions::create_users(wire);
+        wire.token.set("troupe_owner");
+        assert_eq!(wire.get_in_batch(&keys, wire.now().await, false, &[start]).await, ["v"]);
     });
 }

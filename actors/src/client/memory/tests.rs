@@ -130,3 +130,28 @@ fn revoking_a_share_releases_its_dependent() {
     request.revoke();
     assert_eq!(limit.bytes(), 0);
 }
+
+#[actix::test]
+async fn one_unpaged_response_at_a_time_exceeds_the_limit() {
+    const LIMIT: u64 = 8 * MAX_WAITER_BYTES;
+    let (limit, env) =
+        (MemoryLimit::new(LIMIT, "limits.some"), real_env(CellOptions::default(), 16));
+    let [first, second, other] = std::array::from_fn(|_| limit.share());
+    let late = env.now().after(Duration::from_secs(60));
+    for share in [&first, &second] {
+        assert_eq!(share.allow_unpaged(), Some(4 * LIMIT));
+        share.wait_for(LIMIT / 4, &env, late).await.unwrap();
+        assert!(!share.has_turn());
+    }
+    first.wait_for(2 * LIMIT, &env, late).await.unwrap();
+    let mut waiting = std::pin::pin!(second.wait_for(2 * LIMIT, &env, late));
+    assert!(futures::FutureExt::now_or_never(&mut waiting).is_none());
+    other.resize(LIMIT / 2).expect("half is left for other requests");
+
+    other.hold(2 * LIMIT);
+    drop(first);
+    assert!(futures::FutureExt::now_or_never(&mut waiting).is_none(), "a response is still unsent");
+    drop(other);
+    waiting.await.unwrap();
+    assert!(second.has_turn());
+}

@@ -120,6 +120,18 @@ impl SplitCheckHandle {
         }
     }
 
+    /// Records a batch of `bytes` that was read from a lent snapshot. `ends` are its first and last key.
+    pub fn record_batch(
+        &self,
+        region: RegionId,
+        meter: &Meter,
+        ends: Option<[&[u8]; 2]>,
+        bytes: u64,
+    ) {
+        meter.batch(ends, bytes);
+        self.mark_used(region, meter);
+    }
+
     /// Records a write. Only the replica may call this, as it receives the write: a survey can then
     /// wait for every write that has been recorded.
     pub fn record_write(&self, region: RegionId, meter: &Meter, command: &WriteCommand) {

@@ -90,6 +90,13 @@ impl Meter {
         self.read_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// Counts a batch like a page of a scan.
+    pub(super) fn batch(&self, ends: Option<[&[u8]; 2]>, bytes: u64) {
+        self.sample(|| span(ends?.map(Bytes::copy_from_slice).iter()));
+        self.reads.fetch_add(1, Relaxed);
+        self.read_bytes.fetch_add(bytes, Relaxed);
+    }
+
     /// Counts a proposed write.
     pub(super) fn write(&self, command: &WriteCommand) {
         let rows = match command {

@@ -7,7 +7,7 @@
 //! thread never blocks on disk.
 use super::inbox::LocalStores;
 use super::{StoreHandle, StoreMessage, chores, rows};
-use crate::node::RegionService;
+use crate::node::{LentSnapshot, RegionService, SnapshotRefusal, SnapshotRequest};
 use crate::replica::ranges::Phase;
 use crate::replica::region_peer::{PeerMessage, Waiter};
 use crate::replica::router::PeerHandle;
@@ -27,13 +27,14 @@ use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
 use troupe_types::{
-    Key, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, Term,
-    Timestamp, WriteCommand,
+    Key, KeyRange, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId,
+    Term, Timestamp, WriteCommand,
 };
 
 mod changes;
 mod check;
 mod last_locks;
+mod lend;
 mod locks;
 mod middle;
 mod query;
@@ -82,6 +83,14 @@ impl RegionService for LocalStores {
         if let Some(leader) = replicas.find(PeerHandle::is_leader) {
             keys.for_each(|key| leader.view.meter.count_write(&key));
         }
+    }
+
+    fn lend_snapshot(
+        &self,
+        request: SnapshotRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<LentSnapshot, SnapshotRefusal>> {
+        Box::pin(self.clone().lend(request, deadline))
     }
 
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {
@@ -440,14 +449,7 @@ impl StoreHandle {
         (snapshot, deadline): (Arc<dyn KvSnapshot>, Moment),
     ) -> RegionResult {
         let region = target.region;
-        let delegate = handle
-            .view
-            .delegate()
-            .ok_or(RegionError::NotReady { region, why: NotReadyReason::Restarting })?;
-        check_version(&delegate.region, target)?;
-        if !command.is_inside(&delegate.region.range) && !planted!(VersionUnchecked) {
-            return Err(RegionError::KeyNotInRegion { region });
-        }
+        check_route(handle, target, |range| command.is_inside(range))?;
         self.reads.fetch_add(1, Ordering::Relaxed);
         let engine = (self.mailbox.entry().as_ref(), "engine");
         let causes = trace::current().tags;
@@ -497,6 +499,22 @@ impl StoreHandle {
         }));
         self.await_reply(answer, deadline, Outcome::NoEffect, region).await
     }
+}
+
+/// Checks that the replica has the version of `target`, and that a read `is_inside` its range.
+fn check_route(
+    handle: &PeerHandle,
+    target: RegionTarget,
+    is_inside: impl FnOnce(&KeyRange) -> bool,
+) -> Result<(), RegionError> {
+    let region = target.region;
+    let restarting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
+    let delegate = handle.view.delegate().ok_or(restarting)?;
+    check_version(&delegate.region, target)?;
+    if !is_inside(&delegate.region.range) && !planted!(VersionUnchecked) {
+        return Err(RegionError::KeyNotInRegion { region });
+    }
+    Ok(())
 }
 
 /// Checks that `region` serves reads that were routed by `target`.

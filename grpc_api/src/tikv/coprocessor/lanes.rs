@@ -2,7 +2,7 @@
 //! until none could finish, and a short request would wait for a step of each.
 //!
 //! A request starts in the short lane, and moves to the long one unless it ends within a few cheap
-//! steps. If that lane is full, the request drops its work, so that it holds no memory while it waits.
+//! batches. If that lane is full, the request drops its work, so that it holds no memory while it waits.
 use super::busy;
 use crate::call::Call;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::ServiceError;
+use troupe_actors::client::memory::MemoryShare;
 
 const SHORT_REQUESTS: usize = 32;
 const LONG_REQUESTS: usize = 8;
@@ -79,6 +80,7 @@ impl<'a> Place<'a> {
     pub(super) async fn during<T>(
         &mut self,
         call: &Call,
+        memory: &MemoryShare,
         read: impl Future<Output = Result<T, ServiceError>>,
     ) -> Result<T, ServiceError> {
         let mut read = pin!(read);
@@ -93,7 +95,10 @@ impl<'a> Place<'a> {
         }
         drop(self.permit.take());
         let result = read.await?;
-        *self = Self::wait_for(self.lane, call).await?;
+        // The requests in the lane may all be waiting for this one's turn to end.
+        if !memory.has_turn() {
+            *self = Self::wait_for(self.lane, call).await?;
+        }
         Ok(result)
     }
 }

@@ -1,35 +1,33 @@
-//! TiDB's pushed-down requests. The node that the client has chosen reads the Region page by page,
-//! as it does for `KvScan`, and runs a [`Task`] over each page on another thread. ADR 28 explains why.
+//! TiDB's pushed-down requests. The node that the client has chosen borrows a snapshot from its own
+//! replica, and one worker both reads the rows and evaluates them. ADR 28 explains why.
+//!
+//! | file | subject |
+//! |---|---|
+//! | this one | the methods, tasks for further Regions, and errors |
+//! | `execution` | one request, between its steps |
+//! | `work` | one step, on a worker |
+//! | `lanes` | how many requests run at once |
+mod execution;
 pub(crate) mod lanes;
-mod reader;
+mod work;
 
-use super::context::{RegionCall, check_count};
-use super::failure::{Failure, Fallible};
+use super::context::RegionCall;
+use super::failure::Failure;
 use super::run;
 use crate::exchange::Exchange;
-use crate::proto::coprocessor::{self, ExecDetails, Request, Response, ScanDetail};
-use crate::proto::kvrpcpb::KvPair;
-use bytes::Bytes;
-use lanes::{Lanes, Place};
-use reader::{Reader, bytes_of};
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Duration;
+use crate::proto::coprocessor::{Request, Response, StoreBatchTask, StoreBatchTaskResponse};
+use crate::proto::kvrpcpb::Context;
+use execution::Execution;
+use prost::Message;
 use tonic::Status;
-use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_actors::client::memory::MemoryShare;
-use troupe_tidb::{Environment, Error, Row, Task};
-use troupe_types::key::successor;
-use troupe_types::{Code, Moment, Timestamp};
+use troupe_tidb::Error;
+use troupe_types::Code;
 
-const STREAM_MESSAGE_ROWS: usize = 1024;
-/// What a request may do in the short lane. Three steps read up to 672 rows.
-const SHORT_STEPS: usize = 3;
-const SHORT_TASK_BYTES: usize = 1 << 20;
-
-/// A response, and whether it is the last.
-type Ready = (Response, bool);
+/// The type of a DAG request. Only its response has a field for SQL errors.
+const DAG: i64 = 103;
+/// No further task is added to a response of this size. TiDB sends the others again, one by one.
+const BATCH_RESPONSE_BYTES: usize = 4 << 20;
 
 fn busy(detail: String) -> ServiceError {
     ServiceError::new(Code::ServerBusy, detail)
@@ -37,235 +35,92 @@ fn busy(detail: String) -> ServiceError {
 
 /// Why a request ends early.
 enum Stop {
-    /// With a response that reports a lock or an SQL error.
-    Respond(Box<Response>),
-    Fail(ServiceError),
+    Task(Error),
+    Service(ServiceError),
 }
 
 impl From<ServiceError> for Stop {
     fn from(error: ServiceError) -> Self {
-        Self::Fail(error)
+        Self::Service(error)
     }
 }
 
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
-        match error {
-            Error::Refused(code, detail) => Self::Fail(ServiceError::new(code, detail)),
-            Error::Sql(..) => Self::Respond(
-                Response { data: error.response().into(), ..Default::default() }.into(),
-            ),
-        }
+        Self::Task(error)
     }
 }
 
 impl Stop {
-    fn into_result(self) -> Result<Response, ServiceError> {
+    fn into_result(self, kind: i64) -> Result<Response, ServiceError> {
         match self {
-            Self::Respond(response) => Ok(*response),
-            Self::Fail(error) => Err(error),
-        }
-    }
-}
-
-/// The part of a request that moves to another thread for each step.
-struct Work {
-    task: Task,
-    /// Rows that the task has not seen yet.
-    unseen: VecDeque<KvPair>,
-    /// The last key that it has seen.
-    position: Bytes,
-    /// The rows that it has seen since the last response.
-    seen: ScanDetail,
-    /// Separate from the share for reading, which may not wait for a lock once it is large.
-    memory: Arc<MemoryShare>,
-}
-
-impl Work {
-    /// Feeds the task for a short time. Returns a response once there is one.
-    fn step(&mut self, has_read_all: bool, took: Duration) -> Result<Option<Ready>, Stop> {
-        if let Some(lock) = self.unseen.front_mut().and_then(|it| it.error.take()) {
-            return Err(Stop::Respond(Response::with_key_error(*lock).into()));
-        }
-        let rows = self.unseen.iter().take_while(|it| it.error.is_none());
-        let count = self.task.add(rows.map(|it| Row {
-            key: &it.key,
-            value: &it.value,
-            commit_ts: it.commit_ts,
-        }))?;
-        for pair in self.unseen.drain(..count) {
-            self.seen.processed_versions += 1;
-            self.seen.processed_versions_size += bytes_of([&pair]) as u64;
-            self.position = pair.key;
-        }
-        self.reserve(0)?;
-        let is_last = self.task.is_done() || (has_read_all && self.unseen.is_empty());
-        if !is_last && !self.task.has_full_page() {
-            return Ok(None);
-        }
-        let data = self.task.respond(took)?;
-        self.reserve(data.len())?;
-        let exec_details_v2 =
-            Some(ExecDetails { scan_detail_v2: Some(std::mem::take(&mut self.seen)) });
-        Ok(Some((Response { data: data.into(), exec_details_v2, ..Default::default() }, is_last)))
-    }
-
-    /// Returns whether the last step has finished its page or reached a lock, and left a small result.
-    fn is_cheap(&self) -> bool {
-        self.unseen.front().is_none_or(|it| it.error.is_some())
-            && self.task.bytes() <= SHORT_TASK_BYTES
-    }
-
-    /// Encoding a response needs a second copy.
-    fn reserve(&self, response_bytes: usize) -> Result<(), ServiceError> {
-        let bytes = 2 * (self.task.bytes() + response_bytes);
-        self.memory.resize(bytes as u64).map_err(busy)
-    }
-}
-
-/// TiDB does not page everything, so a result may be as large as fits with a copy and a page of rows.
-/// A user with limits has to fit into a quarter of the budget, or its reads would be refused.
-fn max_result_bytes(call: &RegionCall) -> usize {
-    let budget = call.shared().parts.config.limits.in_flight_bytes.as_usize();
-    match &call.options.caller {
-        Caller::User(account) if account.is_limited() => budget / 10,
-        _ => budget / 3,
-    }
-}
-
-/// A request in progress.
-struct Execution<'a> {
-    call: &'a RegionCall,
-    reader: Reader,
-    work: Option<Work>,
-    /// The keys that no response has covered yet, as the client knows them.
-    rest: coprocessor::KeyRange,
-    began: Moment,
-}
-
-impl<'a> Execution<'a> {
-    async fn start(call: &'a RegionCall, request: Request, is_stream: bool) -> Result<Self, Stop> {
-        let Request { tp, data, ranges, start_ts, paging_size, .. } = request;
-        check_count(ranges.len())?;
-        let rest = coprocessor::KeyRange {
-            start: ranges.first().map(|it| it.start.clone()).unwrap_or_default(),
-            end: ranges.last().map(|it| it.end.clone()).unwrap_or_default(),
-        };
-        let ranges =
-            ranges.into_iter().filter_map(|it| call.range(it.start, it.end, false).transpose());
-        let ranges = ranges.collect::<Result<VecDeque<_>, _>>()?;
-        // All pages must come from one snapshot.
-        let ts = match Timestamp(start_ts) {
-            Timestamp::MAX => call.service().timestamp(&call.options).await?,
-            ts => ts,
-        };
-        let environment = Environment {
-            read_ts: ts,
-            max_bytes: max_result_bytes(call),
-            page_rows: if is_stream {
-                Some(STREAM_MESSAGE_ROWS)
-            } else {
-                Some(paging_size as usize).filter(|it| *it > 0)
-            },
-            is_stream,
-        };
-        let began = call.shared().env().now();
-        let memory = call.options.memory.sibling();
-        let compile = move || {
-            let task = Task::new(tp, data, environment)?;
-            let work = Work {
-                task,
-                unseen: VecDeque::new(),
-                position: Bytes::new(),
-                seen: ScanDetail::default(),
-                memory,
-            };
-            work.reserve(0)?;
-            Ok::<_, Stop>(work)
-        };
-        let work = call.service().run_pushed_down(0, &call.options, compile).await??;
-        let reader = Reader::new(ranges, ts, &work.task);
-        Ok(Self { call, reader, work: Some(work), rest, began })
-    }
-
-    /// Starts a request, and runs it until its first response.
-    async fn first(
-        call: &'a RegionCall,
-        request: Request,
-        is_stream: bool,
-    ) -> Result<(Self, Ready), Stop> {
-        let lanes = Lanes::of(call);
-        let mut short = Place::wait_for(&lanes.short, call).await?;
-        let mut execution = Self::start(call, request.clone(), is_stream).await?;
-        for _ in 0..SHORT_STEPS {
-            match execution.step(&mut short).await? {
-                Some(ready) => return Ok((execution, ready)),
-                None if execution.work.as_ref().is_some_and(Work::is_cheap) => {}
-                None => break,
+            Self::Task(Error::Refused(code, detail)) => Err(ServiceError::new(code, detail)),
+            Self::Task(error) if kind == DAG => {
+                Ok(Response { data: error.response().into(), ..Default::default() })
             }
-        }
-        drop(short);
-        let mut long = match Place::if_free(&lanes.long) {
-            Some(place) => place,
-            None => {
-                drop(execution);
-                call.options.memory.hold(0);
-                let place = Place::wait_for(&lanes.long, call).await?;
-                execution = Self::start(call, request, is_stream).await?;
-                place
+            Self::Task(error) => {
+                Ok(Response { other_error: error.to_string(), ..Default::default() })
             }
-        };
-        let ready = execution.next(&mut long).await?;
-        Ok((execution, ready))
-    }
-
-    async fn next(&mut self, place: &mut Place<'_>) -> Result<Ready, Stop> {
-        loop {
-            if let Some(ready) = self.step(place).await? {
-                return Ok(ready);
+            // client-go matches this text, and then tries another replica without forgetting the leader.
+            Self::Service(error) if error.code == Code::DeadlineExceeded => {
+                Err(busy(format!("deadline is exceeded: {}", error.detail)))
             }
+            Self::Service(error) => Err(error),
         }
-    }
-
-    async fn step(&mut self, place: &mut Place<'_>) -> Result<Option<Ready>, Stop> {
-        let (mut work, mut scanned_bytes) =
-            (self.work.take().expect("invariant: no step has failed"), 0);
-        if work.unseen.is_empty() {
-            let pairs = place.during(self.call, self.reader.read(self.call)).await?;
-            (scanned_bytes, work.unseen) = (bytes_of(&pairs) as u64, pairs.into());
-        }
-        let (has_read_all, took) =
-            (self.reader.has_read_all(), self.call.shared().env().now().since(self.began));
-        let step = move || work.step(has_read_all, took).map(|ready| (work, ready));
-        let (work, ready) =
-            self.call.service().run_pushed_down(scanned_bytes, &self.call.options, step).await??;
-        let position = &self.work.insert(work).position.clone();
-        Ok(ready.map(|(response, is_last)| {
-            let range = if is_last { self.rest.clone() } else { self.cover(position) };
-            (Response { range: Some(range), ..response }, is_last)
-        }))
-    }
-
-    /// Takes the keys up to and including `position` out of `rest`.
-    fn cover(&mut self, position: &Bytes) -> coprocessor::KeyRange {
-        let mut covered = self.rest.clone();
-        if self.reader.is_reverse {
-            (covered.start, self.rest.end) = (position.clone(), position.clone());
-        } else {
-            (covered.end, self.rest.start) = (successor(position), successor(position));
-        }
-        covered
     }
 }
 
-pub(super) async fn unary(call: &RegionCall, request: Request) -> Result<Response, ServiceError> {
-    match Execution::first(call, request, false).await {
+/// Serves a request, and then the small tasks for other Regions that TiDB has attached to it.
+pub(super) async fn unary(
+    call: &RegionCall,
+    mut request: Request,
+) -> Result<Response, ServiceError> {
+    let tasks = std::mem::take(&mut request.tasks);
+    if tasks.is_empty() {
+        return one_region(call, request).await;
+    }
+    // The response to a task cannot say where a page has ended.
+    request.paging_size = 0;
+    let ranges = std::mem::take(&mut request.ranges);
+    let mut response = one_region(call, Request { ranges, ..request.clone() }).await?;
+    let mut bytes = response.data.len();
+    for task in tasks {
+        let has_room = bytes < BATCH_RESPONSE_BYTES && call.options.memory.try_grow(bytes as u64);
+        if !has_room || call.time_left().is_zero() {
+            break;
+        }
+        let Ok(answer) = Box::pin(attached_task(call, request.clone(), task)).await else { break };
+        bytes += answer.encoded_len() + size_of_val(&answer);
+        response.batch_responses.push(answer);
+    }
+    Ok(response)
+}
+
+async fn one_region(call: &RegionCall, request: Request) -> Result<Response, ServiceError> {
+    match Execution::run(call, &request, false).await.map(Execution::respond) {
         // A range tells the client to ask for the rest.
-        Ok((_, (response, is_last))) => {
-            Ok(Response { range: response.range.clone().filter(|_| !is_last), ..response })
-        }
-        Err(stop) => stop.into_result(),
+        Ok((page, Some(_))) => Ok(page),
+        Ok((last, None)) => Ok(Response { range: None, ..last }),
+        Err(stop) => stop.into_result(request.tp),
     }
+}
+
+/// Runs the plan of `request` for `task`, as a call of its own.
+async fn attached_task(
+    parent: &RegionCall,
+    request: Request,
+    task: StoreBatchTask,
+) -> Result<StoreBatchTaskResponse, Status> {
+    let StoreBatchTask { region_id, region_epoch, ranges, task_id } = task;
+    let max_execution_duration_ms = troupe_types::to_millis(parent.time_left()).max(1);
+    let context =
+        Context { region_id, region_epoch, max_execution_duration_ms, ..parent.context.clone() };
+    let request = Request { context: Some(context), ranges, ..request };
+    let Response { data, region_error, locked, other_error, exec_details_v2, .. } =
+        run(parent.client.begin(None), request, one_region)
+            .await
+            .or_else(Failure::into_response)?;
+    Ok(StoreBatchTaskResponse { data, region_error, locked, other_error, task_id, exec_details_v2 })
 }
 
 pub(super) async fn stream(exchange: &mut Exchange) -> Result<(), Status> {
@@ -273,20 +128,21 @@ pub(super) async fn stream(exchange: &mut Exchange) -> Result<(), Status> {
     let call = exchange.client.begin(Some(memory));
     exchange.close_input();
     exchange.start_stream();
-    let send_all_but_last = async |call: &RegionCall, request| {
+    let send_all_but_last = async |call: &RegionCall, request: Request| {
         let last = async {
-            let (mut execution, (mut response, mut is_last)) =
-                Execution::first(call, request, true).await?;
-            let lanes = Lanes::of(call);
-            while !is_last && exchange.send(&response).await.is_ok() {
+            let mut execution = Execution::run(call, &request, true).await?;
+            loop {
+                let (response, rest) = execution.respond();
+                let Some(rest) = rest else { return Ok::<_, Stop>(response) };
+                let sent = exchange.send(&response);
                 drop(response);
-                execution.work.as_ref().map(|it| it.reserve(0)).transpose()?;
-                let mut long = Place::wait_for(&lanes.long, call).await?;
-                (response, is_last) = execution.next(&mut long).await?;
+                if sent.await.is_err() {
+                    return Err(busy("the client has left the stream".into()).into());
+                }
+                execution = rest.resume().await?;
             }
-            Ok(response)
         };
-        last.await.or_else(Stop::into_result)
+        last.await.or_else(|stop| stop.into_result(request.tp))
     };
     let last: Response =
         run(call, request, send_all_but_last).await.or_else(Failure::into_response)?;

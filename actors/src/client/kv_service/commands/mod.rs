@@ -39,7 +39,7 @@ mod stale;
 mod traces;
 mod txn;
 
-pub use external::{ExternalScan, Location};
+pub use external::{ExternalScan, LocalScan, Location, OpenScan};
 pub(crate) use gc::ROWS_PER_SCAN;
 pub use sizes::RowLimits;
 pub use stale::Staleness;

@@ -38,10 +38,28 @@ impl KvService {
         keys: Vec<Key>,
         options: &CallOptions,
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
+        self.raw_rows(keys, self.client.read_bytes, options).await
+    }
+
+    /// Like [`Self::raw_batch_get`], for a client that cannot be told to ask for fewer keys.
+    pub async fn external_raw_get(
+        &self,
+        keys: Vec<Key>,
+        options: &CallOptions,
+    ) -> Result<Vec<Option<RawRow>>, ServiceError> {
+        self.raw_rows(keys, self.client.allow_unpaged(options), options).await
+    }
+
+    async fn raw_rows(
+        &self,
+        keys: Vec<Key>,
+        max_bytes: u64,
+        options: &CallOptions,
+    ) -> Result<Vec<Option<RawRow>>, ServiceError> {
         self.admit_keys(Level::Read, &keys, options)?;
         let options = &self.traced("raw_batch_get", options);
         let read = |group, quota| self.get_group(&keys, group, quota, options);
-        self.client.read_keys(&keys, self.client.read_bytes, options, read).await
+        self.client.read_keys(&keys, max_bytes, options, read).await
     }
 
     async fn get_group(

@@ -18,6 +18,7 @@
 //! | `txn` | sends transaction commands to one or many Regions |
 //! | `read` | reads from a leader or a follower |
 //! | `stale` | reads from the nearest replica, below its resolved timestamp |
+//! | `snapshot` | borrows a snapshot from this node's replica |
 //! | `paging` | reads of many keys or large values, within the memory limit |
 pub(super) mod core;
 mod paging;
@@ -25,6 +26,7 @@ mod pd;
 mod read;
 mod routes;
 mod send;
+mod snapshot;
 mod stale;
 mod txn;
 
@@ -34,6 +36,7 @@ pub(crate) use self::core::rounds::{Group, MAX_CONCURRENT_COMMANDS, Quota};
 pub(crate) use paging::{ScanPart, keep_memory};
 pub(crate) use read::{Read, remaining_range};
 pub(crate) use send::{Failure, RequestOutcome};
+pub(crate) use snapshot::Borrowed;
 pub(crate) use txn::CommandOutcome;
 
 use self::core::cache::RegionCache;
@@ -93,6 +96,10 @@ impl RegionClient {
 
     pub(super) fn now(&self) -> Moment {
         self.env.now()
+    }
+
+    pub(super) fn random(&self) -> u64 {
+        self.jitter.lock().next_u64()
     }
 
     /// Sleeps for `wait`, with jitter, but not past `deadline`.

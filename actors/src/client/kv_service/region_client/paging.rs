@@ -116,7 +116,7 @@ impl RegionClient {
                 groups.into_iter().map(|group| read(group, quota)).collect();
             while let Some(group) = replies.next().await {
                 if !rounds.record(group?) {
-                    return Err(self.read_limit_error());
+                    return Err(self.read_limit_error(max_bytes));
                 }
             }
             if is_large {
@@ -128,14 +128,23 @@ impl RegionClient {
 
     /// Checks `bytes` against the per-request read limit. A request holds all its rows in memory.
     pub(crate) fn check_read_limit(&self, bytes: u64) -> Result<(), ServiceError> {
-        if bytes <= self.read_bytes { Ok(()) } else { Err(self.read_limit_error()) }
+        if bytes <= self.read_bytes { Ok(()) } else { Err(self.read_limit_error(self.read_bytes)) }
     }
 
-    /// Builds the error for a request that exceeds the read limit.
-    fn read_limit_error(&self) -> ServiceError {
+    /// Returns the maximum size of a response that cannot be paged, and lets it wait for that much memory.
+    pub(crate) fn allow_unpaged(&self, options: &CallOptions) -> u64 {
+        options.memory.allow_unpaged().unwrap_or_default().max(self.read_bytes)
+    }
+
+    /// Builds the error for a request that reads more than `max_bytes`.
+    pub(crate) fn read_limit_error(&self, max_bytes: u64) -> ServiceError {
+        let (limit, setting) = if max_bytes > self.read_bytes {
+            (max_bytes, "four times limits.in-flight-bytes, at most 2 GiB")
+        } else {
+            (self.read_bytes, "limits.read-bytes")
+        };
         let detail = format!(
-            "the request reads more than {} bytes (limits.read-bytes); read fewer rows at a time, or use a scan",
-            self.read_bytes
+            "the request reads more than {limit} bytes ({setting}); read fewer rows at a time, or use a scan"
         );
         ServiceError::new(Code::TooLarge, detail)
     }

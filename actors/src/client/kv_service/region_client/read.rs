@@ -30,7 +30,7 @@ impl Read {
 }
 
 /// The leader's reply to a read-index request for a follower read.
-enum ReadIndexOutcome {
+pub(super) enum ReadIndexOutcome {
     /// Read once this index is applied.
     At(LogIndex),
     Blocked(Box<LockInfo>),
@@ -155,7 +155,7 @@ impl RegionClient {
 
     /// Returns the leader's applied index at the time a majority confirmed its leadership. An
     /// index from any Region but that of `route` counts in another log, and is reported as `Moved`.
-    async fn read_index(
+    pub(super) async fn read_index(
         &self,
         anchor: &Key,
         route: &Route,

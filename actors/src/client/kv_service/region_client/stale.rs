@@ -37,7 +37,7 @@ fn bypasses_locks(command: &ReadCommand) -> bool {
     command.view().is_some_and(|view| !view.bypass.is_empty())
 }
 
-fn not_ready(resolved: Option<Timestamp>, causes: &Causes) -> ServiceError {
+pub(super) fn not_ready(resolved: Option<Timestamp>, causes: &Causes) -> ServiceError {
     let detail = "no replica within reach is known to be as recent as the read requires";
     ServiceError { resolved, ..ServiceError::with_causes(Code::DataNotReady, detail, causes) }
 }

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use troupe_types::Timestamp;
-use troupe_types::txn::{ReadIsolation, ReadView};
+use troupe_types::txn::{LockInfo, ReadIsolation, ReadView};
 
 /// A read's settings, and what it has learned about locks so far.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub(crate) struct ReadContext {
     /// The live transactions that the read has pushed or has stopped waiting for, by start timestamp.
     /// Clones share them. Only a read that continues after a lock has failed it needs this.
     pub(super) live: Option<Arc<Mutex<BTreeMap<Timestamp, TxnOutcome>>>>,
+    /// Set if the client resolves locks itself. It has found that these transactions have committed.
+    known_to_client: Option<Vec<Timestamp>>,
 }
 
 impl ReadContext {
@@ -35,6 +37,7 @@ impl ReadContext {
             skipped_lock: false,
             max_waits: u32::MAX,
             live: None,
+            known_to_client: None,
         }
     }
 
@@ -62,6 +65,28 @@ impl ReadContext {
     /// Sets [`Self::max_waits`], and remembers live transactions from one key to the next.
     pub(crate) fn waiting_at_most(self, max_waits: u32) -> Self {
         Self { max_waits, live: Some(Arc::default()), ..self }
+    }
+
+    /// Gives the next lock the full number of waits.
+    pub(crate) fn forget_waits(&mut self) {
+        self.waits = 0;
+    }
+
+    /// Leaves locks to the client, except those of the transactions that it reports as `committed`.
+    /// If `reads_through` is set, the read takes the values of those locks without asking their primaries.
+    pub(crate) fn leaving_locks(mut self, committed: &[Timestamp], reads_through: bool) -> Self {
+        if reads_through {
+            self.view.access = committed.to_vec();
+        }
+        Self { known_to_client: Some(committed.to_vec()), ..self }
+    }
+
+    /// Returns whether the client wants to see `lock` before anything is done about it.
+    pub(super) fn leaves(&self, lock: &LockInfo) -> bool {
+        // A locked primary of a two-phase commit has not committed, so TiKV reads the latest value past it.
+        let is_passable =
+            self.ts() == Timestamp::MAX && lock.key == lock.primary && !lock.use_async_commit;
+        !is_passable && self.known_to_client.as_ref().is_some_and(|it| !it.contains(&lock.start_ts))
     }
 
     /// Reads only committed data and never waits for locks.

@@ -27,6 +27,10 @@ impl LockResolver {
         context: &mut ReadContext,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
+        let is_left = |lock: &&LockInfo| context.leaves(lock) && can_resolve(&options.caller, lock);
+        if let Some(lock) = locks.iter().find(is_left) {
+            return Err(locked(lock));
+        }
         let _waiting = options.wait_for_lock()?;
         let (mut waits_for, mut handled) = (None, BTreeSet::new());
         for lock in locks {

@@ -104,9 +104,19 @@ impl StoreHandle {
         reply: RegionReply,
     ) -> RegionResult {
         let Some(ts) = ts else { return Ok(reply) };
+        let gone = self.refuse_collected(target, ts)?;
+        Ok(gone.map_or(reply, |error| RegionReply::ReadRefused(Box::new(error))))
+    }
+
+    /// Returns the error to reject a read with if `ts` is below the safe point.
+    pub(super) fn refuse_collected(
+        &self,
+        target: RegionTarget,
+        ts: Timestamp,
+    ) -> Result<Option<TxnError>, RegionError> {
         match self.safe_point.admit(ts, self.env.now()) {
-            Ok(()) => Ok(reply),
-            Err(SafePointRefusal::Gone(error)) => Ok(RegionReply::ReadRefused(Box::new(error))),
+            Ok(()) => Ok(None),
+            Err(SafePointRefusal::Gone(error)) => Ok(Some(error)),
             Err(SafePointRefusal::Unknown) => {
                 let (region, why) = (target.region, NotReadyReason::SafePointUnknown);
                 Err(RegionError::NotReady { region, why })

@@ -4,6 +4,7 @@
 //! | file | subject |
 //! |---|---|
 //! | this one | checks a client's route |
+//! | `local_scan` | scans that their caller runs on this node's replica |
 //! | `read` | reads that return a lock instead of waiting long for it |
 //! | `command` | the steps of a transaction |
 //! | `validate` | what a step must satisfy before a Store sees it |
@@ -11,10 +12,12 @@
 //! | `indexes` | refuses writes that would bypass a secondary index |
 mod command;
 mod indexes;
+mod local_scan;
 mod read;
 mod rollback;
 mod validate;
 
+pub use local_scan::{LocalScan, OpenScan};
 pub use read::ExternalScan;
 
 use super::KvService;
@@ -106,7 +109,27 @@ impl KvService {
         self.queries.push_down_threads.run(&self.client.env, options, step).await
     }
 
-    /// Counts `bytes` more towards a response that cannot be paged, of which `total` is the size so far.
+    /// Returns 64 random bits, which are not fit for secrets.
+    #[must_use]
+    pub fn random(&self) -> u64 {
+        self.client.random()
+    }
+
+    /// Waits for the memory of a response that cannot be paged, and has grown to `bytes`.
+    pub async fn reserve_unpaged(
+        &self,
+        bytes: u64,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let max_bytes = self.client.allow_unpaged(options);
+        if bytes > max_bytes {
+            return Err(self.client.read_limit_error(max_bytes));
+        }
+        let reserved = options.memory.wait_for(bytes, &self.client.env, options.deadline).await;
+        reserved.map_err(|full| ServiceError::new(Code::ServerBusy, full))
+    }
+
+    /// Counts `bytes` more towards a response within `limits.read-bytes`, of which `total` is the size so far.
     pub fn grow_response(
         &self,
         total: &mut u64,

@@ -1,11 +1,11 @@
 //! Reads at a client's timestamp. The node resolves or bypasses locks where it can, which saves the
 //! client's round trips. It returns a lock only if that still blocks the read after a short wait.
+//! Only [`KvService::external_get_or_locks`] leaves all of that to the client.
 use super::{KvService, moved};
 use crate::client::kv_service::region_client::{Causes, Read};
 use crate::client::kv_service::resolver::{LockFilter, ReadContext, can_resolve};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use std::collections::BTreeSet;
-use std::slice::from_ref;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
@@ -46,12 +46,21 @@ fn around(range: KeyRange, lock: LockInfo, reverse: bool) -> [Pending; 3] {
 }
 
 /// Returns the lock that caused `error`, if the client can deal with it.
-fn lock_for_client(error: ServiceError, options: &CallOptions) -> Result<LockInfo, ServiceError> {
+pub(super) fn lock_for_client(
+    error: ServiceError,
+    options: &CallOptions,
+) -> Result<LockInfo, ServiceError> {
     match error.lock() {
         Some(lock) if can_resolve(&options.caller, lock) => Ok(lock.clone()),
         Some(_) => Err(ServiceError::new(error.code, error.detail)),
         None => Err(options.caller.censor(error)),
     }
+}
+
+/// Returns the second half of `keys`, and then the first.
+fn halves(keys: &[Key]) -> [&[Key]; 2] {
+    let (first, second) = keys.split_at(keys.len() / 2);
+    [second, first]
 }
 
 fn value_bytes(value: &TxnValue) -> u64 {
@@ -62,7 +71,7 @@ fn value_bytes(value: &TxnValue) -> u64 {
 }
 
 impl KvService {
-    fn external_context(&self, view: &ReadView, ts: Timestamp) -> ReadContext {
+    pub(super) fn external_context(&self, view: &ReadView, ts: Timestamp) -> ReadContext {
         let context = self.reader.context(ts).waiting_at_most(MAX_WAITS);
         let context = view.bypass.iter().copied().fold(context, ReadContext::bypassing);
         if view.isolation == ReadIsolation::ReadCommitted {
@@ -79,18 +88,50 @@ impl KvService {
         view: &ReadView,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
+        self.get_values(keys, view, |context| context, options).await
+    }
+
+    /// Like [`Self::external_get`], but returns at once, and untouched, any lock that the client can resolve.
+    ///
+    /// The client has found that the transactions in `view.access` have committed. Only an administrator
+    /// is believed, because the claim reveals uncommitted values. For other callers, and if the client
+    /// `needs_commit_ts`, which a lock does not have, the node resolves those locks itself.
+    pub async fn external_get_or_locks(
+        &self,
+        keys: &[Key],
+        view: &ReadView,
+        needs_commit_ts: bool,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        let reads_through = !needs_commit_ts && options.caller.is_admin();
+        self.get_values(keys, view, |it| it.leaving_locks(&view.access, reads_through), options)
+            .await
+    }
+
+    async fn get_values(
+        &self,
+        keys: &[Key],
+        view: &ReadView,
+        adjust: impl Fn(ReadContext) -> ReadContext,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
         self.admit_keys(Level::Read, keys, options)?;
         let options = &self.traced("external_get", options);
         self.check_issued(view.ts, options).await?;
         let mut ts = view.ts;
         loop {
-            let mut context = self.external_context(view, ts);
+            let mut context = adjust(self.external_context(view, ts));
+            context.max_bytes = self.client.allow_unpaged(options);
+            let held = options.memory.bytes();
             let values = match self.reader.read_rows(keys, &context, options).await {
                 Ok(rows) => rows.into_iter().map(TxnValue::Row).collect(),
+                Err(error) if keys.len() == 1 => {
+                    vec![TxnValue::Locked(lock_for_client(error, options)?.into())]
+                }
                 Err(error) => {
                     lock_for_client(error, options)?;
                     context.max_waits = 0;
-                    Box::pin(self.get_each(keys, &context, options)).await?
+                    Box::pin(self.get_around_locks(keys, held, &context, options)).await?
                 }
             };
             let can_expire =
@@ -103,20 +144,28 @@ impl KvService {
         }
     }
 
-    async fn get_each(
+    /// Halves `keys` until each part is free of locks, or is a single locked key. The request has
+    /// `held` bytes of memory for other things.
+    async fn get_around_locks(
         &self,
         keys: &[Key],
+        mut held: u64,
         context: &ReadContext,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        for key in keys {
-            let value = match self.reader.read_rows(from_ref(key), context, options).await {
-                Ok(mut rows) => TxnValue::Row(rows.pop().flatten()),
-                Err(error) => TxnValue::Locked(lock_for_client(error, options)?.into()),
-            };
-            self.grow_response(&mut bytes, value_bytes(&value), options)?;
-            values.push(value);
+        let (mut values, mut parts) = (Vec::new(), Vec::from(halves(keys)));
+        while let Some(part) = parts.pop() {
+            options.memory.hold(held);
+            let before = values.len();
+            match self.reader.read_rows(part, context, options).await {
+                Ok(rows) => values.extend(rows.into_iter().map(TxnValue::Row)),
+                Err(error) => match lock_for_client(error, options)? {
+                    lock if part.len() == 1 => values.push(TxnValue::Locked(lock.into())),
+                    _ => parts.extend(halves(part)),
+                },
+            }
+            held += values[before..].iter().map(value_bytes).sum::<u64>();
+            self.reserve_unpaged(held, options).await?;
         }
         Ok(values)
     }
@@ -144,7 +193,8 @@ impl KvService {
                 None => break,
                 Some(Pending::Range(range)) => range,
                 Some(Pending::Lock(lock)) => {
-                    self.grow_response(&mut bytes, lock.footprint(), options)?;
+                    bytes += lock.footprint();
+                    self.reserve_unpaged(bytes, options).await?;
                     values.push(TxnValue::Locked(lock));
                     room = room.and(Some(0));
                     continue;
@@ -170,17 +220,18 @@ impl KvService {
             }
             for row in part.rows {
                 if seen.is_multiple_of(step.into()) {
-                    self.grow_response(&mut bytes, row.footprint(), options)?;
+                    bytes += row.footprint();
                     room = room.map(|it| it.saturating_sub(row.value.len() + row.key.len()));
                     values.push(TxnValue::Row(Some(row)));
                     if room == Some(0) {
-                        return Ok(values);
+                        return self.reserve_unpaged(bytes, options).await.map(|()| values);
                     }
                 } else {
                     options.caller.charge_bytes(row.footprint(), self.client.now());
                 }
                 seen += 1;
             }
+            self.reserve_unpaged(bytes, options).await?;
             max_bytes = part.next_row_bytes.max(SMALL_READ);
             if max_bytes > SMALL_READ {
                 self.client.reserve_memory(bytes, max_bytes, options).await?;
@@ -200,7 +251,7 @@ impl KvService {
 
     /// Handles the `lock` that has stopped a scan of `rest`. `met` holds the transactions that have
     /// stopped it before. If one of them has finished, a page of its locks is resolved in one write.
-    async fn unblock_scan(
+    pub(super) async fn unblock_scan(
         &self,
         lock: LockInfo,
         rest: &KeyRange,
@@ -239,7 +290,8 @@ impl KvService {
             else {
                 return Err(moved());
             };
-            self.grow_response(&mut bytes, more.iter().map(value_bytes).sum(), options)?;
+            bytes += more.iter().map(value_bytes).sum::<u64>();
+            self.reserve_unpaged(bytes, options).await?;
             values.extend(more);
         }
         Ok(values)
@@ -258,7 +310,8 @@ impl KvService {
         let (mut locks, mut bytes, mut left) = (Vec::new(), 0, Some(range));
         while let Some(range) = left.take().filter(|_| locks.len() < limit) {
             let (more, rest) = self.resolvable_locks(range, max_ts, options).await?;
-            self.grow_response(&mut bytes, more.footprint(), options)?;
+            bytes += more.footprint();
+            self.reserve_unpaged(bytes, options).await?;
             locks.extend(more);
             left = rest;
         }

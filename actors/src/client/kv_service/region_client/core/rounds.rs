@@ -8,6 +8,8 @@ use troupe_types::command::SMALL_READ;
 
 /// Value bytes that each Region may return in a small round, however many Regions are queried.
 const SMALL_PART: u64 = 32 << 10;
+/// A large round reads at most this much, or one value from each Region.
+const LARGE_ROUND: u64 = 32 << 20;
 /// Maximum number of in-flight commands per request.
 pub const MAX_CONCURRENT_COMMANDS: usize = 32;
 
@@ -127,6 +129,7 @@ impl<R> Rounds<R> {
             (groups.len().max(1) as u64, groups.iter().map(Vec::len).sum::<usize>());
         // Assume that every value is as large as the largest one so far.
         let estimate = u64::saturating_mul(self.longest, keys as u64).max(SMALL_READ);
+        let estimate = estimate.min(LARGE_ROUND.max(self.longest * regions));
         let small = SMALL_READ.max(SMALL_PART * regions);
         let bytes = self.budget.min(if is_large { estimate } else { small });
         (self.regions, self.is_last) = (groups.len(), is_large && bytes == self.budget);

@@ -1,0 +1,187 @@
+//! The part of a request that runs on a worker: it reads a batch, feeds it to the task, and repeats.
+//! It leaves the worker only to respond, to get past a lock, or to let other requests have their turn.
+use super::Stop;
+use crate::proto::coprocessor::{ExecDetails, Response, ScanDetail, TimeDetail, TimeDetailV2};
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::client::kv_service::{LocalScan, OpenScan};
+use troupe_actors::runtime::env::Clock;
+use troupe_tidb::{Row, Task};
+use troupe_types::{Moment, to_millis};
+
+/// Batches start small, so that a query with a low limit reads little.
+const FIRST_BATCH_ROWS: usize = 32;
+const MAX_BATCH_ROWS: usize = 1024;
+/// A request is short for this many batches, or 672 rows, unless they are large or take much work.
+const SHORT_BATCHES: usize = 3;
+const SHORT_TASK_BYTES: usize = 1 << 20;
+/// A step ends after this time, or once it has read or allocated this much.
+const STEP_TIME: Duration = Duration::from_millis(10);
+const STEP_BYTES: usize = 4 << 20;
+
+/// How a step has ended.
+pub(super) enum Progress {
+    Paused,
+    /// A part of the result, for the rows up to the scan's position.
+    Page(Response),
+    Done(Response),
+}
+
+pub(super) struct Work {
+    task: Task,
+    pub(super) scan: LocalScan,
+    /// The length of the prefix that the client's keys lack.
+    prefix_bytes: usize,
+    clock: Arc<dyn Clock>,
+    batch_rows: usize,
+    short_batches_left: usize,
+    /// The size of the batches that the last step has read.
+    pub(super) scanned_bytes: usize,
+    cost: Cost,
+}
+
+/// What a request has cost since its last response.
+struct Cost {
+    since: Moment,
+    working: Duration,
+    reading: Duration,
+    rows: ScanDetail,
+}
+
+impl Cost {
+    fn since(since: Moment) -> Self {
+        let (working, reading, rows) = Default::default();
+        Self { since, working, reading, rows }
+    }
+
+    fn details(self, now: Moment) -> ExecDetails {
+        let (total, nanos) = (now.since(self.since), |time: Duration| time.as_nanos() as u64);
+        let waiting = total.saturating_sub(self.working);
+        ExecDetails {
+            time_detail: Some(TimeDetail {
+                wait_wall_time_ms: to_millis(waiting),
+                process_wall_time_ms: to_millis(self.working),
+            }),
+            scan_detail_v2: Some(self.rows),
+            time_detail_v2: Some(TimeDetailV2 {
+                wait_wall_time_ns: nanos(waiting),
+                process_wall_time_ns: nanos(self.working),
+                kv_read_wall_time_ns: nanos(self.reading),
+                total_rpc_wall_time_ns: nanos(total),
+            }),
+        }
+    }
+}
+
+impl Work {
+    pub(super) fn new(
+        task: Task,
+        scan: OpenScan,
+        prefix_bytes: usize,
+        clock: Arc<dyn Clock>,
+        arrived: Moment,
+    ) -> Self {
+        Self {
+            scan: scan.start(task.is_reverse(), !task.needs_values()),
+            task,
+            prefix_bytes,
+            clock,
+            batch_rows: FIRST_BATCH_ROWS,
+            short_batches_left: SHORT_BATCHES,
+            scanned_bytes: 0,
+            cost: Cost::since(arrived),
+        }
+    }
+
+    pub(super) fn is_short(&self) -> bool {
+        self.short_batches_left > 0
+    }
+
+    pub(super) fn is_reverse(&self) -> bool {
+        self.task.is_reverse()
+    }
+
+    /// Returns the last key that the task has seen, as the client knows it.
+    pub(super) fn position(&self) -> &[u8] {
+        &self.scan.position().expect("invariant: a page ends with a row")[self.prefix_bytes..]
+    }
+
+    /// Estimates the memory in use after `progress`. Encoding a result needs a second copy.
+    pub(super) fn bytes(&self, progress: &Progress) -> u64 {
+        let response = match progress {
+            Progress::Paused => 0,
+            Progress::Page(response) | Progress::Done(response) => response.data.len(),
+        };
+        (self.scan.bytes() + 2 * (self.task.bytes() + response)) as u64
+    }
+
+    /// Works for a short time. It also pauses at a lock, and when the request stops being short.
+    pub(super) fn step(&mut self) -> Result<Progress, Stop> {
+        let (began, task_bytes, was_short) = (self.clock.now(), self.task.bytes(), self.is_short());
+        self.scanned_bytes = 0;
+        loop {
+            let has_new_rows = self.feed()?;
+            let is_last = self.task.is_done() || self.scan.is_done();
+            let took = self.clock.now().since(began);
+            if is_last || (has_new_rows && self.task.has_full_page()) {
+                let response = self.respond(began)?;
+                return Ok(if is_last {
+                    Progress::Done(response)
+                } else {
+                    Progress::Page(response)
+                });
+            }
+            let grown = self.task.bytes().saturating_sub(task_bytes);
+            if self.scan.is_blocked()
+                || self.is_short() != was_short
+                || took >= STEP_TIME
+                || self.scanned_bytes.max(grown) >= STEP_BYTES
+            {
+                self.cost.working += took;
+                return Ok(Progress::Paused);
+            }
+        }
+    }
+
+    /// Offers the task the rest of the batch, or a new one. Returns whether it has taken any row.
+    fn feed(&mut self) -> Result<bool, Stop> {
+        if self.scan.rows().len() == 0 {
+            self.read()?;
+        }
+        let prefix_bytes = self.prefix_bytes;
+        let count = self.task.add(self.scan.rows().map(|it| Row {
+            key: &it.key[prefix_bytes..],
+            value: it.value,
+            commit_ts: it.commit_ts.get(),
+        }))?;
+        let sizes = self.scan.consume(count).map(|it| it.key.len() - prefix_bytes + it.value.len());
+        self.cost.rows.processed_versions_size += sizes.sum::<usize>() as u64;
+        self.cost.rows.processed_versions += count as u64;
+        if self.scan.rows().len() > 0 || self.task.bytes() > SHORT_TASK_BYTES {
+            self.short_batches_left = 0;
+        }
+        if self.scan.is_blocked() {
+            // The rows behind a lock are read in vain, and more locks are likely.
+            self.batch_rows = FIRST_BATCH_ROWS;
+        }
+        Ok(count > 0)
+    }
+
+    fn read(&mut self) -> Result<(), Stop> {
+        let began = self.clock.now();
+        self.cost.rows.total_versions += self.scan.advance(self.batch_rows)?;
+        self.cost.reading += self.clock.now().since(began);
+        self.scanned_bytes += self.scan.bytes();
+        self.batch_rows = MAX_BATCH_ROWS.min(self.batch_rows * 4);
+        self.short_batches_left = self.short_batches_left.saturating_sub(1);
+        Ok(())
+    }
+
+    fn respond(&mut self, step_began: Moment) -> Result<Response, Stop> {
+        let data = self.task.respond(self.cost.working + self.clock.now().since(step_began))?;
+        let now = self.clock.now();
+        self.cost.working += now.since(step_began);
+        let details = std::mem::replace(&mut self.cost, Cost::since(now)).details(now);
+        Ok(Response { data: data.into(), exec_details_v2: Some(details), ..Default::default() })
+    }
+}
