@@ -4,7 +4,7 @@
 //! |---|---|
 //! | this one | the table of methods |
 //! | `members` | nodes, Stores, ids and timestamps |
-//! | `regions` | routes, splits and scattering |
+//! | `regions`, `splits` | routes; splits and scattering |
 //! | `gc` | safe points and barriers |
 //! | `records` | keyspaces, the global configuration and the external timestamp |
 //! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
@@ -21,10 +21,12 @@ mod regions;
 mod reports;
 pub(crate) mod resource_groups;
 mod rest;
+mod splits;
 
 pub(crate) use members::{cluster, members};
-pub(crate) use regions::{scan_regions, split};
+pub(crate) use regions::scan_regions;
 pub(crate) use rest::serve_http;
+pub(crate) use splits::split;
 
 use crate::call::Call;
 use crate::exchange::Exchange;
@@ -38,6 +40,8 @@ use troupe_types::pd::{PdReply, PdRequest};
 
 /// The release of TiKV and PD whose protocol this is. Clients enable features by it.
 const VERSION: &str = "8.5.5";
+const WITH_MANY_KEYS: [&str; 4] =
+    ["QueryRegion", "BatchScanRegions", "SplitRegions", "SplitAndScatterRegions"];
 
 /// Serves a method whose request and response have headers.
 macro_rules! with_headers {
@@ -54,9 +58,13 @@ macro_rules! with_headers {
 macro_rules! methods {
     ($($name:literal ($request:ty) => $serve:path,)*) => {
         pub(crate) fn serve<'a>(method: &str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
+            if WITH_MANY_KEYS.contains(&method) {
+                exchange.allow_user_data();
+            }
             match method {
                 $($name => Box::pin(exchange.unary(with_headers!($request, $serve))),)*
                 "Tso" => Box::pin(exchange.each(with_headers!(TsoRequest, members::timestamps))),
+                "QueryRegion" => Box::pin(exchange.each(with_headers!(QueryRegionRequest, regions::query))),
                 "LoadGlobalConfig" => Box::pin(exchange.unary(records::load_config)),
                 "StoreGlobalConfig" => Box::pin(exchange.unary(records::store_config)),
                 "WatchGlobalConfig" => Box::pin(records::watch_config(exchange)),
@@ -80,10 +88,10 @@ methods! {
     "GetRegionByID" (GetRegionByIdRequest) => regions::by_id,
     "ScanRegions" (ScanRegionsRequest) => regions::scan,
     "BatchScanRegions" (BatchScanRegionsRequest) => regions::batch_scan,
-    "SplitRegions" (SplitRegionsRequest) => regions::split_at,
-    "SplitAndScatterRegions" (SplitRegionsRequest) => regions::split_and_scatter,
-    "ScatterRegion" (ScatterRegionRequest) => regions::scatter,
-    "GetOperator" (GetOperatorRequest) => regions::operator,
+    "SplitRegions" (SplitRegionsRequest) => splits::split_at,
+    "SplitAndScatterRegions" (SplitRegionsRequest) => splits::split_and_scatter,
+    "ScatterRegion" (ScatterRegionRequest) => splits::scatter,
+    "GetOperator" (GetOperatorRequest) => splits::operator,
     "GetGCSafePoint" (PlainRequest) => gc::safe_point,
     "GetGCSafePointV2" (SafePointRequest) => gc::keyspace_safe_point,
     "UpdateGCSafePoint" (UpdateGcSafePointRequest) => gc::update,

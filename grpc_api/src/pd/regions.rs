@@ -1,32 +1,25 @@
-//! Routes, splits and scattering.
-use super::refusal;
+//! Routes: which Region holds a key, and where its leader is.
 use crate::call::Call;
 use crate::proto::metapb;
 use crate::proto::pdpb::*;
-use crate::view::{self, Space};
+use crate::view;
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tonic::Status;
 use troupe_actors::client::kv_service::{CallOptions, ServiceError};
-use troupe_types::access::Level;
 use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::key::successor;
-use troupe_types::pd::schedule::{
-    OperatorFilter, Origin, ScheduleReply, ScheduleRequest, Scheduler,
-};
-use troupe_types::pd::{OperatorRequest, OperatorState, PdReply, PdRequest, RegionRoute};
-use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
-use troupe_types::range_set::RangeSet;
-use troupe_types::{Class, Code, Key};
+use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
+use troupe_types::{Code, Key};
 
 const PAGE: usize = 256;
 /// Clients continue a scan from the last Region that they get.
 pub(super) const MAX_REGIONS: usize = 10_240;
-/// Requests to scatter belong together if they are at most this far apart.
-const SCATTER_SERIES_GAP: Duration = Duration::from_secs(10);
-/// A longer series would keep sending PD back to its first Regions.
-const MAX_SCATTER_SERIES: usize = 256;
+const LOOKUPS_AT_ONCE: usize = 16;
+/// How long one lookup may hold up the others in its batch.
+const MAX_BATCH_WAIT: Duration = Duration::from_secs(1);
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -38,7 +31,7 @@ async fn routes(call: &Call, request: PdRequest) -> Result<Vec<RegionRoute>> {
 }
 
 /// PD may lack a route for a moment after a split.
-async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
+pub(super) async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
     loop {
         // Unlike `RegionByKey`, this works before a new leader of PD has heard from the Region.
         let range = troupe_types::KeyRange::new(key.clone(), successor(key));
@@ -49,7 +42,7 @@ async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
     }
 }
 
-async fn route_by_id(call: &Call, id: u64) -> Result<Option<RegionRoute>> {
+pub(super) async fn route_by_id(call: &Call, id: u64) -> Result<Option<RegionRoute>> {
     Ok(routes(call, PdRequest::RegionById { region: view::region_id(id) }).await?.pop())
 }
 
@@ -57,68 +50,137 @@ fn ends_after(region: &metapb::Region, bound: &Bytes) -> bool {
     region.end_key.is_empty() || region.end_key > *bound
 }
 
-/// Some clients try no replica but the leader that PD names, so that one has to be alive.
-async fn with_live_leader(
-    call: &Call,
-    route: &RegionRoute,
-    region: Option<metapb::Region>,
-) -> GetRegionResponse {
-    let options = CallOptions {
-        deadline: call.shared().env().now().after(call.time_left() * 3 / 4),
-        ..call.options.clone()
-    };
-    let found = call.service().find_leader(&route.region, &options).await.ok();
-    let leader = found.and_then(|it| route.region.peer_on(it.store)).or(route.leader);
-    GetRegionResponse {
-        header: None,
-        leader: leader.filter(|_| region.is_some()).map(view::peer),
-        region,
-    }
-}
+/// A Region as the client sees it, and what PD knows of it.
+pub(super) type Found = (metapb::Region, RegionRoute);
 
 /// Returns the first Region from `key` on for which `is_wanted` holds.
 async fn find(
     call: &Call,
     mut key: Key,
     is_wanted: &dyn Fn(&metapb::Region) -> bool,
-) -> Result<GetRegionResponse> {
+) -> Result<Found> {
     loop {
         let route = route_of(call, &key).await?;
         if let Some(region) = call.view().regions(&route.region).into_iter().find(is_wanted) {
-            return Ok(with_live_leader(call, &route, Some(region)).await);
+            return Ok((region, route));
         }
         key = call.view().anchor(&call.view().shown_bound(route.region.range.end), false);
     }
 }
 
+/// The ways to name one Region.
+pub(super) enum Lookup {
+    Key(Bytes),
+    /// The Region before the one that holds this key.
+    Before(Bytes),
+    Id(u64),
+}
+
+impl Lookup {
+    pub(super) async fn run(&self, call: &Call) -> Result<Option<Found>> {
+        let key = match self {
+            Self::Key(key) | Self::Before(key) => key,
+            Self::Id(id) => {
+                let Some(route) = route_by_id(call, *id).await? else { return Ok(None) };
+                let shown = call.view().regions(&route.region).into_iter().find(|it| it.id == *id);
+                return Ok(shown.zip(Some(route)));
+            }
+        };
+        let holder = find(call, call.view().anchor(key, false), &|it| ends_after(it, key)).await?;
+        let start = &holder.0.start_key;
+        match self {
+            Self::Before(_) if start.is_empty() => Ok(None),
+            Self::Before(_) => {
+                let reaches = |it: &metapb::Region| it.end_key == *start || ends_after(it, start);
+                find(call, call.view().anchor(start, true), &reaches).await.map(Some)
+            }
+            Self::Key(_) | Self::Id(_) => Ok(Some(holder)),
+        }
+    }
+
+    /// Some clients try no replica but the leader that PD names, so that one has to be alive.
+    async fn answer(&self, call: &Call) -> Result<GetRegionResponse> {
+        let Some((region, route)) = self.run(call).await? else { return Ok(Default::default()) };
+        let leader = live_leader(call, &route, call.time_left() * 3 / 4).await;
+        Ok(GetRegionResponse { header: None, leader, region: Some(region) })
+    }
+
+    /// A client sends one batch at a time, so all its lookups wait for the slowest. Such clients try
+    /// other replicas if a leader is dead, and ask again for a key that gets no Region.
+    async fn answer_in_batch(&self, call: &Call) -> Result<Region> {
+        let found = match self {
+            Self::Id(_) => Some(self.run(call).await),
+            _ => call.shared().env().timeout(MAX_BATCH_WAIT, self.run(call)).await,
+        };
+        let Some((region, route)) = found.transpose()?.flatten() else {
+            return Ok(Region::default());
+        };
+        let leader = match route.leader {
+            Some(leader) => Some(view::peer(leader)),
+            None => live_leader(call, &route, MAX_BATCH_WAIT / 10).await,
+        };
+        Ok(Region { region: Some(region), leader })
+    }
+}
+
+/// Returns a leader that responds within `limit`, or else the one that PD knows.
+async fn live_leader(call: &Call, route: &RegionRoute, limit: Duration) -> Option<metapb::Peer> {
+    let options =
+        CallOptions { deadline: call.shared().env().now().after(limit), ..call.options.clone() };
+    let found = call.service().find_leader(&route.region, &options).await.ok();
+    found.and_then(|it| route.region.peer_on(it.store)).or(route.leader).map(view::peer)
+}
+
 pub(super) async fn by_key(call: &Call, request: GetRegionRequest) -> Result<GetRegionResponse> {
-    find(call, call.view().anchor(&request.region_key, false), &|it| {
-        ends_after(it, &request.region_key)
-    })
-    .await
+    Lookup::Key(request.region_key).answer(call).await
 }
 
 pub(super) async fn before_key(
     call: &Call,
     request: GetRegionRequest,
 ) -> Result<GetRegionResponse> {
-    let start = by_key(call, request).await?.region.unwrap_or_default().start_key;
-    if start.is_empty() {
-        return Ok(Default::default());
-    }
-    find(call, call.view().anchor(&start, true), &|it| {
-        it.end_key == start || ends_after(it, &start)
-    })
-    .await
+    Lookup::Before(request.region_key).answer(call).await
 }
 
 pub(super) async fn by_id(call: &Call, request: GetRegionByIdRequest) -> Result<GetRegionResponse> {
-    let Some(route) = route_by_id(call, request.region_id).await? else {
-        return Ok(Default::default());
-    };
-    let region =
-        call.view().regions(&route.region).into_iter().find(|it| it.id == request.region_id);
-    Ok(with_live_leader(call, &route, region).await)
+    Lookup::Id(request.region_id).answer(call).await
+}
+
+pub(super) async fn query(
+    call: &Call,
+    QueryRegionRequest { ids, keys, prev_keys, .. }: QueryRegionRequest,
+) -> std::result::Result<QueryRegionResponse, Status> {
+    if ids.len() + keys.len() + prev_keys.len() > MAX_REGIONS {
+        let detail = format!("a request may look up at most {MAX_REGIONS} Regions");
+        return Err(ServiceError::new(Code::TooLarge, detail).into());
+    }
+    let lookups = (keys.into_iter().map(Lookup::Key))
+        .chain(prev_keys.into_iter().map(Lookup::Before))
+        .chain(ids.into_iter().map(Lookup::Id));
+    let mut answers = stream::iter(lookups)
+        .map(|lookup| async move { lookup.answer_in_batch(call).await.map(|it| (lookup, it)) })
+        .buffered(LOOKUPS_AT_ONCE);
+    let (mut response, mut bytes) = (QueryRegionResponse::default(), 0);
+    while let Some((lookup, found)) = answers.try_next().await? {
+        let mut id = found.region.as_ref().map_or(0, |it| it.id);
+        let version = |it: &Region| Some(it.region.as_ref()?.region_epoch?.version);
+        match response.regions_by_id.get(&id) {
+            // The Region has split or merged during this batch, so that entry may lack the key.
+            Some(earlier) if version(earlier) != version(&found) => id = 0,
+            None if id != 0 => {
+                bytes += 2 * (ITEM_BYTES as usize + found.encoded_len());
+                call.reserve(bytes)?;
+                response.regions_by_id.insert(id, found);
+            }
+            _ => {}
+        }
+        match lookup {
+            Lookup::Key(_) => response.key_id_map.push(id),
+            Lookup::Before(_) => response.prev_key_id_map.push(id),
+            Lookup::Id(_) => {}
+        }
+    }
+    Ok(response)
 }
 
 async fn page(call: &Call, start: &Bytes, end: &Bytes, limit: usize) -> Result<Vec<RegionRoute>> {
@@ -216,153 +278,4 @@ pub(super) async fn batch_scan(
         }
     }
     Ok(BatchScanRegionsResponse { header: None, regions })
-}
-
-/// Splits until a Region starts at each of `keys`, and returns the ids of those Regions.
-pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
-    call.administer()?;
-    call.service().admit_keys(Level::Admin, &keys, &call.options)?;
-    let spaces = [Space::Raw, Space::Txn].map(|space| call.view().keys(space));
-    if !keys.iter().all(|key| spaces.iter().flatten().any(|space| space.contains(key))) {
-        return Err(ServiceError::new(
-            Code::BadParameter,
-            "a split key does not belong to a keyspace",
-        ));
-    }
-    let (mut keys, mut ids, mut requested) =
-        (BTreeSet::from_iter(keys), Vec::new(), BTreeSet::new());
-    while let Some(first) = keys.first() {
-        let region = route_of(call, first).await?.region;
-        if keys.remove(&region.range.start) {
-            // Clients never remove their split keys, so unpin the boundary to allow a later merge.
-            if requested.contains(&region.range.start) {
-                call.pd(PdRequest::Unpin { key: region.range.start }).await?;
-            }
-            ids.push(region.id.get());
-            continue;
-        }
-        let inside = keys.iter().take(MAX_SPLIT_KEYS).filter(|key| region.range.contains(key));
-        requested.extend(inside.clone().cloned());
-        let request = OperatorRequest::Split {
-            keys: inside.cloned().collect(),
-            cause: SplitCause::Requested,
-        };
-        if let Err(error) = call.pd(PdRequest::AddOperator { region: region.id, request }).await
-            && error.code.class() == Class::BadInput
-            // An earlier attempt may just have succeeded.
-            && route_of(call, &region.range.start).await?.region.range == region.range
-        {
-            return Err(error);
-        }
-        call.pause("the split").await?;
-    }
-    Ok(ids)
-}
-
-pub(super) async fn split_at(
-    call: &Call,
-    request: SplitRegionsRequest,
-) -> Result<SplitRegionsResponse> {
-    let regions_id =
-        split(call, request.split_keys.iter().map(|key| call.view().stored_bound(key)).collect())
-            .await?;
-    Ok(SplitRegionsResponse { header: None, finished_percentage: 100, regions_id })
-}
-
-pub(super) async fn split_and_scatter(
-    call: &Call,
-    request: SplitRegionsRequest,
-) -> Result<SplitAndScatterRegionsResponse> {
-    let regions_id = split_at(call, request).await?.regions_id;
-    let scattered = scatter(
-        call,
-        ScatterRegionRequest { regions_id: regions_id.clone(), ..Default::default() },
-    )
-    .await?;
-    Ok(SplitAndScatterRegionsResponse {
-        header: None,
-        split_finished_percentage: 100,
-        scatter_finished_percentage: scattered.finished_percentage,
-        regions_id,
-    })
-}
-
-/// Clients scatter one Region after another, and a single Region is already spread evenly. So each
-/// request also covers the adjacent ranges of those before it.
-fn with_recent_neighbours(call: &Call, span: troupe_types::KeyRange) -> troupe_types::KeyRange {
-    let (now, (last, recent)) =
-        (call.shared().env().now(), &mut *call.shared().recent_scatters.lock());
-    if now.since(std::mem::replace(last, now)) > SCATTER_SERIES_GAP
-        || recent.len() >= MAX_SCATTER_SERIES
-    {
-        recent.clear();
-    }
-    recent.push(span.clone());
-    RangeSet::new(recent.clone())
-        .iter()
-        .find(|it| it.contains(&span.start))
-        .cloned()
-        .unwrap_or(span)
-}
-
-/// Starts to scatter the range from the first to the last of the Regions, in each key space.
-pub(super) async fn scatter(
-    call: &Call,
-    request: ScatterRegionRequest,
-) -> Result<ScatterRegionResponse> {
-    call.administer()?;
-    let mut spans = BTreeMap::new();
-    let ids = BTreeSet::from_iter(request.regions_id.into_iter().chain([request.region_id]));
-    for id in ids.into_iter().filter(|id| *id != 0) {
-        let Some(route) = route_by_id(call, id).await? else {
-            return Ok(ScatterRegionResponse {
-                header: refusal(ErrorType::RegionNotFound, format!("there is no Region {id}")),
-                finished_percentage: 0,
-            });
-        };
-        let range = route.region.range;
-        let span = spans.entry(range.start.first().copied()).or_insert_with(|| range.clone());
-        (span.start, span.end) =
-            (range.start.min(span.start.clone()), range.end.max(span.end.clone()));
-    }
-    for span in spans.into_values() {
-        call.pd(ScheduleRequest::Scatter(with_recent_neighbours(call, span)).into()).await?;
-    }
-    Ok(ScatterRegionResponse { header: None, finished_percentage: 100 })
-}
-
-pub(super) async fn operator(
-    call: &Call,
-    request: GetOperatorRequest,
-) -> Result<GetOperatorResponse> {
-    call.client.check_admin()?;
-    let region_id = request.region_id;
-    let filter =
-        OperatorFilter { region: Some(view::region_id(region_id)), limit: 1, ..Default::default() };
-    let latest = match call.pd(ScheduleRequest::Operators(filter).into()).await? {
-        PdReply::Schedule(ScheduleReply::Operators(mut records)) => records.pop(),
-        other => return Err(ServiceError::unexpected(&other)),
-    };
-    let Some(record) = latest else {
-        return Ok(GetOperatorResponse {
-            header: refusal(
-                ErrorType::RegionNotFound,
-                format!("Region {region_id} has no operator"),
-            ),
-            ..Default::default()
-        });
-    };
-    let status = match record.operator.state {
-        OperatorState::Running => OperatorStatus::Running,
-        OperatorState::Succeeded => OperatorStatus::Success,
-        OperatorState::TimedOut | OperatorState::Unknown => OperatorStatus::Timeout,
-        OperatorState::Cancelled => OperatorStatus::Cancel,
-    };
-    // Clients wait for an operator of this name.
-    let desc = if record.origin == Origin::Scheduler(Scheduler::ScatterRange) {
-        "scatter-region".to_owned()
-    } else {
-        record.purpose
-    };
-    Ok(GetOperatorResponse { header: None, region_id, desc: desc.into(), status: status.into() })
 }

@@ -91,7 +91,7 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Stat
     let path = match request.uri.path().strip_prefix("/pd/api/") {
         Some(path) => Vec::from_iter(path.split('/')),
         None => {
-            return store_report(request.uri.path())
+            return store_report(call, request.uri.path())
                 .filter(|_| request.method == "GET")
                 .ok_or_else(missing);
         }
@@ -167,10 +167,13 @@ fn no_rule() -> Status {
 }
 
 /// Serves the paths at a Store's status address. TiDB checks the engine before it deletes a dropped table's data.
-fn store_report(path: &str) -> Option<Value> {
+fn store_report(call: &Call, path: &str) -> Option<Value> {
+    let api_version = if call.view().0 == troupe_config::TikvApi::V2 { 2 } else { 1 };
     match path {
         "/status" => Some(json!({ "version": VERSION })),
-        "/config" => Some(json!({ "storage": { "engine": "raft-kv" } })),
+        "/config" => {
+            Some(json!({ "storage": { "engine": "raft-kv", "api-version": api_version } }))
+        }
         _ => None,
     }
 }

@@ -9,6 +9,7 @@ use crate::pd;
 use crate::proto::deadlock::WaitForEntry;
 use crate::proto::kvrpcpb::*;
 use crate::proto::tikvpb::BatchCommandsEmptyResponse;
+use crate::proto::{errorpb, metapb};
 use crate::view::Space;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -64,19 +65,37 @@ async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionRes
         (if is_raw { Space::Raw } else { Space::Txn }, Access::Write),
     )
     .await?;
-    let parts = async {
-        pd::split(&call, call.keys(split_keys)?).await?;
-        let [start, end] =
-            [&call.region.start, &call.region.end].map(|key| call.view().shown_bound(key.clone()));
-        pd::scan_regions(&call, start, &end, 0).await
-    };
-    let regions = parts
-        .await
-        .map_err(|error| fail(&call, error))?
-        .into_iter()
-        .filter_map(|it| it.region)
-        .collect();
+    let failed = |error| fail(&call, error);
+    call.client.check_admin().map_err(failed)?;
+    let keys = call.distinct_keys(split_keys).map_err(failed)?;
+    let bounds = Vec::from_iter(keys.iter().map(|key| call.view().shown_bound(key.clone())));
+
+    // This node's route can be as old as the client's, which would count earlier splits as its own.
+    let current_regions = regions_in(&call).await.map_err(failed)?;
+    if current_regions.len() > 1 {
+        return Err(Failure::Region(Box::new(errorpb::Error {
+            message: format!("Region {} has already split", call.context.region_id),
+            epoch_not_match: Some(errorpb::EpochNotMatch { current_regions }),
+            ..Default::default()
+        })));
+    }
+    pd::split(&call, keys).await.map_err(failed)?;
+
+    // Clients pair each part but the last with a key, so the parts of a concurrent split are left out.
+    let mut regions = regions_in(&call).await.map_err(failed)?;
+    regions.retain(|it| {
+        (!it.end_key.is_empty() && bounds.binary_search(&it.end_key).is_ok())
+            || bounds.last() == Some(&it.start_key)
+    });
     Ok(SplitRegionResponse { regions, region_error: None })
+}
+
+/// Asks PD for the Regions that now cover the range of the client's route.
+async fn regions_in(call: &RegionCall) -> Result<Vec<metapb::Region>, ServiceError> {
+    let [start, end] =
+        [&call.region.start, &call.region.end].map(|key| call.view().shown_bound(key.clone()));
+    let found = pd::scan_regions(call, start, &end, 0).await?;
+    Ok(found.into_iter().filter_map(|it| it.region).collect())
 }
 
 /// Deletes with ordinary writes, so that snapshots, indexes and replicas stay consistent. Garbage collection frees the space.
