@@ -15,6 +15,7 @@
 //! s/together/<prefix> KeepTogether
 //! s/event/<number>    RangeEvent
 //! s/rule/<name>       PlacementRule
+//! s/restrict/<owner>  Restrictions
 //! s/tuning/<id>       a Store's id and StoreTuning
 //! s/switch/<name>     a Scheduler and its Switch
 //! s/scatter/<key>     the end of a range that is being scattered, by its start
@@ -38,7 +39,7 @@ use troupe_types::access::{Access, Digest};
 use troupe_types::codec::{self, CodecError};
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::indexes::Catalog;
-use troupe_types::pd::rules::{PlacementRule, RuleName};
+use troupe_types::pd::rules::{PlacementRule, Restrictions, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
 use troupe_types::pd::settings::{SettingChange, Settings};
 use troupe_types::pd::{KeepTogether, NodeInfo, RangeEvent, StoreInfo};
@@ -75,6 +76,7 @@ const PIN: &[u8] = b"s/pin/";
 const TOGETHER: &[u8] = b"s/together/";
 const EVENT: &[u8] = b"s/event/";
 const RULE: &[u8] = b"s/rule/";
+const RESTRICT: &[u8] = b"s/restrict/";
 const TUNING: &[u8] = b"s/tuning/";
 const SWITCH: &[u8] = b"s/switch/";
 const SCATTER: &[u8] = b"s/scatter/";
@@ -171,6 +173,12 @@ pub fn placement_key(name: &RuleName) -> Key {
     [RULE, name.to_string().as_bytes()].concat().into()
 }
 
+/// Returns the key of the row with the restrictions of `owner`.
+#[must_use]
+pub fn restrictions_key(owner: u32) -> Key {
+    id_key(RESTRICT, owner.into())
+}
+
 /// Returns the key of the row with a Store's weights.
 #[must_use]
 pub fn tuning_key(id: StoreId) -> Key {
@@ -253,6 +261,8 @@ pub struct State {
     /// By number.
     pub history: BTreeMap<u64, RangeEvent>,
     pub placement: BTreeMap<RuleName, PlacementRule>,
+    /// By owner.
+    pub restrictions: BTreeMap<u32, Restrictions>,
     pub tunings: BTreeMap<StoreId, StoreTuning>,
     pub switches: BTreeMap<Scheduler, Switch>,
     /// The ends of the ranges that are being scattered, by start.
@@ -344,6 +354,9 @@ impl State {
         } else if key.starts_with(RULE) {
             let rule: PlacementRule = codec::decode(value)?;
             self.placement.insert(rule.name.clone(), rule);
+        } else if key.starts_with(RESTRICT) {
+            let restrictions: Restrictions = codec::decode(value)?;
+            self.restrictions.insert(restrictions.owner, restrictions);
         } else if key.starts_with(TUNING) {
             self.tunings.extend([codec::decode::<(StoreId, StoreTuning)>(value)?]);
         } else if key.starts_with(SCATTER) {

@@ -9,6 +9,7 @@ use super::routes::Routes;
 use super::rows::{ClusterRow, State};
 use super::rules::Rules;
 use super::rules::layout::Layout;
+use super::rules::restrictions::Denials;
 use super::schedule::Controller;
 use super::standby::{CopyProgress, Standby};
 use super::stores::StoreReports;
@@ -43,6 +44,7 @@ pub struct Serving {
     pub(super) orphans: Orphans,
     pub(super) routes: Routes,
     pub(super) rules: Rules,
+    pub(super) denials: Denials,
     pub(super) layout: Layout,
     pub(super) troubles: Troubles,
     pub(super) operators: Operators,
@@ -94,6 +96,7 @@ impl Serving {
             sent_initial_regions: BTreeSet::new(),
             orphans: Orphans::new(),
             rules: Rules::new(state.cluster.as_ref(), state.placement.values()),
+            denials: Denials::default(),
             troubles: Troubles::default(),
             history: History::default(),
             heat: Heat::default(),
@@ -112,6 +115,7 @@ impl Serving {
     pub fn start(&mut self, plan: Option<&BootstrapPlan>, turn: &mut Turn<'_>) {
         self.began = turn.now;
         self.load_history(turn);
+        self.resolve_restrictions(turn.unix);
         if self.state.cluster.is_none() {
             match plan {
                 Some(plan) => self.write_initial_rows(plan),
@@ -161,6 +165,7 @@ impl Serving {
         self.save_history();
         self.tso.tick(&mut self.writer, turn);
         self.operators.tick(turn.now);
+        self.expire_restrictions(turn.unix);
         self.patrol(turn);
         self.copy_routes(turn);
         self.request_reports(turn);

@@ -7,6 +7,7 @@ use super::routes::Routes;
 use super::rows::State;
 use super::rules::fit::Members;
 use super::rules::layout::{Layout, is_spread};
+use super::rules::restrictions::Denials;
 use super::rules::{Rules, SAFE_VOTERS};
 use super::schedule::{Controller, Cooldown};
 use super::serving::Serving;
@@ -29,6 +30,7 @@ pub struct View<'a> {
     pub(super) options: &'a PdOptions,
     pub(super) state: &'a State,
     pub(super) rules: &'a Rules,
+    pub(super) denials: &'a Denials,
     pub(super) layout: &'a Layout,
     pub(super) store_reports: &'a StoreReports,
     pub(super) orphans: &'a Orphans,
@@ -46,6 +48,7 @@ impl Serving {
             options,
             state,
             rules,
+            denials,
             layout,
             store_reports,
             orphans,
@@ -62,6 +65,7 @@ impl Serving {
             options,
             state,
             rules,
+            denials,
             layout,
             store_reports,
             orphans,

@@ -1,4 +1,5 @@
 //! Placement rules: how many replicas a range of keys has, and where they and its leaders belong.
+use crate::ids::UnixMillis;
 use crate::key::KeyRange;
 use crate::region::PeerRole;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ pub const MAX_PLACEMENT_RULE_BYTES: usize = 4096;
 pub const MAX_RULE_TERMS: usize = 64;
 /// Maximum number of voters in a rule, and also of learners.
 pub const MAX_RULE_REPLICAS: u32 = 7;
+/// Maximum size of the encoded [`Restrictions`] of one owner.
+pub const MAX_RESTRICTIONS_BYTES: usize = 1 << 20;
 
 /// The name of a placement rule. The group only keeps the rules of different owners apart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +74,35 @@ impl PlacementRule {
     pub fn count(&self, role: PeerRole) -> usize {
         self.sets(role).map(|set| set.count as usize).sum()
     }
+}
+
+/// What PD does by itself to a healthy Region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Activity {
+    Merging,
+    /// Both balancing and merging.
+    Scheduling,
+}
+
+/// Denies an activity in a range, or exempts the range from a denial with a lower priority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restriction {
+    /// Stored keys, with an end.
+    pub range: KeyRange,
+    pub activity: Activity,
+    pub is_denied: bool,
+    pub priority: i64,
+    pub expires_at: Option<UnixMillis>,
+}
+
+/// All restrictions that follow from one set of label rules.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restrictions {
+    /// The keyspace whose etcd holds the rules.
+    pub owner: u32,
+    /// Rises whenever the rules change.
+    pub revision: i64,
+    pub list: Vec<Restriction>,
 }
 
 /// Replicas with the same role and constraints.

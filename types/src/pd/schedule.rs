@@ -1,5 +1,5 @@
 //! Requests about scheduling: schedulers, operators, rules, Store scores and cluster settings.
-use super::rules::{PlacementRule, RuleName};
+use super::rules::{PlacementRule, Restrictions, RuleName};
 use super::settings::{SettingChange, Settings};
 use super::{OperatorRequest, OperatorState, OperatorView, RegionRoute};
 use crate::ids::{RegionId, StoreId, UnixMillis};
@@ -367,6 +367,8 @@ pub enum ScheduleRequest {
     Heat {
         period: Duration,
     },
+    /// Replaces the restrictions of their owner, unless PD has newer ones. Returns [`ScheduleReply::Done`].
+    SetRestrictions(Restrictions),
 }
 
 impl ScheduleRequest {
@@ -381,6 +383,7 @@ impl ScheduleRequest {
             | Self::SetRule(_)
             | Self::RemoveRule(_)
             | Self::Scatter(_)
+            | Self::SetRestrictions(_)
             | Self::ChangeSettings { .. } => true,
             Self::ReportHealth { .. }
             | Self::Scores
@@ -401,7 +404,11 @@ impl ScheduleRequest {
     pub fn is_costly(&self) -> bool {
         matches!(
             self,
-            Self::Rules | Self::SetRule(_) | Self::RemoveRule(_) | Self::CheckRules { .. }
+            Self::Rules
+                | Self::SetRule(_)
+                | Self::RemoveRule(_)
+                | Self::CheckRules { .. }
+                | Self::SetRestrictions(_)
         )
     }
 }

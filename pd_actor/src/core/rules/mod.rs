@@ -4,9 +4,11 @@
 //! |---|---|
 //! | [`layout`] | where Stores are, and how close two of them are |
 //! | [`fit`] | how well a Region's replicas meet its rule |
+//! | [`restrictions`] | ranges that must not be merged or balanced |
 //! | `what_if.rs` | what the checkers would do under other rules |
 pub mod fit;
 pub mod layout;
+pub mod restrictions;
 mod what_if;
 
 use super::boundaries::is_data_key;

@@ -54,6 +54,7 @@ impl Serving {
             Request::CheckRules { range, set, remove } => {
                 self.check_rules(&range, set.as_ref(), remove.as_ref(), now).map(Reply::RuleCheck)
             }
+            Request::SetRestrictions(new) => self.on_set_restrictions(new, turn.unix).map(done),
             Request::Scatter(range) => self.on_scatter(range).map(done),
             Request::HotRegions { limit } => {
                 let hottest = self.routes.hot().iter().rev().take(check_limit(limit, MAX_PAGE)?);

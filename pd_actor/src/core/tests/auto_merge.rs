@@ -4,6 +4,7 @@ use super::world::{BY_SIZE, World, key, merge, split};
 use super::*;
 use crate::MergeLimits;
 use troupe_config::RegionsConfig;
+use troupe_types::pd::rules::{Activity, Restriction, Restrictions};
 use troupe_types::pd::{MergeCause, OperatorState, RangeEventKind};
 use troupe_types::range_change::SplitCause::Requested;
 
@@ -176,4 +177,29 @@ fn requested_and_initial_boundaries_stay_until_they_are_unpinned() {
     world.report_all();
     world.assert_routes_are_true();
     assert_eq!((world.history(), world.pins()), (history, vec![key("1")]));
+}
+
+#[test]
+fn the_newest_restrictions_decide_by_priority_even_under_a_new_leader() {
+    for activity in [Activity::Merging, Activity::Scheduling] {
+        let mut world = World::with(merging_after(AFTER), 1);
+        world.split_at(&["a", "b", "c", "d", "e", "f", "g", "h"], BY_SIZE);
+        let set = |revision, list| {
+            ScheduleRequest::SetRestrictions(Restrictions { owner: 0, revision, list })
+        };
+        let list = [("b", "g", true, 2), ("d", "f", false, 3), ("b", "d", false, 1)].map(
+            |(start, end, is_denied, priority)| {
+                let range = KeyRange::new(key(start), key(end));
+                Restriction { range, activity, is_denied, priority, expires_at: None }
+            },
+        );
+        world.pd.schedule(set(2, list.into()));
+        world.pd.schedule(set(1, Vec::new()));
+        world.fail_over();
+        (0..6).for_each(|_| wait(&mut world, AFTER));
+        assert_eq!(world.boundaries(), ["b", "c", "d", "f", "g"]);
+        world.pd.schedule(set(3, Vec::new()));
+        (0..6).for_each(|_| wait(&mut world, AFTER));
+        assert_eq!(world.boundaries(), [""; 0]);
+    }
 }

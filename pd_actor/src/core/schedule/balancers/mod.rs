@@ -16,6 +16,7 @@ use crate::core::tally::Tally;
 use crate::core::view::ROLES;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::RegionReport;
+use troupe_types::pd::rules::Activity;
 use troupe_types::{RegionId, SYSTEM_REGION, StoreId};
 
 /// The number of Stores that a scheduler tries to relieve in one round.
@@ -142,12 +143,14 @@ impl<'a> Draft<'a> {
         is_whole.then(|| as_report(route))?
     }
 
-    /// Like [`Draft::whole`], unless the Region is being placed on request, or was a short while ago.
+    /// Like [`Draft::whole`], unless the Region is restricted, is being placed on request, or was a short
+    /// while ago.
     fn movable(&self, id: RegionId) -> Option<RegionReport> {
         let scattering = self.scattering.get_or_init(|| scatter::current_range(self.view));
         let is_scattering = |range| scattering.iter().any(|it| it.intersect(range).is_some());
         let report = self.whole(id).filter(|_| !self.is_held(id))?;
-        (!is_scattering(&report.region.range)).then_some(report)
+        let is_allowed = self.view.denials.allow(Activity::Scheduling, &report.region.range);
+        (is_allowed && !is_scattering(&report.region.range)).then_some(report)
     }
 
     /// Like [`crate::core::view::View::leader_cost`], including this draft's proposals.

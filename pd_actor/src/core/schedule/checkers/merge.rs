@@ -8,6 +8,7 @@ use crate::core::schedule::Draft;
 use crate::core::view::View;
 use std::time::Duration;
 use troupe_config::RegionsConfig;
+use troupe_types::pd::rules::Activity;
 use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{OperatorRequest, RegionReport, RegionRoute};
 use troupe_types::range_change::RegionLoad;
@@ -91,7 +92,12 @@ impl View<'_> {
         let left = is_open(&region.range.start).then(|| routes.left_of(region)).flatten();
         let pairs =
             [right.map(|it| (region.id, it.region.id)), left.map(|it| (it.region.id, region.id))];
-        pairs.into_iter().flatten().filter(move |(target, source)| self.are_small(*target, *source))
+        let is_allowed = move |id| {
+            routes.get(id).is_some_and(|it| self.denials.allow(Activity::Merging, &it.region.range))
+        };
+        pairs.into_iter().flatten().filter(move |&(target, source)| {
+            self.are_small(target, source) && is_allowed(target) && is_allowed(source)
+        })
     }
 }
 
