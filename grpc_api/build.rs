@@ -10,6 +10,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "meta_storagepb.proto",
         "resource_manager.proto",
         "etcdserverpb.proto",
+        "diagnosticspb.proto",
+        "import_sstpb.proto",
         "health.proto",
         "meta.proto",
     ];

@@ -8,16 +8,18 @@
 //! | `draft`, `leases` | pure: what a request reads and would change |
 //! | `store` | keeps the state in transactional rows, and a copy on each node |
 //! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
+//! | `wake` | tells watchers that there are changes |
 mod draft;
 mod leases;
 mod state;
 mod store;
 mod user_watch;
+mod wake;
 mod watch;
 
 pub(crate) use draft::Draft;
 pub(crate) use store::MetaStore;
-pub(crate) use watch::watch_one;
+pub(crate) use watch::{watch_one, watch_one_of};
 
 use crate::call::Call;
 use crate::exchange::Exchange;

@@ -1,8 +1,9 @@
 //! Watchers read this node's copy of the log. One that falls behind it is cancelled, as in etcd.
 use super::draft::COMPACTED;
 use super::state::is_in;
-use super::store::POLL_INTERVAL;
+use super::store::MetaCopy;
 use super::user_watch::{Update, UserWatch, user_keys};
+use super::wake::Follower;
 use crate::call::Client;
 use crate::exchange::{Exchange, busy};
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -27,6 +28,7 @@ const MAX_UPDATES: usize = 8;
 const NO_WATCHER: i64 = -1;
 
 struct Watcher {
+    copy: Arc<MetaCopy>,
     /// Its `start_revision` advances as the watcher reads.
     request: WatchCreateRequest,
     /// Whether the start revision was already compacted when the watcher was created. A later
@@ -36,19 +38,23 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn start(client: &Rc<Client>, mut request: WatchCreateRequest) -> Result<Self, Status> {
+    async fn start(
+        client: &Rc<Client>,
+        copy: Arc<MetaCopy>,
+        mut request: WatchCreateRequest,
+    ) -> Result<Self, Status> {
         client.check_admin()?;
         let memory = client.shared.watchers.share();
         let filters = request.filters.capacity() * size_of::<i32>();
         memory.grow((size_of::<Self>() + request.encoded_len() + filters) as u64).map_err(busy)?;
         let (revision, compacted) = client
             .begin(None)?
-            .with_meta(|draft| Ok((draft.revision(), draft.change.compacted)))
+            .with_meta_of(copy.keyspace, |draft| Ok((draft.revision(), draft.change.compacted)))
             .await?;
         if request.start_revision <= 0 {
             request.start_revision = revision + 1;
         }
-        Ok(Self { is_too_late: request.start_revision < compacted, request, _memory: memory })
+        Ok(Self { copy, is_too_late: request.start_revision < compacted, request, _memory: memory })
     }
 
     fn response(&self, client: &Client) -> WatchResponse {
@@ -61,7 +67,8 @@ impl Watcher {
 
     /// Returns the events of the next revision that has any, or the watcher's cancellation.
     fn next(&mut self, client: &Client) -> Option<WatchResponse> {
-        let state = client.shared.meta.state.read();
+        let copy = self.copy.clone();
+        let state = copy.state.read();
         let last = state.log.back()?;
         if self.is_too_late || self.request.start_revision <= last.dropped_revision {
             return Some(WatchResponse {
@@ -93,20 +100,40 @@ pub(crate) async fn watch_one<R: Message>(
     wanted: WatchCreateRequest,
     convert: impl Fn(WatchResponse) -> R,
 ) -> Result<(), Status> {
+    let keyspace = exchange.client.view().1;
+    watch_one_of(keyspace, exchange, wanted, None, convert).await
+}
+
+/// Like [`watch_one`], for the etcd of the ports that have `keyspace`. The stream begins with `first`.
+pub(crate) async fn watch_one_of<R: Message>(
+    keyspace: u32,
+    exchange: &mut Exchange,
+    wanted: WatchCreateRequest,
+    first: Option<R>,
+    convert: impl Fn(WatchResponse) -> R,
+) -> Result<(), Status> {
     exchange.close_input();
     let client = exchange.client.clone();
-    let mut watcher = Watcher::start(&client, wanted).await?;
+    let mut follower = Follower::new(&client, keyspace);
+    let mut watcher = Watcher::start(&client, follower.copy.clone(), wanted).await?;
     exchange.start_stream();
-    while client.shared.env().timeout(POLL_INTERVAL, exchange.closed()).await.is_none() {
-        client.poll_meta().await?;
+    if let Some(first) = first {
+        exchange.send_event(&first).await?;
+    }
+    loop {
         while let Some(update) = watcher.next(&client) {
             if update.canceled {
                 return exchange.send(&convert(update)).await;
             }
             exchange.send_event(&convert(update)).await?;
         }
+        tokio::select! {
+            biased;
+            () = exchange.closed() => return Ok(()),
+            () = follower.wait() => {}
+        }
+        follower.update().await?;
     }
-    Ok(())
 }
 
 /// The task of a [`UserWatch`], which ends when this is dropped.
@@ -123,6 +150,7 @@ impl Drop for UserTask {
 }
 
 struct Watchers {
+    follower: Follower,
     by_id: BTreeMap<i64, Watcher>,
     of_users: BTreeMap<i64, UserTask>,
     updates: mpsc::Sender<Result<Update, ServiceError>>,
@@ -170,7 +198,10 @@ impl Watchers {
             ));
         }
         let Some(range) = user_keys(&request) else {
-            let watcher = self.by_id.entry(id).or_insert(Watcher::start(client, request).await?);
+            let watcher = Watcher::start(client, self.follower.copy.clone(), request).await?;
+            let watcher = self.by_id.entry(id).or_insert(watcher);
+            // It may start in the past.
+            self.follower.wake();
             return Ok(WatchResponse { created: true, ..watcher.response(client) });
         };
         let watch = match UserWatch::start(client, request, range).await {
@@ -215,7 +246,7 @@ impl Watchers {
     /// Sends all new events. Returns a revision up to which every watcher has had them.
     async fn flush(&mut self, exchange: &mut Exchange) -> Result<i64, Status> {
         let (revision, mut cancelled) =
-            (exchange.client.shared.meta.state.read().next_change().revision, Vec::new());
+            (self.follower.copy.state.read().next_change().revision, Vec::new());
         for (id, watcher) in &mut self.by_id {
             while let Some(response) = watcher.next(&exchange.client) {
                 exchange.send_event(&response).await?;
@@ -234,6 +265,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     let (client, mut is_open) = (exchange.client.clone(), true);
     let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
     let mut watchers = Watchers {
+        follower: Follower::new(&client, client.view().1),
         by_id: BTreeMap::new(),
         of_users: BTreeMap::new(),
         updates: sender,
@@ -255,13 +287,13 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
                 watchers.forward(update.map_err(interrupted)?, exchange).await?;
                 None
             }
-            () = client.shared.env().spawner.sleep(POLL_INTERVAL), if !watchers.by_id.is_empty() => None,
+            () = watchers.follower.wait(), if !watchers.by_id.is_empty() => None,
         };
         let asks_revision = watchers.of_users.is_empty()
             && matches!(request, Some(RequestUnion::ProgressRequest(_)));
         let mut header = Some(client.etcd_header(0));
         if asks_revision || !watchers.by_id.is_empty() {
-            client.poll_meta().await?;
+            watchers.follower.update().await?;
             header = Some(client.etcd_header(watchers.flush(exchange).await?));
         }
         let responses = match request {

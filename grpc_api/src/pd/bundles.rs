@@ -9,16 +9,22 @@ use troupe_types::{KeyRange, PeerRole, codec};
 /// The rules of this group follow from the cluster's settings.
 pub(super) const DEFAULT_GROUP: &str = "default";
 
+/// Returns what the groups of `view` start with in PD. TiDB names them after the ids of its tables,
+/// which repeat in another keyspace.
+pub(super) fn group_prefix(view: View) -> String {
+    if view.1 == 0 { String::new() } else { format!("keyspace-{}-", view.1) }
+}
+
 /// Lists are optional, because Go sends an empty one as `null`.
 #[derive(Default, Deserialize)]
 pub(super) struct Bundle {
     pub(super) group_id: String,
-    group_index: Option<u32>,
-    rules: Option<Vec<Rule>>,
+    pub(super) group_index: Option<u32>,
+    pub(super) rules: Option<Vec<Rule>>,
 }
 
 #[derive(Deserialize)]
-struct Rule {
+pub(super) struct Rule {
     id: String,
     index: Option<u32>,
     start_key: String,
@@ -103,7 +109,7 @@ impl Rule {
         let constraints = constraints.collect::<Result<Vec<_>, _>>()?;
         let role = if self.role == Role::Learner { PeerRole::Learner } else { PeerRole::Voter };
         Ok(PlacementRule {
-            name: format!("{}/{}", bundle.group_id, self.id).parse()?,
+            name: format!("{}{}/{}", group_prefix(view), bundle.group_id, self.id).parse()?,
             range: parse_range(self.start_key.as_bytes(), self.end_key.as_bytes(), view)?,
             priority: bundle.group_index.filter(|it| *it > 0).or(self.index).unwrap_or(0),
             isolation: self.isolation_level.clone().filter(|it| !it.is_empty()),

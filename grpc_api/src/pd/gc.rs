@@ -4,10 +4,15 @@
 //! collector at the client's safe point. That collector still resolves all locks before it removes
 //! anything, because no client can see them all. The cluster has one safe point, so a call for a
 //! single keyspace can hold it back but never advances it.
-use super::{records, refusal};
+//!
+//! On a port with a keyspace of its own, a call that names no keyspace is for that one. TiDB thus keeps
+//! as much history as it is set to, whatever other applications ask for.
+use super::records::text;
+use super::{keyspaces, refusal};
 use crate::call::Call;
 use crate::proto::pdpb::*;
 use bytes::Bytes;
+use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::{self, GcBarrier};
@@ -16,24 +21,44 @@ use troupe_types::{Code, Timestamp, UnixMillis};
 const DRIVER: &str = "gc_worker";
 /// The prefix of the barriers that stop the driver of every keyspace.
 const GLOBAL: &str = "global.";
+/// Below this key of etcd, each TiDB server keeps the start of its oldest transaction.
+const OLDEST_TRANSACTIONS: &str = "/tidb/server/minstartts/";
+/// Older clients read the transaction safe point from this key of etcd.
+const SAVED_SAFE_POINT: &str = "/tidb/store/gcworker/saved_safe_point";
 
-type Result<T> = std::result::Result<T, ServiceError>;
+type Result<T, E = Status> = std::result::Result<T, E>;
+
+/// The id by which clients name no keyspace.
+const NO_KEYSPACE: u32 = u32::MAX;
 
 /// A keyspace, or the whole cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Scope(u32);
-
-const CLUSTER: Scope = Scope(u32::MAX);
-
-impl From<Option<KeyspaceScope>> for Scope {
-    fn from(scope: Option<KeyspaceScope>) -> Self {
-        scope.map_or(CLUSTER, |it| Self(it.keyspace_id.unwrap_or_default()))
-    }
+#[derive(Clone, Copy)]
+struct Scope {
+    /// The id in the request.
+    named: u32,
+    /// `None` for the whole cluster.
+    keyspace: Option<u32>,
 }
 
 impl Scope {
+    fn new(call: &Call, named: u32) -> Self {
+        let of_port = Some(call.view().1).filter(|it| *it != 0);
+        Self { named, keyspace: if named == NO_KEYSPACE { of_port } else { Some(named) } }
+    }
+
+    fn of(call: &Call, scope: Option<KeyspaceScope>) -> Self {
+        Self::new(call, scope.map_or(NO_KEYSPACE, |it| it.keyspace_id()))
+    }
+
     fn prefix(self) -> String {
-        if self == CLUSTER { String::new() } else { format!("keyspace-{}.", self.0) }
+        self.keyspace.map(|id| format!("keyspace-{id}.")).unwrap_or_default()
+    }
+
+    fn etcd_key(self, key: &str) -> String {
+        match self.named {
+            NO_KEYSPACE => key.to_owned(),
+            id => format!("/keyspaces/tidb/{id}{key}"),
+        }
     }
 
     fn service(self, name: &str) -> String {
@@ -52,7 +77,7 @@ impl Scope {
 
     fn describe(self, call: &Call, state: &gc::GcState, with_barriers: bool) -> GcState {
         GcState {
-            keyspace_scope: Some(KeyspaceScope { keyspace_id: Some(self.0) }),
+            keyspace_scope: Some(KeyspaceScope { keyspace_id: Some(self.named) }),
             txn_safe_point: self.safe_point(state),
             gc_safe_point: state.gc_safe_point.get(),
             gc_barriers: if with_barriers {
@@ -77,7 +102,7 @@ fn barriers(call: &Call, state: &gc::GcState, prefix: &str) -> Vec<GcBarrierInfo
     state.barriers.iter().filter_map(info).collect()
 }
 
-async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState> {
+async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState, ServiceError> {
     match call.pd(request).await? {
         PdReply::Gc(state) => Ok(state),
         other => Err(ServiceError::unexpected(&other)),
@@ -89,7 +114,7 @@ async fn put_barrier(
     service: String,
     ts: u64,
     ttl_seconds: i64,
-) -> Result<gc::GcState> {
+) -> Result<gc::GcState, ServiceError> {
     let end = ttl_seconds
         .max(0)
         .checked_mul(1000)
@@ -100,7 +125,13 @@ async fn put_barrier(
 
 /// Sets a client's barrier, unless the driver of `scope` has passed it. PD compares only with the
 /// collector's safe point, which may be lower. A barrier that is in force can always be renewed.
-async fn hold(call: &Call, scope: Scope, service: String, ts: u64, ttl_seconds: i64) -> Result<()> {
+async fn hold(
+    call: &Call,
+    scope: Scope,
+    service: String,
+    ts: u64,
+    ttl_seconds: i64,
+) -> Result<(), ServiceError> {
     let state = ask(call, PdRequest::GcState).await?;
     let is_renewal = state.barriers.iter().any(|it| it.service == service && it.ts.get() <= ts);
     let safe_point = scope.safe_point(&state);
@@ -111,7 +142,28 @@ async fn hold(call: &Call, scope: Scope, service: String, ts: u64, ttl_seconds: 
     put_barrier(call, service, ts, ttl_seconds).await.map(drop)
 }
 
-/// Moves the driver of `scope` towards `target`, but not past any client's barrier.
+/// Returns a barrier for the oldest transaction of each TiDB server.
+async fn running_transactions(call: &Call, scope: Scope) -> Result<Vec<GcBarrierInfo>> {
+    let records = call.with_meta(|draft| draft.list(&scope.etcd_key(OLDEST_TRANSACTIONS))).await?;
+    let barriers = records.iter().filter_map(|it| {
+        let barrier_ts = text(&it.value).parse().ok().filter(|ts| *ts > 0)?;
+        Some(GcBarrierInfo { barrier_id: text(&it.key), barrier_ts, ttl_seconds: i64::MAX })
+    });
+    Ok(barriers.collect())
+}
+
+/// Like [`drive`], and raises the safe point in etcd. Callers of `UpdateGCSafePoint` do that themselves.
+async fn drive_and_save(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse> {
+    let (response, key) = (drive(call, scope, target).await?, scope.etcd_key(SAVED_SAFE_POINT));
+    call.with_meta(|draft| match draft.get(&key)?.map(|it| text(&it.value).parse::<u64>()) {
+        Some(Ok(saved)) if saved >= response.new_safe_point => Ok(()),
+        _ => draft.set(&key, response.new_safe_point.to_string()),
+    })
+    .await?;
+    Ok(response)
+}
+
+/// Moves the driver of `scope` towards `target`, but not past any client's barrier or running transaction.
 ///
 /// A job's barrier holds back only the cluster's collector. The job waits for the driver before it breaks
 /// an old lock, so the driver must not wait for the job.
@@ -120,16 +172,18 @@ async fn hold(call: &Call, scope: Scope, service: String, ts: u64, ttl_seconds: 
 /// history than `gc.life-time` would never catch up with the cluster's collector.
 async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse> {
     call.administer()?;
+    let running = running_transactions(call, scope).await?;
     let state = ask(call, PdRequest::GcState).await?;
     let blocker = barriers(call, &state, GLOBAL)
         .into_iter()
         .chain(barriers(call, &state, &scope.prefix()))
+        .chain(running)
         .filter(|it| it.barrier_ts < target && !it.barrier_id.starts_with(GcBarrier::JOB_PREFIX))
         .min_by_key(|it| it.barrier_ts);
     let old_safe_point = scope.safe_point(&state);
     let new_safe_point = blocker.as_ref().map_or(target, |it| it.barrier_ts).max(old_safe_point);
     put_barrier(call, scope.service(DRIVER), new_safe_point, i64::MAX).await?;
-    if scope == CLUSTER {
+    if scope.keyspace.is_none() {
         ask(call, PdRequest::AdvanceTxnSafePoint { target: Timestamp(new_safe_point) }).await?;
     }
     Ok(AdvanceResponse {
@@ -141,14 +195,14 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
 }
 
 pub(super) async fn safe_point(call: &Call, _: PlainRequest) -> Result<SafePointResponse> {
-    keyspace_safe_point(call, SafePointRequest { header: None, keyspace_id: CLUSTER.0 }).await
+    keyspace_safe_point(call, SafePointRequest { header: None, keyspace_id: NO_KEYSPACE }).await
 }
 
 pub(super) async fn keyspace_safe_point(
     call: &Call,
     request: SafePointRequest,
 ) -> Result<SafePointResponse> {
-    let scope = Scope(request.keyspace_id);
+    let scope = Scope::new(call, request.keyspace_id);
     Ok(SafePointResponse {
         header: None,
         safe_point: scope.safe_point(&ask(call, PdRequest::GcState).await?),
@@ -160,8 +214,11 @@ pub(super) async fn update(
     request: UpdateGcSafePointRequest,
 ) -> Result<SafePointResponse> {
     let UpdateGcSafePointRequest { header, safe_point } = request;
-    update_keyspace(call, UpdateGcSafePointV2Request { header, keyspace_id: CLUSTER.0, safe_point })
-        .await
+    update_keyspace(
+        call,
+        UpdateGcSafePointV2Request { header, keyspace_id: NO_KEYSPACE, safe_point },
+    )
+    .await
 }
 
 pub(super) async fn update_keyspace(
@@ -174,7 +231,7 @@ pub(super) async fn update_keyspace(
         call.client.check_admin()?;
         return keyspace_safe_point(call, SafePointRequest { header, keyspace_id }).await;
     }
-    let safe_point = drive(call, Scope(keyspace_id), safe_point).await?.new_safe_point;
+    let safe_point = drive(call, Scope::new(call, keyspace_id), safe_point).await?.new_safe_point;
     Ok(SafePointResponse { header: None, safe_point })
 }
 
@@ -187,7 +244,7 @@ pub(super) async fn update_service(
         call,
         UpdateServiceSafePointV2Request {
             header,
-            keyspace_id: CLUSTER.0,
+            keyspace_id: NO_KEYSPACE,
             service_id,
             safe_point,
             ttl,
@@ -202,17 +259,18 @@ pub(super) async fn update_keyspace_service(
     request: UpdateServiceSafePointV2Request,
 ) -> Result<UpdateServiceSafePointV2Response> {
     call.administer()?;
-    let (scope, name) = (Scope(request.keyspace_id), String::from_utf8_lossy(&request.service_id));
+    let (scope, name) =
+        (Scope::new(call, request.keyspace_id), String::from_utf8_lossy(&request.service_id));
     if request.ttl <= 0 {
         ask(call, PdRequest::RemoveGcBarrier { service: scope.service(&name) }).await?;
     } else if name == DRIVER {
-        drive(call, scope, request.safe_point).await?;
+        drive_and_save(call, scope, request.safe_point).await?;
     } else if let Err(error) =
         hold(call, scope, barrier_service(&scope.prefix(), &name)?, request.safe_point, request.ttl)
             .await
         && error.code != Code::SnapshotGone
     {
-        return Err(error);
+        return Err(error.into());
     }
     let min_safe_point = scope.safe_point(&ask(call, PdRequest::GcState).await?);
     Ok(UpdateServiceSafePointV2Response {
@@ -224,8 +282,8 @@ pub(super) async fn update_keyspace_service(
 }
 
 pub(super) async fn advance_txn(call: &Call, request: AdvanceRequest) -> Result<AdvanceResponse> {
-    let scope = Scope::from(request.keyspace_scope);
-    let mut response = drive(call, scope, request.target).await?;
+    let scope = Scope::of(call, request.keyspace_scope);
+    let mut response = drive_and_save(call, scope, request.target).await?;
     if request.target < response.old_safe_point {
         // Clients match the text in brackets.
         response.header = refusal(
@@ -246,11 +304,12 @@ pub(super) async fn advance_txn(call: &Call, request: AdvanceRequest) -> Result<
 pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<AdvanceResponse> {
     call.client.check_admin()?;
     let state = ask(call, PdRequest::GcState).await?;
-    if request.target > Scope::from(request.keyspace_scope).safe_point(&state) {
+    if request.target > Scope::of(call, request.keyspace_scope).safe_point(&state) {
         return Err(ServiceError::new(
             Code::BadParameter,
             "the GC safe point cannot pass the transaction safe point",
-        ));
+        )
+        .into());
     }
     let old_safe_point = state.gc_safe_point.get();
     Ok(AdvanceResponse {
@@ -260,7 +319,7 @@ pub(super) async fn advance_gc(call: &Call, request: AdvanceRequest) -> Result<A
     })
 }
 
-fn barrier_service(prefix: &str, id: &str) -> Result<String> {
+fn barrier_service(prefix: &str, id: &str) -> Result<String, ServiceError> {
     if id.rsplit('.').next() == Some(DRIVER) || id.starts_with(GcBarrier::JOB_PREFIX) {
         let detail = format!("the id {DRIVER} and those that start with `job.` are reserved");
         return Err(ServiceError::new(Code::BadParameter, detail));
@@ -285,7 +344,7 @@ pub(super) async fn set_barrier(
     request: SetGcBarrierRequest,
 ) -> Result<BarrierResponse> {
     let SetGcBarrierRequest { keyspace_scope, barrier_id, barrier_ts, ttl_seconds, .. } = request;
-    let scope = Scope::from(keyspace_scope);
+    let scope = Scope::of(call, keyspace_scope);
     set(call, scope, &scope.prefix(), GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
 }
 
@@ -294,7 +353,8 @@ pub(super) async fn set_global_barrier(
     request: SetGlobalGcBarrierRequest,
 ) -> Result<BarrierResponse> {
     let SetGlobalGcBarrierRequest { barrier_id, barrier_ts, ttl_seconds, .. } = request;
-    set(call, CLUSTER, GLOBAL, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await
+    set(call, Scope::of(call, None), GLOBAL, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds })
+        .await
 }
 
 async fn delete(call: &Call, prefix: &str, id: &str) -> Result<BarrierResponse> {
@@ -308,7 +368,7 @@ pub(super) async fn delete_barrier(
     call: &Call,
     request: DeleteGcBarrierRequest,
 ) -> Result<BarrierResponse> {
-    delete(call, &Scope::from(request.keyspace_scope).prefix(), &request.barrier_id).await
+    delete(call, &Scope::of(call, request.keyspace_scope).prefix(), &request.barrier_id).await
 }
 
 pub(super) async fn delete_global_barrier(
@@ -320,7 +380,8 @@ pub(super) async fn delete_global_barrier(
 
 /// Only administrators see barriers.
 pub(super) async fn state(call: &Call, request: GetGcStateRequest) -> Result<GetGcStateResponse> {
-    let (scope, is_admin) = (Scope::from(request.keyspace_scope), call.options.caller.is_admin());
+    let (scope, is_admin) =
+        (Scope::of(call, request.keyspace_scope), call.options.caller.is_admin());
     let state = ask(call, PdRequest::GcState).await?;
     Ok(GetGcStateResponse {
         header: None,
@@ -333,10 +394,11 @@ pub(super) async fn state(call: &Call, request: GetGcStateRequest) -> Result<Get
 pub(super) async fn all_states(
     call: &Call,
     request: AllGcStatesRequest,
-) -> std::result::Result<AllGcStatesResponse, tonic::Status> {
+) -> Result<AllGcStatesResponse> {
     call.client.check_admin()?;
-    let keyspaces = records::all_keyspaces(call, Default::default()).await?.keyspaces;
-    let scopes = keyspaces.iter().filter_map(|it| it.id.map(Scope)).chain([CLUSTER]);
+    let keyspaces = keyspaces::all(call, Default::default()).await?.keyspaces;
+    let scopes =
+        keyspaces.iter().map(|it| it.id()).chain([NO_KEYSPACE]).map(|id| Scope::new(call, id));
     let state = ask(call, PdRequest::GcState).await?;
     let global = (!request.exclude_global_gc_barriers).then(|| barriers(call, &state, GLOBAL));
     Ok(AllGcStatesResponse {

@@ -6,23 +6,32 @@
 //! | `members` | nodes, Stores, ids and timestamps |
 //! | `regions`, `splits` | routes; splits and scattering |
 //! | `gc` | safe points and barriers |
-//! | `records` | keyspaces, the global configuration and the external timestamp |
+//! | `keyspaces` | their names, states and settings |
+//! | `records` | the global configuration and the external timestamp |
 //! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
-//! | `rest`, `reports` | PD's HTTP paths, and the JSON that they return |
-//! | `placement`, `bundles`, `labels` | the rules behind those paths |
+//! | `diagnostics`, `import` | the node's machine and log; the refusal of SST files |
+//! | `rest`, `reports`, `region_reports` | PD's HTTP paths, and the JSON that they return |
+//! | `placement`, `bundles`, `rule_groups`, `labels`, `affinity` | the rules behind those paths |
+mod affinity;
 mod bundles;
+mod diagnostics;
 mod gc;
+mod import;
+mod keyspaces;
 mod labels;
 mod members;
 pub(crate) mod meta_storage;
 mod placement;
 mod records;
+mod region_reports;
 mod regions;
 mod reports;
 pub(crate) mod resource_groups;
 mod rest;
+mod rule_groups;
 mod splits;
 
+pub(crate) use keyspaces::{EnabledKeyspaces, check_keyspace};
 pub(crate) use members::{cluster, members};
 pub(crate) use regions::scan_regions;
 pub(crate) use rest::serve_http;
@@ -68,6 +77,11 @@ macro_rules! methods {
                 "LoadGlobalConfig" => Box::pin(exchange.unary(records::load_config)),
                 "StoreGlobalConfig" => Box::pin(exchange.unary(records::store_config)),
                 "WatchGlobalConfig" => Box::pin(records::watch_config(exchange)),
+                "WatchKeyspaces" => Box::pin(keyspaces::watch(exchange)),
+                "server_info" => Box::pin(exchange.unary(diagnostics::server_info)),
+                "search_log" => Box::pin(exchange.unary(diagnostics::search_log)),
+                "Write" => Box::pin(import::write(exchange)),
+                "Ingest" | "MultiIngest" => Box::pin(exchange.unary(import::ingest)),
                 _ => Box::pin(std::future::ready(Err(unimplemented()))),
             }
         }
@@ -108,8 +122,11 @@ methods! {
     "GetGCState" (GetGcStateRequest) => gc::state,
     "GetExternalTimestamp" (PlainRequest) => records::external_timestamp,
     "SetExternalTimestamp" (SetExternalTimestampRequest) => records::set_external_timestamp,
-    "LoadKeyspace" (LoadKeyspaceRequest) => records::load_keyspace,
-    "GetAllKeyspaces" (GetAllKeyspacesRequest) => records::all_keyspaces,
+    "LoadKeyspace" (LoadKeyspaceRequest) => keyspaces::load,
+    "LoadKeyspaceByID" (LoadKeyspaceByIdRequest) => keyspaces::load_by_id,
+    "LookupKeyspace" (LoadKeyspaceRequest) => keyspaces::look_up,
+    "UpdateKeyspaceState" (UpdateKeyspaceStateRequest) => keyspaces::update_state,
+    "GetAllKeyspaces" (GetAllKeyspacesRequest) => keyspaces::all,
 }
 
 impl Call {

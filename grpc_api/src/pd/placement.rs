@@ -1,10 +1,12 @@
 //! Shows and changes placement rules in the form of TiKV's PD, which `bundles` explains.
-use super::bundles::{self, Bundle, DEFAULT_GROUP};
+use super::bundles::{self, Bundle, DEFAULT_GROUP, group_prefix};
 use super::members;
 use super::regions::MAX_REGIONS;
 use super::reports::schedule;
+use super::rule_groups::{self, RuleGroup};
 use crate::call::Call;
 use crate::view::{Space, View};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
@@ -14,6 +16,7 @@ use troupe_types::pd::rules::{
     Constraint, MAX_PLACEMENT_RULES, PlacementRule, ReplicaSet, RuleName,
 };
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
+use troupe_types::plain_json::PlainJson;
 
 /// The prefix of TiDB's group ids.
 const TABLE_GROUP: &str = "TiDB_DDL_";
@@ -35,20 +38,29 @@ pub(super) async fn rules(call: &Call) -> Result<Vec<Value>, Status> {
     Ok(stored_rules(call).await?.iter().flat_map(|it| rule_parts(it, call.view())).collect())
 }
 
-/// Returns the part of `rules` that a `path` below `config/` names. A group exists while it has rules.
-pub(super) fn select_rules(rules: &[Value], path: &[&str]) -> Option<Value> {
-    let mut groups = BTreeMap::<&str, Vec<&Value>>::new();
+/// Returns the part of `rules` that a `path` below `config/` names. A group exists while it has rules or `settings`.
+pub(super) fn select_rules(
+    rules: &[Value],
+    settings: &BTreeMap<String, RuleGroup>,
+    path: &[&str],
+) -> Option<Value> {
+    let mut groups = BTreeMap::from_iter(settings.keys().map(|id| (id.as_str(), Vec::new())));
     for rule in rules {
         groups.entry(rule["group_id"].as_str()?).or_default().push(rule);
     }
     let rules_of = |group: &str| groups.get(group).cloned().unwrap_or_default();
-    let bundle = |id: &str| json!({ "group_id": id, "group_index": 0, "group_override": false, "rules": rules_of(id) });
+    let group = |id: &str| settings.get(id).map_or_else(|| json!({ "id": id }), |it| json!(it));
+    let bundle = |id: &str| {
+        let (index, overrides) =
+            settings.get(id).map_or((0, false), |it| (it.index, it.r#override));
+        json!({ "group_id": id, "group_index": index, "group_override": overrides, "rules": rules_of(id) })
+    };
     match *path {
         ["rules"] => Some(json!(rules)),
         ["rules", "group", group] => Some(json!(rules_of(group))),
         ["rule", group, id] => rules_of(group).into_iter().find(|it| it["id"] == id).cloned(),
-        ["rule_groups"] => Some(groups.keys().map(|id| json!({ "id": id })).collect()),
-        ["rule_group", id] => groups.contains_key(id).then(|| json!({ "id": id })),
+        ["rule_groups"] => Some(groups.keys().copied().map(group).collect()),
+        ["rule_group", id] => groups.contains_key(id).then(|| group(id)),
         ["placement-rule"] => Some(groups.keys().copied().map(bundle).collect()),
         ["placement-rule", group] => Some(bundle(group)),
         _ => None,
@@ -58,10 +70,11 @@ pub(super) fn select_rules(rules: &[Value], path: &[&str]) -> Option<Value> {
 fn rule_parts(rule: &PlacementRule, view: View) -> impl Iterator<Item = Value> {
     let [start, end] =
         [&rule.range.start, &rule.range.end].map(|key| hex::encode(view.shown_bound(key.clone())));
+    let group = rule.name.group.strip_prefix(&group_prefix(view)).unwrap_or(&rule.name.group);
     let is_visible = is_visible(rule, view);
     rule.replicas.iter().filter(move |_| is_visible).enumerate().map(move |(i, set)| {
         json!({
-            "group_id": rule.name.group,
+            "group_id": group,
             "id": if i == 0 { rule.name.id.clone() } else { format!("{}-{i}", rule.name.id) },
             "index": rule.priority, "start_key": start, "end_key": end,
             "role": if set.role == PeerRole::Learner { "learner" } else { "voter" },
@@ -82,7 +95,7 @@ fn constraint(constraint: &Constraint) -> Value {
     json!({ "key": constraint.label, "op": op, "values": constraint.values })
 }
 
-async fn location_labels(call: &Call) -> Result<Vec<String>, Status> {
+pub(super) async fn location_labels(call: &Call) -> Result<Vec<String>, Status> {
     let settings = match schedule(call, ScheduleRequest::Settings).await? {
         ScheduleReply::Settings(settings) => settings.values,
         other => return Err(ServiceError::unexpected(&other).into()),
@@ -115,7 +128,7 @@ fn rival(
     old: &[PlacementRule],
     others: &[PlacementRule],
 ) -> Option<RuleName> {
-    let is_table = |it: &PlacementRule| it.name.group.starts_with(TABLE_GROUP);
+    let is_table = |it: &PlacementRule| it.name.group.contains(TABLE_GROUP);
     let mut all = old.iter().chain(others.iter().filter(|it| is_table(it) && is_table(rule)));
     all.find(|it| (&it.range, it.priority) == (&rule.range, rule.priority) && it.name != rule.name)
         .map(|it| it.name.clone())
@@ -139,11 +152,88 @@ fn changes(
     changes
 }
 
-/// Replaces the rules of each bundle's group. It validates all rules first, then applies them one at a time.
-pub(super) async fn set_bundles(call: &Call, bundles: &[Bundle]) -> Result<(), Status> {
+/// Converts `bundles`. Those without an index take their group's.
+async fn convert(call: &Call, mut bundles: Vec<Bundle>) -> Result<Vec<PlacementRule>, Status> {
+    let settings = rule_groups::all(call).await?;
+    for bundle in &mut bundles {
+        let index = settings.get(&bundle.group_id).map(|it| it.index);
+        bundle.group_index = bundle.group_index.filter(|it| *it > 0).or(index);
+    }
+    bundles::convert(&bundles, &location_labels(call).await?, call.view())
+        .map_err(Status::invalid_argument)
+}
+
+/// Replaces the rules of each bundle's group.
+pub(super) async fn set_bundles(call: &Call, bundles: Vec<Bundle>) -> Result<(), Status> {
     call.administer()?;
-    let new = bundles::convert(bundles, &location_labels(call).await?, call.view())
-        .map_err(Status::invalid_argument)?;
+    let groups = BTreeSet::from_iter(bundles.iter().map(|it| stored_group(call, &it.group_id)));
+    replace(call, &|it| groups.contains(&it.group), convert(call, bundles).await?).await
+}
+
+fn stored_group(call: &Call, id: &str) -> String {
+    group_prefix(call.view()) + id
+}
+
+pub(super) async fn set_priority(call: &Call, group: &str, priority: u32) -> Result<(), Status> {
+    let (group, mut rules) = (stored_group(call, group), stored_rules(call).await?);
+    rules.retain(|it| it.name.group == group && is_visible(it, call.view()));
+    rules.iter_mut().for_each(|it| it.priority = priority);
+    if BTreeSet::from_iter(rules.iter().map(|it| &it.range)).len() < rules.len() {
+        return Err(Status::invalid_argument("two of the group's rules have the same range"));
+    }
+    replace(call, &|it| it.group == group, rules).await
+}
+
+/// What a request does to one rule.
+#[derive(Deserialize)]
+struct Edit {
+    group_id: String,
+    id: String,
+    #[serde(default)]
+    action: Action,
+    #[serde(default)]
+    delete_by_id_prefix: bool,
+}
+
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    #[default]
+    Add,
+    Del,
+}
+
+/// Deletes single rules, and then adds others. The new rules for a range must name all its replicas.
+pub(super) async fn edit(call: &Call, requests: Vec<PlainJson>) -> Result<(), Status> {
+    call.administer()?;
+    let invalid = |error: serde_json::Error| {
+        Status::invalid_argument(format!("a rule is not valid: {:.300}", error.to_string()))
+    };
+    let (mut edits, mut bundles) = (Vec::new(), BTreeMap::new());
+    for PlainJson(request) in &requests {
+        let edit = Edit::deserialize(request).map_err(invalid)?;
+        let bundle = bundles.entry(edit.group_id.clone()).or_insert(Bundle::empty(&edit.group_id));
+        if edit.action == Action::Add {
+            let rule = bundles::Rule::deserialize(request).map_err(invalid)?;
+            bundle.rules.get_or_insert_default().push(rule);
+        }
+        edits.push(Edit { group_id: stored_group(call, &edit.group_id), ..edit });
+    }
+    let is_replaced = |name: &RuleName| {
+        edits.iter().filter(|it| it.group_id == name.group).any(|it| {
+            let is_prefix = it.action == Action::Del && it.delete_by_id_prefix;
+            name.id == it.id || (is_prefix && name.id.starts_with(&it.id))
+        })
+    };
+    replace(call, &is_replaced, convert(call, bundles.into_values().collect()).await?).await
+}
+
+/// Replaces some rules with `new`. It validates all rules first, then applies them one at a time.
+async fn replace(
+    call: &Call,
+    is_replaced: &dyn Fn(&RuleName) -> bool,
+    new: Vec<PlacementRule>,
+) -> Result<(), Status> {
     let stored = stored_rules(call).await?;
     let all = stored.iter().chain(&new).filter(|it| it.name.group != DEFAULT_GROUP);
     if BTreeSet::from_iter(all.map(|it| &it.name)).len() > MAX_PLACEMENT_RULES {
@@ -152,10 +242,8 @@ pub(super) async fn set_bundles(call: &Call, bundles: &[Bundle]) -> Result<(), S
         )));
     }
     check_stores(call, &new).await?;
-    let groups = BTreeSet::from_iter(bundles.iter().map(|it| &it.group_id));
-    let is_replaced =
-        |it: &PlacementRule| groups.contains(&it.name.group) && is_visible(it, call.view());
-    let (old, others): (Vec<_>, Vec<_>) = stored.into_iter().partition(is_replaced);
+    let (old, others): (Vec<_>, Vec<_>) =
+        stored.into_iter().partition(|it| is_replaced(&it.name) && is_visible(it, call.view()));
     for rule in new.iter().filter(|it| !old.contains(it)) {
         let (range, set, remove) =
             (rule.range.clone(), Some(rule.clone()), rival(rule, &old, &others));

@@ -1,4 +1,4 @@
-//! What PD keeps in its etcd: keyspaces, the global configuration and the external timestamp.
+//! What PD keeps in its etcd: the global configuration and the external timestamp.
 use super::refusal;
 use crate::call::Call;
 use crate::etcd::{Draft, watch_one};
@@ -6,16 +6,12 @@ use crate::exchange::Exchange;
 use crate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest,
 };
-use crate::proto::keyspacepb::*;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::pdpb::*;
 use bytes::Bytes;
 use tonic::Status;
-use troupe_types::access::is_valid_name;
-use troupe_types::key::{COORDINATOR_KEYSPACE, prefix_end};
+use troupe_types::key::prefix_end;
 
-const DEFAULT_KEYSPACE: &str = "DEFAULT";
-const KEYSPACES: &str = "/pd/keyspaces/";
 const EXTERNAL_TIMESTAMP: &str = "/pd/external_timestamp";
 
 type Result<T> = std::result::Result<T, Status>;
@@ -51,81 +47,10 @@ impl Draft<'_> {
         self.delete(&DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() })
             .map(drop)
     }
-
-    /// Returns the keyspaces in the order of their ids.
-    fn keyspaces(&self) -> Result<Vec<KeyspaceMeta>> {
-        let created = self.list(KEYSPACES)?.into_iter().filter_map(keyspace_in);
-        let mut all = Vec::from_iter(created.chain([default_keyspace()]));
-        all.sort_by_key(|it| it.id);
-        Ok(all)
-    }
 }
 
-fn text(bytes: &[u8]) -> String {
+pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn default_keyspace() -> KeyspaceMeta {
-    KeyspaceMeta { id: Some(0), name: DEFAULT_KEYSPACE.to_owned() }
-}
-
-fn keyspace_in(record: KeyValue) -> Option<KeyspaceMeta> {
-    Some(KeyspaceMeta {
-        id: Some(text(&record.value).parse().ok()?),
-        name: text(&record.key[KEYSPACES.len()..]),
-    })
-}
-
-pub(super) async fn create_keyspace(call: &Call, name: &str) -> Result<KeyspaceMeta> {
-    call.administer()?;
-    if !is_valid_name(name) {
-        return Err(Status::invalid_argument(
-            "`name` must be 1 to 64 letters, digits, `-`, `_`, `.` or `@`",
-        ));
-    }
-    call.with_meta(|draft| {
-        let all = draft.keyspaces()?;
-        if all.iter().any(|it| it.name == name) {
-            return Err(Status::already_exists(format!("the keyspace {name} already exists")));
-        }
-        let id =
-            all.last().and_then(|it| it.id?.checked_add(1)).filter(|id| *id < COORDINATOR_KEYSPACE);
-        let id = id.ok_or_else(|| Status::resource_exhausted("there are no keyspace ids left"))?;
-        draft.set(&format!("{KEYSPACES}{name}"), id.to_string())?;
-        Ok(KeyspaceMeta { id: Some(id), name: name.to_owned() })
-    })
-    .await
-}
-
-pub(super) async fn load_keyspace(
-    call: &Call,
-    request: LoadKeyspaceRequest,
-) -> Result<LoadKeyspaceResponse> {
-    let keyspace = match &*request.name {
-        DEFAULT_KEYSPACE => Some(default_keyspace()),
-        name => call
-            .with_meta(|draft| draft.get(&format!("{KEYSPACES}{name}")))
-            .await?
-            .and_then(keyspace_in),
-    };
-    let missing = refusal(
-        ErrorType::EntryNotFound,
-        "keyspace does not exist; create it with POST /pd/api/v2/keyspaces".to_owned(),
-    );
-    Ok(LoadKeyspaceResponse { header: missing.filter(|_| keyspace.is_none()), keyspace })
-}
-
-pub(super) async fn all_keyspaces(
-    call: &Call,
-    request: GetAllKeyspacesRequest,
-) -> Result<GetAllKeyspacesResponse> {
-    call.client.check_admin()?;
-    let mut keyspaces = call.with_meta(|draft| draft.keyspaces()).await?;
-    keyspaces.retain(|it| it.id >= Some(request.start_id));
-    if request.limit > 0 {
-        keyspaces.truncate(request.limit as usize);
-    }
-    Ok(GetAllKeyspacesResponse { header: None, keyspaces })
 }
 
 fn stored_timestamp(draft: &Draft<'_>) -> Result<u64> {

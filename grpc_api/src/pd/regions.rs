@@ -203,20 +203,19 @@ fn max_regions(limit: i32) -> usize {
     usize::try_from(limit).ok().filter(|it| *it > 0).map_or(MAX_REGIONS, |it| it.min(MAX_REGIONS))
 }
 
-/// Visits the first `limit` Regions between two bounds in the clients' form, without gaps. Returns
-/// whether there are no more.
+/// Visits the first `limit` Regions between two bounds in the clients' form, without gaps.
 pub(super) async fn walk(
     call: &Call,
     (mut start, end): (Bytes, &Bytes),
     mut limit: usize,
     visit: &mut dyn FnMut(metapb::Region, &RegionRoute) -> Result<()>,
-) -> Result<bool> {
+) -> Result<()> {
     // A key that is not encoded can sort before the encoded start of its own Region.
     start = call.view().shown_bound(call.view().anchor(&start, false)).max(start);
     loop {
         let before = limit;
         // Two more, for the system Region and one that ends before `start`.
-        for route in page(call, &start, end, limit + 2).await? {
+        for route in page(call, &start, end, limit.saturating_add(2)).await? {
             for region in call.view().regions(&route.region) {
                 if region.start_key > start || !ends_after(&region, &start) {
                     continue;
@@ -225,7 +224,7 @@ pub(super) async fn walk(
                 visit(region, &route)?;
                 let is_last = start.is_empty() || (!end.is_empty() && start >= *end);
                 if is_last || limit == 0 {
-                    return Ok(is_last);
+                    return Ok(());
                 }
             }
         }

@@ -11,8 +11,6 @@ use std::time::Duration;
 use tonic::Status;
 use troupe_types::{Moment, to_millis};
 
-/// PD's client watches this prefix for changed groups.
-const GROUPS: &str = "resource_group/settings/";
 const DEFAULT_GROUP: &str = "default";
 const MAX_NAME_BYTES: usize = 32;
 const MEDIUM_PRIORITY: u32 = 8;
@@ -22,10 +20,20 @@ const MAX_PERIOD: Duration = Duration::from_secs(60);
 
 type Result<T> = std::result::Result<T, Status>;
 
-/// The unused request units of each group that has a limit. They start over on a new leader.
-pub(crate) type Budgets = BTreeMap<String, Budget>;
+/// Returns the prefix that PD's client watches for changed groups.
+fn prefix(keyspace: Option<KeyspaceId>) -> String {
+    match keyspace.map(|it| it.value) {
+        None | Some(u32::MAX) => "resource_group/settings/".to_owned(),
+        Some(id) => format!("resource_group/keyspace/settings/{id}/"),
+    }
+}
+
+/// The request units of each group, by the port's keyspace and the [`prefix`], and then by name. They
+/// start over on a new leader.
+pub(crate) type Budgets = BTreeMap<(u32, String), BTreeMap<String, Budget>>;
 
 pub(crate) struct Budget {
+    used: Consumption,
     /// Negative if units have been granted ahead of time.
     units: f64,
     at: Moment,
@@ -71,7 +79,7 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<()> {
     }
 }
 
-fn default_group() -> ResourceGroup {
+fn default_group(keyspace_id: Option<KeyspaceId>) -> ResourceGroup {
     let settings = Some(TokenLimitSettings { fill_rate: i32::MAX as u64, burst_limit: -1 });
     ResourceGroup {
         name: DEFAULT_GROUP.to_owned(),
@@ -79,6 +87,7 @@ fn default_group() -> ResourceGroup {
         r_u_settings: Some(GroupRequestUnitSettings {
             r_u: Some(TokenBucket { settings, tokens: 0.0 }),
         }),
+        keyspace_id,
         priority: MEDIUM_PRIORITY,
         ..Default::default()
     }
@@ -89,10 +98,17 @@ fn limits_of(group: &ResourceGroup) -> Option<TokenLimitSettings> {
 }
 
 impl Draft<'_> {
-    fn resource_groups(&self) -> Result<BTreeMap<String, ResourceGroup>> {
-        let stored = self.list(GROUPS)?.into_iter();
+    fn resource_groups(
+        &self,
+        keyspace: Option<KeyspaceId>,
+    ) -> Result<BTreeMap<String, ResourceGroup>> {
+        let stored = self.list(&prefix(keyspace))?.into_iter();
         let stored = stored.filter_map(|it| ResourceGroup::decode(it.value).ok());
-        Ok([default_group()].into_iter().chain(stored).map(|it| (it.name.clone(), it)).collect())
+        Ok([default_group(keyspace)]
+            .into_iter()
+            .chain(stored)
+            .map(|it| (it.name.clone(), it))
+            .collect())
     }
 }
 
@@ -107,19 +123,26 @@ fn done() -> ChangeResponse {
     ChangeResponse { body: "Success!".to_owned() }
 }
 
-async fn list(call: &Call, _: ListResourceGroupsRequest) -> Result<ListResourceGroupsResponse> {
+async fn list(
+    call: &Call,
+    request: ListResourceGroupsRequest,
+) -> Result<ListResourceGroupsResponse> {
     call.client.check_admin()?;
-    let by_name = call.with_meta(|draft| draft.resource_groups()).await?;
-    Ok(ListResourceGroupsResponse { groups: by_name.into_values().collect() })
+    let by_name = call.with_meta(|draft| draft.resource_groups(request.keyspace_id)).await?;
+    let budgets = call.shared().budgets.lock();
+    let budgets = budgets.get(&(call.view().1, prefix(request.keyspace_id)));
+    let groups = by_name.into_iter().map(|(name, group)| {
+        let used = budgets.and_then(|all| all.get(&name)).map(|it| it.used).unwrap_or_default();
+        ResourceGroup { ru_stats: request.with_ru_stats.then_some(used), ..group }
+    });
+    Ok(ListResourceGroupsResponse { groups: groups.collect() })
 }
 
-async fn get(
-    call: &Call,
-    ResourceGroupRequest { resource_group_name: name }: ResourceGroupRequest,
-) -> Result<GetResourceGroupResponse> {
-    call.client.check_admin()?;
-    let group = call.with_meta(|draft| draft.resource_groups()).await?.remove(&name);
-    Ok(GetResourceGroupResponse { group: Some(group.ok_or_else(|| missing(&name))?) })
+async fn get(call: &Call, request: GetResourceGroupRequest) -> Result<GetResourceGroupResponse> {
+    let GetResourceGroupRequest { resource_group_name: name, with_ru_stats, keyspace_id } = request;
+    let all = list(call, ListResourceGroupsRequest { with_ru_stats, keyspace_id }).await?.groups;
+    let group = all.into_iter().find(|it| it.name == name).ok_or_else(|| missing(&name))?;
+    Ok(GetResourceGroupResponse { group: Some(group) })
 }
 
 /// Adding a group that exists replaces it, so that TiDB can repeat the step.
@@ -138,57 +161,67 @@ async fn put(
         return Err(Status::invalid_argument("a resource group needs a rate in request units"));
     }
     call.with_meta(|draft| {
-        if must_exist && !draft.resource_groups()?.contains_key(&group.name) {
+        if must_exist && !draft.resource_groups(group.keyspace_id)?.contains_key(&group.name) {
             return Err(missing(&group.name));
         }
-        draft.set(&format!("{GROUPS}{}", group.name), group.encode_to_vec()).map(|()| done())
+        draft
+            .set(&(prefix(group.keyspace_id) + &group.name), group.encode_to_vec())
+            .map(|()| done())
     })
     .await
 }
 
 async fn delete(
     call: &Call,
-    ResourceGroupRequest { resource_group_name: name }: ResourceGroupRequest,
+    ResourceGroupRequest { resource_group_name: name, keyspace_id }: ResourceGroupRequest,
 ) -> Result<ChangeResponse> {
     call.administer()?;
     if name == DEFAULT_GROUP {
         return Err(Status::invalid_argument("the default resource group cannot be deleted"));
     }
-    call.with_meta(|draft| draft.unset(&format!("{GROUPS}{name}")).map(|()| done())).await
+    call.with_meta(|draft| draft.unset(&(prefix(keyspace_id) + &name)).map(|()| done())).await
 }
 
 /// Leaves out the groups that do not exist, as PD does.
 async fn acquire(call: &Call, request: TokenBucketsRequest) -> Result<TokenBucketsResponse> {
     call.client.check_admin()?;
-    let groups = call.with_meta(|draft| draft.resource_groups()).await?;
-    call.shared().budgets.lock().retain(|name, _| groups.contains_key(name));
+    let keyspace_id = request.requests.first().and_then(|it| it.keyspace_id);
+    if request.requests.iter().any(|it| prefix(it.keyspace_id) != prefix(keyspace_id)) {
+        return Err(Status::invalid_argument("the groups of a request must be in one keyspace"));
+    }
+    let groups = call.with_meta(|draft| draft.resource_groups(keyspace_id)).await?;
+    let (mut budgets, now) = (call.shared().budgets.lock(), call.shared().env().now());
+    let budgets = budgets.entry((call.view().1, prefix(keyspace_id))).or_default();
+    budgets.retain(|name, _| groups.contains_key(name));
     let period =
         Duration::from_millis(request.target_request_period_ms).clamp(MIN_PERIOD, MAX_PERIOD);
     let responses = request.requests.into_iter().filter_map(|request| {
         let name = request.resource_group_name;
         let limits = limits_of(groups.get(&name)?)?;
+        let full = Budget { used: Consumption::default(), units: f64::MAX, at: now };
+        let budget = budgets.entry(name.clone()).or_insert(full);
+        let used = request.consumption_since_last_request.unwrap_or_default();
+        budget.used.r_r_u += used.r_r_u.max(0.0);
+        budget.used.w_r_u += used.w_r_u.max(0.0);
         let wanted = request.ru_items.unwrap_or_default().request_r_u.into_iter();
         let granted_r_u_tokens =
-            wanted.map(|it| grant(call, &name, limits, it.value.max(0.0), period)).collect();
-        Some(TokenBucketResponse { resource_group_name: name, granted_r_u_tokens })
+            wanted.map(|it| grant(budget, limits, it.value.max(0.0), period, now)).collect();
+        Some(TokenBucketResponse { resource_group_name: name, granted_r_u_tokens, keyspace_id })
     });
     Ok(TokenBucketsResponse { responses: responses.collect() })
 }
 
 fn grant(
-    call: &Call,
-    name: &str,
+    budget: &mut Budget,
     limits: TokenLimitSettings,
     wanted: f64,
     period: Duration,
+    now: Moment,
 ) -> GrantedRuTokenBucket {
-    let now = call.shared().env().now();
     let (tokens, spread) = if limits.burst_limit < 0 {
         (wanted, Duration::ZERO)
     } else {
-        let mut budgets = call.shared().budgets.lock();
-        let full = Budget { units: f64::MAX, at: now };
-        budgets.entry(name.to_owned()).or_insert(full).grant(wanted, limits, period, now)
+        budget.grant(wanted, limits, period, now)
     };
     // The client would add a rate here to what it is granted.
     let settings = Some(TokenLimitSettings { fill_rate: 0, ..limits });

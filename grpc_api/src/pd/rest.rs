@@ -1,7 +1,12 @@
 //! The paths of PD's and TiKV's HTTP APIs that TiDB, clients and simple tools use. They are for administrators.
 use super::bundles::Bundle;
-use super::{VERSION, labels, placement, records, reports};
+use super::keyspaces::{self, Which};
+use super::records::text;
+use super::regions::Lookup;
+use super::reports::Report;
+use super::{VERSION, affinity, labels, members, placement, region_reports, reports, rule_groups};
 use crate::call::{Call, Client};
+use crate::proto::keyspacepb::{GetAllKeyspacesRequest, KeyspaceState};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use serde::de::DeserializeOwned;
@@ -13,7 +18,8 @@ use tonic::codegen::http::{self, StatusCode, header};
 use tonic::{Code, Status};
 use troupe_types::plain_json::PlainJson;
 
-const MAX_BODY_BYTES: usize = 1 << 20;
+/// A request may have an entry for each of the 8,192 partitions of a table.
+const MAX_BODY_BYTES: usize = 2 << 20;
 
 pub(crate) async fn serve_http(
     client: Result<Rc<Client>, Status>,
@@ -41,7 +47,7 @@ fn status_of(code: Code) -> StatusCode {
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists => StatusCode::CONFLICT,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
@@ -77,80 +83,176 @@ fn check_origin(call: &Call, request: &http::Request<Body>) -> Result<(), Status
     Err(Status::permission_denied("the Host or Origin is not allowed (http.allowed-hosts)"))
 }
 
-fn parameter(uri: &http::Uri, name: &str) -> Bytes {
-    let value = uri
-        .query()
-        .unwrap_or_default()
-        .split('&')
-        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    percent_encoding::percent_decode_str(&value.unwrap_or_default().replace('+', " ")).collect()
+fn unescape(text: &str) -> Bytes {
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).collect()
 }
 
-async fn answer(call: &Call, request: http::Request<Body>) -> Result<Value, Status> {
-    let (request, body) = request.into_parts();
-    let path = match request.uri.path().strip_prefix("/pd/api/") {
-        Some(path) => Vec::from_iter(path.split('/')),
-        None => {
-            return store_report(call, request.uri.path())
-                .filter(|_| request.method == "GET")
-                .ok_or_else(missing);
+fn parameter(uri: &http::Uri, name: &str) -> Option<Bytes> {
+    let mut pairs = uri.query()?.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+    pairs.find(|(key, _)| *key == name).map(|(_, value)| unescape(value))
+}
+
+fn number<T: std::str::FromStr>(text: &str) -> Result<T, Status> {
+    text.parse().map_err(|_| missing())
+}
+
+/// Returns a parameter that is a number above 0.
+fn positive(uri: &http::Uri, name: &str) -> Option<u32> {
+    text(&parameter(uri, name)?).parse().ok().filter(|it| *it > 0)
+}
+
+fn done((): ()) -> Value {
+    json!("OK")
+}
+
+/// A method, and the segments of a path.
+type Route<'a> = (&'a str, &'a [&'a str]);
+
+async fn answer(call: &Call, request: http::Request<Body>) -> Report {
+    let (http::request::Parts { method, uri, .. }, body) = request.into_parts();
+    let path = Vec::from_iter(uri.path().split('/').skip(1));
+    match (method.as_str(), &path[..]) {
+        // A Store's status address.
+        ("GET", ["status"]) => Ok(json!({ "version": VERSION })),
+        ("GET", ["config"]) => Ok(reports::store_config(call)),
+        ("POST", ["config"] | ["pd", "api", "v1", "config"]) => Err(Status::invalid_argument(
+            "Troupe has its own settings; change them with `troupe ctl config set`",
+        )),
+        (method, ["pd", "api", "v1", "config", "region-label", rest @ ..]) => {
+            label_rules(call, (method, rest), body).await
         }
-    };
-    let key = |name| parameter(&request.uri, name);
-    let id = |text: &str| text.parse::<u64>().map_err(|_| missing());
-    match (request.method.as_str(), &path[..]) {
-        ("GET", ["v1", "status" | "version"]) => Ok(json!({ "version": format!("v{VERSION}") })),
-        ("GET", ["v1", "config"]) => reports::config(call).await,
-        ("GET", ["v1", "config", "replicate"]) => {
-            Ok(reports::config(call).await?["replication"].take())
+        ("GET", ["pd", "api", "v1", rest @ ..]) => report(call, rest, &uri).await,
+        (method, ["pd", "api", "v1", "config", rest @ ..]) => {
+            change_placement(call, (method, rest), &uri, body).await.map(done)
         }
-        (method, ["v1", "config", "region-label", rest @ ..]) => {
-            label_rules(call, method, rest, body).await
+        (method, ["pd", "api", "v2", "keyspaces", rest @ ..]) => {
+            serve_keyspaces(call, (method, rest), &uri, body).await
         }
-        ("GET", ["v1", "config", rest @ ..]) => {
-            let rules = placement::rules(call).await?;
-            placement::select_rules(&rules, rest).ok_or_else(|| match rest {
+        (method, ["pd", "api", "v2", "affinity-groups", rest @ ..]) => {
+            affinity_groups(call, (method, rest), &uri, body).await
+        }
+        _ => Err(missing()),
+    }
+}
+
+async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
+    let key = |name| parameter(uri, name).unwrap_or_default();
+    match path {
+        ["status" | "version"] => Ok(json!({ "version": format!("v{VERSION}") })),
+        ["config"] => reports::config(call).await,
+        ["config", "cluster-version"] => Ok(VERSION.into()),
+        ["config", "replicate"] => Ok(reports::config(call).await?["replication"].take()),
+        ["config", rest @ ..] => {
+            let (rules, groups) = (placement::rules(call).await?, rule_groups::all(call).await?);
+            placement::select_rules(&rules, &groups, rest).ok_or_else(|| match rest {
                 ["rule", _, _] | ["rule_group", _] => no_rule(),
                 _ => missing(),
             })
         }
-        (method, ["v1", "config", "placement-rule", group @ ..]) => {
-            let bundles =
-                parse_bundles(call, (method, group), key("partial") == "true", body).await?;
-            placement::set_bundles(call, &bundles).await.map(|()| json!("OK"))
+        ["cluster"] => {
+            let view = members::cluster(call).await?;
+            Ok(json!({ "id": view.cluster, "max_peer_count": view.replicas }))
         }
-        ("GET", ["v1", "members"]) => reports::all_members(call).await,
-        ("GET", ["v1", "health"]) => reports::health(call).await,
-        ("GET", ["v1", "stores"]) => reports::stores(call).await,
-        ("GET", ["v1", "store", store]) => reports::one_store(call, id(store)?).await,
-        ("GET", ["v1", "regions"] | ["v1", "regions", "key"]) => {
-            let limit = String::from_utf8_lossy(&key("limit")).parse().unwrap_or(0);
-            reports::regions_in(call, key("key"), &key("end_key"), limit).await
+        ["cluster", "status"] => {
+            Ok(json!({ "is_initialized": members::cluster(call).await?.bootstrapped }))
         }
-        ("GET", ["v1", "regions", "replicated"]) => {
+        ["members"] => reports::all_members(call).await,
+        ["leader"] => Ok(reports::all_members(call).await?["leader"].take()),
+        ["health"] => reports::health(call).await,
+        ["stores"] => reports::stores(call).await,
+        ["store", id] => reports::one_store(call, number(id)?).await,
+        ["regions"] | ["regions", "key"] => {
+            let limit = positive(uri, "limit").map(|it| it as usize);
+            region_reports::list(call, (key("key"), &key("end_key")), limit, None).await
+        }
+        ["regions", "replicated"] => {
             placement::progress(call, &key("startKey"), &key("endKey")).await.map(Value::from)
         }
-        ("GET", ["v1", "regions", "store", store]) => reports::regions_on(call, id(store)?).await,
-        ("GET", ["v1", "region", "id", region]) => reports::one_region(call, id(region)?).await,
-        ("GET", ["v1", "stats", "region"]) => {
-            reports::totals(call, key("start_key"), &key("end_key")).await
+        ["regions", "store", id] => {
+            region_reports::list(call, (Bytes::new(), &Bytes::new()), None, Some(number(id)?)).await
         }
-        ("GET", ["v1", "hotspot", "regions", "read"]) => reports::hot(call, |it| it.reads).await,
-        ("GET", ["v1", "hotspot", "regions", "write"]) => reports::hot(call, |it| it.writes).await,
-        ("GET", ["v1", "min-resolved-ts"]) => Ok(
-            json!({ "is_real_time": true, "min_resolved_ts": call.service().resolved_ts().get() }),
-        ),
-        ("GET", ["v1", "schedulers"]) => reports::schedulers(call).await,
-        ("GET", ["v1", "replication_mode", "status"]) => Ok(json!({ "mode": "majority" })),
-        ("GET", ["v2", "keyspaces"]) => {
-            let all = records::all_keyspaces(call, Default::default()).await?.keyspaces;
-            Ok(json!({ "keyspaces": Vec::from_iter(all.into_iter().map(reports::keyspace)) }))
+        ["region", "id", id] => region_reports::one(call, Lookup::Id(number(id)?)).await,
+        ["region", "key", key] => region_reports::one(call, Lookup::Key(unescape(key))).await,
+        ["stats", "region"] => {
+            region_reports::totals(call, key("start_key"), &key("end_key")).await
         }
-        ("POST", ["v2", "keyspaces"]) => {
+        ["hotspot", "regions", "read"] => region_reports::hot(call, |it| it.reads).await,
+        ["hotspot", "regions", "write"] => region_reports::hot(call, |it| it.writes).await,
+        ["min-resolved-ts"] => reports::resolved_ts(call, &text(&key("scope"))).await,
+        ["schedulers"] => reports::schedulers(call).await,
+        ["replication_mode", "status"] => Ok(json!({ "mode": "majority" })),
+        _ => Err(missing()),
+    }
+}
+
+async fn change_placement(
+    call: &Call,
+    route: Route<'_>,
+    uri: &http::Uri,
+    body: Body,
+) -> Result<(), Status> {
+    match route {
+        (method, ["placement-rule", group @ ..]) => {
+            let is_partial = parameter(uri, "partial").is_some_and(|it| it == "true");
+            let bundles = parse_bundles(call, (method, group), is_partial, body).await?;
+            placement::set_bundles(call, bundles).await
+        }
+        ("POST", ["rule"]) => placement::edit(call, vec![parse(call, body).await?]).await,
+        ("POST", ["rules"] | ["rules", "batch"]) => {
+            placement::edit(call, parse::<Option<_>>(call, body).await?.unwrap_or_default()).await
+        }
+        ("DELETE", ["rule", group, id]) => {
+            let edit = json!({ "action": "del", "group_id": group, "id": id });
+            placement::edit(call, vec![PlainJson(edit)]).await
+        }
+        ("POST", ["rule_group"]) => rule_groups::set(call, parse(call, body).await?).await,
+        ("DELETE", ["rule_group", id]) => rule_groups::delete(call, id).await,
+        _ => Err(missing()),
+    }
+}
+
+async fn serve_keyspaces(call: &Call, route: Route<'_>, uri: &http::Uri, body: Body) -> Report {
+    let keyspace = match route {
+        ("GET", []) => {
+            let start_id = positive(uri, "page_token").unwrap_or(0);
+            let request = GetAllKeyspacesRequest { start_id, ..Default::default() };
+            let mut rest = keyspaces::all(call, request).await?.keyspaces.into_iter();
+            let limit = positive(uri, "limit").unwrap_or(u32::MAX) as usize;
+            let page = Vec::from_iter(rest.by_ref().take(limit).map(reports::keyspace));
+            let next = rest.next().map(|it| it.id().to_string()).unwrap_or_default();
+            return Ok(json!({ "keyspaces": page, "next_page_token": next }));
+        }
+        ("GET", [name]) => keyspaces::get(call, Which::Name(name)).await,
+        ("GET", ["id", id]) => keyspaces::get(call, Which::Id(number(id)?)).await,
+        ("POST", []) => keyspaces::create(call, parse(call, body).await?).await,
+        ("PATCH", [name, "config"]) => {
+            keyspaces::configure(call, name, parse(call, body).await?).await
+        }
+        ("PUT", [name, "state"]) => {
             let PlainJson(body) = parse(call, body).await?;
-            Ok(reports::keyspace(
-                records::create_keyspace(call, body["name"].as_str().unwrap_or_default()).await?,
-            ))
+            let state = body["state"].as_str().unwrap_or_default().to_uppercase();
+            keyspaces::set_state(call, Which::Name(name), KeyspaceState::from_str_name(&state))
+                .await
+        }
+        _ => Err(missing()),
+    };
+    keyspace.map(reports::keyspace)
+}
+
+async fn affinity_groups(call: &Call, route: Route<'_>, uri: &http::Uri, body: Body) -> Report {
+    match route {
+        ("GET", []) => affinity::list(call).await,
+        ("GET", [id]) => {
+            affinity::list(call).await?["affinity_groups"].get(id).cloned().ok_or_else(no_rule)
+        }
+        ("POST", []) if parameter(uri, "delete").is_some() => {
+            affinity::delete(call, parse(call, body).await?).await.map(done)
+        }
+        ("POST", []) => affinity::create(call, parse(call, body).await?).await,
+        ("DELETE", [id]) => {
+            affinity::delete(call, affinity::Deletion { ids: [id.to_string()].into() })
+                .await
+                .map(done)
         }
         _ => Err(missing()),
     }
@@ -164,18 +266,6 @@ fn missing() -> Status {
 
 fn no_rule() -> Status {
     Status::not_found("the rule or group does not exist")
-}
-
-/// Serves the paths at a Store's status address. TiDB checks the engine before it deletes a dropped table's data.
-fn store_report(call: &Call, path: &str) -> Option<Value> {
-    let api_version = if call.view().0 == troupe_config::TikvApi::V2 { 2 } else { 1 };
-    match path {
-        "/status" => Some(json!({ "version": VERSION })),
-        "/config" => {
-            Some(json!({ "storage": { "engine": "raft-kv", "api-version": api_version } }))
-        }
-        _ => None,
-    }
 }
 
 async fn parse<T: DeserializeOwned>(call: &Call, body: Body) -> Result<T, Status> {
@@ -194,7 +284,7 @@ async fn parse<T: DeserializeOwned>(call: &Call, body: Body) -> Result<T, Status
 
 async fn parse_bundles(
     call: &Call,
-    route: (&str, &[&str]),
+    route: Route<'_>,
     is_partial: bool,
     body: Body,
 ) -> Result<Vec<Bundle>, Status> {
@@ -212,14 +302,9 @@ async fn parse_bundles(
     }
 }
 
-async fn label_rules(
-    call: &Call,
-    method: &str,
-    path: &[&str],
-    body: Body,
-) -> Result<Value, Status> {
+async fn label_rules(call: &Call, route: Route<'_>, body: Body) -> Report {
     let id = |text| vec![percent_encoding::percent_decode_str(text).decode_utf8_lossy().into()];
-    let patch = match (method, path) {
+    let patch = match route {
         ("GET", ["rules"]) => return Ok(labels::list(call, None).await?.into()),
         ("GET", ["rules", "ids"]) => {
             let ids = parse::<Option<_>>(call, body).await?.unwrap_or_default();
@@ -235,5 +320,5 @@ async fn label_rules(
         ("DELETE", ["rule", text]) => labels::Patch { sets: None, deletes: Some(id(text)) },
         _ => return Err(missing()),
     };
-    labels::change(call, patch).await.map(|()| json!("OK"))
+    labels::change(call, patch).await.map(done)
 }

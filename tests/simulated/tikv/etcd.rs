@@ -3,7 +3,7 @@ use super::*;
 use troupe_grpc_api::proto::etcdserverpb::*;
 
 impl Wire {
-    async fn etcd<R: Message + Default>(
+    pub(super) async fn etcd<R: Message + Default>(
         &self,
         node: u64,
         method: &str,
@@ -256,5 +256,53 @@ fn a_watch_of_user_keys_gets_each_commit_in_one_response() {
                 > second
         };
         wire.world.until("the revision to be collected", 60 * SECOND, is_compacted).await;
+    });
+}
+
+#[test]
+fn a_write_wakes_the_watchers_on_all_nodes() {
+    with_wire(async |wire| {
+        for node in [1, 2, 3] {
+            let (mut watch, mut waited) = (wire.watch_from(node, 0).await, Duration::ZERO);
+            for i in 0..20 {
+                wire.etcd::<()>(1, "KV/Put", put(vec![i])).await.unwrap();
+                let written = tokio::time::Instant::now();
+                let seen: WatchResponse = watch.next().await.unwrap();
+                assert_eq!(seen.events[0].kv.as_ref().unwrap().value[..], [i]);
+                waited += written.elapsed();
+            }
+            // In simulated time. Another node needs a notice, a timestamp and a read.
+            let limit = millis(if node == 1 { 0 } else { 20 });
+            assert!(waited / 20 <= limit, "node {node}: {waited:?}");
+        }
+    });
+}
+
+#[test]
+fn a_watcher_sees_a_lease_expire_although_no_request_arrives() {
+    with_wire(async |wire| {
+        wire.etcd::<()>(1, "Lease/LeaseGrant", LeaseGrantRequest { id: 1, ttl: 3 }).await.unwrap();
+        wire.etcd::<()>(1, "KV/Put", PutRequest { lease: 1, ..put("") }).await.unwrap();
+        let mut watch = wire.watch_from(2, 0).await;
+        let seen = tokio::time::timeout(4 * SECOND, watch.next::<WatchResponse>()).await.unwrap();
+        assert_eq!(seen.unwrap().events[0].r#type().as_str_name(), "DELETE");
+    });
+}
+
+#[test]
+fn a_port_with_its_own_keyspace_has_its_own_etcd() {
+    with_wire(async |wire| {
+        let ports = [(None, "common"), (Some(TikvListener::Tidb), "own")];
+        for (listener, value) in ports {
+            wire.listener.set(listener);
+            wire.etcd::<()>(1, "KV/Put", put(value)).await.unwrap();
+        }
+        for (listener, value) in ports {
+            wire.listener.set(listener);
+            let mut found: RangeResponse = wire.etcd(2, "KV/Range", get(0)).await.unwrap();
+            assert_eq!(found.kvs[0].value, value);
+            let seen: WatchResponse = wire.watch_from(3, 1).await.next().await.unwrap();
+            assert_eq!(seen.events[0].kv, found.kvs.pop());
+        }
     });
 }

@@ -248,3 +248,43 @@ fn a_service_holds_back_the_safe_point_of_its_keyspace() {
         );
     });
 }
+
+#[test]
+fn the_oldest_transaction_of_any_tidb_holds_the_safe_point_that_etcd_shows() {
+    use troupe_grpc_api::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
+    with_history(async |wire, [early, middle, late]| {
+        for (listener, keyspace, root) in [
+            (Some(TikvListener::Tidb), None, ""),
+            (None, Some(4), "/keyspaces/tidb/4"),
+            (None, None, ""),
+        ] {
+            wire.listener.set(listener);
+            for (server, start, expected) in
+                [("b", early, early), ("a", middle, early), ("b", late, middle), ("a", 0, late)]
+            {
+                let key = format!("{root}/tidb/server/minstartts/{server}").into();
+                let put = PutRequest { key, value: start.to_string().into(), ..Default::default() };
+                wire.etcd::<()>(2, "KV/Put", put).await.unwrap();
+                let moved = wire.advance(keyspace, late).await;
+                assert_eq!(moved.new_safe_point, expected);
+                assert_eq!(moved.blocker_description.contains("minstartts"), expected < late);
+                let key = format!("{root}/tidb/store/gcworker/saved_safe_point").into();
+                let get = RangeRequest { key, ..Default::default() };
+                let saved: RangeResponse = wire.etcd(3, "KV/Range", get).await.unwrap();
+                assert_eq!(saved.kvs[0].value, expected.to_string());
+            }
+        }
+    });
+}
+
+#[test]
+fn another_application_cannot_move_the_safe_point_of_tidb() {
+    with_history(async |wire, [early, _, late]| {
+        wire.listener.set(Some(TikvListener::Tidb));
+        wire.advance(None, early).await;
+        assert_eq!(wire.gc_state().await.keyspace_scope, scope(Some(u32::MAX)));
+        wire.listener.set(Some(TikvListener::V1Txn));
+        assert!(wire.gc_state().await.txn_safe_point < early);
+        assert_eq!(wire.advance(None, late).await.new_safe_point, early);
+    });
+}

@@ -1,4 +1,8 @@
 //! PD's calls that the tested clients rarely make, and health checks.
+mod diagnostics;
+mod keyspaces;
+mod rules;
+
 use super::*;
 use std::collections::BTreeSet;
 use troupe_grpc_api::proto::grpc::health::v1::HealthCheckResponse;
@@ -170,5 +174,73 @@ fn a_node_reports_that_it_serves_until_it_stops() {
         assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap(), checked);
         wire.gateway(N1).stop().await;
         assert_eq!(watch.next::<()>().await.unwrap_err().code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn one_stream_answers_batches_of_lookups() {
+    with_wire(async |wire| {
+        let request = SplitRegionsRequest { header: None, split_keys: [10, 20].map(bound).into() };
+        let ids = wire.pd::<SplitRegionsResponse>("SplitRegions", request).await.regions_id;
+        sleep(SECOND).await;
+        let other = wire.shape(&key(0)).id.get();
+        let query = QueryRegionRequest {
+            header: None,
+            ids: vec![other, 9999],
+            keys: [25, 10, 19].map(bound).into(),
+            prev_keys: vec![Bytes::new(), bound(25)],
+        };
+        let query = frame(&query.encode_to_vec());
+        let mut stream = wire.open(N1, "/pdpb.PD/QueryRegion", query.clone(), false).await;
+        for _ in 0..2 {
+            let found: QueryRegionResponse = stream.next().await.unwrap();
+            assert_eq!(found.key_id_map, [ids[1], ids[0], ids[0]]);
+            assert_eq!(found.prev_key_id_map, [0, ids[0]]);
+            assert_eq!(Vec::from_iter(found.regions_by_id.keys()), [&other, &ids[0], &ids[1]]);
+            let Region { region, leader } = found.regions_by_id[&ids[0]].clone();
+            let region = region.unwrap();
+            assert!(region.peers.contains(&leader.unwrap()));
+            assert_eq!((region.start_key, region.end_key), (bound(10), bound(20)));
+            stream.input.unbounded_send(query.clone()).unwrap();
+        }
+        let many = QueryRegionRequest { ids: vec![1; 20_000], ..Default::default() };
+        assert!(wire.pd_error("QueryRegion", many).await.starts_with("TOO_LARGE"));
+    });
+}
+
+#[test]
+fn a_split_returns_only_its_own_parts() {
+    with_wire(async |wire| {
+        let (node, context) = wire.route(&raw_key(1, b"")).await;
+        let split = async |keys: &[u8]| -> kvrpcpb::SplitRegionResponse {
+            let request = kvrpcpb::SplitRegionRequest {
+                context: context.clone(),
+                split_keys: keys.iter().map(|it| raw_key(1, &[*it])).collect(),
+                ..Default::default()
+            };
+            wire.call(node, "/tikvpb.Tikv/SplitRegion", &request).await.unwrap()
+        };
+        let (one, two) = futures::join!(split(&[30, 10]), split(&[20, 40]));
+        for (response, [first, last]) in [(one, [10, 30]), (two, [20, 40])] {
+            let [a, b, c] = response.regions.try_into().unwrap();
+            assert_eq!([a.end_key, b.end_key, c.start_key], [first, last, last].map(bound));
+        }
+        let outdated = split(&[10]).await;
+        assert!(outdated.region_error.unwrap().epoch_not_match.is_some());
+    });
+}
+
+#[test]
+fn an_import_gets_the_error_that_tidb_does_not_retry() {
+    use troupe_grpc_api::proto::import_sstpb::{IngestResponse, WriteResponse};
+    with_wire(async |wire| {
+        let path = |method| format!("/import_sstpb.ImportSST/{method}");
+        let mut upload = wire.open(N1, &path("Write"), frame(b"").repeat(3).into(), true).await;
+        assert_eq!(upload.next::<WriteResponse>().await.unwrap().metas.len(), 1);
+        for method in ["Ingest", "MultiIngest"] {
+            let response: IngestResponse = wire.call(N1, &path(method), &()).await.unwrap();
+            let error = response.error.unwrap();
+            assert!(error.disk_full.is_some() && error.message.contains("fast_reorg = OFF"));
+        }
     });
 }

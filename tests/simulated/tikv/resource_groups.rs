@@ -15,7 +15,11 @@ impl Wire {
     async fn acquire(&self, group: &str, value: f64) -> Option<f64> {
         let ru_items =
             Some(token_bucket_request::RequestRu { request_r_u: vec![RequestUnitItem { value }] });
-        let requests = vec![TokenBucketRequest { resource_group_name: group.into(), ru_items }];
+        let requests = vec![TokenBucketRequest {
+            resource_group_name: group.into(),
+            ru_items,
+            ..Default::default()
+        }];
         let request = TokenBucketsRequest { requests, target_request_period_ms: 5000 };
         let mut granted: TokenBucketsResponse =
             self.resources("AcquireTokenBuckets", request).await.unwrap();
@@ -43,7 +47,7 @@ fn clients_share_the_rate_of_their_group() {
         }
         assert!(totals.iter().all(|it| (9500.0..11_000.0).contains(it)), "{totals:?} in 200 s");
         assert_eq!(wire.acquire("default", 1e12).await, Some(1e12));
-        let request = ResourceGroupRequest { resource_group_name: "a".into() };
+        let request = ResourceGroupRequest { resource_group_name: "a".into(), keyspace_id: None };
         wire.resources::<()>("DeleteResourceGroup", request).await.unwrap();
         assert_eq!(wire.acquire("a", 1.0).await, None);
     });
@@ -53,10 +57,37 @@ fn clients_share_the_rate_of_their_group() {
 #[test]
 fn a_request_may_name_many_groups() {
     with_wire(async |wire| {
-        let one = TokenBucketRequest { resource_group_name: "default".into(), ru_items: None };
+        let one =
+            TokenBucketRequest { resource_group_name: "default".into(), ..Default::default() };
         let request = TokenBucketsRequest { requests: vec![one; 600], target_request_period_ms: 0 };
         let granted: TokenBucketsResponse =
             wire.resources("AcquireTokenBuckets", request).await.unwrap();
         assert_eq!(granted.responses.len(), 600);
+    });
+}
+
+#[test]
+fn each_keyspace_has_its_own_groups_and_totals() {
+    with_wire(async |wire| {
+        let list = async |keyspace_id| {
+            let request = ListResourceGroupsRequest { with_ru_stats: true, keyspace_id };
+            let all = wire.resources::<ListResourceGroupsResponse>("ListResourceGroups", request);
+            all.await.unwrap().groups
+        };
+        let keyspace_id = Some(KeyspaceId { value: 3 });
+        let group = Some(ResourceGroup { name: "a".into(), ..list(keyspace_id).await.remove(0) });
+        wire.resources::<()>("AddResourceGroup", PutResourceGroupRequest { group }).await.unwrap();
+        let report = TokenBucketRequest {
+            resource_group_name: "default".into(),
+            consumption_since_last_request: Some(Consumption { r_r_u: 1.0, w_r_u: 4.0 }),
+            keyspace_id,
+            ru_items: None,
+        };
+        let request = TokenBucketsRequest { requests: vec![report; 2], ..Default::default() };
+        wire.resources::<()>("AcquireTokenBuckets", request).await.unwrap();
+        for (keyspace, expected) in [(keyspace_id, vec![0.0, 8.0]), (None, vec![0.0])] {
+            let written = list(keyspace).await.into_iter().map(|it| it.ru_stats.unwrap().w_r_u);
+            assert_eq!(Vec::from_iter(written), expected);
+        }
     });
 }

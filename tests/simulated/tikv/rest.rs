@@ -10,17 +10,29 @@ use troupe_types::request::Consistency;
 impl Wire {
     /// Returns the status and the body.
     pub(super) async fn pd_http(&self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
+        self.http_at(method, &format!("/pd/api/{path}"), body).await
+    }
+
+    pub(super) async fn pd_json(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
+        self.pd_http(method, path, body.to_string().as_bytes()).await
+    }
+
+    async fn http_at(&self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
         let request = http::Request::builder()
             .method(method)
-            .uri(format!("/pd/api/{path}"))
+            .uri(path)
             .header("authorization", format!("Bearer {}", self.token.get()))
             .body(Body::new(http_body_util::Full::new(Bytes::copy_from_slice(body))));
-        let response = self.gateway(N1).call(request.unwrap(), Arc::default()).await;
+        let port = match self.listener.get() {
+            Some(listener) => self.gateway(N1).at(listener),
+            None => self.gateway(N1),
+        };
+        let response = port.call(request.unwrap(), Arc::default()).await;
         let (status, body) = (response.status(), response.collect().await.unwrap().to_bytes());
         (status.as_u16(), serde_json::from_slice(&body).expect(path))
     }
 
-    async fn pd_report(&self, path: &str) -> Value {
+    pub(super) async fn pd_report(&self, path: &str) -> Value {
         let (status, body) = self.pd_http("GET", &format!("v1/{path}"), b"").await;
         assert_eq!(status, 200, "{path}: {body}");
         body
@@ -49,6 +61,16 @@ fn the_http_paths_describe_the_cluster() {
         wire.world.set_isolated(NodeId(2), true);
         sleep(45 * SECOND).await;
         assert_eq!(get("health").await[1]["health"], false);
+        assert_ne!(get("store/2").await["store"]["state_name"], "Up");
+        let resolved = get("min-resolved-ts?scope=cluster").await;
+        let ts = resolved["min_resolved_ts"].as_u64().filter(|it| *it > 0).unwrap();
+        assert_eq!(resolved["stores_min_resolved_ts"], json!({ "1": ts, "2": 0, "3": ts }));
+        let some = get("min-resolved-ts?scope=3,99").await;
+        assert_eq!(
+            some["stores_min_resolved_ts"],
+            json!({ "3": some["min_resolved_ts"], "99": 0 })
+        );
+        assert_eq!(wire.pd_http("GET", "v1/min-resolved-ts?scope=x", b"").await.0, 400);
     });
 }
 
@@ -66,6 +88,11 @@ fn the_http_paths_find_members_stores_and_regions() {
             ("members", "/leader/client_urls", json!(leader.client_urls)),
             ("stores", "/count", json!(3)),
             ("stores", "/stores/2/store/state_name", json!("Up")),
+            ("leader", "/member_id", json!(leader.member_id)),
+            ("cluster", "/max_peer_count", json!(3)),
+            ("cluster/status", "/is_initialized", json!(true)),
+            ("stats/region?use_hot", "/store_engine/1", json!("tikv")),
+            ("store/2", "/status/leader_weight", json!(1.0)),
             ("store/2", "/store/id", json!(2)),
         ] {
             assert_eq!(get(path).await.pointer(field), Some(&expected), "{path}");
@@ -77,6 +104,8 @@ fn the_http_paths_find_members_stores_and_regions() {
         let bound = troupe_types::key::encode_ordered(&key(3));
         let escaped = String::from_iter(bound.iter().map(|byte| format!("%{byte:02x}")));
         assert_eq!(get(&format!("regions/key?key={escaped}")).await["regions"][0], region);
+        assert_eq!(get(&format!("region/key/{escaped}")).await, region);
+        assert!(region["approximate_keys"].is_u64());
         assert_eq!(get("regions/key?limit=2").await["count"], 2);
         for path in ["v1/store/99", "v1/store/x", "v1/region/id/9999"] {
             assert_eq!(wire.pd_http("GET", path, b"").await.0, 404, "{path}");
@@ -268,12 +297,31 @@ fn keyspaces_are_listed_in_the_order_of_their_creation() {
             let body = json!({ "name": name }).to_string();
             assert_eq!(wire.pd_http("POST", "v2/keyspaces", body.as_bytes()).await.0, status);
         }
-        let expected = [(0, "DEFAULT"), (1, "shop"), (2, "bank")]
-            .map(|(id, name)| json!({ "id": id, "name": name, "state": "ENABLED" }));
-        assert_eq!(wire.pd_http("GET", "v2/keyspaces", b"").await.1["keyspaces"], json!(expected));
+        let (_, all) = wire.pd_http("GET", "v2/keyspaces", b"").await;
+        let all = all["keyspaces"].as_array().unwrap();
+        assert_eq!(
+            Value::from_iter(all.iter().map(|it| json!([it["id"], it["name"], it["state"]]))),
+            json!([[0, "DEFAULT", "ENABLED"], [1, "shop", "ENABLED"], [2, "bank", "ENABLED"]])
+        );
+        let (_, page) = wire.pd_http("GET", "v2/keyspaces?page_token=1&limit=1", b"").await;
+        assert_eq!(page, json!({ "keyspaces": [all[1]], "next_page_token": "2" }));
         let request = GetAllKeyspacesRequest { header: None, start_id: 1, limit: 1 };
         let page: GetAllKeyspacesResponse =
             wire.call(N1, "/keyspacepb.Keyspace/GetAllKeyspaces", &request).await.unwrap();
-        assert_eq!(page.keyspaces, [KeyspaceMeta { id: Some(1), name: "shop".into() }]);
+        assert_eq!(
+            Vec::from_iter(page.keyspaces.iter().map(|it| (it.id, &*it.name))),
+            [(Some(1), "shop")]
+        );
+    });
+}
+
+#[test]
+fn a_store_reports_the_api_version_of_the_port() {
+    with_wire(async |wire| {
+        for (listener, version) in [(None, 2), (Some(TikvListener::Tidb), 1)] {
+            wire.listener.set(listener);
+            let (_, config) = wire.http_at("GET", "/config", b"").await;
+            assert_eq!(config["storage"]["api-version"], version);
+        }
     });
 }
