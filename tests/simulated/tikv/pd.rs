@@ -211,6 +211,7 @@ fn one_stream_answers_batches_of_lookups() {
 #[test]
 fn a_split_returns_only_its_own_parts() {
     with_wire(async |wire| {
+        wire.pd_http("POST", "v2/keyspaces", br#"{"name":"first"}"#).await;
         let (node, context) = wire.route(&raw_key(1, b"")).await;
         let split = async |keys: &[u8]| -> kvrpcpb::SplitRegionResponse {
             let request = kvrpcpb::SplitRegionRequest {
