@@ -69,7 +69,8 @@ impl Decoder {
     fn value(&mut self, ty: u8, payload: &[u8], depth: usize) -> Option<Json> {
         let bits = || payload.first_chunk().copied().map(u64::from_le_bytes);
         Some(match ty {
-            OBJECT | ARRAY if depth < Json::MAX_DEPTH => self.container(ty, payload, depth + 1)?,
+            _ if depth > Json::MAX_DEPTH => return None,
+            OBJECT | ARRAY => self.container(ty, payload, depth + 1)?,
             LITERAL => [Json::Null, Json::Bool(true), Json::Bool(false)]
                 .get(usize::from(*payload.first()?))?
                 .clone(),

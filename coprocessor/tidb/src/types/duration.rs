@@ -6,7 +6,7 @@ use crate::session::Session;
 use std::fmt;
 
 const SECOND: i64 = 1_000_000_000;
-const MAX_HOURS: u32 = 838;
+const MAX_HOURS: u64 = 838;
 const MAX_NANOS: i64 = ((MAX_HOURS as i64 + 1) * 3600 - 1) * SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +14,17 @@ pub(crate) struct Duration {
     pub(crate) nanos: i64,
     /// The number of digits for fractions of a second.
     pub(crate) precision: u8,
+}
+
+/// Splits a number such as 235959 into hours, minutes and seconds.
+fn compact_parts(number: u64) -> [u64; 3] {
+    [number / 10_000, number / 100 % 100, number % 100]
+}
+
+fn nanos_in(parts: [u64; 3]) -> Option<i128> {
+    let [hours, minutes, seconds] = parts.map(i128::from);
+    (minutes < 60 && seconds < 60)
+        .then(|| ((hours * 60 + minutes) * 60 + seconds) * i128::from(SECOND))
 }
 
 /// Reads text from left to right.
@@ -31,7 +42,7 @@ impl<'a> Cursor<'a> {
         self.take(|it| it.is_ascii_digit())
     }
 
-    fn number(&mut self) -> Option<u32> {
+    fn number(&mut self) -> Option<u64> {
         self.digits().parse().ok()
     }
 
@@ -49,7 +60,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads `H`, `H:M` or `H:M:S`. Also returns whether there was a colon.
-    fn clock(&mut self) -> Option<([u32; 3], bool)> {
+    fn clock(&mut self) -> Option<([u64; 3], bool)> {
         let (mut parts, mut count) = ([self.number()?, 0, 0], 1);
         while count < 3 && self.skip(':') {
             self.spaces();
@@ -59,7 +70,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads `D H:M:S`, `H:M:S` or `HMS`.
-    fn hours_to_seconds(&mut self) -> Option<[u32; 3]> {
+    fn hours_to_seconds(&mut self) -> Option<[u64; 3]> {
         let mut with_colons = *self;
         let number = self.number()?;
         let mut with_days = *self;
@@ -73,7 +84,7 @@ impl<'a> Cursor<'a> {
             *self = with_colons;
             return Some(parts);
         }
-        Some([number / 10_000, number / 100 % 100, number % 100])
+        Some(compact_parts(number))
     }
 
     fn is_at_date_and_time(mut self) -> bool {
@@ -88,75 +99,59 @@ impl<'a> Cursor<'a> {
 impl Duration {
     /// Rounds to `precision` digits. Returns `None` if the result is out of range.
     pub(crate) fn new(nanos: i64, precision: u8) -> Option<Self> {
+        (-MAX_NANOS..=MAX_NANOS).contains(&nanos).then(|| Self::clamped(nanos.into(), precision))
+    }
+
+    /// Returns the nearest duration that has `precision` digits and is in range.
+    pub(crate) fn clamped(nanos: i128, precision: u8) -> Self {
         let step = 10_i64.pow(9 - u32::from(precision));
-        let size = nanos.checked_abs().filter(|it| *it <= MAX_NANOS)?;
-        Some(Self { nanos: (size + step / 2) / step * step * nanos.signum(), precision })
+        let nanos = nanos.clamp((-MAX_NANOS).into(), MAX_NANOS.into()) as i64;
+        Self { nanos: (nanos.abs() + step / 2) / step * step * nanos.signum(), precision }
     }
 
-    fn from_parts(is_negative: bool, parts: [u32; 3], micros: u32, precision: u8) -> Option<Self> {
-        let [hours, minutes, seconds] = parts.map(i64::from);
-        let total = ((hours * 60 + minutes) * 60 + seconds).checked_mul(SECOND)?;
-        let nanos = total.checked_add(i64::from(micros) * 1000)?;
-        Self::new(if is_negative { -nanos } else { nanos }, precision)
-            .filter(|_| minutes < 60 && seconds < 60)
-    }
-
-    /// Returns `None` if `text` is not a time. One with too many hours becomes the limit if `clamps` is set.
+    /// With `is_lenient`, text after the time and a time out of range count only as truncation.
     pub(crate) fn parse(
         text: &str,
         precision: u8,
-        clamps: bool,
+        is_lenient: bool,
         session: &mut Session,
-    ) -> Option<Self> {
+    ) -> Result<Self> {
+        let wrong = || Error::wrong_value("time", text);
         let mut start = Cursor(text.trim());
-        let is_negative = start.skip('-');
+        let sign = if start.skip('-') { -1 } else { 1 };
         start.spaces();
         let mut rest = start;
-        let parsed = rest.hours_to_seconds().and_then(|parts| {
-            let fraction =
-                if rest.skip('.') { Some(rest.digits()).filter(|it| !it.is_empty())? } else { "" };
-            Some((parts, micros_in(fraction, precision)))
+        let nanos = rest.hours_to_seconds().and_then(nanos_in).map(|whole| {
+            let fraction = if rest.skip('.') { rest.digits() } else { "" };
+            whole + i128::from(micros_in(fraction, precision)) * 1000
         });
-        if start.is_at_date_and_time() && (parsed.is_none() || !rest.0.is_empty()) {
-            return Time::parse(start.0, TimeType::DateTime, precision, session)
-                .map(Time::time_of_day);
+        let is_exact = rest.0.is_empty() && nanos.is_some_and(|it| it <= MAX_NANOS.into());
+        if !is_exact && sign > 0 && start.is_at_date_and_time() {
+            let time = Time::parse(start.0, TimeType::DateTime, precision, session);
+            return time.map(Time::time_of_day).map_err(|_| wrong());
         }
         // Only a short text may end with garbage.
-        let (parts, micros) = parsed.filter(|_| rest.0.is_empty() || start.0.len() < 12)?;
-        if parts[0] > MAX_HOURS && parts[1] < 60 && parts[2] < 60 {
-            clamps.then(|| session.on_overflow(Error::out_of_range("TIME", text)).ok())??;
-            return Self::new(if is_negative { -MAX_NANOS } else { MAX_NANOS }, precision);
+        let is_tolerated = is_lenient && (rest.0.is_empty() || start.0.len() < 12);
+        let nanos = nanos.filter(|_| is_exact || is_tolerated).ok_or_else(wrong)?;
+        if !is_exact {
+            session.on_truncation(wrong())?;
         }
-        let duration = Self::from_parts(is_negative, parts, micros, precision)?;
-        if !rest.0.is_empty() {
-            // This is never an error, even in a strict statement.
-            let _ = session.on_truncation(Error::truncated());
-        }
-        Some(duration)
+        Ok(Self::clamped(sign * nanos, precision))
     }
 
     /// Reads a number such as 235959, or the time of day in one such as 20240229235959.
-    pub(crate) fn from_int(
-        number: i64,
-        precision: u8,
-        session: &mut Session,
-    ) -> Result<Option<Self>> {
+    pub(crate) fn from_int(number: i64, precision: u8, session: &mut Session) -> Result<Self> {
         let size = number.unsigned_abs();
-        if size > u64::from(MAX_HOURS) * 10_000 + 5959 {
-            if number >= 10_000_000_000
-                && let Some(time) =
-                    Time::from_number(&number.to_string(), TimeType::DateTime, precision, session)
-            {
-                return Ok(Some(time.time_of_day()));
-            }
-            return session.on_overflow(Error::out_of_range("TIME", number)).map(|()| None);
+        if number >= 10_000_000_000
+            && let Ok(time) = Time::from_int(number.into(), TimeType::DateTime, precision, session)
+        {
+            return Ok(time.time_of_day());
+        } else if size > MAX_HOURS * 10_000 + 5959 {
+            return Err(Error::out_of_range("Duration", number));
         }
-        let parts = [size / 10_000, size / 100 % 100, size % 100].map(|it| it as u32);
-        let duration = Self::from_parts(number < 0, parts, 0, precision);
-        if duration.is_none() {
-            session.on_truncation(Error::wrong_value("TIME", number))?;
-        }
-        Ok(duration)
+        let nanos =
+            nanos_in(compact_parts(size)).ok_or_else(|| Error::wrong_value("time", number))?;
+        Ok(Self::clamped(nanos * i128::from(number.signum()), precision))
     }
 }
 

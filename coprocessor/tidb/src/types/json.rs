@@ -1,11 +1,15 @@
 //! MySQL's `JSON`, which also has types for times and binary strings.
 use super::{Duration, Time, TimeType};
+use crate::error::{Error, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::value::RawValue;
+use std::cmp::Ordering;
 use std::fmt;
 use troupe_types::plain_json::PlainJson;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) enum Json {
+    #[default]
     Null,
     Bool(bool),
     Int(i64),
@@ -31,51 +35,89 @@ fn append_int_key(number: i64, key: &mut Vec<u8>) {
     key.extend((number ^ i64::MIN).to_be_bytes());
 }
 
-/// Most large integers are not floats, so the key has the nearest float and the `difference` to it.
-fn append_number_key(nearest: f64, difference: i64, key: &mut Vec<u8>) {
-    // Adding zero turns -0 into 0. The bits of negative floats sort in reverse.
-    let bits = (nearest + 0.0).to_bits().cast_signed();
-    append_int_key(if bits < 0 { bits ^ i64::MAX } else { bits }, key);
-    append_int_key(difference, key);
+fn invalid_text(reason: &str) -> Error {
+    Error::Sql(3140, format!("Invalid JSON text: {reason}"))
+}
+
+fn too_deep() -> Error {
+    Error::Sql(3157, "The JSON document exceeds the maximum depth.".to_owned())
 }
 
 impl Json {
-    /// Maximum number of arrays and objects within each other, as in MySQL. It bounds all recursion.
+    /// Maximum number of arrays and objects around a value, as in TiDB. It bounds all recursion.
     pub(crate) const MAX_DEPTH: usize = 100;
 
-    pub(crate) fn depth(&self) -> usize {
-        match self {
-            Self::Array(items) => 1 + items.iter().map(Self::depth).max().unwrap_or(0),
-            Self::Object(members) => {
-                1 + members.iter().map(|(_, it)| it.depth()).max().unwrap_or(0)
+    fn depth(&self) -> usize {
+        self.children().map(|it| 1 + it.depth()).max().unwrap_or(0)
+    }
+
+    pub(crate) fn check_depth(self) -> Result<Self> {
+        if self.depth() > Self::MAX_DEPTH { Err(too_deep()) } else { Ok(self) }
+    }
+
+    /// Checks that the binary form can hold `name` as the key of a member.
+    pub(crate) fn key(name: &[u8]) -> Result<Box<[u8]>> {
+        if u16::try_from(name.len()).is_err() {
+            let text = "TiDB does not yet support JSON objects with the key length >= 65536";
+            return Err(Error::Sql(8129, text.to_owned()));
+        }
+        Ok(name.into())
+    }
+
+    /// Returns the items of an array, or the values of an object.
+    pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
+        let items = if let Self::Array(items) = self { &items[..] } else { &[] };
+        let members = if let Self::Object(members) = self { &members[..] } else { &[] };
+        items.iter().chain(members.iter().map(|(_, it)| it))
+    }
+
+    /// Returns the items of an array. Any other value counts as an array of one item.
+    pub(crate) fn items(&self) -> &[Self] {
+        if let Self::Array(items) = self { items } else { std::slice::from_ref(self) }
+    }
+
+    pub(crate) fn member(&self, name: &[u8]) -> Option<&Self> {
+        let Self::Object(members) = self else { return None };
+        members.binary_search_by(|(key, _)| key[..].cmp(name)).ok().map(|it| &members[it].1)
+    }
+
+    /// Checks only the syntax, at any depth.
+    pub(crate) fn is_valid(text: &[u8]) -> bool {
+        serde_json::from_str::<&RawValue>(&String::from_utf8_lossy(text)).is_ok()
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Result<Self> {
+        match serde_json::from_str(&String::from_utf8_lossy(text)) {
+            Ok(PlainJson(value)) => Self::from_parsed(value)?.check_depth(),
+            Err(_) if text.is_empty() => Err(invalid_text("The document is empty")),
+            // TiDB gives this reason for every error of syntax.
+            Err(_) if !Self::is_valid(text) => {
+                Err(invalid_text("The document root must not be followed by other values."))
             }
-            _ => 0,
+            Err(error) if error.to_string().starts_with("recursion") => Err(too_deep()),
+            Err(error) => Err(invalid_text(&error.to_string())),
         }
     }
 
-    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
-        Self::from_parsed(PlainJson::parse(text)?)
-    }
-
-    fn from_parsed(value: serde_json::Value) -> Option<Self> {
+    fn from_parsed(value: serde_json::Value) -> Result<Self> {
         use serde_json::Value;
-        Some(match value {
+        Ok(match value {
             Value::Null => Self::Null,
             Value::Bool(value) => Self::Bool(value),
             Value::Number(number) => (number.as_i64().map(Self::Int))
                 .or(number.as_u64().map(Self::Uint))
-                .or(number.as_f64().map(Self::Real))?,
-            Value::String(text) => Self::String(text.as_bytes().into()),
+                .or(number.as_f64().map(Self::Real))
+                .ok_or_else(|| invalid_text("number out of range"))?,
+            Value::String(text) => Self::String(text.into_bytes().into()),
             Value::Array(items) => {
-                Self::Array(items.into_iter().map(Self::from_parsed).collect::<Option<_>>()?)
+                Self::Array(items.into_iter().map(Self::from_parsed).collect::<Result<_>>()?)
             }
             Value::Object(mut members) => {
                 members.sort_keys();
                 let member = |(key, value): (String, _)| {
-                    u16::try_from(key.len()).ok()?;
-                    Some((key.as_bytes().into(), Self::from_parsed(value)?))
+                    Ok((Self::key(key.as_bytes())?, Self::from_parsed(value)?))
                 };
-                Self::Object(members.into_iter().map(member).collect::<Option<_>>()?)
+                Self::Object(members.into_iter().map(member).collect::<Result<_>>()?)
             }
         })
     }
@@ -140,17 +182,47 @@ impl Json {
         matches!(self, Self::Int(0) | Self::Uint(0) | Self::Real(0.0))
     }
 
-    /// Appends bytes that sort as the value does.
+    /// Returns two integers that sort as a scalar of fixed size does within its rank.
+    fn position(&self) -> [i64; 2] {
+        // Adding zero turns -0 into 0. The bits of negative floats sort in reverse.
+        let of_real = |number: f64| match (number + 0.0).to_bits().cast_signed() {
+            bits @ ..0 => bits ^ i64::MAX,
+            bits => bits,
+        };
+        match (self, self.as_int()) {
+            // Most large integers are not floats, so take the nearest float and the difference to it.
+            (_, Some(number)) => [of_real(number as f64), (number - number as f64 as i128) as i64],
+            (Self::Real(number), _) => [of_real(*number), 0],
+            (Self::Bool(value), _) => [(*value).into(), 0],
+            (Self::Time(time), _) => [time.packed.cast_signed(), 0],
+            (Self::Duration(duration), _) => [duration.nanos, 0],
+            _ => [0, 0],
+        }
+    }
+
+    /// Orders values by their type first. The number 1 equals 1.0, at any depth.
+    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::String(a), Self::String(b)) | (Self::Opaque(_, a), Self::Opaque(_, b)) => {
+                a.cmp(b)
+            }
+            (Self::Array(a), Self::Array(b)) => {
+                let mut orders = a.iter().zip(b).map(|(a, b)| a.compare(b));
+                orders.find(|it| it.is_ne()).unwrap_or(a.len().cmp(&b.len()))
+            }
+            (Self::Object(a), Self::Object(b)) => a.len().cmp(&b.len()).then_with(|| {
+                let mut orders =
+                    a.iter().zip(b).map(|(a, b)| a.0.cmp(&b.0).then_with(|| a.1.compare(&b.1)));
+                orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+            }),
+            _ => (self.rank(), self.position()).cmp(&(other.rank(), other.position())),
+        }
+    }
+
+    /// Appends bytes that sort as [`Self::compare`] does.
     pub(crate) fn append_key(&self, key: &mut Vec<u8>) {
         key.push(self.rank());
         match self {
-            Self::Null => {}
-            Self::Bool(value) => key.push((*value).into()),
-            Self::Int(_) | Self::Uint(_) => {
-                let number = self.as_int().unwrap_or_default();
-                append_number_key(number as f64, (number - number as f64 as i128) as i64, key);
-            }
-            Self::Real(number) => append_number_key(*number, 0, key),
             Self::String(text) | Self::Opaque(_, text) => append_text_key(text, key),
             Self::Array(items) => {
                 for item in items {
@@ -159,16 +231,25 @@ impl Json {
                 }
                 key.push(0);
             }
-            // MySQL defines only equality for objects. TiKV orders them by their encoding, which starts with its size.
-            Self::Object(_) => self.encode(key),
-            Self::Time(time) => key.extend(time.packed.to_be_bytes()),
-            Self::Duration(duration) => append_int_key(duration.nanos, key),
+            Self::Object(members) => {
+                append_int_key(members.len() as i64, key);
+                for (name, value) in members {
+                    append_text_key(name, key);
+                    value.append_key(key);
+                }
+            }
+            _ => self.position().into_iter().for_each(|it| append_int_key(it, key)),
         }
     }
 }
 
-fn quoted(text: &[u8]) -> serde_json::Value {
-    String::from_utf8_lossy(text).into()
+fn quoted(text: &[u8]) -> String {
+    let quoted = serde_json::Value::from(String::from_utf8_lossy(text)).to_string();
+    if quoted.is_ascii() {
+        return quoted;
+    }
+    // TiDB also escapes the separators of lines and paragraphs.
+    quoted.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
 }
 
 impl fmt::Display for Json {
@@ -179,9 +260,11 @@ impl fmt::Display for Json {
             Self::Bool(value) => write!(f, "{value}"),
             Self::Int(number) => write!(f, "{number}"),
             Self::Uint(number) => write!(f, "{number}"),
-            Self::Real(number) => {
-                f.write_str(&serde_json::Value::from(*number).to_string().replace("e+", "e"))
+            Self::Real(number) if *number != 0.0 && !(1e-15..1e15).contains(&number.abs()) => {
+                write!(f, "{number:e}")
             }
+            Self::Real(number) if number.fract() == 0.0 => write!(f, "{number}.0"),
+            Self::Real(number) => write!(f, "{number}"),
             Self::String(text) => write!(f, "{}", quoted(text)),
             Self::Array(items) => {
                 f.write_str("[")?;

@@ -1,7 +1,18 @@
 //! `DATE`, `DATETIME` and `TIMESTAMP`. MySQL allows zeros for the month and the day, which no calendar library does.
+//!
+//! A time stays in its stored form, one integer with these fields from the highest bit down:
+//!
+//! ```text
+//! year * 13 + month (18 bits) | day (5) | hour (5) | minute (6) | second (6) | microsecond (24)
+//! ```
+//! So a scan decodes and compares it as an integer. Only a `TIMESTAMP` outside UTC needs the calendar.
+mod calendar;
+mod parse;
+
 use super::Duration;
 use crate::error::Error;
 use crate::session::{ALLOW_INVALID_DATES, NO_ZERO_DATE, NO_ZERO_IN_DATE, Session};
+use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZone};
 use std::fmt;
@@ -60,7 +71,7 @@ fn from_civil(time: DateTime) -> Option<Parts> {
 fn to_zone(parts: Parts, offset: Offset, zone: &TimeZone) -> Option<(Parts, Offset)> {
     let instant = offset.to_timestamp(to_civil(parts)?).ok()?;
     let local = zone.to_offset(instant);
-    Some((from_civil(local.to_datetime(instant))?, local))
+    Some((if local == offset { parts } else { from_civil(local.to_datetime(instant))? }, local))
 }
 
 fn days_in_month(year: u32, month: u32) -> u32 {
@@ -90,117 +101,12 @@ fn round(mut parts: Parts, precision: u8) -> Option<Parts> {
     Some(parts)
 }
 
-fn full_year(year: u32) -> u32 {
-    year + if year < 70 { 2000 } else { 1900 }
-}
-
 /// Returns the microseconds in the digits after a point, rounded to `precision`. The result may be a whole second.
 pub(super) fn micros_in(digits: &str, precision: u8) -> u32 {
     let kept = usize::from(precision);
     let number = digits.bytes().chain([b'0'; 7]).take(kept + 1);
     let number = number.fold(0, |number, digit| number * 10 + u32::from(digit - b'0'));
     (number + 5) / 10 * 10_u32.pow(6 - kept as u32)
-}
-
-/// Splits `text` into numbers, each with the separator that follows it.
-fn numbers_in(mut text: &str) -> Option<Vec<(&str, &str)>> {
-    let split = |text: &str, is_digit: bool| text.find(|it: char| it.is_ascii_digit() != is_digit);
-    let mut numbers = Vec::new();
-    while !text.is_empty() {
-        let (digits, rest) = text.split_at(split(text, true).unwrap_or(text.len()));
-        let (separator, rest) = rest.split_at(split(rest, false).unwrap_or(rest.len()));
-        let is_valid = match (separator, numbers.len()) {
-            (_, 9..) => false,
-            ("", _) | ("T", 2) => true,
-            ("Z", 5 | 6) => rest.is_empty(),
-            (_, 2) if separator.trim_ascii().is_empty() => true,
-            _ => separator.bytes().all(|it| it.is_ascii_punctuation()) && !rest.is_empty(),
-        };
-        if digits.is_empty() || !is_valid {
-            return None;
-        }
-        numbers.push((digits, separator));
-        text = rest;
-    }
-    Some(numbers)
-}
-
-/// Removes an offset such as `+05:30` or `Z` from the end of a whole date and time. The outer `None` is for an invalid one.
-fn take_offset(numbers: &mut Vec<(&str, &str)>) -> Option<Option<Offset>> {
-    let Some(sign) = (5..numbers.len().min(7)).find(|i| matches!(numbers[*i].1, "+" | "-")) else {
-        return Some((numbers.last()?.1 == "Z").then_some(Offset::UTC));
-    };
-    let (hours, minutes) = match numbers.split_off(sign + 1)[..] {
-        [(both, "")] if both.len() == 4 => both.split_at(2),
-        [(hours, "")] => (hours, "00"),
-        [(hours, ":"), (minutes, "")] => (hours, minutes),
-        _ => return None,
-    };
-    let two_digits = |text: &str| text.parse::<i32>().ok().filter(|it| text.len() == 2 && *it < 60);
-    let seconds = two_digits(hours)? * 3600 + two_digits(minutes)? * 60;
-    let seconds =
-        if numbers[sign].1 == "-" { Some(-seconds).filter(|it| *it < 0)? } else { seconds };
-    (seconds.abs() <= 14 * 3600).then(|| Offset::from_seconds(seconds).ok())
-}
-
-/// Reads digits without separators, such as `20240229` or `240229235959`.
-fn compact_parts(digits: &str) -> Option<Parts> {
-    let mut parts = [0; 7];
-    let (year, rest) = match digits.len() {
-        8 | 14 => digits.split_at(4),
-        5..=12 => digits.split_at(2),
-        _ => return None,
-    };
-    parts[0] = if year.len() == 2 { full_year(year.parse().ok()?) } else { year.parse().ok()? };
-    for (part, pair) in parts[1..].iter_mut().zip(rest.as_bytes().chunks(2)) {
-        *part = str::from_utf8(pair).ok()?.parse().ok()?;
-    }
-    Some(parts)
-}
-
-fn text_parts(numbers: &[(&str, &str)], precision: u8) -> Option<Parts> {
-    match *numbers {
-        [(digits, _)] => compact_parts(digits),
-        [(digits, "."), (fraction, _)] if matches!(digits.len(), 10 | 12 | 14) => {
-            with_fraction(compact_parts(digits)?, fraction, precision)
-        }
-        [_, _, _, _, _, (_, "."), (fraction, _)] => {
-            with_fraction(text_parts(&numbers[..6], precision)?, fraction, precision)
-        }
-        [(year, _), ..] if (3..=6).contains(&numbers.len()) => {
-            let mut parts = [0; 7];
-            for (part, (digits, _)) in parts.iter_mut().zip(numbers) {
-                *part = digits.parse().ok()?;
-            }
-            if year.len() == 2 && parts != [0; 7] {
-                parts[0] = full_year(parts[0]);
-            }
-            Some(parts)
-        }
-        _ => None,
-    }
-}
-
-fn with_fraction(mut parts: Parts, digits: &str, precision: u8) -> Option<Parts> {
-    parts[6] = micros_in(digits, precision);
-    round(parts, precision)
-}
-
-/// Reads a number such as 20240229 or 240229235959.
-fn number_parts(number: i128) -> Option<Parts> {
-    const MIDNIGHT: i128 = 1_000_000;
-    let number = match number {
-        0 => 0,
-        101..=691231 => (number + 20000000) * MIDNIGHT,
-        700101..=991231 => (number + 19000000) * MIDNIGHT,
-        991232..=99991231 => number * MIDNIGHT,
-        101000000..=691231235959 => number + 20000000 * MIDNIGHT,
-        700101000000..=991231235959 => number + 19000000 * MIDNIGHT,
-        1000000000000..=99999999999999 => number,
-        100000000000000.. => return Some([10000, 1, 1, 0, 0, 0, 0]),
-        _ => return None,
-    };
-    compact_parts(&format!("{number:014}"))
 }
 
 impl Time {
@@ -246,13 +152,15 @@ impl Time {
         }
     }
 
+    #[inline]
     pub(crate) fn from_stored(
         stored: u64,
         ty: TimeType,
         precision: u8,
         zone: &TimeZone,
     ) -> Option<Self> {
-        let (packed, offset) = if ty == TimeType::Timestamp && stored != 0 {
+        let is_shifted = ty == TimeType::Timestamp && stored != 0 && *zone != TimeZone::UTC;
+        let (packed, offset) = if is_shifted {
             to_zone(unpack(stored), Offset::UTC, zone)
                 .map(|(parts, offset)| (pack(parts), offset))?
         } else {
@@ -298,55 +206,60 @@ impl Time {
             | tag
     }
 
-    pub(crate) fn parse(
-        text: &str,
-        ty: TimeType,
-        precision: u8,
-        session: &mut Session,
-    ) -> Option<Self> {
-        let mut numbers = numbers_in(text.trim())?;
-        let offset = take_offset(&mut numbers)?;
-        let time = Self::new(text_parts(&numbers, precision)?, ty, precision, session)?;
-        let Some(offset) = offset else { return Some(time) };
-        Self::new(to_zone(unpack(time.packed), offset, &session.zone)?.0, ty, precision, session)
+    /// Returns the local time at a number of microseconds since 1970, rounded to `precision` digits.
+    pub(crate) fn from_unix(micros: i64, precision: u8, zone: &TimeZone) -> Option<Self> {
+        let step = 10_i64.pow(6 - u32::from(precision));
+        let instant = Timestamp::from_microsecond(micros.checked_add(step / 2)? / step * step);
+        let parts = from_civil(zone.to_datetime(instant.ok()?))?;
+        Some(Self::unchecked(parts, TimeType::DateTime, precision))
     }
 
-    /// Reads a number with an optional fraction, such as `20240229235959.5`.
-    pub(crate) fn from_number(
-        text: &str,
-        ty: TimeType,
-        precision: u8,
-        session: &mut Session,
-    ) -> Option<Self> {
-        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let number = (!whole.starts_with('-')).then(|| whole.parse().unwrap_or(i128::MAX))?;
-        let time = Self::new(number_parts(number)?, ty, precision, session)?;
-        if fraction.is_empty() || whole.len() < 9 || time.packed == 0 {
-            return Some(time);
+    /// Returns the microseconds since 1970, and whether the zone's clocks ever showed this time.
+    /// A time that they skipped stands for the moment of the jump.
+    pub(crate) fn to_unix(self, zone: &TimeZone) -> Option<(i64, bool)> {
+        let local = to_civil(self.parts())?;
+        // For a time that repeats, these two steps arrive at the instant that TiDB chooses.
+        let refine = |instant| zone.to_offset(instant).to_timestamp(local).ok();
+        let guess = refine(Offset::UTC.to_timestamp(local).ok()?)?;
+        let instant = refine(guess)?;
+        if zone.to_datetime(instant) == local {
+            return Some((instant.as_microsecond(), true));
         }
-        Self::new(with_fraction(unpack(time.packed), fraction, precision)?, ty, precision, session)
+        Some((zone.following(instant.min(guess)).next()?.timestamp().as_microsecond(), false))
     }
 
-    /// Adds `duration` to the start of today in UTC.
+    /// Returns the current time in the session's zone.
+    pub(crate) fn now(precision: u8, session: &Session) -> Option<Self> {
+        Self::from_unix(session.now().as_microsecond(), precision, &session.zone)
+    }
+
+    /// Adds `duration` to the start of today.
     pub(crate) fn from_duration(
         duration: Duration,
         ty: TimeType,
         session: &mut Session,
     ) -> Option<Self> {
-        const DAY_MS: u64 = 86_400_000;
-        let today_ms = session.environment.read_ts.physical_ms() / DAY_MS * DAY_MS;
-        let nanos = i128::from(today_ms) * 1_000_000 + i128::from(duration.nanos);
-        let time = Offset::UTC.to_datetime(jiff::Timestamp::from_nanosecond(nanos).ok()?);
-        Self::new(from_civil(time)?, ty, duration.precision, session)
+        let today = Self::now(6, session)?.cut_to(TimeType::Date, 0).cut_to(TimeType::DateTime, 0);
+        let time = today.plus_micros(duration.nanos / 1000)?;
+        Self::new(time.parts(), ty, duration.precision, session)
     }
 
-    /// Returns `None` for a conversion to a timestamp, which TiDB never asks for.
-    pub(crate) fn with_type(self, ty: TimeType) -> Option<Self> {
+    /// Returns `None` if the time is out of range for a timestamp.
+    pub(crate) fn with_type(self, ty: TimeType, session: &mut Session) -> Option<Self> {
         match ty {
             _ if ty == self.ty => Some(self),
-            TimeType::Timestamp => None,
-            _ => Some(Self::unchecked(unpack(self.packed), ty, self.precision)),
+            TimeType::Timestamp => Self::new(self.parts(), ty, self.precision, session),
+            _ => Some(self.cut_to(ty, self.precision)),
         }
+    }
+
+    /// Converts to a `DATE` or a `DATETIME` without rounding.
+    pub(crate) fn cut_to(self, ty: TimeType, precision: u8) -> Self {
+        Self::unchecked(self.parts(), ty, precision)
+    }
+
+    pub(crate) fn parts(self) -> Parts {
+        unpack(self.packed)
     }
 
     pub(crate) fn round(self, precision: u8, session: &mut Session) -> Option<Self> {

@@ -2,7 +2,7 @@
 use super::string::pad;
 use crate::error::{Error, Result};
 use crate::session::Session;
-use crate::types::{FieldType, Json, Value, flag};
+use crate::types::{FieldType, Json, Value, code, flag};
 use troupe_types::plain_json::PlainJson;
 
 pub(super) fn to_json(
@@ -15,7 +15,9 @@ pub(super) fn to_json(
         Value::Vector(_) => return Err(Error::wrong_types()),
         Value::Null | Value::Json(_) => return Ok(value),
         Value::Int(number) if from.has(flag::BOOLEAN) => Json::Bool(number != 0),
-        Value::Int(number) if from.is_unsigned() => Json::Uint(number as u64),
+        Value::Int(number) if from.is_unsigned() || from.code == code::YEAR => {
+            Json::Uint(number as u64)
+        }
         Value::Int(number) => Json::Int(number as i64),
         Value::Real(number) => Json::Real(number.clamp(f64::MIN, f64::MAX)),
         Value::Decimal(number) => Json::Real(number.to_real()),
@@ -24,10 +26,7 @@ pub(super) fn to_json(
         }
         Value::String(text) if to.has(flag::PARSE_TO_JSON) => {
             session.spend(PlainJson::parsed_bytes(&text))?;
-            let json = Json::parse(&text).ok_or_else(Error::invalid_json)?;
-            Some(json)
-                .filter(|it| it.depth() <= Json::MAX_DEPTH)
-                .ok_or_else(Error::json_too_deep)?
+            Json::parse(&text)?
         }
         Value::String(text) => Json::String(text[..].into()),
         Value::Time(time) => Json::Time(time),
