@@ -1,5 +1,5 @@
 //! The gRPC server of a node.
-use super::admission::{Admission, UnverifiedConnections};
+use super::admission::Admission;
 use super::clients::{ClientApi, Remote, StrangerLimits};
 use super::connection::Connection;
 use super::counters::NetCounters;
