@@ -60,14 +60,6 @@ impl Error {
         Self::invalid("a function has arguments of the wrong types")
     }
 
-    pub(crate) fn invalid_json() -> Self {
-        Self::Sql(3140, "Invalid JSON text".to_owned())
-    }
-
-    pub(crate) fn json_too_deep() -> Self {
-        Self::Sql(3157, "The JSON document exceeds the maximum depth".to_owned())
-    }
-
     pub(crate) fn truncated() -> Self {
         Self::Sql(1265, "Data truncated".to_owned())
     }

@@ -185,6 +185,11 @@ impl Session {
         self.mode.unwrap_or(0) & mode != 0
     }
 
+    /// Checks for a mode that is part of TiDB's default, which applies if the request names none.
+    pub(crate) fn has_default_mode(&self, mode: u64) -> bool {
+        self.mode.is_none_or(|it| it & mode != 0)
+    }
+
     fn has_flag(&self, flag: u64) -> bool {
         self.flags & flag != 0
     }
@@ -249,11 +254,10 @@ impl Session {
     }
 
     pub(crate) fn on_division_by_zero(&mut self) -> Result<()> {
-        let mode = self.mode.unwrap_or(ERROR_FOR_DIVISION_BY_ZERO | STRICT_TABLES);
-        if self.is_writing() && mode & ERROR_FOR_DIVISION_BY_ZERO == 0 {
+        if self.is_writing() && !self.has_default_mode(ERROR_FOR_DIVISION_BY_ZERO) {
             return Ok(());
         }
-        let is_strict = self.is_writing() && mode & STRICT_TABLES != 0;
+        let is_strict = self.is_writing() && self.has_default_mode(STRICT_TABLES);
         let is_tolerated = !is_strict || self.has_flag(DIVIDED_BY_ZERO_AS_WARNING);
         self.warn_or_fail(is_tolerated, Error::Sql(1365, "Division by 0".to_owned()))
     }

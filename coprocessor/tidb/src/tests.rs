@@ -5,6 +5,7 @@ mod expressions;
 mod limits;
 mod numbers;
 mod recorded;
+mod values;
 
 use crate::codec::datum;
 use crate::tipb::{self, ExecType, ExprType};

@@ -174,7 +174,8 @@ impl Ordered for &[u8] {
 
 impl Ordered for &Json {
     fn order(self, other: Self, call: &mut Call<'_>) -> Result<Ordering> {
-        Ok(self.sort_key(call)?.compare(&other.sort_key(call)?, Collation::Binary))
+        call.session.spend(self.bytes())?;
+        Ok(self.compare(other))
     }
 
     fn sort_key(self, call: &mut Call<'_>) -> Result<Value> {

@@ -19,9 +19,18 @@ mod compare;
 mod compile;
 mod constant;
 mod control;
+mod date_add;
+mod date_format;
+mod interval;
+mod json;
+mod json_edit;
+mod json_path;
 mod kernel;
 mod logic;
+mod math;
 mod signature;
+mod time;
+mod vector;
 
 pub(crate) use arithmetic::{add_decimals, fit_int};
 

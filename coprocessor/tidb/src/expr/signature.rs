@@ -1,7 +1,9 @@
 //! The table of scalar functions. TiDB has one *signature* for each type that a function takes, such as `LTInt`
 //! and `LTReal`. `data/signatures.txt` has the number and name of each in the protocol's enum `ScalarFuncSig`.
 use super::kernel::Kernel;
-use super::{arithmetic, cast, compare, control, logic};
+use super::{
+    arithmetic, cast, compare, control, date_add, json, json_edit, logic, math, time, vector,
+};
 use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -17,6 +19,12 @@ const FAMILIES: &[(&[Kernel], Form)] = &[
     (control::CASE, Form::Case),
     (control::COALESCE, Form::Coalesce),
     (logic::KERNELS, Form::Plain),
+    (date_add::KERNELS, Form::Plain),
+    (json::KERNELS, Form::Plain),
+    (json_edit::KERNELS, Form::Plain),
+    (math::KERNELS, Form::Plain),
+    (time::KERNELS, Form::Plain),
+    (vector::KERNELS, Form::Plain),
 ];
 
 /// How the compiler treats the arguments of a function.

@@ -82,10 +82,7 @@ impl Value {
             (Self::Time(a), Self::Time(b)) => a.packed.cmp(&b.packed),
             (Self::Duration(a), Self::Duration(b)) => a.nanos.cmp(&b.nanos),
             (Self::Vector(a), Self::Vector(b)) => a.compare(b),
-            (Self::Json(_), Self::Json(_)) => {
-                let key = |it: &Self| it.clone().into_sort_key(collation);
-                key(self).compare(&key(other), Collation::Binary)
-            }
+            (Self::Json(a), Self::Json(b)) => a.compare(b),
             _ => other.is_null().cmp(&self.is_null()),
         }
     }
