@@ -12,7 +12,7 @@ use troupe_types::request::{Consistency, RegionBody, RegionResult};
 use troupe_types::{NodeId, RegionError, RegionId, StoreId, WriteCommand};
 
 const DISK: u64 = 1 << 40;
-const RESERVE_BYTES: u64 = 1 << 20;
+pub(crate) const RESERVE_BYTES: u64 = 1 << 20;
 /// Larger than the limit for an append message.
 const VALUE_BYTES: usize = 60_000;
 
@@ -21,7 +21,7 @@ thread_local! {
     static FREE: RefCell<BTreeMap<NodeId, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-fn space_of(folder: &Path) -> Option<(u64, u64)> {
+pub(crate) fn space_of(folder: &Path) -> Option<(u64, u64)> {
     let free = FREE.with_borrow(|free| {
         let of = |node: &&NodeId| folder.parent().unwrap().ends_with(format!("node-{node}"));
         free.keys().find(of).map_or(DISK, |node| free[node])
@@ -30,7 +30,7 @@ fn space_of(folder: &Path) -> Option<(u64, u64)> {
 }
 
 /// Sets the free space on `node`, then waits for its Store and the other nodes to notice.
-async fn set_free(cluster: &Cluster, node: NodeId, bytes: u64, room: Room) {
+pub(crate) async fn set_free(cluster: &Cluster, node: NodeId, bytes: u64, room: Room) {
     FREE.with_borrow_mut(|free| free.insert(node, bytes));
     let seen = || cluster.world.with_life(node, |life| life.store.space.room()) == Some(room);
     cluster.until("the Store to check its disk", 20 * SECOND, seen).await;

@@ -10,7 +10,7 @@ use crate::region::{Peer, Region, RegionEpoch};
 use crate::resolved::{ResolvedRequest, ResolvedUpdate};
 use crate::txn::deadlock::{DetectReply, DetectRequest};
 use crate::txn::session::{SessionRequest, SessionResult};
-use crate::txn::{LockInfo, ReadView, TxnCommand, TxnResult};
+use crate::txn::{ClientHints, LockInfo, ReadView, TxnCommand, TxnResult};
 use serde::{Deserialize, Serialize};
 
 /// How fresh a read must be.
@@ -122,6 +122,11 @@ pub enum RegionBody {
     History(Box<HistoryRead>),
     /// Lists the recent changes on the Store, ignoring the Region. Returns [`RegionReply::StoreChanges`].
     PollChanges(Box<ChangePoll>),
+    /// Like [`RegionBody::Txn`]. Never sent to another node, which may be too old to decode it.
+    HintedTxn(Box<TxnCommand>, ClientHints),
+    /// Fetches the [tag](ClientHints::tag) of a request that is waiting for a lock on the Store.
+    /// Returns [`RegionReply::WaitTag`]. An older node refuses it, which only costs the tag.
+    WaitTag { waiter: Timestamp, key: Key },
 }
 
 /// A change to a Raft group.
@@ -234,6 +239,8 @@ pub enum RegionReply {
     Unresolved(Timestamp),
     History(Box<HistoryReply>),
     StoreChanges(Box<StoreChanges>),
+    /// Empty if no such request is waiting.
+    WaitTag(bytes::Bytes),
 }
 
 /// The result of a [`RegionRequest`].

@@ -11,6 +11,7 @@
 //! | [`command`] | the commands and their replies |
 //! | [`error`] | why a command was rejected |
 //! | [`deadlock`] | lock waits and deadlock detection |
+//! | `hints` | a TiKV client's preferences for a command |
 //! | [`gc`] | safe points |
 //! | [`session`] | operations, conditions and whole transactions submitted by gateways |
 //!
@@ -34,12 +35,14 @@ pub mod command;
 pub mod deadlock;
 pub mod error;
 pub mod gc;
+mod hints;
 pub mod session;
 
 pub use command::{
     CheckTxnStatus, HeartBeat, PessimisticLock, Prewrite, TxnCommand, TxnReply, TxnStatus,
 };
 pub use error::{TxnError, TxnResult};
+pub use hints::ClientHints;
 
 /// What a transaction does to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,13 @@ use crate::proto::deadlock::WaitForEntry;
 use crate::proto::kvrpcpb::*;
 use crate::proto::{coprocessor, errorpb};
 use crate::view::View;
+use bytes::Bytes;
 use troupe_actors::client::kv_service::{ServiceError, WriteOutcome};
-use troupe_types::key::keyspace_of;
+use troupe_types::key::{PREFIX_LEN, keyspace_of};
 use troupe_types::txn::deadlock::WaitEdge;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{self, LockKind, TxnError};
-use troupe_types::{Class, Code};
+use troupe_types::{Class, Code, Key, Timestamp};
 
 pub(super) enum Failure {
     /// The request had no effect, and the client should send it again.
@@ -167,13 +168,51 @@ pub(super) fn locked(lock: txn::LockInfo, view: View) -> KeyError {
     KeyError { locked: Some(lock_info(lock, view)), ..Default::default() }
 }
 
+/// client-go compares this with the hashes of its own keys, which lack the prefix even in API V2.
+fn key_hash(key: &Key) -> u64 {
+    farmhash::fingerprint64(key.get(PREFIX_LEN..).unwrap_or_default())
+}
+
 pub(super) fn wait_entry(edge: WaitEdge, view: View) -> WaitForEntry {
     WaitForEntry {
         txn: edge.waiter.get(),
         wait_for_txn: edge.holder.get(),
+        key_hash: key_hash(&edge.key),
         key: view.shown(edge.key),
-        wait_time: 0,
+        ..Default::default()
     }
+}
+
+/// Describes the deadlock of a request for `key`, which `holder` has locked. `cycle` starts with
+/// that request's wait, and has the tag of each.
+///
+/// The *deadlock key* is the one that the victim holds. If its current statement has locked that
+/// key, undoing the statement breaks the cycle, and TiDB runs it again instead of reporting an error.
+pub(super) fn deadlock(
+    key: Key,
+    holder: Timestamp,
+    mut cycle: Vec<(WaitEdge, Bytes)>,
+    view: View,
+) -> KeyError {
+    let victim = cycle.first().map(|(edge, _)| edge.waiter);
+    // A client fails on any key from another keyspace.
+    cycle.retain(|(edge, _)| keyspace_of(&edge.key) == keyspace_of(&key));
+    let held = cycle
+        .iter()
+        .find(|(edge, _)| Some(edge.holder) == victim)
+        .map(|(edge, _)| edge.key.clone());
+    // TiKV's chain ends with the victim's wait.
+    cycle.sort_by_key(|(edge, _)| Some(edge.waiter) == victim);
+    let entry =
+        |(edge, resource_group_tag)| WaitForEntry { resource_group_tag, ..wait_entry(edge, view) };
+    let deadlock = Deadlock {
+        lock_ts: holder.get(),
+        lock_key: view.shown(key.clone()),
+        deadlock_key_hash: held.as_ref().map_or(0, key_hash),
+        deadlock_key: view.shown(held.unwrap_or(key)),
+        wait_chain: cycle.into_iter().map(entry).collect(),
+    };
+    KeyError { deadlock: Some(deadlock), ..Default::default() }
 }
 
 fn conflict_reason(reason: ConflictReason) -> write_conflict::Reason {
@@ -220,17 +259,9 @@ pub(super) fn key_error(cause: TxnError, view: View) -> KeyError {
             error.txn_not_found =
                 Some(TxnNotFound { start_ts: start_ts.get(), primary_key: view.shown(primary) })
         }
-        TxnError::Deadlock { lock_ts, key, mut cycle, .. } => {
-            // A client fails on any key from another keyspace.
-            cycle.retain(|edge| keyspace_of(&edge.key) == keyspace_of(&key));
-            let deadlock_key = view.shown(cycle.last().map_or(&key, |edge| &edge.key).clone());
-            let wait_chain = cycle.into_iter().map(|edge| wait_entry(edge, view)).collect();
-            error.deadlock = Some(Deadlock {
-                lock_ts: lock_ts.get(),
-                lock_key: view.shown(key),
-                wait_chain,
-                deadlock_key,
-            });
+        TxnError::Deadlock { lock_ts, key, cycle, .. } => {
+            let untagged = cycle.into_iter().map(|edge| (edge, Bytes::new()));
+            return deadlock(key, lock_ts, untagged.collect(), view);
         }
         TxnError::CommitTsExpired { start_ts, attempted, key, min_commit_ts } => {
             error.commit_ts_expired = Some(CommitTsExpired {

@@ -1,18 +1,21 @@
 //! Pessimistic locks, and the methods with which clients resolve each other's locks.
 use super::context::{RegionCall, check_count, invalid};
-use super::failure::{key_error, lock_info};
+use super::failure::{deadlock, key_error, lock_info};
 use crate::proto::kvrpcpb::*;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::txn::command::{LockedKey, StatusAction};
 use troupe_types::txn::{
-    CheckTxnStatus, HeartBeat, PessimisticLock, TxnCommand, TxnReply, TxnStatus,
+    CheckTxnStatus, ClientHints, HeartBeat, PessimisticLock, TxnCommand, TxnError, TxnReply,
+    TxnStatus,
 };
 use troupe_types::{Key, Timestamp, to_millis};
 
 /// The default and the longest wait for a lock. The client then checks whether its holder is alive.
 const LOCK_WAIT_MS: u64 = 1000;
+/// A longer tag is dropped. TiDB's holds two digests and a few small fields.
+const MAX_TAG_BYTES: usize = 512;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -44,16 +47,22 @@ pub(super) async fn acquire(
         for_update_ts: Timestamp(request.for_update_ts),
         lock_ttl_ms: request.lock_ttl,
         wait_ms: wait_ms.filter(|ms| *ms > 0),
-        // After a conflict, the client expects the value even if it has not asked for it.
-        return_values: request.return_values || is_forced,
+        return_values: request.return_values,
         check_existence: request.check_existence,
         lock_only_if_exists: request.lock_only_if_exists,
         allow_conflict: is_forced,
         unchanged_since: None,
         min_commit_ts: Timestamp(request.min_commit_ts),
     };
+    let tag = Some(&call.context.resource_group_tag).filter(|it| it.len() <= MAX_TAG_BYTES);
+    let hints = ClientHints {
+        // The other clients would pass the conflict on to the application, so they get the lock.
+        restarts_after_wait: call.is_client_go() && !is_forced,
+        tag: tag.cloned().unwrap_or_default(),
+        ..call.hints()
+    };
     let mut response = PessimisticLockResponse::default();
-    match call.service().external_lock(lock, shared > 0, &call.options).await {
+    match call.service().hinted_lock(lock, shared > 0, &hints, &call.options).await {
         Ok(keys) if is_forced => response.results = keys.into_iter().map(key_result).collect(),
         Ok(keys) => {
             for key in keys {
@@ -65,16 +74,28 @@ pub(super) async fn acquire(
                     .extend(request.return_values.then(|| key.value.unwrap_or_default()));
             }
         }
-        Err(ServiceError { txn: Some(error), .. }) if is_forced => {
-            response.errors.push(key_error(*error, call.view()));
-            response.results.push(PessimisticLockKeyResult {
+        Err(ServiceError { txn: Some(error), .. })
+            if is_forced || matches!(*error, TxnError::Deadlock { .. }) =>
+        {
+            response.errors.push(Box::pin(tagged_error(call, *error, hints.tag)).await);
+            response.results.extend(is_forced.then(|| PessimisticLockKeyResult {
                 r#type: PessimisticLockKeyResultType::LockResultFailed.into(),
                 ..Default::default()
-            });
+            }));
         }
         Err(error) => return Err(error),
     }
     Ok(response)
+}
+
+/// Adds the tags of its waits to a deadlock. TiDB finds the statements by them.
+async fn tagged_error(call: &RegionCall, error: TxnError, own_tag: Bytes) -> KeyError {
+    let TxnError::Deadlock { lock_ts, key, cycle, .. } = error else {
+        return key_error(error, call.view());
+    };
+    let others = call.service().wait_tags(cycle.get(1..).unwrap_or_default(), &call.options).await;
+    let tags = std::iter::once(own_tag).chain(others);
+    deadlock(key, lock_ts, cycle.into_iter().zip(tags).collect(), call.view())
 }
 
 fn key_result(key: LockedKey) -> PessimisticLockKeyResult {

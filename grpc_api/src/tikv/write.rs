@@ -5,15 +5,40 @@ use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
 use crate::proto::kvrpcpb::*;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::txn::{
-    self, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnReply,
+    self, ClientHints, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnReply,
 };
 use troupe_types::{Code, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
 impl RegionCall {
+    /// Only client-go sends batches, and only it implements the whole protocol.
+    pub(super) fn is_client_go(&self) -> bool {
+        self.client.is_batch()
+    }
+
+    pub(super) fn hints(&self) -> ClientHints {
+        ClientHints { recovers_async_commit: self.is_client_go(), ..Default::default() }
+    }
+
     pub(super) async fn command(&self, command: TxnCommand) -> Result<TxnReply> {
-        self.service().external_command(command, &self.options).await
+        self.service().hinted_command(command, &self.hints(), &self.options).await
+    }
+
+    /// Runs a command that stores values. TiDB must record a `DROP` before it can free any space, so
+    /// an administrator may ask for a disk's reserve. Such a write also reaches followers that have
+    /// no space, which is why it is only the second choice.
+    async fn store_values(&self, command: TxnCommand) -> Result<TxnReply> {
+        let is_urgent = self.context.disk_full_opt() != DiskFullOpt::NotAllowedOnFull
+            && self.options.caller.is_admin();
+        let again = is_urgent.then(|| command.clone());
+        match (self.command(command).await, again) {
+            (Err(error), Some(command)) if error.code == Code::DiskFull => {
+                let hints = ClientHints { may_use_reserve: true, ..self.hints() };
+                Box::pin(self.service().hinted_command(command, &hints, &self.options)).await
+            }
+            (result, _) => result,
+        }
     }
 
     fn mutation(
@@ -68,7 +93,7 @@ impl RegionCall {
     }
 
     async fn lock_for_commit(&self, command: TxnCommand) -> Result<PrewriteResponse> {
-        match self.command(command).await? {
+        match self.store_values(command).await? {
             TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts } => Ok(PrewriteResponse {
                 min_commit_ts: min_commit_ts.get(),
                 one_pc_commit_ts: one_pc_commit_ts.get(),
@@ -133,6 +158,13 @@ pub(super) async fn prewrite(
         }
         _ => error,
     })?;
+    // The holder may be waiting for one of this transaction's pessimistic locks, which the deadlock
+    // detector cannot see. A time to live of 0 makes the client end the holder. An async commit keeps
+    // its time, because ending it early could commit it before its checks are done.
+    if request.for_update_ts > 0 && call.is_client_go() {
+        let locks = response.errors.iter_mut().filter_map(|it| it.locked.as_mut());
+        locks.filter(|it| !it.use_async_commit).for_each(|it| it.lock_ttl = 0);
+    }
     // A resolver computes the commit timestamp from the locks, so a request without any must not raise it.
     if only_checks {
         response.min_commit_ts =
@@ -160,11 +192,9 @@ pub(super) async fn commit(call: &RegionCall, request: CommitRequest) -> Result<
     let commit_version = match call.command(command).await {
         Ok(_) => commit_version,
         Err(error) => match error.txn.as_deref() {
-            // Only the Go client sends batches. It chooses a second timestamp only if it has missed the
+            // client-go chooses a second timestamp only if it has missed the
             // reply to a one-phase commit, which leaves no other key to commit.
-            Some(TxnError::Committed { commit_ts, .. }) if call.client.is_batch() => {
-                commit_ts.get()
-            }
+            Some(TxnError::Committed { commit_ts, .. }) if call.is_client_go() => commit_ts.get(),
             // A key error would look like a definite failure.
             Some(TxnError::Committed { .. }) => {
                 return Err(ServiceError::new(Code::OutcomeUnknown, error.detail));

@@ -214,7 +214,9 @@ impl Fake {
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }
             RegionBody::History(read) => Ok(RegionReply::History(self.store.history(read).into())),
-            RegionBody::PollChanges(_) => Err(RegionError::DeadlineExceeded),
+            RegionBody::PollChanges(_) | RegionBody::HintedTxn(..) | RegionBody::WaitTag { .. } => {
+                Err(RegionError::DeadlineExceeded)
+            }
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
                 let refusal = self.refuse_txn.lock().unwrap().clone();

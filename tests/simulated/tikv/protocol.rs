@@ -9,7 +9,7 @@
 //! 4. A commit fails if the key has committed at another timestamp. The client learns no outcome.
 //! 5. If a secondary has fallen back to two-phase commit, a resolver lets the primary decide.
 //! 6. If all keys are locked, a resolver commits the primary before any other key.
-//! 7. A status check does not show the client that a lock belongs to an async commit.
+//! 7. A status check shows only client-go that a lock belongs to an async commit, and only if it has secondaries.
 //! 8. `Cleanup` runs as a status check.
 //! 9. A status check for garbage collection forces an outcome. Only progress depends on this.
 //! 10. Before a rollback of a locked secondary, the node forces an outcome at the primary.
@@ -21,6 +21,7 @@
 //! 16. A prewrite that only checks does not raise the commit timestamp.
 //! 17. Nor does it fall back to two-phase commit.
 //! 18. A prewrite's failure is reported as unknown if an earlier attempt may still arrive.
+//! 19. If client-go checks a secondary with an async lock, the node forces an outcome and reports that.
 //!
 //! As in TiKV, no lock of a Go async commit names a key that is only checked. If the locks expire
 //! before the owner has rolled back its primary, a resolver commits even if that check fails. The Rust
@@ -44,7 +45,7 @@ listed! { Rule in RULES:
     KeepFirstLock, RecordRollback, SpareAsyncPrimary, RefuseOtherTimestamp, HeedFallback,
     CommitPrimaryFirst, HideAsyncCommit, CleanupAsStatus, ForceForCollector, AskBeforeRollback,
     FenceBeforeRollback, OwnerRollsBackPrimary, AskBeforeResolve, OnlyReleasePessimistic,
-    LockRustChecks, CheckKeepsTimestamp, CheckNeverFallsBack, ReportUnknown
+    LockRustChecks, CheckKeepsTimestamp, CheckNeverFallsBack, ReportUnknown, DecideBeforeShowing
 }
 
 listed! { Step in STEPS:
@@ -53,7 +54,7 @@ listed! { Step in STEPS:
     // The node's resolver.
     Status, ForceTwoPhase, CheckSecondary, Conclude, CommitPrimary, Resolve, Release,
     // Other clients, and the node's steps for `ResolveLock`.
-    Ask, Cleanup, Collect, Recover, ResolveLock, ListForResolve,
+    Ask, Cleanup, Collect, Recover, Inspect, ResolveLock, ListForResolve,
     // Replies.
     Prewritten, SeenLocked, Decided
 }
@@ -291,7 +292,20 @@ impl Model {
             // The Rust client sees no secondaries, and computes a commit timestamp of 0.
             (Collect, Locked(1..)) if !self.has(ForceForCollector) => it.send_all(ResolveLock, 0),
             (Ask, Locked(1..)) if !self.has(HideAsyncCommit) => it.send(Recover, key, 0),
-            (Ask | Cleanup | Collect, Locked(1..)) => it.send(Status, key, 0),
+            (Ask | Cleanup | Collect, Locked(1..)) => {
+                it.send(Status, key, 0);
+                (1..self.named()).for_each(|key| it.send(Inspect, key, 0));
+            }
+            // client-go recovers an async commit. Its readers act on what it concludes.
+            (Inspect, Locked(0)) => it.send(ForceTwoPhase, PRIMARY, 0),
+            (Inspect, Locked(_)) if self.has(DecideBeforeShowing) => it.send(Status, PRIMARY, 0),
+            (Inspect, Locked(_)) => it.send(Recover, PRIMARY, 0),
+            (Inspect, held) => {
+                self.roll_back(it, key);
+                let outcome = if let Committed(at) = held { at } else { 0 };
+                it.send(Decided, PRIMARY, outcome);
+                it.send_all(ResolveLock, outcome);
+            }
             (Ask | Cleanup | Collect, _) => self.roll_back(it, key),
             (ResolveLock, Pessimistic) if self.has(OnlyReleasePessimistic) => {
                 it.send(Release, key, 0)

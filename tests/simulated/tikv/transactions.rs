@@ -1,4 +1,6 @@
 //! The rules that clients who coordinate their own transactions rely on.
+mod client_go;
+
 use super::*;
 use kvrpcpb::*;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};

@@ -44,7 +44,8 @@ pub enum DetectRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DetectReply {
     /// The cycles that the reported waits would create. Each starts with the offending wait, which
-    /// is not recorded, and follows the graph back to its waiter. Long cycles are truncated.
+    /// is not recorded, and follows the graph back to its waiter. Long cycles keep only their
+    /// first edges and their last.
     Deadlocks(Vec<Vec<WaitEdge>>),
     Waits {
         /// All current waits.

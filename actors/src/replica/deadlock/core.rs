@@ -156,7 +156,10 @@ impl Detector {
             {
                 self.remove(waiter, &edge.key);
                 cycle.insert(0, edge);
-                cycle.truncate(MAX_CYCLE);
+                if cycle.len() > MAX_CYCLE {
+                    // The last edge names the lock that the victim must give up.
+                    cycle.drain(MAX_CYCLE - 1..cycle.len() - 1);
+                }
                 return Some(cycle);
             }
             if has_budget {

@@ -140,6 +140,12 @@ impl LocalStores {
             RegionBody::Release { force } => store.release(target, force, deadline).boxed(),
             RegionBody::Check(request) => store.check(target, request, deadline).boxed(),
             RegionBody::Txn(command) => store.txn(target, *command, deadline).boxed(),
+            RegionBody::HintedTxn(command, hints) => {
+                store.submit(target, *command, hints, deadline).boxed()
+            }
+            RegionBody::WaitTag { waiter, key } => {
+                store.wait_tag(target, waiter, key, deadline).boxed()
+            }
             RegionBody::SnapshotReadIndex { ranges, view } => {
                 store.snapshot_read_index(target, ranges, *view, deadline).boxed()
             }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::request::RegionReply;
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest, LockWait, WaitChange, WaitReport};
 use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term, to_millis};
 
@@ -243,6 +244,10 @@ impl ActorBehavior for TxnScheduler {
                 reply.send(self.core.remembered().in_range(region, &range, (max_ts, limit)));
             }
             SchedulerMessage::LockWaitsQuery { reply } => reply.send(self.waits(cx.now())),
+            SchedulerMessage::WaitTagQuery { waiter, key, reply } => {
+                let tag = self.core.waits().tag(waiter, &key).unwrap_or_default();
+                reply.send(Ok(RegionReply::WaitTag(tag)));
+            }
         }
     }
 

@@ -22,7 +22,7 @@ use crate::replica::region_peer::PeerMessage;
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::router::{PeerHandle, Router};
 use crate::replica::store::serve::refused_by;
-use crate::replica::store::space::DiskSpace;
+use crate::replica::store::space::{DiskSpace, Room};
 use crate::replica::store::{SafePointRefusal, TxnSafePoint};
 use crate::runtime::cell::{Port, ReplyTo};
 use crate::runtime::env::Env;
@@ -211,6 +211,9 @@ impl Executor {
             return Err(RegionError::NotReady { region, why }.into());
         }
         self.check_absence(command, &executed)?;
+        if let (Some(Ok(_)), Some(conflict)) = (&executed.result, job.task.conflict_after_wait()) {
+            return Err(Refusal::Txn(conflict));
+        }
         let locks = std::mem::take(&mut executed.published);
         let publication = self.publish_final(publication, locks);
         Ok(Attempt { leader, executed, publication })
@@ -338,7 +341,8 @@ impl Executor {
             completion.without_changes(leader, answer, task.deadline);
             return;
         }
-        let stores_values = task.command.stores_values();
+        let uses_reserve = task.hints.may_use_reserve && self.space.room() != Room::Exhausted;
+        let stores_values = task.command.stores_values() && !uses_reserve;
         if self.space.refuses(stores_values) {
             leader.handle.leave_full_disk();
             completion.without_effect(RegionError::DiskFull { store: self.store });

@@ -5,8 +5,8 @@ use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::trace::Current;
 use troupe_types::request::{RegionResult, RegionTarget};
 use troupe_types::txn::deadlock::LockWait;
-use troupe_types::txn::{LockInfo, TxnCommand};
-use troupe_types::{KeyRange, Moment, RegionError, RegionId, Timestamp};
+use troupe_types::txn::{ClientHints, LockInfo, TxnCommand};
+use troupe_types::{Key, KeyRange, Moment, RegionError, RegionId, Timestamp};
 
 /// A command's reply slot and trace context.
 #[derive(Debug)]
@@ -44,6 +44,12 @@ pub enum SchedulerMessage {
     LockWaitsQuery {
         reply: ReplyTo<Vec<LockWait>>,
     },
+    /// Gateway → TxnScheduler: fetch the tag of a request that is waiting for a lock. Idempotent.
+    WaitTagQuery {
+        waiter: Timestamp,
+        key: Key,
+        reply: ReplyTo<RegionResult>,
+    },
 }
 
 impl SchedulerMessage {
@@ -55,8 +61,28 @@ impl SchedulerMessage {
         deadline: Moment,
         reply: ReplyTo<RegionResult>,
     ) -> Self {
+        Self::submit_hinted(command, ClientHints::default(), target, deadline, reply)
+    }
+
+    /// Like [`Self::submit`], with a client's `hints`.
+    #[must_use]
+    pub fn submit_hinted(
+        command: TxnCommand,
+        hints: ClientHints,
+        target: RegionTarget,
+        deadline: Moment,
+        reply: ReplyTo<RegionResult>,
+    ) -> Self {
         let (command, waiter) = (Box::new(command), Waiter { reply, current: Current::default() });
-        Self::Core(Input::Submit(Task { command, target, deadline, wait_until: None, waiter }))
+        Self::Core(Input::Submit(Task {
+            command,
+            target,
+            deadline,
+            wait_until: None,
+            last_wait: None,
+            hints,
+            waiter,
+        }))
     }
 }
 
@@ -75,6 +101,7 @@ impl Message for SchedulerMessage {
             Self::Core(Input::Deadlock(_)) => ("DeadlockFound", Droppable),
             Self::RememberedLocksQuery { .. } => ("RememberedLocksQuery", Ask),
             Self::LockWaitsQuery { .. } => ("LockWaitsQuery", Ask),
+            Self::WaitTagQuery { .. } => ("WaitTagQuery", Ask),
             Self::Core(Input::NotSynced { .. } | Input::TimestampAnswered { .. } | Input::Wake) => {
                 unreachable!("only the actor itself produces this input")
             }

@@ -176,7 +176,15 @@ impl Script {
 
     fn submit_by(&mut self, name: &'static str, command: TxnCommand, deadline: Moment) {
         let command = Box::new(command);
-        let task = Task { command, target: target(), deadline, wait_until: None, waiter: name };
+        let task = Task {
+            command,
+            target: target(),
+            deadline,
+            wait_until: None,
+            last_wait: None,
+            hints: Default::default(),
+            waiter: name,
+        };
         self.step(Input::Submit(task));
     }
 

@@ -330,9 +330,10 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
                 range_bytes(&task.range) + parts.map(|part| part.len() + 4).sum::<usize>()
             }
         },
-        RegionBody::Txn(command) => command.approximate_bytes(),
+        RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => command.approximate_bytes(),
         RegionBody::Session(request) => request.approximate_bytes(),
         RegionBody::History(read) => troupe_types::codec::encoded_bytes(read),
+        RegionBody::WaitTag { key, .. } => key.len(),
         RegionBody::PollChanges(poll) => troupe_types::codec::encoded_bytes(poll),
         RegionBody::LastLocks { range, .. } => range_bytes(range),
         RegionBody::SnapshotReadIndex { ranges, .. } => {

@@ -192,8 +192,15 @@ impl RegionClient {
         body: RegionBody,
         options: &CallOptions,
     ) -> Result<RegionReply, Failure> {
+        let body = match body {
+            RegionBody::HintedTxn(command, _) if !self.local.has_store(peer.store) => {
+                RegionBody::Txn(command)
+            }
+            other => other,
+        };
         // Like a write, a transaction command that times out has an unknown outcome.
-        let is_write = is_write(&body) || matches!(body, RegionBody::Txn(_));
+        let is_write =
+            is_write(&body) || matches!(body, RegionBody::Txn(_) | RegionBody::HintedTxn(..));
         let target = RegionTarget { region: route.region.id, epoch: route.region.epoch };
         let request = RegionRequest { store: peer.store, target, body };
         self.send_to_store(request, is_write, options).await
@@ -278,6 +285,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::ReadIndex
         | RegionBody::ReadAt { .. }
         | RegionBody::Txn(_)
+        | RegionBody::HintedTxn(..)
         | RegionBody::SnapshotReadIndex { .. }
         | RegionBody::Detect(_)
         | RegionBody::LastLocks { .. }
@@ -287,6 +295,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::StoreLocks { .. }
         | RegionBody::History(_)
         | RegionBody::PollChanges(_)
+        | RegionBody::WaitTag { .. }
         | RegionBody::LockWaits => false,
     }
 }
@@ -298,7 +307,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
             command.is_inside(range)
         }
         RegionBody::Write(command) => command.is_inside(range),
-        RegionBody::Txn(command) => command.is_inside(range),
+        RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => command.is_inside(range),
         RegionBody::History(read) => range.covers(&read.range),
         RegionBody::LastLocks { range: part, .. } => range.covers(part),
         RegionBody::SnapshotReadIndex { ranges, .. } => {
@@ -316,6 +325,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
         | RegionBody::PollChanges(_)
+        | RegionBody::WaitTag { .. }
         | RegionBody::LockWaits => true,
     }
 }

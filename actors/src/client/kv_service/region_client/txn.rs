@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use troupe_types::Key;
 use troupe_types::request::{RegionBody, RegionReply};
-use troupe_types::txn::{TxnCommand, TxnResult};
+use troupe_types::txn::{ClientHints, TxnCommand, TxnResult};
 
 /// The outcome of a command.
 pub(crate) enum CommandOutcome {
@@ -31,7 +31,23 @@ impl RegionClient {
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<CommandOutcome, ServiceError> {
-        let body = RegionBody::Txn(Box::new(command));
+        self.send_hinted(anchor, command, &ClientHints::default(), options, causes).await
+    }
+
+    /// Like [`Self::send_command`], with `hints` for a leader on this node.
+    pub(crate) async fn send_hinted(
+        &self,
+        anchor: &Key,
+        command: TxnCommand,
+        hints: &ClientHints,
+        options: &CallOptions,
+        causes: &mut Causes,
+    ) -> Result<CommandOutcome, ServiceError> {
+        let body = if hints.concern_store() {
+            RegionBody::HintedTxn(Box::new(command), hints.clone())
+        } else {
+            RegionBody::Txn(Box::new(command))
+        };
         match self.send_to_leader(anchor, &body, options, causes).await? {
             RequestOutcome::Reply(RegionReply::Txn(result), _) => {
                 Ok(CommandOutcome::Answer(*result))

@@ -137,6 +137,8 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::SnapshotReadIndex { .. } => "snapshot_read_index",
         RegionBody::History(_) => "history",
         RegionBody::PollChanges(_) => "poll_changes",
+        RegionBody::HintedTxn(command, _) => command.name(),
+        RegionBody::WaitTag { .. } => "wait_tag",
         RegionBody::Detect(_) => "detect",
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last_locks",
@@ -201,6 +203,8 @@ impl World {
             | RegionBody::Resolved(_)
             | RegionBody::History(_)
             | RegionBody::PollChanges(_)
+            | RegionBody::HintedTxn(..)
+            | RegionBody::WaitTag { .. }
             | RegionBody::StoreLocks { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })

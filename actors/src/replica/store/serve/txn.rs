@@ -14,7 +14,9 @@ use troupe_types::key::successor;
 use troupe_types::request::{Consistency, RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::deadlock::DetectRequest;
 use troupe_types::txn::session::{SessionReply, SessionRequest};
-use troupe_types::txn::{LockInfo, ReadView, TxnCommand, TxnError, TxnReply, TxnRow, TxnValue};
+use troupe_types::txn::{
+    ClientHints, LockInfo, ReadView, TxnCommand, TxnError, TxnReply, TxnRow, TxnValue,
+};
 use troupe_types::{
     Key, KeyRange, Moment, ReadCommand, ReadReply, RegionError, SYSTEM_REGION, Timestamp,
 };
@@ -135,14 +137,15 @@ impl StoreHandle {
             TxnCommand::ResolveLocks { range, txns } => {
                 self.resolve_locks(target, range, txns, deadline).await
             }
-            command => self.submit(target, command, deadline).await,
+            command => self.submit(target, command, ClientHints::default(), deadline).await,
         }
     }
 
-    async fn submit(
+    pub(super) async fn submit(
         &self,
         target: RegionTarget,
         command: TxnCommand,
+        hints: ClientHints,
         deadline: Moment,
     ) -> RegionResult {
         // Reject an unknown Region without involving the scheduler.
@@ -151,7 +154,7 @@ impl StoreHandle {
             return Ok(RegionReply::Txn(Box::new(Err(refusal))));
         }
         let (reply, answer) = ReplyTo::channel();
-        let message = SchedulerMessage::submit(command, target, deadline, reply);
+        let message = SchedulerMessage::submit_hinted(command, hints, target, deadline, reply);
         let sent = self.scheduler.port.tell_by(message, deadline);
         sent.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let patience = deadline.after(GRACE);
@@ -183,7 +186,7 @@ impl StoreHandle {
             for (start_ts, keys) in by_txn(locks, &outcomes) {
                 let commit_ts = outcomes.get(&start_ts).copied().unwrap_or_default();
                 let command = TxnCommand::ResolveKeys { keys, start_ts, commit_ts };
-                let answer = self.submit(target, command, deadline).await?;
+                let answer = self.submit(target, command, ClientHints::default(), deadline).await?;
                 if !matches!(&answer, RegionReply::Txn(reply) if reply.is_ok()) {
                     return Ok(answer);
                 }
@@ -240,6 +243,22 @@ impl StoreHandle {
         };
         let clock = (self.env.now(), self.env.clock.unix());
         Ok(RegionReply::Detected(self.deadlocks.answer(delegate.term, clock, request)))
+    }
+
+    pub(super) async fn wait_tag(
+        &self,
+        target: RegionTarget,
+        waiter: Timestamp,
+        key: Key,
+        deadline: Moment,
+    ) -> RegionResult {
+        // Requests wait at the leader, and the sender's route may be old.
+        self.read_index(&self.peer(target)?, deadline).await?;
+        let (reply, answer) = ReplyTo::channel();
+        let query = SchedulerMessage::WaitTagQuery { waiter, key, reply };
+        let sent = self.scheduler.port.tell_by(query, deadline);
+        sent.map_err(|(refused, _)| refused_by(refused, target.region))?;
+        self.await_reply(answer, deadline, Outcome::NoEffect, target.region).await
     }
 
     pub(super) async fn lock_waits(&self, target: RegionTarget, deadline: Moment) -> RegionResult {

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use troupe_storage::mvcc::Lock;
 use troupe_types::request::{RegionResult, RegionTarget};
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
-use troupe_types::txn::{LockInfo, TxnCommand};
+use troupe_types::txn::{ClientHints, LockInfo, TxnCommand};
 use troupe_types::{Key, Moment, Peer, Region, RegionId, Term, Timestamp};
 
 /// Identifies a command. Never reused on a Store while the node is running.
@@ -36,6 +36,9 @@ pub struct Task<W> {
     pub deadline: Moment,
     /// Deadline for lock waits, set once the command has waited.
     pub wait_until: Option<Moment>,
+    /// The command's latest wait.
+    pub last_wait: Option<Box<WaitEdge>>,
+    pub hints: ClientHints,
     pub waiter: W,
 }
 

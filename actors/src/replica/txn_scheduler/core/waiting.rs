@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
+use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError};
 use troupe_types::{Key, Timestamp};
 
@@ -21,6 +22,21 @@ pub fn locked(lock: Box<LockInfo>) -> RegionResult {
 
 fn wait_ended<W>(waiting: &Waiting<W>) -> Output<W> {
     Output::Report(WaitChange::Ended { waiter: waiting.start_ts, key: waiting.key.clone() })
+}
+
+impl<W> Task<W> {
+    /// Returns the error that replaces the locks of a request whose client restarts after a wait.
+    pub fn conflict_after_wait(&self) -> Option<TxnError> {
+        let wait = self.last_wait.as_ref().filter(|_| self.hints.restarts_after_wait)?;
+        Some(TxnError::WriteConflict {
+            start_ts: wait.waiter,
+            conflict_start_ts: wait.holder,
+            conflict_commit_ts: Timestamp::ZERO,
+            key: wait.key.clone(),
+            primary: self.command.lock_request()?.primary.clone(),
+            reason: ConflictReason::PessimisticRetry,
+        })
+    }
 }
 
 impl<W> SchedulerCore<W> {
@@ -69,6 +85,7 @@ impl<W> SchedulerCore<W> {
         let start_ts = task.start_ts();
         let (key, holder) = (held_by.lock.key.clone(), held_by.lock.start_ts);
         let edge = WaitEdge { waiter: start_ts, holder, key: key.clone() };
+        task.last_wait = Some(Box::new(edge.clone()));
         let ends_lease = task.command.ends_lease();
         let waiting = Waiting { task, start_ts, ends_lease, key, since: self.now, until };
         self.waits.add(id, waiting, held_by);

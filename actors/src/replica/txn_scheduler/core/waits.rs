@@ -1,6 +1,7 @@
 //! Per-key lock-wait queues, oldest transaction first. The one exception is the deletion of a key whose
 //! lease has expired, which goes to the front.
 use super::{CommandId, Task};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::txn::LockInfo;
 use troupe_types::txn::deadlock::WaitEdge;
@@ -127,6 +128,12 @@ impl<W> WaitQueues<W> {
                 .range((class, start_ts, CommandId::MIN)..=(class, start_ts, CommandId::MAX))
         });
         all.map(|(.., id)| *id).collect()
+    }
+
+    /// Returns the tag of a command of transaction `start_ts` that is waiting for `key`.
+    #[must_use]
+    pub fn tag(&self, start_ts: Timestamp, key: &Key) -> Option<Bytes> {
+        Some(self.get(self.of_txn(start_ts, key).pop()?)?.task.hints.tag.clone())
     }
 
     /// Records that a key was locked. If its holder is new, returns one of the waits for it.

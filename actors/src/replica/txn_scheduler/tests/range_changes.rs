@@ -62,6 +62,8 @@ fn a_latch_taken_in_the_parent_holds_in_the_child() {
         target,
         deadline,
         wait_until: None,
+        last_wait: None,
+        hints: Default::default(),
         waiter: "in child",
     }));
     script.saw(&["run in parent", "ask PD"]);

@@ -1,30 +1,63 @@
 //! Runs the steps of a transaction that a client coordinates. The client sees only locks that it
 //! [can resolve](can_resolve); the node deals with the others.
+//!
+//! An async commit needs more care. Its owner may roll back the primary although all keys are
+//! locked, so nobody may conclude from the locks alone that it has committed. Most clients are
+//! therefore never shown the secondaries. A client that [recovers](ClientHints::recovers_async_commit)
+//! such commits sees them, but never finds them all locked:
+//!
+//! ```text
+//!  CheckTxnStatus(a)      ─► locked, with the secondaries b and c
+//!  CheckSecondaryLocks(b) ─► b is locked, so the node checks b and c, commits a and then b
+//!                         ◄─ committed at 17
+//! ```
 use super::{KvService, moved};
+use crate::client::access::Caller;
 use crate::client::kv_service::region_client::{Causes, CommandOutcome};
 use crate::client::kv_service::resolver::{
-    LockFilter, can_resolve, decided_outcome, group_by_txn, is_expired, lock_backoff,
+    can_resolve, decided_outcome, group_by_txn, lock_backoff,
 };
 use crate::client::kv_service::{CallOptions, ServiceError};
+use std::slice::from_ref;
 use troupe_types::access::{Level, Need};
-use troupe_types::key::successor;
-use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{
-    LockInfo, PessimisticLock, TxnCommand, TxnError, TxnReply, TxnResult, TxnStatus,
+    ClientHints, LockInfo, TxnCommand, TxnError, TxnReply, TxnResult, TxnStatus,
 };
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 /// How often a prewrite waits for a lock that its client cannot resolve: about half a second in all.
 const MAX_WAITS: u32 = 12;
 
-fn locks_in(result: &TxnResult) -> &[LockInfo] {
-    match result {
-        Ok(TxnReply::Blocked(locks)) => locks,
-        Ok(TxnReply::Status(TxnStatus::Alive { lock, .. })) | Err(TxnError::Locked(lock)) => {
-            std::slice::from_ref(lock)
+/// Returns the locks in `result` that the node must deal with before the client sees it.
+fn locks_for_node(result: &TxnResult, hints: &ClientHints, caller: &Caller) -> Vec<LockInfo> {
+    let recovers = hints.recovers_async_commit;
+    let (locks, shows_async) = match result {
+        Ok(TxnReply::Blocked(locks)) => (&locks[..], recovers),
+        Err(TxnError::Locked(lock)) => (from_ref(&**lock), recovers),
+        // Without secondaries, the client would decide without asking again.
+        Ok(TxnReply::Status(TxnStatus::Alive { lock, .. })) => {
+            (from_ref(&**lock), recovers && !lock.secondaries.is_empty())
         }
-        _ => &[],
+        // After a fallback to two phases, the client asks the primary anyway.
+        Ok(TxnReply::Secondaries { locks, .. })
+            if recovers
+                && locks.iter().all(|it| it.use_async_commit && can_resolve(caller, it)) =>
+        {
+            (&locks[..], false)
+        }
+        _ => return Vec::new(),
+    };
+    let is_ours =
+        |it: &&LockInfo| (it.use_async_commit && !shows_async) || !can_resolve(caller, it);
+    locks.iter().filter(is_ours).cloned().collect()
+}
+
+/// Returns whether the sender has given up on the transaction, whatever its time to live.
+fn demands_outcome(command: &TxnCommand) -> bool {
+    match command {
+        TxnCommand::CheckTxnStatus(check) => check.current_ts == Timestamp::MAX,
+        other => matches!(other, TxnCommand::CheckSecondaryLocks { .. }),
     }
 }
 
@@ -62,7 +95,17 @@ impl KvService {
     /// anything. A prewrite that was too late leaves its locks.
     pub async fn external_command(
         &self,
+        command: TxnCommand,
+        options: &CallOptions,
+    ) -> Result<TxnReply, ServiceError> {
+        self.hinted_command(command, &ClientHints::default(), options).await
+    }
+
+    /// Like [`Self::external_command`], with the client's `hints`.
+    pub async fn hinted_command(
+        &self,
         mut command: TxnCommand,
+        hints: &ClientHints,
         options: &CallOptions,
     ) -> Result<TxnReply, ServiceError> {
         let options = &self.traced(command.name(), &options.at_leaders());
@@ -75,20 +118,21 @@ impl KvService {
                 Box::pin(self.roll_back_other(keys, start_ts, options)).await
             }
             _ if command.mutations().iter().any(|it| it.op.is_change()) => {
-                self.write_unindexed(command, options).await
+                self.write_unindexed(command, hints, options).await
             }
-            _ => self.run_command(&command, options).await,
+            _ => self.run_command(&command, hints, options).await,
         }
     }
 
     pub(super) async fn run_command(
         &self,
         command: &TxnCommand,
+        hints: &ClientHints,
         options: &CallOptions,
     ) -> Result<TxnReply, ServiceError> {
         let _waiting = command.lock_wait().map(|_| options.wait_for_lock()).transpose()?;
         let mut causes = Causes::default();
-        match self.run_past_locks(command, options, &mut causes).await {
+        match self.run_past_locks(command, hints, options, &mut causes).await {
             // The attempt whose reply was lost may still succeed.
             Err(_) | Ok(TxnReply::Blocked(_)) if causes.may_have_arrived() => {
                 Err(ServiceError::with_causes(
@@ -109,37 +153,23 @@ impl KvService {
     async fn run_past_locks(
         &self,
         command: &TxnCommand,
+        hints: &ClientHints,
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<TxnReply, ServiceError> {
         let (anchor, mut waits) = (command.keys()[0], 0);
         loop {
             let CommandOutcome::Answer(result) =
-                self.client.send_command(anchor, command.clone(), options, causes).await?
+                self.client.send_hinted(anchor, command.clone(), hints, options, causes).await?
             else {
                 return Err(moved());
             };
-            // Not all clients can recover an async commit.
-            let is_ours =
-                |lock: &&LockInfo| lock.use_async_commit || !can_resolve(&options.caller, lock);
-            let locks = Vec::from_iter(locks_in(&result).iter().filter(is_ours).cloned());
+            let locks = locks_for_node(&result, hints, &options.caller);
             if locks.is_empty() {
                 return Ok(result?);
             }
-            if matches!(command, TxnCommand::CheckTxnStatus(check) if check.current_ts == Timestamp::MAX)
-            {
-                let commit_ts = Box::pin(self.resolver.force_outcome(
-                    &locks[0].primary,
-                    locks[0].start_ts,
-                    options,
-                ))
-                .await?;
-                Box::pin(self.resolver.resolve_lock(
-                    &locks[0],
-                    decided_outcome(commit_ts),
-                    options,
-                ))
-                .await?;
+            if demands_outcome(command) {
+                Box::pin(self.force_lock(&locks[0], options)).await?;
             } else if let Some(lock) =
                 Box::pin(self.resolver.unblock_write(&locks, options)).await?
             {
@@ -156,57 +186,10 @@ impl KvService {
         }
     }
 
-    /// Acquires pessimistic locks. Their values are read afterwards, within the memory
-    /// limit, so an error may leave the keys locked.
-    pub async fn external_lock(
-        &self,
-        mut lock: PessimisticLock,
-        is_shared: bool,
-        options: &CallOptions,
-    ) -> Result<Vec<LockedKey>, ServiceError> {
-        let reads_later = lock.return_values;
-        if reads_later {
-            (lock.return_values, lock.check_existence) = (false, true);
-        }
-        let (keys, ts) =
-            (Vec::from_iter(lock.keys.iter().map(|it| it.0.clone())), lock.for_update_ts);
-        let command = if is_shared { TxnCommand::SharedLock } else { TxnCommand::PessimisticLock };
-        let mut locked = match self.external_command(command(lock), options).await {
-            Ok(TxnReply::Locked(locked)) => locked,
-            Ok(other) => return Err(ServiceError::unexpected(&other)),
-            Err(error) => {
-                if let Some(lock) = error.lock().filter(|lock| is_expired(lock, ts)) {
-                    // Best effort: the client retries either way.
-                    let _ = Box::pin(self.resolve_sharers(lock, options)).await;
-                }
-                return Err(error);
-            }
-        };
-        if reads_later {
-            let ts = locked.iter().fold(ts, |ts, key| key.for_update_ts(ts));
-            let rows = self
-                .reader
-                .read_rows(&keys, &self.reader.context(ts).read_committed(), &options.at_leaders())
-                .await?;
-            locked
-                .iter_mut()
-                .zip(rows)
-                .filter(|(key, _)| key.exists)
-                .for_each(|(key, row)| key.value = row.map(|it| it.value));
-        }
-        Ok(locked)
-    }
-
-    /// Resolves the other dead holders of the key of `lock`. The client would wait for each in turn.
-    async fn resolve_sharers(
-        &self,
-        lock: &LockInfo,
-        options: &CallOptions,
-    ) -> Result<(), ServiceError> {
-        let range = KeyRange::new(lock.key.clone(), successor(&lock.key));
-        let filter = LockFilter { max_ts: None, except: Some(lock.start_ts) };
-        let (sharers, _) = self.resolver.list_locks(range, filter, 1, options).await?;
-        self.resolver.unblock_write(&sharers, options).await.map(drop)
+    /// Decides the transaction of `lock` at its primary, and resolves the lock.
+    async fn force_lock(&self, lock: &LockInfo, options: &CallOptions) -> Result<(), ServiceError> {
+        let commit_ts = self.resolver.force_outcome(&lock.primary, lock.start_ts, options).await?;
+        self.resolver.resolve_lock(lock, decided_outcome(commit_ts), options).await
     }
 
     /// Finds the locks in `range` up to `max_ts`, and runs the command that `build` returns for each

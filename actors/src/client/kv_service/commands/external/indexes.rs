@@ -5,7 +5,7 @@ use crate::client::kv_service::indexes::LEASE_MS;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::pd::indexes::Upkeep;
 use troupe_types::txn::error::ConflictReason;
-use troupe_types::txn::{Prewrite, TxnCommand, TxnError, TxnReply};
+use troupe_types::txn::{ClientHints, Prewrite, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Code, Timestamp};
 
 impl KvService {
@@ -13,6 +13,7 @@ impl KvService {
     pub(super) async fn write_unindexed(
         &self,
         mut command: TxnCommand,
+        hints: &ClientHints,
         options: &CallOptions,
     ) -> Result<TxnReply, ServiceError> {
         let valid_until = self.check_not_indexed(&command, options).await?;
@@ -25,7 +26,7 @@ impl KvService {
             *max_commit_ts =
                 if is_unlimited { valid_until } else { valid_until.min(*max_commit_ts) };
         }
-        let reply = self.run_command(&command, options).await?;
+        let reply = self.run_command(&command, hints, options).await?;
         if !matches!(
             reply,
             TxnReply::Prewritten {

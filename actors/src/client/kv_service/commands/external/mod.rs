@@ -7,12 +7,14 @@
 //! | `local_scan` | scans that their caller runs on this node's replica |
 //! | `read` | reads that return a lock instead of waiting long for it |
 //! | `command` | the steps of a transaction |
+//! | `pessimistic` | locks before the prewrite, and their values |
 //! | `validate` | what a step must satisfy before a Store sees it |
 //! | `rollback` | asks the primary before other keys are rolled back |
 //! | `indexes` | refuses writes that would bypass a secondary index |
 mod command;
 mod indexes;
 mod local_scan;
+mod pessimistic;
 mod read;
 mod rollback;
 mod validate;

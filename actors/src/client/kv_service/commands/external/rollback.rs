@@ -7,7 +7,7 @@ use crate::client::kv_service::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use troupe_types::access::{Level, Need};
 use troupe_types::key::successor;
-use troupe_types::txn::{LockKind, TxnCommand, TxnError, TxnReply};
+use troupe_types::txn::{ClientHints, LockKind, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Key, KeyRange, Timestamp};
 
 impl KvService {
@@ -22,7 +22,8 @@ impl KvService {
         let fence = |keys| TxnCommand::CheckSecondaryLocks { keys, start_ts };
         self.client.send_to_regions(&keys, &fence, options, |_, _| Ok(())).await?;
         self.decide_rollback(&keys, start_ts, true, options).await?;
-        self.run_command(&TxnCommand::Rollback { keys, start_ts }, options).await
+        self.run_command(&TxnCommand::Rollback { keys, start_ts }, &ClientHints::default(), options)
+            .await
     }
 
     /// Rolls back another transaction's keys. Pessimistic locks are only released, because the owner may
@@ -36,11 +37,16 @@ impl KvService {
         let decided = self.decide_rollback(&keys, start_ts, false, options).await?;
         let for_update_ts = Timestamp::MAX;
         let release = TxnCommand::PessimisticRollback { keys, start_ts, for_update_ts };
-        let reply = self.run_command(&release, options).await?;
+        let reply = self.run_command(&release, &ClientHints::default(), options).await?;
         if decided.is_empty() {
             return Ok(reply);
         }
-        self.run_command(&resolve_keys(start_ts, Timestamp::ZERO)(decided), options).await
+        self.run_command(
+            &resolve_keys(start_ts, Timestamp::ZERO)(decided),
+            &ClientHints::default(),
+            options,
+        )
+        .await
     }
 
     /// Returns those of `keys` that are prewritten and whose transaction is now rolled back. Fails if it has committed.

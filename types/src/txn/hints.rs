@@ -1,0 +1,25 @@
+//! What a TiKV client expects of a command, beyond the command itself.
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A client's preferences. A command is correct without them, and only a Store on the client's own
+/// node gets them. Clients talk to the leader's node, so that is nearly always enough.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientHints {
+    /// The client resolves the locks of an async commit itself.
+    pub recovers_async_commit: bool,
+    /// A lock request that has waited gets a write conflict instead of the lock.
+    pub restarts_after_wait: bool,
+    /// The command may store values on a disk that is short of space, but not on a full one.
+    pub may_use_reserve: bool,
+    /// Identifies the statement behind a lock request while it waits.
+    pub tag: Bytes,
+}
+
+impl ClientHints {
+    /// Returns whether a Store would act on any of them.
+    #[must_use]
+    pub fn concern_store(&self) -> bool {
+        self.restarts_after_wait || self.may_use_reserve || !self.tag.is_empty()
+    }
+}
