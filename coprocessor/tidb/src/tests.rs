@@ -1,10 +1,14 @@
 //! Builds requests for the tests. `tests/clients/go/compare` checks far more against a running TiKV.
 mod batches;
+mod collation;
 mod executors;
 mod expressions;
 mod limits;
 mod numbers;
+mod patterns;
 mod recorded;
+mod signatures;
+mod string;
 mod values;
 
 use crate::codec::datum;
@@ -18,6 +22,8 @@ use std::time::Duration;
 use troupe_types::Timestamp;
 
 const DAG: i64 = 103;
+/// The flags that TiDB sends for a `SELECT`.
+const SELECT: u64 = 0b1_1110_0010;
 const ENVIRONMENT: Environment = Environment {
     read_ts: Timestamp(1 << 58),
     max_bytes: 1 << 20,
@@ -26,6 +32,15 @@ const ENVIRONMENT: Environment = Environment {
 };
 
 type Pair = (Vec<u8>, Vec<u8>);
+
+/// Returns a seeded source of numbers below a limit.
+fn random_below() -> impl FnMut(usize) -> usize {
+    let mut counter = 0_u64;
+    move |limit| {
+        counter += 1;
+        mur3::murmurhash3_x64_128(&counter.to_le_bytes(), 0).0 as usize % limit
+    }
+}
 
 fn encoded(message: impl Message) -> Bytes {
     message.encode_to_vec().into()

@@ -26,9 +26,13 @@ mod json;
 mod json_edit;
 mod json_path;
 mod kernel;
+mod like;
 mod logic;
 mod math;
+mod misc;
+mod regexp;
 mod signature;
+mod string;
 mod time;
 mod vector;
 

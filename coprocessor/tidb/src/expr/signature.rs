@@ -2,7 +2,8 @@
 //! and `LTReal`. `data/signatures.txt` has the number and name of each in the protocol's enum `ScalarFuncSig`.
 use super::kernel::Kernel;
 use super::{
-    arithmetic, cast, compare, control, date_add, json, json_edit, logic, math, time, vector,
+    arithmetic, cast, compare, control, date_add, json, json_edit, like, logic, math, misc, regexp,
+    string, time, vector,
 };
 use crate::error::{Error, Result};
 use std::collections::BTreeMap;
@@ -12,17 +13,21 @@ use std::sync::LazyLock;
 const FAMILIES: &[(&[Kernel], Form)] = &[
     (arithmetic::KERNELS, Form::Plain),
     (cast::KERNELS, Form::Cast),
-    (compare::KERNELS, Form::Plain),
     (compare::IN, Form::In),
+    (compare::KERNELS, Form::Plain),
     (control::AND, Form::And),
-    (control::OR, Form::Or),
     (control::CASE, Form::Case),
     (control::COALESCE, Form::Coalesce),
-    (logic::KERNELS, Form::Plain),
+    (control::OR, Form::Or),
     (date_add::KERNELS, Form::Plain),
     (json::KERNELS, Form::Plain),
     (json_edit::KERNELS, Form::Plain),
+    (like::KERNELS, Form::Plain),
+    (logic::KERNELS, Form::Plain),
     (math::KERNELS, Form::Plain),
+    (misc::KERNELS, Form::Plain),
+    (regexp::KERNELS, Form::Plain),
+    (string::KERNELS, Form::Plain),
     (time::KERNELS, Form::Plain),
     (vector::KERNELS, Form::Plain),
 ];

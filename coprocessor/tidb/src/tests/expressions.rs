@@ -153,7 +153,7 @@ pub(super) fn evaluate(expr: tipb::Expr) -> Result<String, Error> {
     Ok(evaluate_in(Default::default(), expr)?.0)
 }
 
-/// Evaluates `expr` with the flags that TiDB sends for a `SELECT`.
+/// Evaluates `expr` so that truncation is a warning.
 pub(super) fn evaluate_with_warnings(expr: tipb::Expr) -> (String, Vec<i32>) {
-    evaluate_in(tipb::DagRequest { flags: 0b1_1110_0010, ..Default::default() }, expr).unwrap()
+    evaluate_in(tipb::DagRequest { flags: SELECT, ..Default::default() }, expr).unwrap()
 }

@@ -29,7 +29,7 @@ fn the_size_of_a_plan_is_limited() {
 
 #[test]
 fn the_work_for_a_row_is_limited() {
-    let (long, pattern) = ("a".repeat(20_000), format!("%{}b", "a".repeat(10_000)));
+    let (long, pattern) = ("a".repeat(20_000), format!("%{}_b%", "a".repeat(10_000)));
     let slow = call("LikeSig", code::BIGINT, [text(&long), text(&pattern), int(92)]);
     assert_refused(evaluate(slow), Code::PlanTooCostly, "work limit");
     let mut padded = call("CastStringAsString", code::CHAR, [text("")]);

@@ -110,11 +110,7 @@ fn the_answers_equal_those_of_tikv() {
 #[test]
 fn fuzz_the_requests_and_rows_of_tidb() {
     let count = std::env::var("PROPTEST_CASES").map_or(8000, |it| it.parse().unwrap());
-    let mut counter = 0_u64;
-    let mut below = |limit: usize| {
-        counter += 1;
-        mur3::murmurhash3_x64_128(&counter.to_le_bytes(), 0).0 as usize % limit
-    };
+    let mut below = random_below();
     let mut answered = 0;
     for Case { kind, mut request, mut pairs, .. } in cases().into_iter().cycle().take(count) {
         pairs.truncate(3);

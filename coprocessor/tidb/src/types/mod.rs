@@ -1,4 +1,5 @@
 //! MySQL's types and values, as TiDB defines them.
+pub(crate) mod charset;
 mod collation;
 mod column;
 mod decimal;
@@ -9,6 +10,7 @@ mod json;
 mod time;
 mod value;
 mod vector;
+mod weights;
 
 pub(crate) use collation::Collation;
 pub(crate) use column::{Column, Values};
