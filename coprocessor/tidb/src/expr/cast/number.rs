@@ -239,7 +239,11 @@ pub(super) fn to_decimal(value: Value, to: &FieldType, session: &mut Session) ->
         Value::Decimal(number) => Ok(number.clone()),
         Value::String(text) => text_to_decimal(text, session),
         Value::Json(json) => match (&**json, json.as_int()) {
-            (Json::String(text), _) => text_to_decimal(text, session),
+            // Here TiKV does not accept the valid start of a string.
+            (Json::String(text), _) => match Decimal::parse(text) {
+                Some((number, Loss::Nothing)) => Ok(number),
+                _ => session.on_truncation(wrong_text("DECIMAL", text)).map(|()| 0.into()),
+            },
             (_, Some(number)) => Ok(number.into()),
             _ => real_to_decimal(json_to_real(json, "DECIMAL", session)?, session),
         },

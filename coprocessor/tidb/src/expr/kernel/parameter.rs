@@ -89,10 +89,6 @@ impl<'a, T: Argument<'a>> Rest<'a, T> {
         self.columns.len()
     }
 
-    pub(crate) fn is_empty(self) -> bool {
-        self.columns.is_empty()
-    }
-
     /// Returns `None` if the argument is NULL or absent.
     pub(crate) fn get(self, position: usize) -> Option<T> {
         T::read(self.columns.get(position)?, self.row)
