@@ -58,7 +58,7 @@ fn a_bad_request_gets_an_error_in_its_response() {
                     context: context.clone().map(|it| Context { api_version: 0, ..it }),
                     ..good()
                 },
-                "tikv-api=v1-raw",
+                "the request needs v1-raw",
             ),
             (
                 RawPutRequest {

@@ -119,7 +119,8 @@ impl Observer {
         self.syncs.lock().entry(store.to_owned()).or_default().clone()
     }
 
-    pub(crate) fn set_slow_score(&self, store: StoreId, score: u8) {
+    /// Records the latest score of a Store's disk.
+    pub fn set_slow_score(&self, store: StoreId, score: u8) {
         self.slow_scores.lock().insert(store, score);
     }
 

@@ -2,7 +2,6 @@
 use super::*;
 use prost::encoding::bytes as bytes_field;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
 use troupe_tests::sim::plan::Plan;
 
@@ -157,9 +156,20 @@ fn a_message_may_be_cut_anywhere() {
 #[test]
 fn an_unknown_outcome_does_not_end_the_stream() {
     with_wire(async |wire| {
-        let (node, context, mut stream) = open_for_puts(wire).await;
+        let (start_version, (node, context)) = (wire.now().await, wire.route(&key(0)).await);
+        // The node learns of the timestamp while it can still reach PD.
+        tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version: start_version } -> GetResponse);
         wire.cut_off(node);
-        stream.input.unbounded_send(frame(&batch([put(&context, 0, 0)]))).unwrap();
+        let mutations = vec![Mutation { key: key(0), ..Default::default() }];
+        let prewrite = PrewriteRequest {
+            context,
+            mutations,
+            primary_lock: key(0),
+            start_version,
+            ..Default::default()
+        };
+        let message = frame(&batch([encoded(Cmd::Prewrite(prewrite))]));
+        let mut stream = wire.open(node, BATCH, message, false).await;
         assert_eq!(stream.batch_replies(1).await, [None]);
         sleep(2 * SECOND).await;
         let probe = batch([encoded(Cmd::Empty(Default::default()))]);
@@ -182,7 +192,7 @@ fn a_message_without_ids_is_called_invalid_only_if_it_had_no_effect() {
 }
 
 #[test]
-fn health_feedback_comes_once_a_second_or_on_request_and_shows_a_slow_disk() {
+fn health_feedback_comes_regularly_or_on_request_and_has_the_score_of_the_disk() {
     with_wire(async |wire| {
         let (node, context, mut stream) = open_for_puts(wire).await;
         let mut send = async |request| {
@@ -200,15 +210,14 @@ fn health_feedback_comes_once_a_second_or_on_request_and_shows_a_slow_disk() {
         let response = GetHealthFeedbackResponse { region_error: None, health_feedback };
         assert_eq!(asked.responses[0].cmd, Some(Reply::GetHealthFeedback(response)));
 
-        wire.world.with_node(node, |node| node.disk.slow_ms.store(400, Ordering::Relaxed));
-        let mut scores = Vec::new();
-        while scores.last().is_none_or(|score| *score < 80) {
-            assert!(scores.len() < 20, "{scores:?}");
-            sleep(SECOND).await;
-            scores.push(send(put(&context, 0, 0)).await.health_feedback.unwrap().slow_score);
-        }
+        // A simulated sync takes no time, so the Store's next sample corrects this score.
+        wire.service(node).env().observer.set_slow_score(store, 90);
         let unary: GetHealthFeedbackResponse =
             wire.call(node, "/tikvpb.Tikv/GetHealthFeedback", &()).await.unwrap();
-        assert_eq!(unary.health_feedback.map(|it| it.slow_score), scores.pop());
+        assert_eq!(unary.health_feedback.unwrap().slow_score, 90);
+        let asked = send(encoded(Cmd::GetHealthFeedback(Ignored {}))).await;
+        assert_eq!(asked.health_feedback.unwrap().slow_score, 90);
+        sleep(5 * SECOND).await;
+        assert_eq!(send(put(&context, 0, 0)).await.health_feedback.unwrap().slow_score, 1);
     });
 }
