@@ -141,6 +141,9 @@ impl RegionCall {
             Location::Here(range) => {
                 // Checked last, because the Java client probes for leaders with requests that are not valid.
                 let space = check_api(&call, &context, space)?;
+                if call.view().0 == TikvApi::V2 && context.keyspace_id != 0 {
+                    crate::pd::check_keyspace(&call, context.keyspace_id).await?;
+                }
                 return Ok(Self {
                     region: call.view().range_of(region_id, range),
                     call,

@@ -70,3 +70,22 @@ fn a_put_at_the_wrong_port_is_told_the_right_one_and_shares_no_write() {
         assert!(wrong.contains("connect to 127.0.0.1:23200"), "{wrong}");
     });
 }
+
+#[test]
+fn a_keyspace_must_exist_and_be_enabled() {
+    with_wire(async |wire| {
+        let put = async || {
+            let key = raw_key(1, b"k");
+            let (node, context) = wire.route(&key).await;
+            let context = context.map(|it| kvrpcpb::Context { keyspace_id: 1, ..it });
+            let request = RawPutRequest { context, key, ..Default::default() };
+            wire.call::<RawPutResponse>(node, "/tikvpb.Tikv/RawPut", &request).await.unwrap()
+        };
+        assert!(put().await.error.contains("does not exist"));
+        wire.pd_http("POST", "v2/keyspaces", br#"{"name":"shop"}"#).await;
+        assert_eq!(put().await, RawPutResponse::default());
+        wire.pd_http("PUT", "v2/keyspaces/shop/state", br#"{"state":"disabled"}"#).await;
+        sleep(3 * SECOND).await;
+        assert!(put().await.error.contains("DISABLED"));
+    });
+}
