@@ -6,7 +6,7 @@ use super::date_format::{self, MONTHS};
 use super::interval::{HOUR, MINUTE, SECOND, Unit};
 use super::kernel::{Call, Kernel, kernels};
 use crate::error::{Error, Result};
-use crate::session::{NO_ZERO_DATE, NO_ZERO_IN_DATE, Session};
+use crate::session::{NO_ZERO_DATE, NO_ZERO_IN_DATE};
 use crate::types::{Decimal, Duration, Time, TimeType};
 
 /// MySQL's Unix times end with 3001-01-18 in UTC.
@@ -55,11 +55,6 @@ pub(super) fn invalid<T>(error: Error, call: &mut Call<'_>) -> Result<Option<T>>
     call.session.on_truncation(error).map(|()| None)
 }
 
-/// Checks for a `mode` that is on by default. TiDB does not send `sql_mode`, so an empty one stands for the default.
-pub(super) fn forbids(mode: u64, session: &Session) -> bool {
-    session.has_mode(mode) || !session.has_mode(u64::MAX)
-}
-
 /// Rejects a date whose month or day is 0.
 pub(super) fn complete(time: Time, call: &mut Call<'_>) -> Result<Option<Time>> {
     if time.is_incomplete() { invalid(Error::wrong_time(time), call) } else { Ok(Some(time)) }
@@ -79,12 +74,12 @@ fn micros(duration: Duration) -> i64 {
 
 fn date(time: Time, call: &mut Call<'_>) -> Result<Option<Time>> {
     let mode = if time.packed == 0 { NO_ZERO_DATE } else { NO_ZERO_IN_DATE };
-    let time = if forbids(mode, call.session) { complete(time, call)? } else { Some(time) };
+    let time = if call.session.has_default_mode(mode) { complete(time, call)? } else { Some(time) };
     Ok(time.map(|it| it.cut_to(TimeType::Date, 0)))
 }
 
 fn month_name(time: Time, call: &mut Call<'_>) -> Result<Option<&'static str>> {
-    if time.packed == 0 && forbids(NO_ZERO_DATE, call.session) {
+    if time.packed == 0 && call.session.has_default_mode(NO_ZERO_DATE) {
         return invalid(Error::wrong_time(time), call);
     }
     Ok(time.parts()[1].checked_sub(1).map(|it| MONTHS[it as usize]))

@@ -185,8 +185,18 @@ fn text_is_read_as_leniently_as_in_tidb() {
         ("2024-02-29 01:02:03 UTC", "2024-02-29 01:02:03, warning 1292"),
         ("2024-02-29 01:02:03+14:01", "NULL, warning 1292"),
         ("2023-02-29", "NULL, warning 1292"),
+        ("0000-00-00", "NULL, warning 1292"),
         ("2024-02", "NULL, warning 1292"),
     ] {
         check("CastStringAsTime", code::DATETIME, [text(input)], expected);
     }
+}
+
+#[test]
+fn a_cast_keeps_to_the_range_of_its_type() {
+    check("CastTimeAsTime", code::TIMESTAMP, [date("2038-01-01")], "2038-01-01 00:00:00");
+    check("CastTimeAsTime", code::TIMESTAMP, [date("2039-01-01")], "NULL, warning 1292");
+    check("CastStringAsDuration", code::DURATION, [text("838:59:59.5")], "838:59:59, warning 1292");
+    check("CastStringAsDuration", code::DURATION, [text("12.")], "00:00:12");
+    check("CastIntAsDuration", code::DURATION, [int(8_390_000)], "NULL, warning 1690");
 }
