@@ -358,7 +358,9 @@ fn each_attached_task_gets_its_own_answer() {
 
 #[test]
 fn a_scan_continues_past_locks_on_any_replica_and_reports_its_cost() {
-    with_wire(async |wire| {
+    let resolving = Plan { balances: true, ..plan(1) };
+    in_cluster(resolving, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
         wire.hold_gc().await;
         wire.insert(50, 10).await;
         wire.insert(50, 300).await;
