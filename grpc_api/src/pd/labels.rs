@@ -22,6 +22,9 @@ use troupe_types::{UnixMillis, codec, to_millis};
 const RULES: &str = "/pd/region_label/";
 /// Written with each change, from the first restriction on.
 const LAST_CHANGE: &str = "/pd/region_label_change";
+/// What PD's leader replies if its release has no restrictions. Schema changes must go on during an
+/// upgrade, so the rules then take effect with the first request after it.
+const UNKNOWN_REQUEST: &str = "cannot decode the request";
 /// A draft may look up only a few more keys.
 const MAX_SETS: usize = 500;
 
@@ -142,7 +145,7 @@ fn restrictions(
     let rules = stored.iter().filter_map(|it| serde_json::from_slice::<Rule>(&it.value).ok());
     let list = Vec::from_iter(rules.flat_map(|it| it.restrictions(view).unwrap_or_default()));
     let revision = match draft.get(LAST_CHANGE)? {
-        None if list.is_empty() || !has_changed => return Ok(None),
+        None if list.is_empty() => return Ok(None),
         Some(last) if !has_changed => last.mod_revision,
         _ => draft.set(LAST_CHANGE, "").map(|()| draft.revision())?,
     };
@@ -187,10 +190,13 @@ pub(super) async fn change(call: &Call, patch: Patch) -> Result<(), Status> {
         restrictions(draft, view, has_changed)
     });
     let Some(all) = changed.await? else { return Ok(()) };
-    schedule(call, ScheduleRequest::SetRestrictions(all)).await.map(drop).map_err(|error| {
-        Status::unavailable(format!(
-            "the rules are stored, but may not be in effect; repeat the request: {}",
-            error.message()
-        ))
-    })
+    match schedule(call, ScheduleRequest::SetRestrictions(all)).await {
+        Err(error) if !error.message().contains(UNKNOWN_REQUEST) => {
+            Err(Status::unavailable(format!(
+                "the rules are stored, but may not be in effect; repeat the request: {}",
+                error.message()
+            )))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }

@@ -137,7 +137,10 @@ async fn lock_waits(call: &Call, _: Ignored) -> Result<GetLockWaitInfoResponse, 
     waits.retain(|wait| {
         own.contains(&wait.store) && keys.as_ref().is_some_and(|keys| keys.contains(&wait.edge.key))
     });
-    let entries = waits.into_iter().map(|wait| WaitForEntry {
+    let edges = Vec::from_iter(waits.iter().map(|it| it.edge.clone()));
+    let tags = call.service().wait_tags(&edges, &call.options).await;
+    let entries = waits.into_iter().zip(tags).map(|(wait, resource_group_tag)| WaitForEntry {
+        resource_group_tag,
         wait_time: wait.waited_ms,
         ..wait_entry(wait.edge, call.view())
     });

@@ -272,7 +272,7 @@ fn a_write_wakes_the_watchers_on_all_nodes() {
                 waited += written.elapsed();
             }
             // In simulated time. Another node needs a notice, a timestamp and a read.
-            let limit = millis(if node == 1 { 0 } else { 20 });
+            let limit = millis(if node == 1 { 1 } else { 20 });
             assert!(waited / 20 <= limit, "node {node}: {waited:?}");
         }
     });

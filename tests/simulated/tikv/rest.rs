@@ -62,15 +62,6 @@ fn the_http_paths_describe_the_cluster() {
         sleep(45 * SECOND).await;
         assert_eq!(get("health").await[1]["health"], false);
         assert_ne!(get("store/2").await["store"]["state_name"], "Up");
-        let resolved = get("min-resolved-ts?scope=cluster").await;
-        let ts = resolved["min_resolved_ts"].as_u64().filter(|it| *it > 0).unwrap();
-        assert_eq!(resolved["stores_min_resolved_ts"], json!({ "1": ts, "2": 0, "3": ts }));
-        let some = get("min-resolved-ts?scope=3,99").await;
-        assert_eq!(
-            some["stores_min_resolved_ts"],
-            json!({ "3": some["min_resolved_ts"], "99": 0 })
-        );
-        assert_eq!(wire.pd_http("GET", "v1/min-resolved-ts?scope=x", b"").await.0, 400);
     });
 }
 
@@ -323,5 +314,24 @@ fn a_store_reports_the_api_version_of_the_port() {
             let (_, config) = wire.http_at("GET", "/config", b"").await;
             assert_eq!(config["storage"]["api-version"], version);
         }
+    });
+}
+
+#[test]
+fn only_live_stores_have_a_resolved_timestamp() {
+    in_cluster(Plan { balances: true, ..plan(1) }, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
+        let get = async |path: &str| wire.pd_report(path).await;
+        wire.world.set_isolated(NodeId(2), true);
+        sleep(45 * SECOND).await;
+        let resolved = get("min-resolved-ts?scope=cluster").await;
+        let ts = resolved["min_resolved_ts"].as_u64().filter(|it| *it > 0).unwrap();
+        assert_eq!(resolved["stores_min_resolved_ts"], json!({ "1": ts, "2": 0, "3": ts }));
+        let some = get("min-resolved-ts?scope=3,99").await;
+        assert_eq!(
+            some["stores_min_resolved_ts"],
+            json!({ "3": some["min_resolved_ts"], "99": 0 })
+        );
+        assert_eq!(wire.pd_http("GET", "v1/min-resolved-ts?scope=x", b"").await.0, 400);
     });
 }

@@ -1,6 +1,7 @@
 //! Label rules, single placement rules and groups, mostly at TiDB's port.
 use super::*;
 use serde_json::{Value, json};
+use troupe_grpc_api::proto::etcdserverpb::PutRequest;
 use troupe_tests::sim::node::Plan;
 
 const LABEL_RULE: &str = "v1/config/region-label/rule";
@@ -38,12 +39,16 @@ fn a_label_stops_merges_until_it_expires() {
 }
 
 #[test]
-fn a_label_stops_balancing_until_it_is_deleted() {
+fn a_label_that_only_etcd_knows_stops_balancing_from_the_next_request_until_it_is_deleted() {
     in_cluster(Plan { balances: true, ..plan(1) }, |cluster| async move {
         let wire = Wire::new(&cluster, TikvApi::V2);
         wire.listener.set(Some(TikvListener::Tidb));
         let rule = label_rule(json!({ "key": "schedule", "value": "deny" }));
-        assert_eq!(wire.pd_json("POST", LABEL_RULE, rule).await.0, 200);
+        let (key, value) = ("/pd/region_label/all".into(), rule.to_string().into());
+        wire.etcd::<()>(1, "KV/Put", PutRequest { key, value, ..Default::default() })
+            .await
+            .unwrap();
+        assert_eq!(wire.pd_http("DELETE", &format!("{LABEL_RULE}/absent"), b"").await.0, 200);
         let ids = split_into(&wire, 20).await;
         for nodes in [1, 3] {
             sleep(60 * SECOND).await;
