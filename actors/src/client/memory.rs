@@ -52,6 +52,8 @@ struct Held {
     all: u64,
     /// The part of `all` held by waiting requests.
     waiting: u64,
+    /// The part of `all` in shares above [`MAX_WAITER_BYTES`].
+    large: u64,
 }
 
 /// A limit on the combined size of a set of shares, in bytes.
@@ -154,6 +156,14 @@ impl MemoryLimit {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.held.lock().all
+    }
+
+    /// Like [`Self::bytes`], but large shares count only up to the limit. They exceed it only in
+    /// turns, so that excess is bounded and no reason to refuse small requests.
+    #[must_use]
+    pub fn bytes_without_large_excess(&self) -> u64 {
+        let held = self.held.lock();
+        held.all - held.large.saturating_sub(self.max)
     }
 
     fn full(&self) -> String {
@@ -417,6 +427,8 @@ impl MemoryShare {
             return false;
         }
         held.all = after;
+        let if_large = |bytes: u64| if bytes > MAX_WAITER_BYTES { bytes } else { 0 };
+        held.large = held.large - if_large(before) + if_large(bytes);
         if self.waits.load(Ordering::Relaxed) > 0 {
             held.waiting = held.waiting - before + bytes;
         }

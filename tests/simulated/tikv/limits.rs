@@ -109,3 +109,18 @@ fn large_responses_take_turns_and_are_complete() {
         assert!(absurd[0].error.as_ref().unwrap().abort.contains("limits.in-flight-bytes"));
     });
 }
+
+#[test]
+fn a_get_of_a_large_value_does_not_queue_behind_larger_responses() {
+    with_wire(async |wire| {
+        wire.store(&[key(0)], 1 << 20, None).await;
+        let node = wire.locate(&key(0)).await.1;
+        let others = [(); 2].map(|()| wire.options(node, SECOND));
+        for options in &others {
+            wire.service(node).reserve_unpaged(127 << 20, options).await.unwrap();
+        }
+        assert!(others.iter().any(|it| it.memory.has_turn()));
+        let found = tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version: u64::MAX } -> GetResponse);
+        assert_eq!(found.value.len(), 1 << 20, "{:?}", found.region_error);
+    });
+}

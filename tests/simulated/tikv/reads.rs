@@ -250,3 +250,24 @@ fn a_user_cannot_read_an_uncommitted_value_by_calling_it_committed() {
         assert_eq!(wire.get_in_batch(&keys, wire.now().await, false, &[start]).await, ["v"]);
     });
 }
+
+#[test]
+fn a_get_of_many_locked_keys_takes_few_reads() {
+    with_wire(async |wire| {
+        let keys = many_keys(1000);
+        wire.prewrite_all(&keys, true).await;
+        let reads = Arc::new(AtomicUsize::new(0));
+        let counter = reads.clone();
+        wire.world.net.judge_calls(move |request| {
+            counter.fetch_add(matches!(request.body, RegionBody::Read { .. }).into(), Relaxed);
+            CallVerdict::Deliver
+        });
+        let node = wire.others(wire.locate(&keys[0]).await.1)[0];
+        let (view, options) =
+            (ReadView::at(wire.timestamp().await), wire.options(node, 60 * SECOND));
+        let values =
+            wire.service(node).external_get_or_locks(&keys, &view, false, &options).await.unwrap();
+        assert_eq!(values.iter().filter(|it| matches!(it, TxnValue::Locked(_))).count(), 1000);
+        assert!((1..40).contains(&reads.load(Relaxed)), "{reads:?}");
+    });
+}

@@ -3,13 +3,17 @@ use super::oracle::Oracle;
 use super::region_client::{
     Causes, Group, Quota, Read, RegionClient, ScanPart, keep_memory, remaining_range,
 };
-use super::resolver::{LockResolver, ReadContext};
+use super::resolver::{LockResolver, ReadContext, can_resolve};
 use super::{CallOptions, ScanOptions, ScanPage, ServedBy, ServiceError, TxnScanPage};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use troupe_types::request::Consistency;
 use troupe_types::txn::{LockInfo, TxnRow, TxnValue};
-use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
+use troupe_types::{Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
+
+/// The locks that a read returns instead of rows, by key.
+type LeftLocks = Mutex<BTreeMap<Key, LockInfo>>;
 
 /// Reads the transactional key space at a timestamp.
 pub(crate) struct SnapshotReader {
@@ -117,8 +121,26 @@ impl SnapshotReader {
     ) -> Result<Vec<Option<TxnRow>>, ServiceError> {
         // Carry what is known about locks from one round to the next.
         let known = Mutex::new(context.clone());
-        let read = |group, quota| self.read_group(keys, group, &known, quota, options);
+        let read = |group, quota| self.read_group(keys, group, &known, None, quota, options);
         self.client.read_keys(keys, context.max_bytes, options, read).await
+    }
+
+    /// Like [`Self::read_rows`], but a lock that `context` leaves to the client takes the place of its row.
+    pub(super) async fn read_rows_or_locks(
+        &self,
+        keys: &[Key],
+        context: &ReadContext,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnValue>, ServiceError> {
+        let (known, left) = (Mutex::new(context.clone()), LeftLocks::default());
+        let read = |group, quota| self.read_group(keys, group, &known, Some(&left), quota, options);
+        let rows = self.client.read_keys(keys, context.max_bytes, options, read).await?;
+        let left = left.into_inner();
+        let value = |(key, row): (&Key, Option<TxnRow>)| match left.get(key) {
+            Some(lock) => TxnValue::Locked(Box::new(lock.clone())),
+            None => TxnValue::Row(row),
+        };
+        Ok(keys.iter().zip(rows).map(value).collect())
     }
 
     /// Reads keys from one Region. A large read stops at a lock; a small read waits for it.
@@ -127,6 +149,7 @@ impl SnapshotReader {
         keys: &[Key],
         left: Vec<usize>,
         known: &Mutex<ReadContext>,
+        left_locks: Option<&LeftLocks>,
         quota: Quota,
         options: &CallOptions,
     ) -> Result<Group<TxnRow>, ServiceError> {
@@ -158,11 +181,28 @@ impl SnapshotReader {
             if !locks.is_empty() && quota.is_large {
                 break;
             }
-            if !locks.is_empty() {
-                // Boxed, because most reads meet no lock.
-                Box::pin(self.resolver.unblock_read(&locks, &mut context, options)).await?;
-                known.lock().learn(&context);
+            if locks.is_empty() {
+                continue;
             }
+            // Boxed, because most reads meet no lock.
+            let unblocked =
+                Box::pin(self.resolver.unblock_read(&locks, &mut context, options)).await;
+            known.lock().learn(&context);
+            let Err(error) = unblocked else { continue };
+            let blocker = error.lock().filter(|it| can_resolve(&options.caller, it));
+            let (Some(start_ts), Some(left_locks)) = (blocker.map(|it| it.start_ts), left_locks)
+            else {
+                return Err(error);
+            };
+            let for_client = locks.into_iter().filter(|it| {
+                (it.start_ts == start_ts || context.leaves(it)) && can_resolve(&options.caller, it)
+            });
+            left_locks.lock().extend(for_client.map(|it| (it.key.clone(), it)));
+            let bytes = skip_locked(&mut read, keys, left_locks);
+            if read.bytes > context.max_bytes {
+                return Err(self.client.read_limit_error(context.max_bytes));
+            }
+            Box::pin(self.client.reserve_memory(options.memory.bytes(), bytes, options)).await?;
         }
         Ok(read)
     }
@@ -282,4 +322,16 @@ fn add_values(read: &mut Group<TxnRow>, values: Vec<TxnValue>) -> Vec<LockInfo> 
     }
     read.left = left;
     locks
+}
+
+/// Counts the keys that have one of `locks` as read. Returns the size of their locks.
+fn skip_locked(read: &mut Group<TxnRow>, keys: &[Key], locks: &LeftLocks) -> u64 {
+    let (locks, before) = (locks.lock(), read.bytes);
+    for i in std::mem::take(&mut read.left) {
+        match locks.get(&keys[i]) {
+            Some(lock) => read.add(i, None, lock.footprint()),
+            None => read.left.push(i),
+        }
+    }
+    read.bytes - before
 }

@@ -15,6 +15,9 @@ use troupe_types::Moment;
 
 /// A response may be this many times as large as the limit. By default, that is four whole Regions.
 const MAX_RESPONSE_FACTOR: u64 = 4;
+/// A response of up to this part of the limit may use a further quarter, so that a get of a large
+/// value does not queue behind long queries.
+const MODEST_DIVISOR: u64 = 16;
 /// Protocol Buffers cannot encode a larger message.
 const MAX_MESSAGE_BYTES: u64 = i32::MAX as u64;
 
@@ -41,10 +44,13 @@ impl MemoryShare {
 
     /// Returns the total that all shares may reach when this one grows to `bytes`.
     pub(super) fn ceiling(&self, bytes: u64) -> u64 {
-        if self.is_unpaged() && bytes > MAX_WAITER_BYTES {
-            self.limit.max / 2
+        let max = self.limit.max;
+        if !self.is_unpaged() || bytes <= MAX_WAITER_BYTES {
+            max
+        } else if bytes <= max / MODEST_DIVISOR {
+            max - max / 4
         } else {
-            self.limit.max
+            max / 2
         }
     }
 

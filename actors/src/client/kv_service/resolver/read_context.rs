@@ -82,7 +82,7 @@ impl ReadContext {
     }
 
     /// Returns whether the client wants to see `lock` before anything is done about it.
-    pub(super) fn leaves(&self, lock: &LockInfo) -> bool {
+    pub(crate) fn leaves(&self, lock: &LockInfo) -> bool {
         // A locked primary of a two-phase commit has not committed, so TiKV reads the latest value past it.
         let is_passable =
             self.ts() == Timestamp::MAX && lock.key == lock.primary && !lock.use_async_commit;

@@ -6,7 +6,7 @@
 //! ```
 //! One snapshot serves the scan until it meets a lock. The node resolves the lock, and the scan
 //! continues at that key with a new snapshot. The timestamp stays the same, so the earlier rows stay valid.
-use super::read::lock_for_client;
+use super::read::for_client;
 use super::{KvService, moved};
 use crate::client::kv_service::region_client::Borrowed;
 use crate::client::kv_service::resolver::ReadContext;
@@ -144,14 +144,6 @@ fn conflict(obstacle: Obstacle, start_ts: Timestamp) -> ServiceError {
         key,
         reason: ConflictReason::ReadChanged,
     })
-}
-
-/// Keeps the lock in `error` only if the client can deal with it.
-fn for_client(error: ServiceError, options: &CallOptions) -> ServiceError {
-    match lock_for_client(error, options) {
-        Ok(lock) => TxnError::Locked(lock.into()).into(),
-        Err(error) => error,
-    }
 }
 
 impl KvService {

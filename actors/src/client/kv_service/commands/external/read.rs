@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
-use troupe_types::txn::{LockInfo, LockKind, MvccHistory, ReadIsolation, ReadView, TxnValue};
+use troupe_types::txn::{
+    LockInfo, LockKind, MvccHistory, ReadIsolation, ReadView, TxnError, TxnValue,
+};
 use troupe_types::{Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp};
 
 /// Together about an eighth of a second.
@@ -46,10 +48,7 @@ fn around(range: KeyRange, lock: LockInfo, reverse: bool) -> [Pending; 3] {
 }
 
 /// Returns the lock that caused `error`, if the client can deal with it.
-pub(super) fn lock_for_client(
-    error: ServiceError,
-    options: &CallOptions,
-) -> Result<LockInfo, ServiceError> {
+fn lock_for_client(error: ServiceError, options: &CallOptions) -> Result<LockInfo, ServiceError> {
     match error.lock() {
         Some(lock) if can_resolve(&options.caller, lock) => Ok(lock.clone()),
         Some(_) => Err(ServiceError::new(error.code, error.detail)),
@@ -57,10 +56,12 @@ pub(super) fn lock_for_client(
     }
 }
 
-/// Returns the second half of `keys`, and then the first.
-fn halves(keys: &[Key]) -> [&[Key]; 2] {
-    let (first, second) = keys.split_at(keys.len() / 2);
-    [second, first]
+/// Keeps the lock in `error` only if the client can deal with it.
+pub(super) fn for_client(error: ServiceError, options: &CallOptions) -> ServiceError {
+    match lock_for_client(error, options) {
+        Ok(lock) => TxnError::Locked(lock.into()).into(),
+        Err(error) => error,
+    }
 }
 
 fn value_bytes(value: &TxnValue) -> u64 {
@@ -122,18 +123,8 @@ impl KvService {
         loop {
             let mut context = adjust(self.external_context(view, ts));
             context.max_bytes = self.client.allow_unpaged(options);
-            let held = options.memory.bytes();
-            let values = match self.reader.read_rows(keys, &context, options).await {
-                Ok(rows) => rows.into_iter().map(TxnValue::Row).collect(),
-                Err(error) if keys.len() == 1 => {
-                    vec![TxnValue::Locked(lock_for_client(error, options)?.into())]
-                }
-                Err(error) => {
-                    lock_for_client(error, options)?;
-                    context.max_waits = 0;
-                    Box::pin(self.get_around_locks(keys, held, &context, options)).await?
-                }
-            };
+            let values = self.reader.read_rows_or_locks(keys, &context, options).await;
+            let values = values.map_err(|error| for_client(error, options))?;
             let can_expire =
                 |it: &TxnValue| matches!(it, TxnValue::Row(Some(row)) if row.expires_at.is_some());
             if ts != Timestamp::MAX || !values.iter().any(can_expire) {
@@ -142,32 +133,6 @@ impl KvService {
             // Only a real timestamp can tell whether a row has expired.
             ts = self.timestamp(options).await?;
         }
-    }
-
-    /// Halves `keys` until each part is free of locks, or is a single locked key. The request has
-    /// `held` bytes of memory for other things.
-    async fn get_around_locks(
-        &self,
-        keys: &[Key],
-        mut held: u64,
-        context: &ReadContext,
-        options: &CallOptions,
-    ) -> Result<Vec<TxnValue>, ServiceError> {
-        let (mut values, mut parts) = (Vec::new(), Vec::from(halves(keys)));
-        while let Some(part) = parts.pop() {
-            options.memory.hold(held);
-            let before = values.len();
-            match self.reader.read_rows(part, context, options).await {
-                Ok(rows) => values.extend(rows.into_iter().map(TxnValue::Row)),
-                Err(error) => match lock_for_client(error, options)? {
-                    lock if part.len() == 1 => values.push(TxnValue::Locked(lock.into())),
-                    _ => parts.extend(halves(part)),
-                },
-            }
-            held += values[before..].iter().map(value_bytes).sum::<u64>();
-            self.reserve_unpaged(held, options).await?;
-        }
-        Ok(values)
     }
 
     /// Returns rows and locks in scan order.
