@@ -202,7 +202,8 @@ impl Client {
         }
         let (limits, memory) =
             (&self.shared.parts.config.limits, self.shared.parts.service.memory());
-        let excess = memory.bytes().saturating_sub(limits.in_flight_bytes.bytes());
+        let excess =
+            memory.bytes_without_large_excess().saturating_sub(limits.in_flight_bytes.bytes());
         if excess / SMALL <= limits.in_flight_requests as u64 {
             return Ok(());
         }

@@ -221,9 +221,9 @@ fn a_stalled_stream_leaves_room_for_other_clients() {
 #[test]
 fn even_small_calls_are_refused_far_beyond_the_memory_limit() {
     with_wire(async |wire| {
-        let unread = wire.service(N1).memory().share();
+        let unread = [(); 1024].map(|()| wire.service(N1).memory().share());
         for (mib, expected) in [(300, Ok(())), (600, Err(Code::Unavailable))] {
-            unread.hold(mib << 20);
+            unread.iter().for_each(|it| it.hold(mib << 10));
             let result = wire.call::<()>(N1, "/pdpb.PD/GetClusterInfo", &()).await;
             assert_eq!(result.map_err(|it| it.code()), expected);
         }

@@ -124,3 +124,13 @@ fn a_get_of_a_large_value_does_not_queue_behind_larger_responses() {
         assert_eq!(found.value.len(), 1 << 20, "{:?}", found.region_error);
     });
 }
+
+#[test]
+fn small_requests_go_on_while_the_largest_response_is_being_sent() {
+    with_wire(async |wire| {
+        let unsent = wire.service(wire.locate(&key(0)).await.1).memory().share();
+        unsent.hold(1 << 30);
+        let found = tikv!(wire, key(0), "KvGet", GetRequest { key: key(0), version: u64::MAX } -> GetResponse);
+        assert!(found.not_found, "{found:?}");
+    });
+}

@@ -128,13 +128,13 @@ fn a_bad_request_fails_alone() {
 fn only_large_requests_are_refused_when_memory_is_full() {
     with_wire(async |wire| {
         let (node, context, mut stream) = open_for_puts(wire).await;
-        let others = wire.service(node).memory().share();
+        let others = [(); 1024].map(|()| wire.service(node).memory().share());
         let message = frame(&batch([0, 1 << 20, 0].map(|bytes| put(&context, bytes, bytes))));
         for piece_bytes in [16 << 10, usize::MAX] {
-            others.hold(600 << 20);
+            others.iter().for_each(|it| it.hold(600 << 10));
             stream.send_in_pieces(&message, piece_bytes);
             sleep(SECOND).await;
-            others.hold(300 << 20);
+            others.iter().for_each(|it| it.hold(300 << 10));
             stream.expect_puts(&["", "SERVER_BUSY", ""]).await;
         }
         assert!(!wire.has_raw(name(1 << 20)).await);
