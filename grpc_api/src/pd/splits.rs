@@ -36,6 +36,8 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
     }
     let (mut keys, mut ids) = (BTreeSet::from_iter(keys), Vec::new());
     let (mut requested, mut pinned) = (BTreeSet::new(), Vec::new());
+    // TiDB splits its last Region for each new table. That must not interrupt etcd, whose rows come next.
+    let edge = call.view().keys(Space::Txn).filter(|_| call.view().1 != 0).map(|it| it.end);
     while let Some(first) = keys.first() {
         let region = route_of(call, first).await?.region;
         if keys.remove(&region.range.start) {
@@ -46,8 +48,9 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
         unpin(call, std::mem::take(&mut pinned)).await?;
         let inside = keys.iter().take(MAX_SPLIT_KEYS).filter(|key| region.range.contains(key));
         requested.extend(inside.clone().cloned());
+        let edge = edge.iter().filter(|key| region.range.contains(key));
         let request = OperatorRequest::Split {
-            keys: inside.cloned().collect(),
+            keys: inside.chain(edge).take(MAX_SPLIT_KEYS).cloned().collect(),
             cause: SplitCause::Requested,
         };
         if let Err(error) = call.pd(PdRequest::AddOperator { region: region.id, request }).await

@@ -245,3 +245,18 @@ fn an_import_gets_the_error_that_tidb_does_not_retry() {
         }
     });
 }
+
+#[test]
+fn only_the_first_table_of_tidb_splits_the_region_of_etcd() {
+    with_wire(async |wire| {
+        wire.listener.set(Some(TikvListener::Tidb));
+        let etcd = txn_key(troupe_types::key::COORDINATOR_KEYSPACE, troupe_types::key::ETCD_ROWS);
+        let create = async |table: &[u8]| {
+            let split_keys = vec![encode_ordered(table)];
+            wire.pd::<()>("SplitRegions", SplitRegionsRequest { header: None, split_keys }).await;
+            sleep(SECOND).await;
+            wire.shape(&etcd).epoch.version
+        };
+        assert_eq!(create(b"t1").await, create(b"t2").await);
+    });
+}
