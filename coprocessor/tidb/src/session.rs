@@ -27,6 +27,9 @@ const MAX_WARNINGS: u64 = 1024;
 const MAX_ROW_WORK: usize = 128 << 20;
 /// The further work that each byte of a row allows, so that the largest rows can be processed too.
 const WORK_PER_ROW_BYTE: usize = 16;
+/// How much [`Session::release`] may give back for each byte of a row, and in all.
+const RELEASE_PER_ROW_BYTE: usize = 1024;
+const MAX_RELEASE: usize = 2 << 30;
 /// A batch that needs more is repeated in smaller ones.
 const MAX_TRIAL_WORK: usize = 8 << 20;
 /// Estimated memory of a compiled column or expression node.
@@ -55,6 +58,7 @@ pub(crate) struct Session {
     /// The work for the current batch or response, and its limit.
     pub(crate) work: usize,
     max_work: usize,
+    releasable: usize,
     /// While the current batch can still be undone, the number of warnings before it.
     trial: Option<i64>,
     /// The memory of the request and of what has been compiled from it.
@@ -97,6 +101,7 @@ impl Session {
                 as usize,
             work: 0,
             max_work: MAX_ROW_WORK,
+            releasable: 0,
             trial: None,
             plan_bytes: 0,
         })
@@ -119,6 +124,7 @@ impl Session {
         let limit =
             if rows > 1 { MAX_TRIAL_WORK } else { MAX_ROW_WORK + bytes * WORK_PER_ROW_BYTE };
         (self.work, self.max_work) = (0, limit);
+        self.releasable = if rows > 1 { 0 } else { MAX_RELEASE.min(bytes * RELEASE_PER_ROW_BYTE) };
     }
 
     /// Ends the trial. Call it before the batch changes any state that would have to be undone.
@@ -138,7 +144,7 @@ impl Session {
 
     /// A response also processes all rows that have been held back.
     pub(crate) fn start_response(&mut self) {
-        self.trial = None;
+        (self.trial, self.releasable) = (None, 0);
         (self.work, self.max_work) =
             (0, MAX_ROW_WORK + self.environment.max_bytes.saturating_mul(4));
     }
@@ -153,6 +159,14 @@ impl Session {
             ));
         }
         Ok(())
+    }
+
+    /// Gives back work that has left nothing in memory. The limit bounds memory as well as time, and
+    /// a large row may be read far more often than it may be copied.
+    pub(crate) fn release(&mut self, work: usize) {
+        let work = work.min(self.releasable);
+        self.releasable -= work;
+        self.max_work += work;
     }
 
     pub(crate) fn count_plan_items(&mut self, items: usize) -> Result<()> {

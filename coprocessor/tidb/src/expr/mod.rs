@@ -85,7 +85,7 @@ impl CallSite {
         wanted: &[bool],
         session: &mut Session,
     ) -> Result<Column> {
-        let start = stack.len() - self.argument_types.len();
+        let (start, work_before) = (stack.len() - self.argument_types.len(), session.work);
         let mut results = Values::with_capacity(&self.ty, wanted.len());
         let mut call = Call {
             session,
@@ -99,7 +99,8 @@ impl CallSite {
             state: &mut self.state,
         };
         (self.signature.kernel.run)(&mut call, &mut results)?;
-        stack.truncate(start);
+        let freed: usize = stack.drain(start..).map(|it| it.bytes(wanted.len())).sum();
+        session.release(freed + session.work - work_before);
         Ok(results.into())
     }
 }

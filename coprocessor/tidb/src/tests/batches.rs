@@ -84,3 +84,16 @@ fn only_expressions_may_make_a_request_large() {
         assert!(error.contains("a list of over"), "{error}");
     }
 }
+
+#[test]
+fn many_conditions_may_read_one_large_row() {
+    let differs =
+        typed(call("NEString", code::BIGINT, [column(), text("b")]), |ty| ty.collate = -45);
+    let request = dag(code::VARCHAR, [selection(vec![differs; 50]), projection(int(1))]);
+    let rows = [string_datum(&vec![b'a'; 1 << 20])];
+    assert_eq!(values_in(&run_on(request, &rows).unwrap()), ["1"]);
+    // Copies that exist at the same time are still limited.
+    let copies = projection(call("Concat", code::VARCHAR, vec![column(); 200]));
+    let error = run_on(dag(code::VARCHAR, [copies]), &rows).unwrap_err();
+    assert!(error.to_string().contains("work limit"), "{error}");
+}

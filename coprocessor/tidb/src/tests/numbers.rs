@@ -39,6 +39,8 @@ fn results_and_warnings_follow_tidb() {
             (ty.flen, ty.decimal) = (3, 1)
         })
     };
+    let zero = call("MinusDecimal", code::DECIMAL, [decimal("1.50"), decimal("1.5")]);
+    let third = call("DivideDecimal", code::DECIMAL, [decimal("1"), decimal("3")]);
     let cases: [(_, _, &[i32]); _] = [
         (call("IntDivideInt", code::BIGINT, [int(1), int(0)]), "NULL", &[1365]),
         (call("ModReal", code::DOUBLE, [real(1.0), real(0.0)]), "NULL", &[1365]),
@@ -48,6 +50,8 @@ fn results_and_warnings_follow_tidb() {
         (unsigned(to_int(text("-1"))), "18446744073709551615", &[8031]),
         (unsigned(to_int(decimal("-1"))), "0", &[1292]),
         (unsigned(to_int(real(2.5))), "2", &[]),
+        (call("CastDecimalAsString", code::VARCHAR, [zero]), "'0.00'", &[]),
+        (call("CastDecimalAsReal", code::DOUBLE, [third]), "0.3333", &[]),
         (to_int(json("null")), "0", &[1292]),
         (to_decimal(text("x")), "0.0", &[1292]),
         (to_decimal(text("1.25")), "1.3", &[1292]),

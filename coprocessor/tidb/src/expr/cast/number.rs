@@ -178,7 +178,7 @@ pub(super) fn to_real(value: Value, to: &FieldType, session: &mut Session) -> Re
         Value::Int(number) if to.is_unsigned() => *number as u64 as f64,
         Value::Int(number) => *number as f64,
         Value::Real(number) => *number,
-        Value::Decimal(number) => number.to_real(),
+        Value::Decimal(number) => number.shown().to_real(),
         Value::String(text) if text.trim_ascii().is_empty() => 0.0,
         Value::String(text) => fit_real(text_to_real(text, session)?, to, session)?,
         Value::Json(json) => json_to_real(json, "FLOAT", session)?,

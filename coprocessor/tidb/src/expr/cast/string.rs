@@ -16,6 +16,10 @@ pub(super) fn to_string(
             Bytes::copy_from_slice(&(bits as u64).to_be_bytes()[8 - length..])
         }
         (Value::String(text), _) => text,
+        // Numbers that cancel out have lost their scale, which TiDB keeps.
+        (Value::Decimal(zero), _) if zero.is_zero() && zero.scale() == 0 => {
+            zero.shown().to_string().into()
+        }
         (Value::Int(0), code::YEAR) => "0000".into(),
         (Value::Real(number), code::FLOAT) => (number as f32).to_string().into(),
         (value, _) => value.to_string().into(),
