@@ -134,6 +134,29 @@ fn woken_waiters_get_a_conflict_unless_they_force_the_lock() {
 }
 
 #[test]
+fn waiters_that_restart_get_the_lock_in_order_after_one_conflict_each() {
+    with_wire(async |wire| {
+        let (row, order) = (key(0), RefCell::new(Vec::new()));
+        let txns = [wire.now().await, wire.now().await, wire.now().await, wire.now().await];
+        wire.lock(&row, txns[0], -1).await;
+        let run = async |ts| {
+            let mut conflicts = 0;
+            while !wire.lock_tagged(&row, ts, 0).await.errors.is_empty() {
+                conflicts += 1;
+                sleep(millis(2)).await;
+            }
+            order.borrow_mut().push((ts, conflicts));
+            sleep(millis(100)).await;
+            tikv!(wire, row, "KVPessimisticRollback", PessimisticRollbackRequest {
+                keys: vec![row.clone()], start_version: ts, for_update_ts: ts
+            } -> ());
+        };
+        join_all(txns.map(&run)).await;
+        assert_eq!(order.take(), Vec::from_iter(txns.into_iter().zip([0, 1, 1, 1])));
+    });
+}
+
+#[test]
 fn a_forced_lock_returns_a_newer_row_and_does_not_call_it_a_duplicate() {
     with_wire(async |wire| {
         let start_version = wire.now().await;

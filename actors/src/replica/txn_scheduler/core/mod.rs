@@ -103,6 +103,8 @@ struct Entry<W> {
     stage: Stage<W>,
     /// The key whose lock-wait queue the command was woken from.
     woken_on: Option<Key>,
+    /// Whether its client asks for the same exclusive locks again after a wait.
+    may_return: bool,
 }
 
 impl<W> Entry<W> {
@@ -243,7 +245,17 @@ impl<W> SchedulerCore<W> {
             self.woken.insert((task.start_ts(), id));
         }
         self.bytes += bytes;
-        let entry = Entry { region, slots, behind, bytes, stage: Stage::Queued(task), woken_on };
+        let may_return = task.hints.restarts_after_wait
+            && matches!(*task.command, TxnCommand::PessimisticLock(_));
+        let entry = Entry {
+            region,
+            slots,
+            behind,
+            bytes,
+            stage: Stage::Queued(task),
+            woken_on,
+            may_return,
+        };
         self.entries.insert(id, entry);
     }
 
@@ -342,8 +354,11 @@ impl<W> SchedulerCore<W> {
         for lock in locked {
             self.on_lock_acquired(lock, out);
         }
-        for key in released.iter().chain(&still_free) {
+        for key in &released {
             self.wake_oldest(key, out);
+        }
+        if let Some(key) = still_free {
+            self.pass_turn(&key, entry.may_return, out);
         }
     }
 
@@ -351,7 +366,7 @@ impl<W> SchedulerCore<W> {
     fn on_no_effect(&mut self, id: CommandId, out: &mut Vec<Output<W>>) {
         let entry = self.leave(id);
         if let Some(key) = entry.woken_on {
-            self.wake_oldest(&key, out);
+            self.pass_turn(&key, entry.may_return, out);
         }
     }
 

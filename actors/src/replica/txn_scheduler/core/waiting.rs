@@ -14,6 +14,8 @@ const WAIT_CAPACITY_DIVISOR: usize = 64;
 /// How long after a lock was last seen new commands queue for it without checking that it exists. A
 /// lock can be lost silently, so it must be rechecked periodically.
 const LOCK_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a queue waits for a restarted statement to ask for its lock again, as in TiKV.
+const HEAD_START: Duration = Duration::from_millis(20);
 
 /// Returns the reply for a blocked command that cannot wait or has timed out.
 pub fn locked(lock: Box<LockInfo>) -> RegionResult {
@@ -46,7 +48,8 @@ impl<W> SchedulerCore<W> {
         task.command.lock_wait()?;
         let start_ts = task.command.start_ts();
         let keys = task.command.keys();
-        let mut locks = keys.into_iter().filter_map(|key| self.waits.lock(key));
+        let mut locks =
+            keys.into_iter().filter_map(|key| self.waits.holder(key).and(self.waits.lock(key)));
         let is_in_the_way = |seen: &&SeenLock| {
             start_ts != Some(seen.lock.start_ts) && self.now < seen.at.after(LOCK_RECHECK_INTERVAL)
         };
@@ -97,6 +100,18 @@ impl<W> SchedulerCore<W> {
     pub(super) fn wake_oldest(&mut self, key: &Key, out: &mut Vec<Output<W>>) {
         let Some(id) = self.waits.oldest(key) else { return };
         self.try_again(id, out);
+    }
+
+    /// Moves the queue for `key` on after a woken command has left the key free.
+    pub(super) fn pass_turn(&mut self, key: &Key, may_return: bool, out: &mut Vec<Output<W>>) {
+        if may_return
+            && let Some(edge) = self.waits.begin_head_start(key, self.now.after(HEAD_START))
+        {
+            // The former holder may wait for these transactions next, which is no deadlock.
+            out.push(Output::Report(WaitChange::Waiting(edge)));
+        } else {
+            self.wake_oldest(key, out);
+        }
     }
 
     fn try_again(&mut self, id: CommandId, out: &mut Vec<Output<W>>) {
@@ -182,6 +197,9 @@ impl<W> SchedulerCore<W> {
     }
 
     pub(super) fn end_overdue_waits(&mut self, out: &mut Vec<Output<W>>) {
+        while let Some(key) = self.waits.pop_head_start(self.now) {
+            self.wake_oldest(&key, out);
+        }
         while let Some(id) = self.waits.overdue(self.now) {
             let Some(waiting) = self.waits.get(id) else { return };
             let held_by = self.waits.lock(&waiting.key).expect("invariant: a waiter has a queue");

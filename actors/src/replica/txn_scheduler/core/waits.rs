@@ -1,5 +1,9 @@
 //! Per-key lock-wait queues, oldest transaction first. The one exception is the deletion of a key whose
 //! lease has expired, which goes to the front.
+//!
+//! A woken waiter may get a conflict instead of the lock, and ask again. If the others followed at
+//! once, all would race, and some would lose every time. So the first gets a *head start*: the key
+//! is free for new requests while the queue sleeps on. If nobody takes it in time, the queue wakes.
 use super::{CommandId, Task};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +46,8 @@ pub struct SeenLock {
 #[derive(Debug)]
 struct Queue {
     held_by: SeenLock,
+    /// If set, `held_by` is gone, and this is the end of the head start, which may have passed.
+    head_start: Option<Moment>,
     waiters: BTreeSet<Place>,
 }
 
@@ -51,12 +57,20 @@ pub struct WaitQueues<W> {
     all: BTreeMap<CommandId, Waiting<W>>,
     by_key: BTreeMap<Key, Queue>,
     ends: BTreeSet<(Moment, CommandId)>,
+    /// Also lists head starts that were cut short.
+    head_starts: BTreeSet<(Moment, Key)>,
     bytes: usize,
 }
 
 impl<W> Default for WaitQueues<W> {
     fn default() -> Self {
-        Self { all: BTreeMap::new(), by_key: BTreeMap::new(), ends: BTreeSet::new(), bytes: 0 }
+        Self {
+            all: BTreeMap::new(),
+            by_key: BTreeMap::new(),
+            ends: BTreeSet::new(),
+            head_starts: BTreeSet::new(),
+            bytes: 0,
+        }
     }
 }
 
@@ -82,9 +96,9 @@ impl<W> WaitQueues<W> {
     /// Adds a waiter and records `held_by` as the key's current lock.
     pub fn add(&mut self, id: CommandId, waiting: Waiting<W>, held_by: SeenLock) {
         let place = waiting.place(id);
-        let new = || Queue { held_by: held_by.clone(), waiters: BTreeSet::new() };
+        let new = || Queue { held_by: held_by.clone(), head_start: None, waiters: BTreeSet::new() };
         let queue = self.by_key.entry(waiting.key.clone()).or_insert_with(new);
-        queue.held_by = held_by;
+        (queue.held_by, queue.head_start) = (held_by, None);
         queue.waiters.insert(place);
         self.ends.insert((waiting.until, id));
         self.bytes += waiting.task.command.approximate_bytes();
@@ -141,11 +155,32 @@ impl<W> WaitQueues<W> {
         let (key, holder) = (held_by.lock.key.clone(), held_by.lock.start_ts);
         let queue = self.by_key.get_mut(&key)?;
         let before = std::mem::replace(&mut queue.held_by, held_by);
-        if before.lock.start_ts == holder {
+        if queue.head_start.take().is_none() && before.lock.start_ts == holder {
             return None;
         }
         let (_, waiter, _) = queue.waiters.iter().find(|(_, start_ts, _)| *start_ts != holder)?;
         Some(WaitEdge { waiter: *waiter, holder, key })
+    }
+
+    /// Begins a head start, unless `key` has had one since it was last locked. Returns one of its
+    /// waits, which have no holder now.
+    pub fn begin_head_start(&mut self, key: &Key, until: Moment) -> Option<WaitEdge> {
+        let queue = self.by_key.get_mut(key).filter(|queue| queue.head_start.is_none())?;
+        queue.head_start = Some(until);
+        self.head_starts.insert((until, key.clone()));
+        let (_, waiter, _) = *queue.waiters.first()?;
+        Some(WaitEdge { waiter, holder: Timestamp::ZERO, key: key.clone() })
+    }
+
+    /// Returns the next key whose head start has run out unused by `now`.
+    pub fn pop_head_start(&mut self, now: Moment) -> Option<Key> {
+        while self.head_starts.first()?.0 <= now {
+            let (until, key) = self.head_starts.pop_first()?;
+            if self.by_key.get(&key).is_some_and(|queue| queue.head_start == Some(until)) {
+                return Some(key);
+            }
+        }
+        None
     }
 
     /// Returns the last observed lock on `key`, if it has waiters.
@@ -157,7 +192,8 @@ impl<W> WaitQueues<W> {
     /// Returns the transaction that holds the lock on `key`, if it has waiters.
     #[must_use]
     pub fn holder(&self, key: &Key) -> Option<Timestamp> {
-        self.lock(key).map(|held_by| held_by.lock.start_ts)
+        let queue = self.by_key.get(key).filter(|queue| queue.head_start.is_none())?;
+        Some(queue.held_by.lock.start_ts)
     }
 
     /// Returns the first waiter that has timed out by `now`.
@@ -166,10 +202,11 @@ impl<W> WaitQueues<W> {
         self.ends.first().filter(|(until, _)| *until <= now).map(|(_, id)| *id)
     }
 
-    /// Returns the earliest timeout.
+    /// Returns the earliest end of a wait or a head start.
     #[must_use]
     pub fn next_end(&self) -> Option<Moment> {
-        self.ends.first().map(|(until, _)| *until)
+        let head_start = self.head_starts.first().map(|(until, _)| *until);
+        self.ends.first().map(|(until, _)| *until).into_iter().chain(head_start).min()
     }
 
     /// Returns the waiters in `region`.
