@@ -18,7 +18,13 @@ impl RegionCall {
     }
 
     pub(super) fn hints(&self) -> ClientHints {
-        ClientHints { recovers_async_commit: self.is_client_go(), ..Default::default() }
+        ClientHints {
+            recovers_async_commit: self.is_client_go(),
+            // It rolls back in the background, and its next transaction would overtake a slower way.
+            // Other users must still prove that they may write the primary.
+            rolls_back_in_order: self.is_client_go() && self.options.caller.is_admin(),
+            ..Default::default()
+        }
     }
 
     pub(super) async fn command(&self, command: TxnCommand) -> Result<TxnReply> {

@@ -13,6 +13,7 @@
 //! 8. `Cleanup` runs as a status check.
 //! 9. A status check for garbage collection forces an outcome. Only progress depends on this.
 //! 10. Before a rollback of a locked secondary, the node forces an outcome at the primary.
+//!     client-go needs neither this rule nor the next, because it rolls back its primary first.
 //! 11. Before it looks for those locks, it fences the keys against late prewrites.
 //! 12. The owner rolls back its primary directly, because only it knows of failed checks.
 //! 13. Rule 10 also applies to `ResolveLock`.
@@ -222,6 +223,9 @@ impl Model {
             (Prewrite, _) => self.prewrite(it, key, ts),
             (Commit, _) => it.commit(key, ts),
             (Fence, held) => {
+                if self.is_go {
+                    it.send(Rollback, key, 0);
+                }
                 if self.has(FenceBeforeRollback) && !matches!(held, Locked(_)) {
                     self.roll_back(it, key);
                 }

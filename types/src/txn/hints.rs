@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClientHints {
     /// The client resolves the locks of an async commit itself.
     pub recovers_async_commit: bool,
+    /// The client rolls back other keys only once it has rolled back the primary.
+    pub rolls_back_in_order: bool,
     /// A lock request that has waited gets a write conflict instead of the lock.
     pub restarts_after_wait: bool,
     /// The command may store values on a disk that is short of space, but not on a full one.

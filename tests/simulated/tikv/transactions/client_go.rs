@@ -157,6 +157,31 @@ fn waiters_that_restart_get_the_lock_in_order_after_one_conflict_each() {
 }
 
 #[test]
+fn a_lock_request_does_not_overtake_a_rollback() {
+    with_wire(async |wire| {
+        let (row, start_version, next) = (key(0), wire.now().await, wire.now().await);
+        wire.lock(&key(4), start_version, -1).await;
+        wire.prewrite_key(&row, &key(4), start_version).await;
+        batched!(
+            wire,
+            row,
+            BatchRollback,
+            BatchRollbackRequest { keys: vec![key(4)], start_version }
+        );
+        let roll_back = async {
+            batched!(
+                wire,
+                row,
+                BatchRollback,
+                BatchRollbackRequest { keys: vec![row.clone()], start_version }
+            )
+        };
+        let (rolled_back, locked) = futures::join!(roll_back, wire.lock_tagged(&row, next, 0));
+        assert_eq!((rolled_back, locked), Default::default());
+    });
+}
+
+#[test]
 fn a_forced_lock_returns_a_newer_row_and_does_not_call_it_a_duplicate() {
     with_wire(async |wire| {
         let start_version = wire.now().await;

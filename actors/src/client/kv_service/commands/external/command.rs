@@ -111,7 +111,7 @@ impl KvService {
         let options = &self.traced(command.name(), &options.at_leaders());
         self.validate(&mut command, options).await?;
         match command {
-            TxnCommand::Rollback { keys, start_ts } => {
+            TxnCommand::Rollback { keys, start_ts } if !hints.rolls_back_in_order => {
                 Box::pin(self.roll_back_own(keys, start_ts, options)).await
             }
             TxnCommand::ResolveKeys { keys, start_ts, commit_ts: Timestamp::ZERO } => {
