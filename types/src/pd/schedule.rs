@@ -383,9 +383,10 @@ impl ScheduleRequest {
             | Self::SetRule(_)
             | Self::RemoveRule(_)
             | Self::Scatter(_)
-            | Self::SetRestrictions(_)
             | Self::ChangeSettings { .. } => true,
+            // Like a report, restrictions only repeat what is stored elsewhere.
             Self::ReportHealth { .. }
+            | Self::SetRestrictions(_)
             | Self::Scores
             | Self::Schedulers
             | Self::Operators(_)
