@@ -9,14 +9,15 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 /// Maximum size of all other fields of a message.
-pub(crate) const MAX_PLAIN_BYTES: usize = 2 << 20;
+const MAX_PLAIN_BYTES: usize = 2 << 20;
 const MAX_ENTRIES: usize = 1 << 20;
 
 /// The numbers of the fields that may be large, for each level of a message.
 type LargeFields = &'static [&'static [u32]];
 
 pub(crate) const DAG: LargeFields = &[&[2]];
-pub(crate) const EXECUTOR: LargeFields = &[&[4, 5, 6, 13], &[1, 2]];
+/// In field 3 of a projection, TiDB repeats the executor before it.
+pub(crate) const EXECUTOR: LargeFields = &[&[4, 5, 6, 13], &[1, 2, 3]];
 pub(crate) const EXPRESSION: LargeFields = &[&[2, 3]];
 pub(crate) const PLAIN: LargeFields = &[&[]];
 

@@ -1,7 +1,7 @@
 //! The functions that do not need all their arguments: `AND`, `OR`, `IF`, `CASE`, `IFNULL` and `COALESCE`.
-use super::kernel::{Argument, Kernel, Rest, kernels};
+use super::kernel::{Argument, Call, Kernel, Rest, kernels};
 use crate::error::Result;
-use crate::types::{Column, Value};
+use crate::types::{Column, TimeType, Value};
 
 pub(super) const AND: &[Kernel] = kernels! {
     LogicalAnd => |a: Option<bool>, b: Option<bool>| connect(a, b, false),
@@ -22,7 +22,8 @@ pub(super) const COALESCE: &[Kernel] = kernels! {
     IfNullInt | CoalesceInt => coalesce::<i64>,
     IfNullString | CoalesceString => coalesce::<&[u8]>,
     IfNullReal | IfNullDecimal | IfNullTime | IfNullDuration | IfNullJson | CoalesceReal
-        | CoalesceDecimal | CoalesceTime | CoalesceDuration | CoalesceJson => coalesce::<Value>,
+        | CoalesceDecimal | CoalesceJson => coalesce::<Value>,
+    CoalesceTime | CoalesceDuration => coalesce_times,
 };
 
 /// Applies `AND` if `decisive` is false, and `OR` if it is true.
@@ -44,6 +45,22 @@ fn choose<'a, T: Argument<'a>>(arguments: Rest<'a, T>) -> Result<Option<T>> {
 
 fn coalesce<'a, T: Argument<'a>>(first: Option<T>, others: Rest<'a, T>) -> Option<T> {
     first.or_else(|| others.iter().flatten().next())
+}
+
+/// The result shows as many digits as the most precise argument.
+fn coalesce_times(
+    first: Option<Value>,
+    others: Rest<'_, Value>,
+    call: &mut Call<'_>,
+) -> Option<Value> {
+    let mut value = coalesce(first, others)?;
+    let precision = match &mut value {
+        Value::Time(time) if time.ty != TimeType::Date => &mut time.precision,
+        Value::Duration(duration) => &mut duration.precision,
+        _ => return Some(value),
+    };
+    *precision = call.ty.precision().max(*precision);
+    Some(value)
 }
 
 /// What the last argument must be for a row to need the next one.

@@ -97,3 +97,17 @@ fn many_conditions_may_read_one_large_row() {
     let error = run_on(dag(code::VARCHAR, [copies]), &rows).unwrap_err();
     assert!(error.to_string().contains("work limit"), "{error}");
 }
+
+#[test]
+fn a_list_may_have_more_constants_than_a_plan_has_nodes() {
+    let list = (2..110_000).map(int);
+    let is_in = call("InInt", code::BIGINT, [column()].into_iter().chain(list));
+    let mut request = dag(code::BIGINT, [selection([is_in])]);
+    // TiDB's projections carry a copy of their child.
+    let (mut with_child, mut child) = (projection(column()).encode_to_vec(), Vec::new());
+    prost::encoding::bytes::encode(3, &request.executors[1], &mut child);
+    prost::encoding::bytes::encode(13, &child, &mut with_child);
+    request.executors.push(with_child.into());
+    let response = run_on(request, &ints(0..4)).unwrap();
+    assert_eq!(values_in(&response), ["2", "3"]);
+}

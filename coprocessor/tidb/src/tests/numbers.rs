@@ -41,6 +41,8 @@ fn results_and_warnings_follow_tidb() {
     };
     let zero = call("MinusDecimal", code::DECIMAL, [decimal("1.50"), decimal("1.5")]);
     let third = call("DivideDecimal", code::DECIMAL, [decimal("1"), decimal("3")]);
+    let first = call("CoalesceTime", code::DATETIME, [datetime("2024-02-29")]);
+    let in_tenths = typed(first, |ty| ty.decimal = 1);
     let cases: [(_, _, &[i32]); _] = [
         (call("IntDivideInt", code::BIGINT, [int(1), int(0)]), "NULL", &[1365]),
         (call("ModReal", code::DOUBLE, [real(1.0), real(0.0)]), "NULL", &[1365]),
@@ -52,6 +54,8 @@ fn results_and_warnings_follow_tidb() {
         (unsigned(to_int(real(2.5))), "2", &[]),
         (call("CastDecimalAsString", code::VARCHAR, [zero]), "'0.00'", &[]),
         (call("CastDecimalAsReal", code::DOUBLE, [third]), "0.3333", &[]),
+        (call("CastDurationAsInt", code::YEAR, [duration("01:02:03")]), "2004", &[]),
+        (call("CastTimeAsString", code::VARCHAR, [in_tenths]), "'2024-02-29 00:00:00.0'", &[]),
         (to_int(json("null")), "0", &[1292]),
         (to_decimal(text("x")), "0.0", &[1292]),
         (to_decimal(text("1.25")), "1.3", &[1292]),

@@ -13,7 +13,7 @@ use super::kernel::{Call, Kernel, kernels};
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::tipb::InUnionMetadata;
-use crate::types::{FieldType, Kind, Value};
+use crate::types::{FieldType, Kind, Time, TimeType, Value, code};
 use number::{fit_decimal, fit_real, literal_to_int, to_decimal, to_int, to_real};
 use prost::Message;
 
@@ -86,6 +86,11 @@ pub(super) fn convert(
         Value::Int(number) if from.has_members() && !is_number(to) => {
             value = Value::String(from.member(number));
             session.spend(value.bytes())?;
+        }
+        // A time of day stands for that time today.
+        Value::Duration(duration) if to.code == code::YEAR => {
+            let time = Time::from_duration(duration, TimeType::DateTime, session);
+            return Ok(time.map_or(Value::Null, |it| Value::Int(it.parts()[0].into())));
         }
         Value::Vector(_) if !matches!(to.kind, Kind::String | Kind::Vector) => {
             return Err(Error::wrong_types());
