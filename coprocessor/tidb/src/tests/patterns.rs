@@ -74,6 +74,8 @@ fn regular_expressions_have_the_dialect_of_go() {
         (r"\<\Q.*\E\101\x42\x{e9}", "<.*ABé", "<xABé"),
         (r"\p{Han}\p{^Lu}\PL", "中a1", "中A1"),
         (r"(?i:é)(?P<1>b)", "Éb", "ÉB"),
+        (r"(?ii)a(?i-i)b(?)", "Ab", "AB"),
+        (r"^a(?i)+b", "aaB", "aAB"),
     ] {
         let found = [accepted, rejected].map(|it| evaluate(regexp(it, pattern)).unwrap());
         assert_eq!(found, ["1", "0"], "{pattern}");
@@ -135,6 +137,12 @@ fn a_text_that_overflows_the_cache_of_states_is_still_searched() {
         (regexp(&format!("{noise}{tail}"), "a[ab]{30}c"), int(1)),
         (replace(&format!("{noise}{tail}"), "a[ab]{30}c", ""), text(&noise)),
     ]);
+}
+
+#[test]
+fn groups_cost_only_the_states_that_the_text_reaches() {
+    let long = "a".repeat(20_000);
+    check([(replace(&long, "^(.{0,1000}).*$", r"\1"), text(&long[..1000]))]);
 }
 
 #[test]

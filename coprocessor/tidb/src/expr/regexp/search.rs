@@ -6,13 +6,13 @@
 //! 1. A lazy DFA reads forward to the end of a match, and reports how many bytes it has read.
 //! 2. A second one reads back to the start.
 //! 3. The PikeVM finds the groups inside a match. It also takes over if a text needs more DFA states
-//!    than the cache holds. Its time is the text times the pattern, which is charged in advance.
+//!    than the cache holds. It may take the text times the pattern, so a dry run charges it first.
 use super::failure;
 use crate::error::Result;
 use crate::session::Session;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
-use regex_automata::nfa::thompson::{NFA, WhichCaptures};
+use regex_automata::nfa::thompson::{NFA, State, WhichCaptures};
 use regex_automata::util::captures::Captures;
 use regex_automata::{Anchored, Input, MatchKind, Span};
 use std::error::Error;
@@ -25,8 +25,8 @@ const MAX_CACHE_BYTES: usize = 4 << 20;
 const SEARCH_WORK: usize = 16;
 const READ_WORK: usize = 2;
 const BUILD_WORK: usize = 4;
-/// A Unicode class has hundreds of states, but the PikeVM is in only a few of them at a time.
-const ACTIVE_STATE_WORK: usize = 2;
+/// The work of the PikeVM for each state that it is in at each byte.
+const ACTIVE_STATE_WORK: usize = 4;
 
 /// Uses the last line of the innermost error. The lines before it repeat the pattern.
 fn invalid(error: &dyn Error) -> crate::Error {
@@ -94,6 +94,34 @@ impl Scanner {
     }
 }
 
+/// Visits every state that the PikeVM can reach at each byte. Most patterns reach very few.
+fn charge_active_states(nfa: &NFA, input: &Input<'_>, session: &mut Session) -> Result<()> {
+    let is_anchored = input.get_anchored().is_anchored();
+    let mut active = vec![if is_anchored { nfa.start_anchored() } else { nfa.start_unanchored() }];
+    let (mut following, mut visited_at) = (Vec::new(), vec![usize::MAX; nfa.states().len()]);
+    for (at, &byte) in input.haystack()[input.get_span()].iter().enumerate() {
+        while let Some(id) = active.pop() {
+            session.spend(ACTIVE_STATE_WORK)?;
+            if std::mem::replace(&mut visited_at[id], at) == at {
+                continue;
+            }
+            match nfa.state(id) {
+                State::ByteRange { trans } => {
+                    following.extend(trans.matches_byte(byte).then_some(trans.next))
+                }
+                State::Sparse(ranges) => following.extend(ranges.matches_byte(byte)),
+                State::Dense(table) => following.extend(table.matches_byte(byte)),
+                State::Look { next, .. } | State::Capture { next, .. } => active.push(*next),
+                State::Union { alternates } => active.extend(alternates),
+                State::BinaryUnion { alt1, alt2 } => active.extend([alt1, alt2]),
+                State::Fail | State::Match { .. } => {}
+            }
+        }
+        std::mem::swap(&mut active, &mut following);
+    }
+    Ok(())
+}
+
 pub(super) struct Regex {
     forward: Scanner,
     reverse: Option<Scanner>,
@@ -118,8 +146,8 @@ impl Regex {
     fn simulate(&self, input: &Input<'_>, session: &mut Session) -> Result<Captures> {
         let nfa = self.machine.get_nfa();
         let cache_bytes = 2 * size_of::<usize>() * (nfa.group_info().slot_len() + 1);
-        let work = cache_bytes + ACTIVE_STATE_WORK * input.get_span().len();
-        session.spend(work.saturating_mul(nfa.states().len()))?;
+        session.spend(cache_bytes * nfa.states().len())?;
+        charge_active_states(nfa, input, session)?;
         let mut captures = self.machine.create_captures();
         self.machine.search(&mut self.machine.create_cache(), input, &mut captures);
         Ok(captures)

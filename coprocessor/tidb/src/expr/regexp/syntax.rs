@@ -35,6 +35,10 @@ pub(super) fn translate(pattern: &str, session: &mut Session) -> Result<String> 
     Ok(translator.output)
 }
 
+fn is_flag(letter: char) -> bool {
+    "imsU".contains(letter)
+}
+
 /// Splits `text` after the characters that `accepts` holds for.
 fn span(text: &str, accepts: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|it| !accepts(it)).unwrap_or(text.len()))
@@ -88,6 +92,8 @@ impl<'a> Translator<'a> {
 
     fn pattern(&mut self) -> Result<()> {
         let (whole, mut has_operand) = (self.rest, false);
+        // A repetition after `(?i)` applies to what came before, so flags wait for the next operand.
+        let mut flags = String::new();
         while let Some(first) = self.rest.chars().next() {
             let start = self.rest;
             if self.take_repetition()? {
@@ -103,6 +109,11 @@ impl<'a> Translator<'a> {
                 self.output += self.since(start);
                 continue;
             }
+            if let Some(changes) = self.take_flags(')') {
+                flags += &changes;
+                continue;
+            }
+            self.output += &std::mem::take(&mut flags);
             has_operand = !matches!(first, '(' | '|');
             match first {
                 '(' => self.open_group()?,
@@ -131,6 +142,17 @@ impl<'a> Translator<'a> {
         Ok(true)
     }
 
+    /// Reads flags such as `(?i-s` up to `end`, and returns `(?i)(?-s)`. In Go, a flag may repeat.
+    fn take_flags(&mut self, end: char) -> Option<String> {
+        let (on, rest) = span(self.rest.strip_prefix("(?")?, is_flag);
+        let negated = rest.strip_prefix('-').filter(|it| it.starts_with(is_flag));
+        let (off, rest) = span(negated.unwrap_or(rest), is_flag);
+        self.rest = rest.strip_prefix(end)?;
+        self.may_ignore_case |= on.contains('i');
+        let on = on.chars().map(|it| format!("(?{it})"));
+        Some(on.chain(off.chars().map(|it| format!("(?-{it})"))).collect())
+    }
+
     fn open_group(&mut self) -> Result<()> {
         let start = self.rest;
         if self.take("(?P<") || self.take("(?<") {
@@ -139,15 +161,14 @@ impl<'a> Translator<'a> {
             if !self.take(">") || name.is_empty() || !is_word {
                 return Err(invalid("invalid named capture", self.since(start)));
             }
-        } else if self.take("(?") {
-            self.may_ignore_case |= self.take_while(|it| "imsU-".contains(it)).contains('i');
-            match self.take_character() {
-                Some(':') => self.open_groups += 1,
-                Some(')') => {}
-                _ => return Err(invalid("invalid or unsupported Perl syntax", self.since(start))),
-            }
-            self.output += self.since(start).trim_start_matches("(?)");
+        } else if let Some(flags) = self.take_flags(':') {
+            self.open_groups += 1;
+            self.output.extend(["(?:", &flags]);
             return Ok(());
+        } else if self.take("(?") {
+            self.take_while(|it| is_flag(it) || it == '-');
+            self.take_character();
+            return Err(invalid("invalid or unsupported Perl syntax", self.since(start)));
         } else {
             self.take("(");
         }
