@@ -79,7 +79,7 @@ fn read_start(start: &Value, session: &mut Session) -> Result<Time> {
         if let Value::Real(number) = start { format!("{number:.6}") } else { start.to_string() };
     if let Value::String(_) = start {
         let time = Time::parse(&text, type_for(Time::is_date_text(&text)), 6, session)?;
-        let is_forbidden = time.parts()[..3].contains(&0) && session.has_default_mode(NO_ZERO_DATE);
+        let is_forbidden = time.parts()[..3].contains(&0) && session.has_mode(NO_ZERO_DATE);
         return if is_forbidden { Err(Error::wrong_time(text)) } else { Ok(time) };
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));

@@ -74,12 +74,12 @@ fn micros(duration: Duration) -> i64 {
 
 fn date(time: Time, call: &mut Call<'_>) -> Result<Option<Time>> {
     let mode = if time.packed == 0 { NO_ZERO_DATE } else { NO_ZERO_IN_DATE };
-    let time = if call.session.has_default_mode(mode) { complete(time, call)? } else { Some(time) };
+    let time = if call.session.has_mode(mode) { complete(time, call)? } else { Some(time) };
     Ok(time.map(|it| it.cut_to(TimeType::Date, 0)))
 }
 
 fn month_name(time: Time, call: &mut Call<'_>) -> Result<Option<&'static str>> {
-    if time.packed == 0 && call.session.has_default_mode(NO_ZERO_DATE) {
+    if time.packed == 0 && call.session.has_mode(NO_ZERO_DATE) {
         return invalid(Error::wrong_time(time), call);
     }
     Ok(time.parts()[1].checked_sub(1).map(|it| MONTHS[it as usize]))

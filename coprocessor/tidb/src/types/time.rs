@@ -268,12 +268,12 @@ impl Time {
         } else if precision > self.precision {
             return Some(Self { precision, ..self });
         }
-        Self::new(
-            round(unpack(self.packed), precision).unwrap_or_default(),
-            self.ty,
-            precision,
-            session,
-        )
+        let parts = round(self.parts(), precision).unwrap_or_default();
+        if parts[..6] == self.parts()[..6] && !self.is_incomplete() {
+            // A table may hold February 31, and TiDB does not say whether its mode allows that.
+            return Some(Self { packed: pack(parts), precision, ..self });
+        }
+        Self::new(parts, self.ty, precision, session)
     }
 
     pub(crate) fn time_of_day(self) -> Duration {

@@ -1,6 +1,6 @@
 //! Conversions to times and durations.
 use crate::error::{Error, Result};
-use crate::session::{NO_ZERO_DATE, Session};
+use crate::session::Session;
 use crate::types::{Duration, FieldType, Json, Time, TimeType, Value, code};
 
 pub(super) fn to_time(
@@ -28,12 +28,7 @@ pub(super) fn to_time(
         Value::Real(number) => {
             Time::from_number(&(number + 0.0).to_string(), ty, precision, session).ok_or_else(wrong)
         }
-        Value::String(text) => match parse(text, session) {
-            Ok(time) if time.packed == 0 && session.has_default_mode(NO_ZERO_DATE) => {
-                Err(Error::wrong_time(time))
-            }
-            result => result,
-        },
+        Value::String(text) => parse(text, session),
         Value::Time(time) => time
             .with_type(ty, session)
             .and_then(|it| it.round(precision, session))

@@ -50,7 +50,13 @@ fn a_date_with_a_zero_has_parts_but_no_place_in_the_calendar() {
     let day = || [date("2024-05-00")];
     check("MonthName", code::VARCHAR, day(), "'May'");
     check("DayOfMonth", code::BIGINT, day(), "0");
-    check("Date", code::DATE, day(), "NULL, warning 1292");
+    check("Date", code::DATE, day(), "2024-05-00");
+    let no_zeros =
+        tipb::DagRequest { sql_mode: crate::session::NO_ZERO_IN_DATE, ..Default::default() };
+    assert!(matches!(
+        evaluate_in(no_zeros, call("Date", code::DATE, day())),
+        Err(Error::Sql(1292, _))
+    ));
     for name in ["DayOfWeek", "DayOfYear", "WeekOfYear", "WeekWithoutMode"] {
         check(name, code::BIGINT, day(), "NULL, warning 1292");
         assert!(matches!(evaluate(call(name, code::BIGINT, day())), Err(Error::Sql(1292, _))));
@@ -131,6 +137,7 @@ fn a_difference_counts_only_whole_units() {
 fn built_times_stay_in_range() {
     check("MakeDate", code::DATE, [int(24), int(367)], "2025-01-01");
     check("MakeDate", code::DATE, [int(9999), int(366)], "NULL");
+    check("FromDays", code::DATE, [int(3_652_424)], "9999-12-31");
     check("FromDays", code::DATE, [int(365)], "0000-00-00");
     check("MakeTime", code::DURATION, [int(-1), int(59), real(59.5)], "-02:00:00");
     check("MakeTime", code::DURATION, [uint(u64::MAX), int(0), real(0.0)], "838:59:59");
@@ -185,7 +192,7 @@ fn text_is_read_as_leniently_as_in_tidb() {
         ("2024-02-29 01:02:03 UTC", "2024-02-29 01:02:03, warning 1292"),
         ("2024-02-29 01:02:03+14:01", "NULL, warning 1292"),
         ("2023-02-29", "NULL, warning 1292"),
-        ("0000-00-00", "NULL, warning 1292"),
+        ("0000-00-00", "0000-00-00 00:00:00"),
         ("2024-02", "NULL, warning 1292"),
     ] {
         check("CastStringAsTime", code::DATETIME, [text(input)], expected);
@@ -198,5 +205,8 @@ fn a_cast_keeps_to_the_range_of_its_type() {
     check("CastTimeAsTime", code::TIMESTAMP, [date("2039-01-01")], "NULL, warning 1292");
     check("CastStringAsDuration", code::DURATION, [text("838:59:59.5")], "838:59:59, warning 1292");
     check("CastStringAsDuration", code::DURATION, [text("12.")], "00:00:12");
+    let february_31 = ((2023_u64 * 13 + 2) << 46 | 31 << 41).to_be_bytes();
+    let stored = leaf(ExprType::MysqlTime, code::DATETIME, &february_31);
+    check("CastTimeAsTime", code::DATETIME, [stored], "2023-02-31 00:00:00");
     check("CastIntAsDuration", code::DURATION, [int(8_390_000)], "NULL, warning 1690");
 }

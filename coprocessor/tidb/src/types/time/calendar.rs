@@ -4,6 +4,7 @@
 //! counts with dates that do not exist: February 31 is a few days into March.
 use super::{Time, TimeType, days_in_month, from_civil, to_civil};
 use jiff::SignedDuration;
+use jiff::civil::DateTime;
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The days of a common year before each month. The month may be 0.
@@ -92,7 +93,10 @@ impl Time {
 
     /// Returns `None` outside the years 0 to 9999. Not for timestamps.
     pub(crate) fn plus_micros(self, micros: i64) -> Option<Self> {
-        let sum = to_civil(self.parts())?.checked_add(SignedDuration::from_micros(micros)).ok()?;
+        // The library refuses a step that is longer than the way from 1970 to its last year.
+        const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+        let since_epoch = to_civil(self.parts())?.duration_since(EPOCH);
+        let sum = EPOCH.checked_add(since_epoch + SignedDuration::from_micros(micros)).ok()?;
         Some(Self::unchecked(from_civil(sum)?, self.ty, self.precision))
     }
 
