@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 /// Documents whose backquoted function names are checked.
 const DOCUMENTS: [&str; 6] = [
-    "docs/SECURITY.md",
-    "docs/reliability.md",
-    "docs/INVARIANTS.md",
-    "docs/known-bugs.md",
-    "docs/TESTING.md",
-    "docs/TOUR.md",
+    "docs/internals/threats.md",
+    "docs/internals/extending.md",
+    "docs/internals/invariants.md",
+    "docs/internals/known-bugs.md",
+    "docs/internals/testing.md",
+    "docs/internals/tour.md",
 ];
 
 /// Reports references to functions that do not exist.

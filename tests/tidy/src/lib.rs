@@ -5,9 +5,10 @@
 //! | [`source`] | finds files; blanks comments and strings so that rules see only code |
 //! | [`rules`] | one function per rule: sources in, findings out |
 //! | [`manifest`] | rules for `Cargo.toml` and `cargo metadata` |
-//! | [`messages`] | `docs/MESSAGES.md` from the sources |
+//! | [`messages`] | `docs/reference/messages.md` from the sources |
 //! | [`codes`] | test coverage of transaction error codes |
 //! | [`documents`] | functions and tests mentioned in the documentation |
+//! | [`links`] | links between pages, and from code to pages |
 //! | [`formats`] | the frozen types on disk and between nodes |
 //! | [`sizes`] | file and function sizes: reported, never enforced |
 //!
@@ -15,6 +16,7 @@
 pub mod codes;
 pub mod documents;
 pub mod formats;
+pub mod links;
 pub mod manifest;
 pub mod messages;
 pub mod rules;

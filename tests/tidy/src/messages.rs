@@ -1,4 +1,4 @@
-//! Generates `docs/MESSAGES.md`, the list of all actor messages, from the sources.
+//! Generates `docs/reference/messages.md`, the list of all actor messages, from the sources.
 //!
 //! Each actor names its `type Message`, whose `label` method gives a name and a delivery class for
 //! each variant. The variant's doc comment, which starts with `From → To`, gives the sender and the
@@ -79,7 +79,7 @@ pub fn problems(sources: &[Source]) -> Vec<Finding> {
     findings
 }
 
-/// Renders `docs/MESSAGES.md`.
+/// Renders `docs/reference/messages.md`.
 #[must_use]
 pub fn markdown(sources: &[Source]) -> String {
     let mut text = String::from(
@@ -89,7 +89,7 @@ pub fn markdown(sources: &[Source]) -> String {
          recordings. *Must*: always queued.\n\
          *Droppable*: dropped and counted when the mailbox is full; the sender retries.\n\
          *Ask*: a request, rejected when the mailbox is full and skipped once its deadline has\n\
-         passed. See [the full contract](ARCHITECTURE.md#the-contract-between-actors).\n",
+         passed. See [the full contract](../internals/actors.md).\n",
     );
     for (name, actor) in actors(sources).0 {
         let ActorDoc { kind, path, messages, message_type } = actor;

@@ -235,7 +235,7 @@ fn raising_a_reserved_code_is_reported() {
 fn a_reference_to_a_missing_test_is_reported() {
     let found = |line: &str| {
         let code = "#[test]\nfn it_has_not_gone() {}\nfn is_there() {}";
-        let sources = [Source::new("a.rs", code), Source::new("docs/reliability.md", line)];
+        let sources = [Source::new("a.rs", code), Source::new("docs/internals/tour.md", line)];
         documents::missing_functions(&sources).len()
     };
     assert_eq!(

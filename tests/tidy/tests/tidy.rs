@@ -2,7 +2,7 @@
 use std::process::Command;
 use troupe_tidy::source::{Source, root, sources, top_level_folders};
 use troupe_tidy::{
-    Finding, assert_none, codes, documents, formats, manifest, messages, rules, sizes,
+    Finding, assert_none, codes, documents, formats, links, manifest, messages, rules, sizes,
 };
 
 fn check(rule: fn(&Source) -> Vec<Finding>) {
@@ -160,7 +160,7 @@ fn the_message_list_matches_the_sources() {
     let all = sources(&root());
     let rows = messages::actors(&all).0.values().map(|actor| actor.messages.len()).sum::<usize>();
     assert!(rows > 30, "found only {rows} messages: has the form of their `impl` changed?");
-    troupe_golden::check_file(root().join("docs/MESSAGES.md"), &messages::markdown(&all));
+    troupe_golden::check_file(root().join("docs/reference/messages.md"), &messages::markdown(&all));
 }
 
 #[test]
@@ -179,6 +179,11 @@ fn every_transaction_error_code_is_covered_by_a_test() {
 #[test]
 fn functions_and_tests_in_documents_exist() {
     assert_none(&documents::missing_functions(&sources(&root())));
+}
+
+#[test]
+fn links_lead_to_files_and_headings_that_exist() {
+    assert_none(&links::broken(&sources(&root()), |path| root().join(path).exists()));
 }
 
 #[test]
