@@ -1,4 +1,4 @@
-# Builds an image from source. See docs/INSTALL.md.
+# Builds an image from source. See docs/operating/install.md.
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev python3
 WORKDIR /src

@@ -214,28 +214,28 @@ sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42
 queries: ## compare random queries with a model while Regions split and leaders move: make queries PLANS=10000
 	QUERY_PLANS="$(PLANS)" $(INTEGRATION) --test simulated -- --nocapture queries::
 
-placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/placement.svg
-	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" \
+placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/images/placement.svg
+	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/images/placement.svg)" \
 		$(INTEGRATION) --test simulated -- --nocapture placement::a_cluster_recovers_from_everything_in_the_story
 
 # Directories for the benchmark's server data and results.
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
 BENCH := "$(TROUPE_BENCH)" run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
 
-bench: ## benchmark against etcd (45 minutes; needs etcd-server), and write docs/benchmarks/RESULTS.md
+bench: ## benchmark against etcd (45 minutes; needs etcd-server), and write a report with charts
 	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --rate 4000 $(ARGS)
-	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out docs/benchmarks
+	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out "$(BENCH_DIR)/report"
 
 # Workloads for the transaction goal and for comparing commit protocols.
 TXN_LOADS := transfer,transfer-if,one-phase,near-two-phase,async,two-phase,kv-put,kv-get
 
-bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and write docs/benchmarks/transactions/
+bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and write a report with charts
 	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --workloads $(TXN_LOADS) --clients 1,64 --value-bytes 256 $(ARGS)
-	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out docs/benchmarks/transactions
+	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out "$(BENCH_DIR)/report-txn"
 
 bench-quick: ## benchmark for a minute or two and print the results (ARGS="--targets troupe" needs no etcd)
 	$(BUILD_WITH_BENCH)

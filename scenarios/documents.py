@@ -1,4 +1,4 @@
-"""Runs the commands in all Markdown files. See "Commands in documents" in docs/TESTING.md.
+"""Runs the commands in all Markdown files. See "Commands in documents" in docs/internals/testing.md.
 
 Usage: documents.py COMMAND…, where COMMAND runs its arguments in a new network namespace.
 """

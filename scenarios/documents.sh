@@ -6,7 +6,7 @@
 # parallel: yes
 #
 # Each document gets a network namespace and nodes of its own. The runner's cluster is not used.
-# Set DOCUMENTS="README.md docs/API.md" to select some. docs/TESTING.md explains the markers.
+# Set DOCUMENTS="README.md docs/using/api.md" to select some. docs/internals/testing.md explains the markers.
 source "$(dirname "$0")/lib.sh"
 
 flags=-rn

@@ -154,7 +154,7 @@ for archive in "$RELEASES"/*.tar.gz; do
     step "open the data directory of $version, whose certificates may have expired"
     mkdir "$folder"
     tar -C "$folder" --no-same-owner -xzf "$archive"
-    # The authority lasts ten years. After that, this must replace it, as docs/SECURITY.md describes.
+    # The authority lasts ten years. After that, this must replace it, as docs/operating/security.md describes.
     "$TROUPE_BIN" --certs "$folder/certs" cert node 127.0.0.1 --out "$folder/data/certs"
     "$TROUPE_BIN" --certs "$folder/certs" cert client admin --out "$folder/certs"
     start_alone "$folder"

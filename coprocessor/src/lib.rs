@@ -6,7 +6,7 @@
 //! Merger ◄── partial results ─────┘
 //! ```
 //! A result never depends on how the rows were divided among tasks and batches: arithmetic is
-//! exact, and ties are broken by key. `docs/QUERIES.md` describes the language.
+//! exact, and ties are broken by key. `docs/using/queries.md` describes the language.
 //!
 //! | file | subject |
 //! |---|---|

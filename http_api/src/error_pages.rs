@@ -1,4 +1,4 @@
-//! The cause and remedy of each error code. Both `/docs/errors/` and `docs/ERRORS.md` are generated
+//! The cause and remedy of each error code. Both `/docs/errors/` and `docs/reference/errors.md` are generated
 //! from these texts.
 use crate::error::{Effect, Problem, status_of};
 use std::fmt::Write as _;
@@ -282,7 +282,7 @@ const fn advice_on(code: Code) -> Advice {
         Code::QueryFailed => advice(
             "An expression overflowed or divided by zero for the row that the error names, or a module failed.",
             "Exclude such rows with `where`, or guard the operation, as in `json.n != 0 ? 1 / json.n : null`. \
-             If a module failed, see the limits in docs/MODULES.md.",
+             If a module failed, see the limits in docs/using/modules.md.",
         ),
         Code::IndexNotFound => advice(
             "The index does not exist, has been dropped, or covers keys that the user may not read.",
@@ -294,7 +294,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::ModuleInvalid => advice(
             "The module is malformed, lacks a required export, exceeds a limit, or does not match `digest`.",
-            "Fix what the error names, and upload it again. docs/MODULES.md describes the interface and limits.",
+            "Fix what the error names, and upload it again. docs/using/modules.md describes the interface and limits.",
         ),
         Code::ModuleNotFound => advice(
             "The module was deleted or never uploaded.",
@@ -413,7 +413,7 @@ fn applied(code: Code) -> &'static str {
     }
 }
 
-/// Renders `docs/ERRORS.md`.
+/// Renders `docs/reference/errors.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = String::from(

@@ -1,4 +1,4 @@
-//! An example module with a filter, a map and an aggregate. See `docs/MODULES.md`. Build it with:
+//! An example module with a filter, a map and an aggregate. See `docs/using/modules.md`. Build it with:
 //!
 //! ```text
 //! rustc --edition 2024 --target wasm32-unknown-unknown --crate-type cdylib -O -C lto -C strip=symbols numbers.rs

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Counts the instructions that one of three nodes executes for each kind of request, and compares them with
-expected.json. Unlike time, the counts hardly depend on the machine's load. See docs/TESTING.md.
+expected.json. Unlike time, the counts hardly depend on the machine's load. See docs/internals/testing.md.
 
 Usage: count.py TROUPE_BINARY. With UPDATE_GOLDEN=1, it rewrites expected.json.
 """

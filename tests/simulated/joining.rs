@@ -1,4 +1,4 @@
-//! A model of joining with a one-time token (`docs/SECURITY.md`). It visits every state of two machines that
+//! A model of joining with a one-time token (`docs/internals/threats.md`). It visits every state of two machines that
 //! hold the same token, an impostor, and PD, with crashes, a change of leader, and lost or repeated messages.
 use std::collections::{BTreeMap, BTreeSet};
 

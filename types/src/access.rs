@@ -1,4 +1,4 @@
-//! Users, roles and tokens. PD stores them, and every node holds a copy. See `docs/SECURITY.md`.
+//! Users, roles and tokens. PD stores them, and every node holds a copy. See `docs/operating/security.md`.
 mod policy;
 
 pub use policy::{ClusterLevel, Grant, Level, Need, Role};

@@ -1,5 +1,5 @@
 //! Consistency checks: the replicas of a Region compare checksums of their data at one log index.
-//! The protocol is described in `docs/REGIONS.md`.
+//! The protocol is described in `docs/internals/regions.md`.
 use crate::ids::{LogIndex, PeerId, RegionId, Timestamp};
 use crate::region::Peer;
 use serde::{Deserialize, Serialize};

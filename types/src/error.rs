@@ -21,7 +21,7 @@ pub enum Class {
 /// Defines [`Code`], [`Code::ALL`] and [`Code::as_str`] from one list.
 macro_rules! codes {
     ($($variant:ident = $name:literal,)*) => {
-        /// Stable API error codes. They are never renamed, and each is documented in `docs/ERRORS.md`.
+        /// Stable API error codes. They are never renamed, and each is documented in `docs/reference/errors.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
         pub enum Code {

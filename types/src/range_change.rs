@@ -2,7 +2,7 @@
 //!
 //! A *parent* keeps the leftmost part of its range and splits off *children*. A *target* absorbs its
 //! right neighbour, the *source*. A Region therefore keeps its start key for life. The protocol is
-//! described in `docs/REGIONS.md`.
+//! described in `docs/internals/regions.md`.
 use crate::ids::{LogIndex, PeerId, RegionId};
 use crate::key::Key;
 use crate::region::{Region, RegionEpoch};

@@ -1,4 +1,4 @@
-//! What Stores tell each other about resolved timestamps. `docs/STALE_READS.md` has the rules.
+//! What Stores tell each other about resolved timestamps. `docs/internals/resolved-timestamps.md` has the rules.
 use crate::Timestamp;
 use crate::ids::{LogIndex, RegionId, StoreId};
 use serde::{Deserialize, Serialize};

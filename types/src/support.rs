@@ -1,4 +1,4 @@
-//! What Stores and replicas tell each other so that leaders have leases. `docs/LEASES.md` describes
+//! What Stores and replicas tell each other so that leaders have leases. `docs/internals/leases.md` describes
 //! the protocol.
 use crate::ids::{StoreId, Term};
 use crate::raft_message::DiskRoom;

@@ -1,4 +1,4 @@
-//! User code as WebAssembly modules. `docs/MODULES.md` describes their interface and limits.
+//! User code as WebAssembly modules. `docs/using/modules.md` describes their interface and limits.
 //!
 //! | file | subject |
 //! |---|---|

@@ -1,11 +1,11 @@
-//! Checks that `docs/ERRORS.md` is up to date; `UPDATE_GOLDEN=1` regenerates it.
+//! Checks that `docs/reference/errors.md` is up to date; `UPDATE_GOLDEN=1` regenerates it.
 use super::{index, markdown, page};
 use std::path::Path;
 use troupe_types::Code;
 
 #[test]
 fn the_document_is_fresh() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/ERRORS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/errors.md");
     troupe_golden::check_file(path, &markdown());
 }
 

@@ -1,6 +1,6 @@
 //! Stores users, roles and tokens, admits nodes by join token, and decides who gets a certificate.
 //!
-//! `tests/simulated/joining.rs` checks the rules for joining, which `docs/SECURITY.md` lists.
+//! `tests/simulated/joining.rs` checks the rules for joining, which `docs/internals/threats.md` lists.
 use super::Turn;
 use super::rows::{ACCESS, AUTHORITY, JOIN_TOKENS, key_row, put};
 use super::serving::{Serving, refuse};

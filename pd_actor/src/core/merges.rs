@@ -2,7 +2,7 @@
 //!
 //! A merge is an operator of the target. It moves the source to the target's Stores, using ordinary
 //! operators of the source, and then tells the target to begin. From there the two leaders decide
-//! the outcome (`docs/REGIONS.md`). PD helps them based on their reports alone, so a merge also ends
+//! the outcome (`docs/internals/regions.md`). PD helps them based on their reports alone, so a merge also ends
 //! if its operator is lost.
 use super::Turn;
 use super::history::abridged;

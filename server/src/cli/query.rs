@@ -4,7 +4,7 @@ use clap::Args;
 
 const AFTER_HELP: &str = "\
 Expressions use CEL (`==`, `&&`, `||`). `key` and `value` are strings; `json` is the value parsed as
-JSON. See docs/QUERIES.md.
+JSON. See docs/using/queries.md.
 
 Examples:
   troupe query --prefix user/ --where 'json.age >= 18' --select key --select json.name

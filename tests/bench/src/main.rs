@@ -26,7 +26,7 @@
 //! | `echo/` | the server that the load generator is measured against |
 //!
 //! The load generator, the servers and the echo server are separate processes. See
-//! `docs/benchmarks/README.md` for how to read the results.
+//! `docs/internals/benchmarking.md` for how to read the results.
 mod accounts;
 mod books;
 mod cli;

@@ -1,4 +1,4 @@
-//! The result file of a run. The format is documented in `docs/benchmarks/README.md`.
+//! The result file of a run. The format is documented in `docs/internals/benchmarking.md`.
 use super::client::Protocol;
 use super::machine::Machine;
 use super::options::{Route, TargetName, Workload};

@@ -134,7 +134,7 @@ fn the_crate_confirms_a_reused_context_with_a_delayed_response() {
     assert_eq!(
         confirmed.len(),
         1,
-        "if the crate no longer does this, say so in docs/known-bugs.md"
+        "if the crate no longer does this, say so in docs/internals/known-bugs.md"
     );
     assert!(confirmed[0] < committed, "expected a stale index: {} of {committed}", confirmed[0]);
 }

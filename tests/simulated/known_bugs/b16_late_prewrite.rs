@@ -50,7 +50,7 @@ fn b16_a_prewrite_after_the_rollback_leaves_no_lock() {
 /// transactions that their clients believed had failed.
 ///
 /// A prewrite that does not wait for locks leaves no record, so a hidden copy of it can still commit
-/// (`docs/reliability.md`). The real transport makes no such copies, but some seeds do, such as 1,616.
+/// (`docs/internals/transactions.md`). The real transport makes no such copies, but some seeds do, such as 1,616.
 #[test]
 fn b16_duplicate_commands_are_harmless() {
     for seed in [1_617, 1_700, 1_703, 1_710] {

@@ -1,5 +1,5 @@
 //! Regression tests for bugs found in similar systems. Each bug has one file, numbered as in
-//! `docs/known-bugs.md`, and a second one if it takes another form in splits and merges. The header
+//! `docs/internals/known-bugs.md`, and a second one if it takes another form in splits and merges. The header
 //! describes the original bug, how it would affect Troupe, and what the tests do.
 mod one_replica;
 mod recording;

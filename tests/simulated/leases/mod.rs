@@ -1,4 +1,4 @@
-//! Attacks the lease protocol (`docs/LEASES.md`). `LEASE_SEEDS=100000` runs a longer campaign, and
+//! Attacks the lease protocol (`docs/internals/leases.md`). `LEASE_SEEDS=100000` runs a longer campaign, and
 //! `LEASE_FIRST` chooses its first seed.
 mod catch_up;
 mod empty;

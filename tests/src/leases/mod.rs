@@ -1,4 +1,4 @@
-//! An adversary for the lease protocol of `docs/LEASES.md`.
+//! An adversary for the lease protocol of `docs/internals/leases.md`.
 //!
 //! It runs the real cores of one Region and of support between its Stores, without actors, engines
 //! or clients. A run takes milliseconds rather than the simulator's seconds, and the network may

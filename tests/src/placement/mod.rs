@@ -10,7 +10,7 @@
 //! | `cluster.rs` | Stores and Regions, and the passing of time |
 //! | `faults.rs` | dead, stalled and full Stores, and replicas that are out of service |
 //! | `measure.rs` | how balanced and how healthy the cluster is |
-//! | [`story`] | the large run in `docs/PLACEMENT.md` |
+//! | [`story`] | the large run in `docs/reference/performance.md` |
 //! | `chart.rs` | its picture |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 mod chart;

@@ -2,7 +2,7 @@
 //!
 //! Place: store → consistency, one per Store. It checks the Regions that the Store leads, one at a
 //! time. Always restarted after a crash, which loses only the check in progress.
-//! `docs/REGIONS.md` describes the protocol and why it raises no false alarms.
+//! `docs/internals/regions.md` describes the protocol and why it raises no false alarms.
 //!
 //! ```text
 //! checker ─ Check entry ─► Raft ─► Apply, on every Store: pins an engine snapshot

@@ -1,4 +1,4 @@
-//! Which Region holds which keys, and how that changes. `docs/REGIONS.md` describes the protocol.
+//! Which Region holds which keys, and how that changes. `docs/internals/regions.md` describes the protocol.
 //!
 //! | file | subject |
 //! |---|---|

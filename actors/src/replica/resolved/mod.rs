@@ -4,7 +4,7 @@
 //! PD's timestamp ─► round ─► Ledger ◄─ request ── each neighbouring Store
 //!                              └────── update ──► Promises ─► stale read
 //! ```
-//! A round costs nothing for a leader that has slept since the last one. `docs/STALE_READS.md` has the
+//! A round costs nothing for a leader that has slept since the last one. `docs/internals/resolved-timestamps.md` has the
 //! rules, and `jobs/resolved.rs` has the timer.
 //!
 //! | file | subject |

@@ -7,7 +7,7 @@
 //!                 │    ▲                                               ├─► PD: split at these keys
 //!  reports to PD ◄┘    └──────────────── size and load ────────────────┘
 //! ```
-//! An idle Region costs nothing between surveys. `docs/REGIONS.md` gives the rules.
+//! An idle Region costs nothing between surveys. `docs/internals/regions.md` gives the rules.
 //!
 //! | file | subject |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Support between Stores, on which the leases of all Regions rest. `docs/LEASES.md` describes the
+//! Support between Stores, on which the leases of all Regions rest. `docs/internals/leases.md` describes the
 //! protocol.
 //!
 //! Supervision path: node → store → support. The actor is essential: only a restart of the Store

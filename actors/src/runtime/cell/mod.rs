@@ -14,7 +14,7 @@
 //!                                                            ▲                   │ first of a batch
 //!                                                            └── ActorBehavior::flush ◄───┘ (after all queued)
 //! ```
-//! `docs/ARCHITECTURE.md` defines the delivery rules. A panic stops only the cell it occurs in; see
+//! `docs/internals/actors.md` defines the delivery rules. A panic stops only the cell it occurs in; see
 //! [`crate::runtime::supervision`].
 pub mod mailbox;
 pub mod recorder;

@@ -1,4 +1,4 @@
-//! TLS for both ports of a node, with certificates that reload while it runs. See `docs/SECURITY.md`.
+//! TLS for both ports of a node, with certificates that reload while it runs. See `docs/operating/security.md`.
 //!
 //! | file | subject |
 //! |---|---|

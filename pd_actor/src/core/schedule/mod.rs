@@ -1,6 +1,6 @@
 //! Schedulers and checkers, and the controller that admits their operators.
 //!
-//! `docs/PLACEMENT.md` has a diagram.
+//! `docs/internals/scheduling.md` has a diagram.
 //!
 //! Each [`Planner`] is the core of one actor. It reads a [`View`] and returns a [`Plan`], so it cannot
 //! change anything itself. The work of a round is bounded, whatever the number of Regions.

@@ -33,7 +33,7 @@ pub(super) fn files(history: &TrueHistory, job: &Job, files: &[Bytes]) -> Result
     feed(history, job, lines(files))
 }
 
-/// Checks a webhook's requests, after dropping the repeats as `docs/CHANGES.md` advises.
+/// Checks a webhook's requests, after dropping the repeats as `docs/using/changes.md` advises.
 pub(super) fn webhook(history: &TrueHistory, job: &Job, bodies: &[Bytes]) -> Result<(), String> {
     let (mut rows, mut kept, mut next) = (BTreeMap::new(), Vec::new(), ChangeId::default());
     for (mut changes, resolved) in lines(bodies) {

@@ -273,7 +273,7 @@ impl Shared {
     fn continuous_tasks(&self) -> [(Task, Option<KeyRange>); 4] {
         let remote = || Remote { urls: Vec::new(), token: None, ca: None };
         let feed = |to, with_rows| Task::Feed { to, with_rows, with_old: self.flip() };
-        // Nothing protects a standby's raw keys from a late write; see `docs/CHANGES.md`.
+        // Nothing protects a standby's raw keys from a late write; see `docs/using/changes.md`.
         let transactional = KeyRange::new(txn_key(0, b""), txn_key(COORDINATOR_KEYSPACE, b""));
         [
             (Task::Backup { to: BACKUP.to_owned(), key: KEY, is_continuous: true }, None),

@@ -16,7 +16,7 @@ use troupe_types::{Code, Key, Timestamp};
 /// exponential backoff.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The margin that `docs/TRANSACTIONS.md` tells holders to keep, excluding clock drift.
+/// The margin that `docs/using/transactions.md` tells holders to keep, excluding clock drift.
 const MARGIN: Duration = Duration::from_secs(2);
 
 async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, ServiceError> {

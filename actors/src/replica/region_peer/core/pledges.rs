@@ -1,5 +1,5 @@
 //! Pledges: how followers bind their votes, and how a leader gets a lease from that.
-//! `docs/LEASES.md` gives the rules and the reason for each.
+//! `docs/internals/leases.md` gives the rules and the reason for each.
 use super::serde_raft;
 use super::{Output, RegionCore, is_vote_request};
 use crate::replica::support::core::{Backing, SupportView, is_quorum};

@@ -1,4 +1,4 @@
-//! The leader's part in splits and merges. `docs/REGIONS.md` describes the protocol.
+//! The leader's part in splits and merges. `docs/internals/regions.md` describes the protocol.
 //!
 //! From proposing a step until it has applied it, the leader has no lease and holds new writes back.
 //! Other Stores may apply the step first, and a child could then take writes for keys that this
