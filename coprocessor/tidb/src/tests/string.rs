@@ -161,3 +161,13 @@ fn uuids_have_a_version_and_may_have_a_time() {
         assert!(matches!(evaluate(time(bad)), Err(Error::Sql(1411, _))), "{bad}");
     }
 }
+
+#[test]
+fn a_cast_counts_characters_in_every_character_set() {
+    for charset in ["utf8mb4", "latin1", "ascii"] {
+        let cast = typed(call("CastStringAsString", code::VARCHAR, [text("éa")]), |ty| {
+            (ty.flen, ty.charset) = (1, charset.to_owned());
+        });
+        assert_eq!(evaluate_with_warnings(cast), (r"'\xc3\xa9'".to_owned(), vec![1406]));
+    }
+}

@@ -73,8 +73,6 @@ pub(crate) struct FieldType {
     pub(crate) collation_id: i32,
     /// Empty if the request does not name a known one.
     pub(crate) charset: &'static str,
-    /// Whether `length` counts characters and not bytes.
-    pub(crate) is_multibyte: bool,
     members: Option<Arc<[Bytes]>>,
 }
 
@@ -106,7 +104,6 @@ impl FieldType {
             scale: from.decimal.try_into().ok(),
             collation_id: from.collate,
             charset: CHARSETS.into_iter().find(|it| *it == from.charset).unwrap_or_default(),
-            is_multibyte: matches!(&*from.charset, "utf8" | "utf8mb4" | "gbk" | "gb18030"),
             members: matches!(kind, Kind::Enum | Kind::Set).then(|| from.elems.into()),
         })
     }
@@ -160,13 +157,8 @@ impl FieldType {
 
     /// Adds what only a `reference` to a column says about its type.
     pub(crate) fn referred_to_as(&self, reference: &Self) -> Self {
-        let Self { charset, is_multibyte, flags, .. } = *reference;
-        Self {
-            charset,
-            is_multibyte,
-            flags: self.flags | flags & flag::MEMBERS_AS_INT,
-            ..self.clone()
-        }
+        let Self { charset, flags, .. } = *reference;
+        Self { charset, flags: self.flags | flags & flag::MEMBERS_AS_INT, ..self.clone() }
     }
 
     pub(crate) fn has_members(&self) -> bool {

@@ -33,10 +33,11 @@ fn fit_string(text: Bytes, to: &FieldType, session: &mut Session) -> Result<Byte
     let sizes = text.utf8_chunks().flat_map(|chunk| {
         chunk.valid().chars().map(char::len_utf8).chain(chunk.invalid().iter().map(|_| 1))
     });
-    let end =
-        if to.is_multibyte { sizes.clone().take(length).sum() } else { length.min(text.len()) };
+    // TiDB keeps all text as UTF-8, whatever its character set.
+    let is_text = !matches!(to.charset, "" | "binary");
+    let end = if is_text { sizes.clone().take(length).sum() } else { length.min(text.len()) };
     if end < text.len() {
-        let actual = if to.is_multibyte { sizes.count() } else { text.len() };
+        let actual = if is_text { sizes.count() } else { text.len() };
         let message = format!("Data Too Long, field len {length}, data len {actual}");
         session.on_truncation(Error::Sql(1406, message))?;
         // A slice would keep the whole text in memory.
