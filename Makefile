@@ -63,7 +63,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
 
 help: ## print this list
@@ -87,6 +87,10 @@ pgo: ## build with profile-guided optimisation, trained on the benchmarks (two m
 test: setup ## check formatting, then run clippy, all tests and all scenarios
 	@.ci/beside test-binaries test-sources
 	@.ci/beside test-foreground test-background
+
+test-long: ## simulate more seeds; run it after a change to replication, storage or transactions
+	$(MAKE) sim SEEDS=120 RUNS=2
+	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1
 
 # Building the tests of the two binaries builds the binaries too.
 test-binaries:

@@ -65,7 +65,7 @@ fn usual(seed: u64) -> RunOptions {
 
 #[test]
 fn a_cluster_keeps_its_promises_under_random_faults() {
-    simulate("a_cluster_keeps_its_promises_under_random_faults", usual, 120);
+    simulate("a_cluster_keeps_its_promises_under_random_faults", usual, 24);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_mostly_idle_cluster_keeps_its_promises() {
 
 #[test]
 fn watchers_see_every_change_under_random_faults() {
-    simulate("watchers_see_every_change_under_random_faults", RunOptions::watched, 20);
+    simulate("watchers_see_every_change_under_random_faults", RunOptions::watched, 8);
 }
 
 #[test]
