@@ -67,6 +67,12 @@ pub(super) fn select_rules(
     }
 }
 
+/// Returns the name under which clients see one of the rule's sets of replicas.
+fn part_name(rule: &PlacementRule, part: usize) -> RuleName {
+    let RuleName { group, id } = rule.name.clone();
+    RuleName { group, id: if part == 0 { id } else { format!("{id}-{part}") } }
+}
+
 fn rule_parts(rule: &PlacementRule, view: View) -> impl Iterator<Item = Value> {
     let [start, end] =
         [&rule.range.start, &rule.range.end].map(|key| hex::encode(view.shown_bound(key.clone())));
@@ -75,7 +81,7 @@ fn rule_parts(rule: &PlacementRule, view: View) -> impl Iterator<Item = Value> {
     rule.replicas.iter().filter(move |_| is_visible).enumerate().map(move |(i, set)| {
         json!({
             "group_id": group,
-            "id": if i == 0 { rule.name.id.clone() } else { format!("{}-{i}", rule.name.id) },
+            "id": part_name(rule, i).id,
             "index": rule.priority, "start_key": start, "end_key": end,
             "role": if set.role == PeerRole::Learner { "learner" } else { "voter" },
             "count": set.count,
@@ -225,7 +231,20 @@ pub(super) async fn edit(call: &Call, requests: Vec<PlainJson>) -> Result<(), St
             name.id == it.id || (is_prefix && name.id.starts_with(&it.id))
         })
     };
-    replace(call, &is_replaced, convert(call, bundles.into_values().collect()).await?).await
+    let new = convert(call, bundles.into_values().collect()).await?;
+    // A range follows one stored rule, so the parts that a request leaves out would lose their replicas.
+    for old in stored_rules(call).await?.iter().filter(|it| is_visible(it, call.view())) {
+        let mut is_named = (0..old.replicas.len()).map(|part| is_replaced(&part_name(old, part)));
+        let has_rival =
+            new.iter().any(|it| it.name.group == old.name.group && it.range == old.range);
+        if (has_rival || is_named.clone().any(|it| it)) && !is_named.all(|it| it) {
+            return Err(Status::invalid_argument(format!(
+                "change all rules for the range of {} together, with config/rules/batch or config/placement-rule",
+                old.name
+            )));
+        }
+    }
+    replace(call, &is_replaced, new).await
 }
 
 /// Replaces some rules with `new`. It validates all rules first, then applies them one at a time.

@@ -98,15 +98,25 @@ fn limits_of(group: &ResourceGroup) -> Option<TokenLimitSettings> {
 }
 
 impl Draft<'_> {
+    fn stored_groups(&self, keyspace: Option<KeyspaceId>) -> Result<Vec<ResourceGroup>> {
+        let stored = self.list(&prefix(keyspace))?.into_iter();
+        Ok(stored.filter_map(|it| ResourceGroup::decode(it.value).ok()).collect())
+    }
+
+    /// Returns the groups that name no keyspace, like all those of version 0.2.0. They apply in every keyspace.
+    fn common_groups(&self) -> Result<impl Iterator<Item = ResourceGroup> + use<>> {
+        Ok(self.stored_groups(None)?.into_iter().filter(|it| it.keyspace_id.is_none()))
+    }
+
     fn resource_groups(
         &self,
         keyspace: Option<KeyspaceId>,
     ) -> Result<BTreeMap<String, ResourceGroup>> {
-        let stored = self.list(&prefix(keyspace))?.into_iter();
-        let stored = stored.filter_map(|it| ResourceGroup::decode(it.value).ok());
+        let common = self.common_groups()?.map(|it| ResourceGroup { keyspace_id: keyspace, ..it });
         Ok([default_group(keyspace)]
             .into_iter()
-            .chain(stored)
+            .chain(common)
+            .chain(self.stored_groups(keyspace)?)
             .map(|it| (it.name.clone(), it))
             .collect())
     }
@@ -179,7 +189,13 @@ async fn delete(
     if name == DEFAULT_GROUP {
         return Err(Status::invalid_argument("the default resource group cannot be deleted"));
     }
-    call.with_meta(|draft| draft.unset(&(prefix(keyspace_id) + &name)).map(|()| done())).await
+    call.with_meta(|draft| {
+        if draft.common_groups()?.any(|it| it.name == name) {
+            draft.unset(&(prefix(None) + &name))?;
+        }
+        draft.unset(&(prefix(keyspace_id) + &name)).map(|()| done())
+    })
+    .await
 }
 
 /// Leaves out the groups that do not exist, as PD does.

@@ -91,3 +91,23 @@ fn each_keyspace_has_its_own_groups_and_totals() {
         }
     });
 }
+
+/// Version 0.2.0 stores all groups like this.
+#[test]
+fn a_group_without_a_keyspace_applies_in_all_until_it_is_deleted() {
+    with_wire(async |wire| {
+        let keyspace_id = Some(KeyspaceId { value: 0 });
+        let list = async || {
+            let request = ListResourceGroupsRequest { with_ru_stats: false, keyspace_id };
+            let all = wire.resources::<ListResourceGroupsResponse>("ListResourceGroups", request);
+            all.await.unwrap().groups
+        };
+        let group =
+            Some(ResourceGroup { name: "a".into(), keyspace_id: None, ..list().await.remove(0) });
+        wire.resources::<()>("AddResourceGroup", PutResourceGroupRequest { group }).await.unwrap();
+        assert_eq!(list().await[0].name, "a");
+        let request = ResourceGroupRequest { resource_group_name: "a".into(), keyspace_id };
+        wire.resources::<()>("DeleteResourceGroup", request).await.unwrap();
+        assert_eq!(list().await.len(), 1);
+    });
+}

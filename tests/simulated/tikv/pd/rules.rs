@@ -129,3 +129,17 @@ fn a_table_can_have_an_affinity_group_for_each_of_many_partitions() {
         );
     });
 }
+
+#[test]
+fn the_rules_of_one_range_change_only_together() {
+    with_wire(async |wire| {
+        wire.listener.set(Some(TikvListener::Tidb));
+        let both = |first, second| json!([voters("a", "", first), voters("a-1", "", second)]);
+        assert_eq!(wire.pd_json("POST", "v1/config/rules/batch", both(1, 2)).await.0, 200);
+        assert_eq!(wire.pd_json("POST", "v1/config/rule", voters("a", "", 1)).await.0, 400);
+        assert_eq!(wire.pd_json("DELETE", "v1/config/rule/g/a-1", Value::Null).await.0, 400);
+        assert_eq!(listed(wire, "count").await, json!([1, 2]));
+        assert_eq!(wire.pd_json("POST", "v1/config/rules/batch", both(2, 1)).await.0, 200);
+        assert_eq!(listed(wire, "count").await, json!([2, 1]));
+    });
+}
