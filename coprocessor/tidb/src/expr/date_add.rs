@@ -75,8 +75,7 @@ fn shift_time(
 /// Reads a string or a number as a `DATE` or a `DATETIME`, depending on its shape.
 fn read_start(start: &Value, session: &mut Session) -> Result<Time> {
     let type_for = |is_date| if is_date { TimeType::Date } else { TimeType::DateTime };
-    let text =
-        if let Value::Real(number) = start { format!("{number:.6}") } else { start.to_string() };
+    let text = start.to_string();
     if let Value::String(_) = start {
         let time = Time::parse(&text, type_for(Time::is_date_text(&text)), 6, session)?;
         let is_forbidden = time.parts()[..3].contains(&0) && session.has_mode(NO_ZERO_DATE);
@@ -85,7 +84,12 @@ fn read_start(start: &Value, session: &mut Session) -> Result<Time> {
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     let number = whole.parse().map_err(|_| Error::wrong_time(&text))?;
     let time = Time::from_int(number, type_for(whole.len() <= 8), 0, session)?;
-    Ok(time.plus_micros(millionths(fraction)).unwrap_or(time))
+    let micros = match start {
+        // The shortest text of a float this large has too few digits.
+        Value::Real(number) => (number.fract().abs() * 1e6).round() as i64,
+        _ => millionths(fraction),
+    };
+    Ok(time.plus_micros(micros).unwrap_or(time))
 }
 
 fn shift_text(

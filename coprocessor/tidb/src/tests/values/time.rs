@@ -210,3 +210,10 @@ fn a_cast_keeps_to_the_range_of_its_type() {
     check("CastTimeAsTime", code::DATETIME, [stored], "2023-02-31 00:00:00");
     check("CastIntAsDuration", code::DURATION, [int(8_390_000)], "NULL, warning 1690");
 }
+
+#[test]
+fn half_a_microsecond_in_a_float_rounds_up() {
+    let start = real(20_240_229_101_112.0 + 5.0 / 128.0);
+    let sum = call("AddDateRealInt", code::VARCHAR, [start, int(1), text("DAY")]);
+    assert_eq!(evaluate(sum).unwrap(), "'2024-03-01 10:11:12.039063'");
+}
