@@ -181,7 +181,12 @@ impl Call {
                 (transaction(copy, &change, state.next_change().first_kept), change, is_expiry)
             };
             last.reached = None;
-            match self.service().txn_once(request, &self.internal()).await {
+            // A request that has queued has little time left. A commit that stops half way can leave
+            // `head` locked, and the requests behind it would then run out of time too.
+            let deadline = env.now().after(self.shared().parts.config.limits.deadline_default);
+            let options =
+                CallOptions { deadline: deadline.max(self.options.deadline), ..self.internal() };
+            match self.service().txn_once(request, &options).await {
                 Ok(outcome) if outcome.succeeded => {
                     if copy.apply(None, vec![change]) {
                         announce(&self.client.shared);

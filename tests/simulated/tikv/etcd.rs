@@ -306,3 +306,20 @@ fn a_port_with_its_own_keyspace_has_its_own_etcd() {
         }
     });
 }
+
+#[test]
+fn a_commit_that_has_begun_outlives_its_clients_deadline() {
+    with_wire(async |wire| {
+        let mut acknowledged = 0;
+        for (node, timeout) in
+            [1, 2, 3].into_iter().flat_map(|node| (1..60).map(move |it| (node, it)))
+        {
+            wire.timeout.set(Some(millis(timeout)));
+            acknowledged +=
+                i64::from(wire.etcd::<PutResponse>(node, "KV/Put", put("")).await.is_ok());
+        }
+        wire.timeout.set(None);
+        let stored = wire.etcd::<RangeResponse>(1, "KV/Range", get(0)).await.unwrap();
+        assert_eq!(stored.kvs[0].version, acknowledged);
+    });
+}
