@@ -17,6 +17,7 @@ section! {
         /// Maximum size of the keys and values that a batch or a transaction's steps may read. In a
         /// transaction, each row counts an extra 128 bytes. Scans are paginated instead. Also the
         /// memory in which a query may sort or group. Between `value` and 64MiB.
+        /// Over TiKV's protocol, it applies only to users with limits.
         read_bytes: ByteSize = ByteSize::mib(32),
         /// Default number of rows per scan page.
         scan_rows_default: usize = 100,
@@ -79,7 +80,7 @@ section! {
         /// and responses not yet delivered. When it runs out, large reads wait and other requests
         /// are rejected as busy, unless they need 64KiB or less. Requests waiting for locks may
         /// hold a quarter of the budget. At least `body`, and at least 4/3 of `read-bytes` to allow
-        /// for base64.
+        /// for base64. One response to a TiKV client at a time may take up to four times as much.
         in_flight_bytes: ByteSize = ByteSize::mib(256),
     }
 }
