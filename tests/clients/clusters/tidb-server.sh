@@ -74,5 +74,5 @@ returns "SELECT DISTINCT n FROM counts" 21
 step "TiDB's rows stay apart from other keys"
 is_running "$(node_pid 1)" || use_node 2
 get /v1/kv/scan
-expect_json '[.rows[].key] | join(",")' mine
+expect_json '[.items[].key] | join(",")' mine
 step "done"
