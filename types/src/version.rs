@@ -1,0 +1,110 @@
+//! The cluster version: which messages, log entries and rows every node understands.
+//!
+//! A build announces the highest version that it supports after its release, as in `0.2.0+1`. The
+//! cluster is at the lowest version among its members. PD refuses a node below that, so it never falls.
+//!
+//! To add something that an older node cannot decode, raise [`ClusterVersion::LATEST`], add a
+//! [`Feature`] for it, and send it only if the cluster allows that. Always accept it, because the
+//! sender may learn of a new version before the receiver does.
+use crate::pd::NodeInfo;
+use std::fmt;
+
+/// Counts additions to the formats between nodes, independently of releases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClusterVersion(pub u8);
+
+/// Something that must not be used until every node supports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Transaction commands carry a client's hints to other nodes.
+    ClientHints,
+    /// PD keeps ranges from being merged or scheduled.
+    Restrictions,
+    /// PD compares its clock with those of other nodes.
+    ClockChecks,
+    /// Copied and rolled-back data directories are detected.
+    Incarnations,
+    /// Nodes tell each other their new addresses.
+    AddressChanges,
+    /// A new Store takes the place of a lost one.
+    StoreReplacement,
+    /// A range without replicas is given up.
+    LostRanges,
+    /// The writes of a deleted job are refused.
+    JobFencing,
+}
+
+impl Feature {
+    /// Returns the first cluster version that allows the feature.
+    #[must_use]
+    pub const fn since(self) -> ClusterVersion {
+        match self {
+            Self::ClientHints
+            | Self::Restrictions
+            | Self::ClockChecks
+            | Self::Incarnations
+            | Self::AddressChanges
+            | Self::StoreReplacement
+            | Self::LostRanges
+            | Self::JobFencing => ClusterVersion(1),
+        }
+    }
+}
+
+impl ClusterVersion {
+    /// The highest version that this build supports.
+    pub const LATEST: Self = Self(1);
+
+    /// Returns the version of a cluster with exactly these `members`, or 0 if there are none.
+    pub fn of<'a>(members: impl IntoIterator<Item = &'a NodeInfo>) -> Self {
+        members.into_iter().map(NodeInfo::supports).min().unwrap_or_default()
+    }
+
+    /// Returns whether a cluster at this version may use `feature`.
+    #[must_use]
+    pub fn allows(self, feature: Feature) -> bool {
+        self >= feature.since()
+    }
+
+    /// Checks that `node` may take part in a cluster at this version.
+    ///
+    /// # Errors
+    /// Returns a message for the node's operator.
+    pub fn admit(self, node: &NodeInfo) -> Result<(), String> {
+        if node.supports() >= self {
+            return Ok(());
+        }
+        Err(format!(
+            "the node's build is too old: it supports cluster version {}, and the cluster is at {self}; start it \
+             with the same build as the other nodes. See docs/operating/install.md#upgrading",
+            node.supports()
+        ))
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Returns this build's [`NodeInfo::version`].
+#[must_use]
+pub fn build() -> String {
+    format!("{}+{}", env!("CARGO_PKG_VERSION"), ClusterVersion::LATEST)
+}
+
+impl NodeInfo {
+    /// Returns the release of the node's build, such as `0.2.0`.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        self.version.rsplit_once('+').map_or(&self.version, |(release, _)| release)
+    }
+
+    /// Returns the highest cluster version that the node supports, or 0 if it announces none.
+    #[must_use]
+    pub fn supports(&self) -> ClusterVersion {
+        let number = self.version.rsplit_once('+').and_then(|(_, number)| number.parse().ok());
+        ClusterVersion(number.unwrap_or(0))
+    }
+}
