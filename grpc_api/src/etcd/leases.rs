@@ -57,10 +57,10 @@ impl Draft<'_> {
         &mut self,
         request: &LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
-        let (id, ttl) = (
-            if request.id == 0 { self.now.get().cast_signed() } else { request.id },
-            request.ttl.max(MIN_TTL),
-        );
+        // The changes of a batch share their timestamp.
+        let unique = (self.now.get() + self.change.number).cast_signed();
+        let (id, ttl) =
+            (if request.id == 0 { unique } else { request.id }, request.ttl.max(MIN_TTL));
         if ttl > MAX_TTL {
             return Err(Status::out_of_range("etcdserver: too large lease TTL"));
         } else if self.lease(id).is_ok() {

@@ -6,11 +6,16 @@
 //! | this one | the methods |
 //! | `state` | pure: keys, leases and the log of recent changes |
 //! | `draft`, `leases` | pure: what a request reads and would change |
-//! | `store` | keeps the state in transactional rows, and a copy on each node |
+//! | `batch` | pure: changes that commit together |
+//! | `rows`, `store` | the state in transactional rows; its copy on each node |
+//! | `round` | runs requests against the copy, and commits their changes |
 //! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
 //! | `wake` | tells watchers that there are changes |
+mod batch;
 mod draft;
 mod leases;
+mod round;
+mod rows;
 mod state;
 mod store;
 mod user_watch;

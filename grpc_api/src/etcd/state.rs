@@ -3,6 +3,7 @@ use crate::proto::mvccpb::{Event, KeyValue};
 use crate::proto::troupe::meta::{Change, Lease};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// Deleting all keys makes one change of this size, which has to fit in a Raft entry.
 pub(super) const MAX_STATE_BYTES: usize = 4 << 20;
@@ -10,12 +11,12 @@ const MAX_LOG_BYTES: usize = 8 << 20;
 const CHANGE_OVERHEAD_BYTES: usize = 1 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 192;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
     pub(super) leases: BTreeMap<i64, Lease>,
     /// Empty only before the first change.
-    pub(super) log: VecDeque<Change>,
+    pub(super) log: VecDeque<Arc<Change>>,
     pub(super) key_bytes: usize,
     log_bytes: usize,
 }
@@ -55,7 +56,7 @@ impl State {
     pub(super) fn next_change(&self) -> Change {
         match self.log.back() {
             Some(last) => {
-                Change { number: last.number + 1, events: Vec::new(), leases: Vec::new(), ..*last }
+                Change { number: last.number + 1, events: Vec::new(), leases: Vec::new(), ..**last }
             }
             None => Change { number: 1, revision: 1, first_kept: 1, ..Change::default() },
         }
@@ -63,7 +64,7 @@ impl State {
 
     /// Returns the changes whose events have at least this `revision`.
     pub(super) fn since(&self, revision: i64) -> impl DoubleEndedIterator<Item = &Change> {
-        self.log.range(self.log.partition_point(|it| it.revision < revision)..)
+        self.log.range(self.log.partition_point(|it| it.revision < revision)..).map(Arc::as_ref)
     }
 
     /// Lets `change` drop as much of the log as it takes to make room for it.
@@ -105,6 +106,6 @@ impl State {
         let dropped = self.log.partition_point(|it| it.number < change.first_kept);
         self.log_bytes -= self.log.drain(..dropped).map(|it| change_bytes(&it)).sum::<usize>();
         self.log_bytes += change_bytes(&change);
-        self.log.push_back(change);
+        self.log.push_back(change.into());
     }
 }

@@ -1,6 +1,8 @@
 //! Each node has a copy of etcd's state. Clients must not be able to tell.
 use super::*;
+use std::collections::BTreeSet;
 use troupe_grpc_api::proto::etcdserverpb::*;
+use troupe_tests::sim::net::NetConditions;
 
 impl Wire {
     pub(super) async fn etcd<R: Message + Default>(
@@ -321,5 +323,48 @@ fn a_commit_that_has_begun_outlives_its_clients_deadline() {
         wire.timeout.set(None);
         let stored = wire.etcd::<RangeResponse>(1, "KV/Range", get(0)).await.unwrap();
         assert_eq!(stored.kvs[0].version, acknowledged);
+    });
+}
+
+#[test]
+fn distant_nodes_keep_up_with_steady_writes_through_all_of_them() {
+    with_wire(async |wire| {
+        wire.world.net.set_conditions(NetConditions { delay_ms: (50, 50), ..NetConditions::CALM });
+        let write = async |i: u64| {
+            sleep(millis(50 * i)).await;
+            let done: PutResponse = wire.etcd(1 + i % 3, "KV/Put", put("")).await.unwrap();
+            done.header.unwrap().revision
+        };
+        let mut revisions = futures::future::join_all((0..400).map(write)).await;
+        revisions.sort_unstable();
+        assert_eq!(revisions, Vec::from_iter(2..402));
+    });
+}
+
+#[test]
+fn requests_that_commit_together_see_each_other() {
+    with_wire(async |wire| {
+        let campaign = async |i: u64| {
+            let (node, grant) = (1 + i % 3, LeaseGrantRequest { ttl: 30, id: 0 });
+            let lease: LeaseGrantResponse =
+                wire.etcd(node, "Lease/LeaseGrant", grant).await.unwrap();
+            let op = |request| vec![RequestOp { request: Some(request) }];
+            let request = TxnRequest {
+                compare: vec![Compare { key: "k".into(), version: 0, ..Default::default() }],
+                success: op(request_op::Request::RequestPut(PutRequest {
+                    lease: lease.id,
+                    ..put("")
+                })),
+                failure: op(request_op::Request::RequestRange(get(0))),
+            };
+            let mut done: TxnResponse = wire.etcd(node, "KV/Txn", request).await.unwrap();
+            match done.responses.remove(0).response.unwrap() {
+                response_op::Response::ResponseRange(found) => (lease.id, found.kvs[0].lease),
+                _ => (lease.id, lease.id),
+            }
+        };
+        let (leases, owners): (BTreeSet<_>, BTreeSet<_>) =
+            futures::future::join_all((0..60).map(campaign)).await.into_iter().unzip();
+        assert_eq!((leases.len(), owners.len()), (60, 1));
     });
 }
