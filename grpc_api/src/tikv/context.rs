@@ -118,7 +118,7 @@ impl RegionCall {
         call.check_reader()?;
         call.check_cluster(context.cluster_id).map_err(invalid)?;
         at_most(context.resolved_locks.len(), MAX_RESOLVED_LOCKS, "the number of resolved locks")?;
-        if access == Access::Query {
+        if access == Access::Query || context.max_execution_duration_ms > 0 {
             call.allow_longest_deadline();
         }
         if context.max_execution_duration_ms > 0 {
