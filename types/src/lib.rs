@@ -24,6 +24,7 @@
 //! | [`trace`] | trace context carried by messages |
 //! | [`footprint`] | memory use estimates |
 //! | [`plain_json`] | parses JSON of any shape from a client |
+//! | [`version`] | the cluster version, and the features that wait for it |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod access;
 pub mod changes;
@@ -47,6 +48,7 @@ pub mod resolved;
 pub mod support;
 pub mod trace;
 pub mod txn;
+pub mod version;
 
 pub use command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 pub use error::{Class, Code, RegionError};

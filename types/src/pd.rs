@@ -30,7 +30,7 @@ pub struct NodeInfo {
     pub grpc_address: String,
     /// The HTTP `host:port` advertised to clients.
     pub http_address: String,
-    /// The build version.
+    /// The release and the supported cluster version; see [`crate::version::build`].
     pub version: String,
 }
 

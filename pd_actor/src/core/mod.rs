@@ -23,6 +23,7 @@
 //! | [`operators`], [`plan`] | step-by-step changes to a Region, and their history |
 //! | [`splits`], [`merges`] | changes to a Region's range |
 //! | [`access`] | users, join tokens and certificates |
+//! | `versions` | the lowest version among the nodes |
 //! | `settings` | settings for the whole cluster |
 //! | [`boundaries`] | pinned boundaries and keep-together rules |
 //! | [`history`] | completed splits and merges |
@@ -62,6 +63,7 @@ pub mod tally;
 mod timeouts;
 pub mod troubles;
 pub mod tso;
+mod versions;
 pub mod view;
 pub mod writer;
 
