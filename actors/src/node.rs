@@ -3,6 +3,7 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use troupe_types::codec::encode;
 use troupe_types::moment::Moment;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
@@ -10,6 +11,7 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
+use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
 
 mod snapshot;
@@ -63,22 +65,45 @@ impl Directory {
     }
 }
 
-/// A node's shared copy of the directory. Reads are lock-free.
+/// A node's shared copy of the directory and the cluster version. Reads are lock-free.
 #[derive(Clone, Debug, Default)]
-pub struct SharedDirectory(Arc<ArcSwap<Directory>>);
+pub struct SharedDirectory(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    directory: ArcSwap<Directory>,
+    cluster_version: AtomicU8,
+}
 
 impl SharedDirectory {
+    /// Returns whether every node is known to support `feature`. Once true, it stays true.
+    #[must_use]
+    pub fn allows(&self, feature: Feature) -> bool {
+        self.cluster_version().allows(feature)
+    }
+
+    /// Returns the highest cluster version that this node has heard of and supports.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion(self.0.cluster_version.load(Ordering::Relaxed))
+    }
+
+    /// Notes that PD has published `version`. An older version has no effect.
+    pub fn raise_cluster_version(&self, version: ClusterVersion) {
+        self.0.cluster_version.fetch_max(version.min(ClusterVersion::LATEST).0, Ordering::Relaxed);
+    }
+
     /// Returns the current directory.
     #[must_use]
     pub fn load(&self) -> Arc<Directory> {
-        self.0.load_full()
+        self.0.directory.load_full()
     }
 
     /// Replaces the directory, unless `list` is empty.
     pub fn update(&self, list: &[(NodeInfo, Vec<StoreId>)]) {
         let directory = Directory::from_list(list);
-        if !list.is_empty() && *self.0.load_full() != directory {
-            self.0.store(Arc::new(directory));
+        if !list.is_empty() && *self.0.directory.load_full() != directory {
+            self.0.directory.store(Arc::new(directory));
         }
     }
 
@@ -91,7 +116,7 @@ impl SharedDirectory {
         if has_address && stores.iter().all(|store| known.stores.contains_key(store)) {
             return;
         }
-        self.0.rcu(|old| {
+        self.0.directory.rcu(|old| {
             let (mut list, entry) = (old.to_list(), (node.clone(), stores.clone()));
             match list.iter_mut().find(|(other, _)| other.id == node.id) {
                 Some(known) => *known = entry,

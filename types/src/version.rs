@@ -26,10 +26,6 @@ pub enum Feature {
     Incarnations,
     /// Nodes tell each other their new addresses.
     AddressChanges,
-    /// A new Store takes the place of a lost one.
-    StoreReplacement,
-    /// A range without replicas is given up.
-    LostRanges,
     /// The writes of a deleted job are refused.
     JobFencing,
 }
@@ -44,8 +40,6 @@ impl Feature {
             | Self::ClockChecks
             | Self::Incarnations
             | Self::AddressChanges
-            | Self::StoreReplacement
-            | Self::LostRanges
             | Self::JobFencing => ClusterVersion(1),
         }
     }

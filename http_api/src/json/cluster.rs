@@ -5,6 +5,7 @@ use crate::json::reply::Decimal;
 use serde::Serialize;
 use troupe_types::pd::{ClusterView, NodeInfo, RegionRoute};
 use troupe_types::request::PeerStatus;
+use troupe_types::version::ClusterVersion;
 use troupe_types::{Peer, PeerId, PeerRole, RegionEpoch};
 use utoipa::ToSchema;
 
@@ -18,6 +19,8 @@ pub struct NodeOut {
     pub grpc: String,
     /// Software version.
     pub version: String,
+    /// Highest cluster version that its build supports.
+    pub supports: u8,
 }
 
 impl From<&NodeInfo> for NodeOut {
@@ -26,7 +29,8 @@ impl From<&NodeInfo> for NodeOut {
             id: node.id.get(),
             http: node.http_address.clone(),
             grpc: node.grpc_address.clone(),
-            version: node.version.clone(),
+            version: node.release().to_owned(),
+            supports: node.supports().0,
         }
     }
 }
@@ -56,6 +60,10 @@ pub struct ClusterOut {
     pub replicas: u32,
     /// Whether the cluster keeps the history of raw keys.
     pub raw_history: bool,
+    /// Lowest version that the nodes support. New features wait for it, and it never falls.
+    pub cluster_version: u8,
+    /// Ids of the nodes that must be upgraded or removed for the cluster to reach the version of its newest node.
+    pub held_back_by: Vec<u64>,
     /// All nodes that have a Store.
     pub nodes: Vec<NodeOut>,
     /// Number of Stores.
@@ -70,7 +78,11 @@ impl ClusterOut {
     pub fn new(view: &ClusterView, raw_history: bool) -> Self {
         let leader = view.nodes.iter().find(|node| node.id == view.pd_leader);
         let http = leader.map(|node| node.http_address.clone());
+        let newest = view.nodes.iter().map(NodeInfo::supports).max().unwrap_or_default();
+        let older = view.nodes.iter().filter(|node| node.supports() < newest);
         Self {
+            cluster_version: ClusterVersion::of(&view.nodes).0,
+            held_back_by: older.map(|node| node.id.get()).collect(),
             id: Decimal(view.cluster.get()),
             name: view.name.clone(),
             pd_leader: PdLeaderOut { node: view.pd_leader.get(), http },

@@ -106,7 +106,7 @@ pub const OPERATIONS: &[Operation] = &[
 async fn openapi(call: Call) -> HandlerResult {
     let parts = &call.state.parts;
     let build = || {
-        let document = crate::openapi::document(&parts.node.version, parts.tls.is_some());
+        let document = crate::openapi::document(parts.node.release(), parts.tls.is_some());
         (document.to_json().expect("invariant: the document is plain data") + "\n").into()
     };
     let document = call.state.openapi.get_or_init(build).clone();

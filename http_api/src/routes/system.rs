@@ -112,7 +112,7 @@ async fn root(request: HttpRequest, call: Call) -> HandlerResult {
         ("metrics", "/metrics"),
         ("ready", "/readyz?verbose"),
     ];
-    let version = call.state.parts.node.version.clone();
+    let version = call.state.parts.node.release().to_owned();
     ok(&RootOut { name: NAME, version, links: BTreeMap::from(links) })
 }
 
@@ -173,6 +173,6 @@ async fn limits(call: Call) -> HandlerResult {
 }
 
 async fn version(call: Call) -> HandlerResult {
-    let version = call.state.parts.node.version.clone();
+    let version = call.state.parts.node.release().to_owned();
     ok(&VersionOut { name: NAME, version, api: "v1" })
 }

@@ -71,7 +71,7 @@ pub struct SimNode {
     pub failed_starts: u32,
     /// Whether a restart is already scheduled.
     pub is_start_planned: bool,
-    /// Whether the node runs a build without support between Stores.
+    /// Whether the node runs a build without support between Stores, at cluster version 0.
     pub is_outdated: bool,
     /// `None` while the node is down.
     pub life: Option<Life>,
@@ -113,6 +113,13 @@ impl SimNode {
         StoreDisks { folder: self.folder.join("no-such-folder"), engine, log }
     }
 
+    /// Returns what the node says about itself.
+    #[must_use]
+    pub fn info(&self) -> NodeInfo {
+        let current = info(self.id);
+        if self.is_outdated { NodeInfo { version: "0.2.0".to_owned(), ..current } } else { current }
+    }
+
     fn identity(&self) -> u64 {
         self.plan.seed.wrapping_mul(31).wrapping_add(self.id.get())
     }
@@ -136,7 +143,7 @@ impl SimNode {
         let env = self.env(&self.gate());
         let client =
             first_start::joining_client(&env, self.transport(&env), self.seeds(), address(self.id));
-        let node = NodeInfo { id: NodeId(0), ..info(self.id) };
+        let node = NodeInfo { id: NodeId(0), ..self.info() };
         let request = PdRequest::Join { node, identities: vec![self.identity()] };
         let (expected, known) = ((self.id, vec![self.store]), self.directory.clone());
         async move {
@@ -202,6 +209,9 @@ impl SimNode {
     pub fn start(&mut self) {
         assert!(self.life.is_none(), "node {} is already up", self.id);
         self.starts += 1;
+        // Only the list of nodes is kept in a file. The cluster version must come from the Store.
+        let nodes = std::mem::take(&mut self.directory).load().to_list();
+        self.directory.update(&nodes);
         // Some restarts are upgrades.
         self.is_outdated &= self.starts < 3;
         let gate = self.gate();
@@ -223,11 +233,11 @@ impl SimNode {
     fn boot(&self, gate: &Arc<Gate>) -> Life {
         let env = self.env(gate);
         if self.directory.load().nodes.is_empty() {
-            self.directory.update(&[(info(self.id), vec![self.store])]);
+            self.directory.update(&[(self.info(), vec![self.store])]);
         }
         let parts = NodeParts {
             env: env.clone(),
-            info: info(self.id),
+            info: self.info(),
             data: vec![self.mount(&env.power)],
             transport: self.transport(&env),
             directory: self.directory.clone(),

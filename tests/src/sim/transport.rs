@@ -53,7 +53,7 @@ pub(super) fn info(node: NodeId) -> NodeInfo {
         id: node,
         grpc_address: address(node),
         http_address: format!("node-{node}:2"),
-        version: "simulated".to_owned(),
+        version: troupe_types::version::build(),
     }
 }
 

@@ -2,8 +2,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A client's preferences. A command is correct without them, and only a Store on the client's own
-/// node gets them. Clients talk to the leader's node, so that is nearly always enough.
+/// A client's preferences. A command is correct without them, so they are dropped on the way to
+/// a node that may be too old for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientHints {
     /// The client resolves the locks of an async commit itself.

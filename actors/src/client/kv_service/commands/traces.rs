@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 use troupe_types::pd::NodeInfo;
+use troupe_types::version::ClusterVersion;
 use troupe_types::{Code, Moment, NodeId};
 
 /// Call options with a span that stays open until they are dropped. Work done with these options is
@@ -45,6 +46,12 @@ impl KvService {
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeInfo> {
         self.client.directory.load().nodes.values().cloned().collect()
+    }
+
+    /// Returns the cluster version, as far as this node knows.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.client.directory.cluster_version()
     }
 
     /// Sends `query` to another node.

@@ -9,6 +9,7 @@ use crate::transport::TransportError;
 use std::time::Duration;
 use troupe_types::error::UnknownReason;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
+use troupe_types::version::Feature;
 use troupe_types::{Code, Key, Peer, RegionEpoch, RegionError, RegionId, StoreId};
 
 /// How long a local Region may overrun the deadline before it is considered hung.
@@ -193,7 +194,10 @@ impl RegionClient {
         options: &CallOptions,
     ) -> Result<RegionReply, Failure> {
         let body = match body {
-            RegionBody::HintedTxn(command, _) if !self.local.has_store(peer.store) => {
+            RegionBody::HintedTxn(command, _)
+                if !self.directory.allows(Feature::ClientHints)
+                    && !self.local.has_store(peer.store) =>
+            {
                 RegionBody::Txn(command)
             }
             other => other,

@@ -34,7 +34,7 @@ impl RegionClient {
         self.send_hinted(anchor, command, &ClientHints::default(), options, causes).await
     }
 
-    /// Like [`Self::send_command`], with `hints` for a leader on this node.
+    /// Like [`Self::send_command`], with `hints` for the leader.
     pub(crate) async fn send_hinted(
         &self,
         anchor: &Key,
