@@ -179,6 +179,19 @@ fn an_unknown_outcome_does_not_end_the_stream() {
 }
 
 #[test]
+fn a_request_may_take_as_long_as_its_context_allows() {
+    with_wire(async |wire| {
+        let (node, mut context) = wire.route(&name(0)).await;
+        context.as_mut().unwrap().max_execution_duration_ms = 30_000;
+        let put = RawPutRequest { context, key: name(0), ..Default::default() };
+        wire.cut_off(node);
+        let mut stream =
+            wire.open(node, BATCH, frame(&batch([encoded(Cmd::RawPut(put))])), false).await;
+        assert!(tokio::time::timeout(20 * SECOND, stream.batch_replies(1)).await.is_err());
+    });
+}
+
+#[test]
 fn a_message_without_ids_is_called_invalid_only_if_it_had_no_effect() {
     with_wire(async |wire| {
         let (node, context) = wire.route(&name(0)).await;
