@@ -20,8 +20,10 @@ use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::pd::RegionReport;
 use troupe_types::{Generation, Moment, Peer, Region, RegionId, Term};
 
+mod open_writes;
 mod tenures;
 
+pub use open_writes::{OpenWrite, OpenWrites};
 use tenures::SleepingLeaders;
 pub use tenures::Tenures;
 
@@ -203,6 +205,7 @@ pub struct Router {
     index: Mutex<Index>,
     /// The Store is working through replicas that must wake.
     is_waking: AtomicBool,
+    pub writes: OpenWrites,
 }
 
 #[derive(Default)]
