@@ -17,14 +17,12 @@ use tonic::Status;
 use troupe_types::pd::rules::{Activity, MAX_RESTRICTIONS_BYTES, Restriction, Restrictions};
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::plain_json::PlainJson;
+use troupe_types::version::Feature;
 use troupe_types::{UnixMillis, codec, to_millis};
 
 const RULES: &str = "/pd/region_label/";
 /// Written with each change, from the first restriction on.
 const LAST_CHANGE: &str = "/pd/region_label_change";
-/// What PD's leader replies if its release has no restrictions. Schema changes must go on during an
-/// upgrade, so the rules then take effect with the first request after it.
-const UNKNOWN_REQUEST: &str = "cannot decode the request";
 /// A draft may look up only a few more keys.
 const MAX_SETS: usize = 500;
 
@@ -190,13 +188,14 @@ pub(super) async fn change(call: &Call, patch: Patch) -> Result<(), Status> {
         restrictions(draft, view, has_changed)
     });
     let Some(all) = changed.await? else { return Ok(()) };
-    match schedule(call, ScheduleRequest::SetRestrictions(all)).await {
-        Err(error) if !error.message().contains(UNKNOWN_REQUEST) => {
-            Err(Status::unavailable(format!(
-                "the rules are stored, but may not be in effect; repeat the request: {}",
-                error.message()
-            )))
-        }
-        Ok(_) | Err(_) => Ok(()),
+    // Schema changes must go on during an upgrade, so the rules then take effect with the first request after it.
+    if !call.service().cluster_version().allows(Feature::Restrictions) {
+        return Ok(());
     }
+    schedule(call, ScheduleRequest::SetRestrictions(all)).await.map(drop).map_err(|error| {
+        Status::unavailable(format!(
+            "the rules are stored, but may not be in effect; repeat the request: {}",
+            error.message()
+        ))
+    })
 }
