@@ -11,6 +11,7 @@ use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
 pub mod access;
+pub mod clock;
 pub mod indexes;
 mod ranges;
 pub mod rules;
@@ -398,6 +399,8 @@ pub enum PdRequest {
     Catalog,
     /// Returns [`PdReply::Catalog`], as it is after the change.
     ChangeCatalog(Box<indexes::CatalogChange>),
+    /// Returns [`PdReply::Clock`]. Every node answers for itself, whether or not it leads PD.
+    Clock,
 }
 
 impl PdRequest {
@@ -429,6 +432,7 @@ impl PdRequest {
             | Self::RegionById { .. }
             | Self::Regions { .. }
             | Self::Cluster
+            | Self::Clock
             | Self::Timestamps { .. }
             | Self::Operators
             | Self::Operator { .. }
@@ -525,6 +529,7 @@ pub enum PdReply {
     Schedule(schedule::ScheduleReply),
     Access(access::AccessReply),
     Catalog(indexes::Catalog),
+    Clock(clock::ClockReading),
 }
 
 /// An error from PD.

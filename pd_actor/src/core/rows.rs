@@ -5,6 +5,7 @@
 //! s/cluster           ClusterRow
 //! s/ids               u64: exclusive upper bound on issued ids
 //! s/tso               u64: exclusive upper bound on issued timestamps, in milliseconds
+//! s/shift             TimestampShift
 //! s/gc                GcState: safe points and barriers
 //! s/node/<id>         NodeInfo            (ids: 8 bytes, big endian)
 //! s/store/<id>        StoreInfo
@@ -38,6 +39,7 @@ use std::sync::Arc;
 use troupe_types::access::{Access, Digest};
 use troupe_types::codec::{self, CodecError};
 use troupe_types::pd::access::Authority;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::rules::{PlacementRule, Restrictions, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
@@ -54,6 +56,8 @@ pub const CLUSTER: &[u8] = b"s/cluster";
 pub const IDS: &[u8] = b"s/ids";
 /// Key of the timestamp oracle's bound.
 pub const TSO: &[u8] = b"s/tso";
+/// Key of the [`TimestampShift`].
+pub const SHIFT: &[u8] = b"s/shift";
 /// Key of the safe points and barriers.
 pub const GC: &[u8] = b"s/gc";
 /// Key of the cluster's settings.
@@ -249,6 +253,8 @@ pub struct State {
     pub ids: u64,
     /// See [`TSO`], in milliseconds since 1970.
     pub tso_ms: u64,
+    /// See [`SHIFT`].
+    pub shift: TimestampShift,
     /// See [`GC`].
     pub gc: GcState,
     /// By the parent's start key.
@@ -298,6 +304,8 @@ impl State {
             self.ids = codec::decode(value)?;
         } else if key == TSO {
             self.tso_ms = codec::decode(value)?;
+        } else if key == SHIFT {
+            self.shift = codec::decode(value)?;
         } else if key == GC {
             self.gc = codec::decode(value)?;
         } else if key == CATALOG {

@@ -225,6 +225,7 @@ impl Serving {
                 .map(|limit| PdReply::Routes(self.look_up(&range, limit, standby))),
             // A late message from an earlier leader.
             PdRequest::CopyRoutes { .. } => Ok(PdReply::Done),
+            PdRequest::Clock => refuse(Code::BadParameter, "this node does not compare clocks"),
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
                 self.on_add_operator(region, request, turn)
