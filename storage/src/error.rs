@@ -4,6 +4,9 @@ use troupe_types::codec::CodecError;
 use troupe_types::raw_value::BadRawValue;
 use troupe_types::{Class, LogIndex};
 
+/// Ends a message about a damaged data directory.
+pub const SEE_DAMAGED: &str = "See docs/operating/accidents.md#a-directory-is-damaged";
+
 /// An error from the key-value engine or the Raft log.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -41,8 +44,7 @@ pub enum StorageError {
         source: CodecError,
     },
     #[error(
-        "the directory has version {found}, and this build reads version {known}; start the build \
-         that wrote it"
+        "the directory has version {found}, and this build reads version {known}; {}", layout_advice(*.found)
     )]
     Layout { found: u8, known: u8 },
     /// A stored raw value has an invalid trailer. Every replica sees the same bytes.
@@ -147,6 +149,16 @@ impl StorageError {
             return Self::DiskFull;
         }
         Self::Io { what, path: path.display().to_string(), source }
+    }
+}
+
+fn layout_advice(found: u8) -> &'static str {
+    match found {
+        1 => {
+            "stop all nodes, and run `troupe migrate --data DIR` on each. See \
+             docs/operating/accidents.md#a-directory-is-too-old"
+        }
+        _ => "start the build that wrote it",
     }
 }
 

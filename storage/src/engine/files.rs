@@ -78,3 +78,8 @@ fn sum(path: &Path) -> Result<(u64, u32), StorageError> {
         crc32c = crc32c::crc32c_append(crc32c, &buffer[..read]);
     }
 }
+
+/// Copies a file without its permissions, so that the copy of a read-only file can be written.
+pub(crate) fn copy_content(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::io::copy(&mut File::open(from)?, &mut File::create_new(to)?).map(drop)
+}

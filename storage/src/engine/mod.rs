@@ -21,6 +21,7 @@ pub mod memory;
 pub mod rocks;
 mod survey;
 
+pub(crate) use files::copy_content;
 pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
 pub use survey::{RangeSize, Survey};
 

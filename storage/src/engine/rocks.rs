@@ -46,6 +46,7 @@ mod cursor;
 mod files;
 mod options;
 mod reclaim;
+mod shadow;
 mod snapshot;
 mod stalls;
 mod survey;
@@ -81,12 +82,21 @@ impl RocksEngine {
     /// # Errors
     /// Fails if the directory cannot be created, or the database is corrupt or already in use.
     pub fn open(path: &Path, options: &RocksOptions) -> Result<Self, StorageError> {
+        Self::open_with(path, options, true)
+    }
+
+    fn open_with(
+        path: &Path,
+        options: &RocksOptions,
+        compacts: bool,
+    ) -> Result<Self, StorageError> {
         std::fs::create_dir_all(path)
             .map_err(|e| StorageError::io("creating the directory", path, e))?;
         let database = options.database().map_err(StorageError::engine)?;
         let garbage = Arc::new(Garbage::default());
-        let db = DB::open_cf_descriptors(&database, path, options.column_families(&garbage))
-            .map_err(StorageError::engine)?;
+        let db =
+            DB::open_cf_descriptors(&database, path, options.column_families(&garbage, compacts))
+                .map_err(StorageError::engine)?;
         let engine = Self {
             db: Arc::new(db),
             options: options.clone(),

@@ -14,8 +14,8 @@ thread_local! {
 }
 
 /// Makes aborts on the current thread call `on_abort` with the reason and then unwind with [`Ended`].
-/// `on_abort` must ensure that nothing the process does afterwards is observable. For simulators
-/// only.
+/// `on_abort` must ensure that nothing the process does afterwards is observable. For simulators,
+/// and for tools that work on a copy of the data.
 pub fn intercept_abort(on_abort: impl Fn(&str) + 'static) {
     STAND_IN.set(Some(Rc::new(on_abort)));
 }

@@ -18,10 +18,11 @@
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
 use super::{Cut, LogBatch, LogState, LogStats, RaftLog, RegionLogWrite, check_contiguous};
-use crate::error::StorageError;
+use crate::error::{SEE_DAMAGED, StorageError};
 use crate::failure::{StorageCall, fatal};
 use cache::CacheOwner;
 use raft::eraftpb::{Entry, HardState};
+use raft_engine::internals::LogQueue;
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
 use span::Span;
 use std::collections::BTreeSet;
@@ -32,6 +33,7 @@ use troupe_types::{LogIndex, RegionId, Term, codec};
 
 mod cache;
 mod parked;
+mod shadow;
 mod span;
 
 const MIB: u64 = 1024 * 1024;
@@ -151,7 +153,7 @@ impl EngineRaftLog {
         let missing = synced.missing_file(dir);
         if let Some(name) = missing.map_err(|e| StorageError::io("listing the files", dir, e))? {
             let detail = format!(
-                "raft log file {name} is missing: confirmed entries or votes are lost; replace this Store"
+                "raft log file {name} is missing: confirmed entries or votes are lost; replace this Store. {SEE_DAMAGED}"
             );
             return Err(StorageError::Inconsistent { detail });
         }
@@ -159,6 +161,8 @@ impl EngineRaftLog {
         let engine = Engine::open_with_file_system(options.to_config(dir)?, files.clone())
             .map_err(StorageError::Log)?;
         files.end_recovery();
+        let noted = synced.start_at(oldest_files(&engine));
+        noted.map_err(|e| StorageError::io("writing the SYNCED file", dir, e))?;
         Ok(Self {
             engine,
             watch,
@@ -311,6 +315,10 @@ impl EngineRaftLog {
     }
 }
 
+fn oldest_files(engine: &Engine<AbortingFileSystem>) -> [u64; 2] {
+    [LogQueue::Append, LogQueue::Rewrite].map(|queue| engine.file_span(queue).0)
+}
+
 /// Returns a disk-full error to the caller. Any other write error aborts the process.
 fn survivable(error: raft_engine::Error) -> StorageError {
     match StorageError::log(error) {
@@ -449,6 +457,8 @@ impl RaftLog for EngineRaftLog {
         (lazy.purging, lazy.has_failed) = (false, purged.is_err());
         drop(lazy);
         let heavy = purged.map_err(survivable)?;
+        // Spares the appends that recycle the freed files a sync each.
+        self.synced.start_at(oldest_files(&self.engine)).map_err(|e| survivable(e.into()))?;
         let last = |group| Some((RegionId(group), LogIndex(self.engine.last_index(group)?)));
         Ok(heavy.into_iter().filter_map(last).collect())
     }

@@ -15,7 +15,7 @@
 //! keeping a torn write (see [`super::torn`]).
 use super::synced::SyncedEnds;
 use super::torn::first_torn_block;
-use crate::error::is_disk_full;
+use crate::error::{SEE_DAMAGED, is_disk_full};
 use crate::failure::abort_process;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use std::io::{Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
@@ -145,10 +145,12 @@ impl FileSystem for AbortingFileSystem {
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
+        self.synced.release(path.as_ref())?;
         self.inner.delete(path)
     }
 
     fn rename<P: AsRef<Path>>(&self, src_path: P, dst_path: P) -> Result<()> {
+        self.synced.release(src_path.as_ref())?;
         self.synced.forget(dst_path.as_ref());
         self.inner.rename(src_path, dst_path)
     }
@@ -186,7 +188,7 @@ impl WatchedFile {
         }
         let detail = format!(
             "raft log file {} is damaged at byte {end}, but {synced} bytes had been synced: confirmed entries \
-             or votes are lost; replace this Store",
+             or votes are lost; replace this Store. {SEE_DAMAGED}",
             self.path.display()
         );
         Err(Error::new(ErrorKind::InvalidData, detail))

@@ -3,7 +3,6 @@
 //! A [`LogBatch`] combines the writes of many Regions so that one sync makes them all durable. A
 //! failed sync is never returned or retried: it aborts the process (see [`crate::failure`]).
 use crate::error::StorageError;
-use raft::eraftpb::{Entry, HardState};
 use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, RegionId, Term};
 
@@ -12,6 +11,8 @@ pub mod file_system;
 pub mod memory;
 mod synced;
 mod torn;
+
+pub use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState};
 
 #[cfg(test)]
 pub(crate) mod contract;

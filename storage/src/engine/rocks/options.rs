@@ -93,12 +93,17 @@ impl RocksOptions {
     }
 
     /// Returns a descriptor for each column family. `open_cf` would use RocksDB's defaults.
-    pub(super) fn column_families(&self, garbage: &Arc<Garbage>) -> Vec<ColumnFamilyDescriptor> {
+    pub(super) fn column_families(
+        &self,
+        garbage: &Arc<Garbage>,
+        compacts: bool,
+    ) -> Vec<ColumnFamilyDescriptor> {
         let cache = Cache::new_lru_cache(usize_of(self.block_cache_bytes));
         Cf::ALL
             .into_iter()
             .map(|cf| {
                 let mut options = self.column_family(cf, &cache);
+                options.set_disable_auto_compactions(!compacts);
                 if cf == Cf::Write {
                     options.set_compaction_filter_factory(FilterFactory::new(garbage.clone()));
                 }

@@ -10,6 +10,8 @@ use proptest::prelude::*;
 use std::path::PathBuf;
 use tempfile::TempDir;
 
+mod lost_files;
+
 fn small() -> RaftLogOptions {
     RaftLogOptions {
         target_file_bytes: 4096,

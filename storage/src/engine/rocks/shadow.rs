@@ -1,0 +1,49 @@
+//! Opens a stopped database without changing it.
+//!
+//! RocksDB never modifies a table file. A *shadow* is a scratch directory with links to those files
+//! and copies of the few others. Unlike RocksDB's read-only mode, it accepts the writes of a replay.
+use super::{RocksEngine, RocksOptions};
+use crate::error::StorageError;
+use std::path::Path;
+
+impl RocksEngine {
+    /// Opens a shadow of the database at the absolute path `origin`, in the new directory `scratch`.
+    pub fn open_shadow(
+        origin: &Path,
+        scratch: &Path,
+        options: &RocksOptions,
+    ) -> Result<Self, StorageError> {
+        let current = origin.join("CURRENT");
+        current.metadata().map_err(|e| StorageError::io("reading", &current, e))?;
+        mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
+        // A compaction would copy the data to the scratch disk.
+        Self::open_with(scratch, options, false)
+    }
+
+    /// Like [`RocksEngine::open_shadow`], but rebuilds the database from its readable table files.
+    /// Rows that a lost file had replaced or deleted come back.
+    pub fn salvage(
+        origin: &Path,
+        scratch: &Path,
+        options: &RocksOptions,
+    ) -> Result<Self, StorageError> {
+        mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
+        let database = options.database().map_err(StorageError::engine)?;
+        rocksdb::DB::repair(&database, scratch).map_err(StorageError::engine)?;
+        Self::open_with(scratch, options, false)
+    }
+}
+
+fn mirror(origin: &Path, scratch: &Path) -> std::io::Result<()> {
+    std::fs::create_dir(scratch)?;
+    for entry in std::fs::read_dir(origin)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let (from, to) = (origin.join(&name), scratch.join(&name));
+        if name.ends_with(".sst") {
+            std::os::unix::fs::symlink(from, to)?;
+        } else if name == "CURRENT" || name == "IDENTITY" || name.starts_with("MANIFEST-") {
+            crate::engine::copy_content(&from, &to)?;
+        }
+    }
+    Ok(())
+}
