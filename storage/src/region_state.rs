@@ -1,7 +1,7 @@
 //! Persistent metadata of a Store and its replicas, all kept in [`crate::engine::Cf::Raft`]:
 //!
 //! ```text
-//! 'I'              StoreIdent        the Store's identity (written once, synced)
+//! 'I'              StoreIdent        the Store's identity (synced)
 //! 'R' region[8]    ReplicaState      lifecycle (buffered if the Raft log can restore it)
 //! 'A' region[8]    ApplyState        applied index, in the same batch as the data (buffered)
 //! 'E' region[8]    bool              whether raw values may have a TTL; true if the row is missing
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupe_types::codec;
 use troupe_types::raft_message::SnapshotManifest;
+use troupe_types::version::ClusterVersion;
 use troupe_types::{
     ClusterId, KeyRange, LogIndex, NodeId, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region,
     RegionEpoch, RegionId, StoreId, Term,
@@ -20,9 +21,10 @@ use troupe_types::{
 
 /// Key of the [`StoreIdent`].
 const STORE_IDENT_KEY: &[u8] = b"I";
-/// The version of the data directory, which precedes the [`StoreIdent`]. Raise it when older builds must
-/// not open a directory any more.
+/// The version of the data directory, which precedes the [`StoreIdent`]. The cluster version is added to it,
+/// so that a build that is too old for the cluster cannot open the directory.
 const LAYOUT: u8 = 3;
+const LATEST_LAYOUT: u8 = LAYOUT + ClusterVersion::LATEST.0;
 
 /// The identity of a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,16 +199,30 @@ fn tagged(tag: u8, region: RegionId) -> Bytes {
 pub fn read_store_ident(engine: &dyn KvEngine) -> Result<Option<StoreIdent>, StorageError> {
     let row = engine.get(Cf::Raft, STORE_IDENT_KEY)?;
     match row.as_deref() {
-        Some(&[found, ..]) if found != LAYOUT => Err(StorageError::Layout { found, known: LAYOUT }),
+        Some(&[found, ..]) if !(LAYOUT..=LATEST_LAYOUT).contains(&found) => {
+            Err(StorageError::Layout { found, known: LATEST_LAYOUT })
+        }
         Some([_, ..]) => decode("store ident", row.map(|row| row.slice(1..))),
         Some([]) | None => decode("store ident", row),
     }
 }
 
-/// Returns the change that stores the Store's identity.
+/// Returns the cluster version that is stored with the Store's identity, or 0 if it has none.
+pub fn read_cluster_version(engine: &dyn KvEngine) -> Result<ClusterVersion, StorageError> {
+    let layout = engine.get(Cf::Raft, STORE_IDENT_KEY)?.and_then(|row| row.first().copied());
+    Ok(ClusterVersion(layout.map_or(0, |layout| layout.saturating_sub(LAYOUT))))
+}
+
+/// Returns the change that stores a new Store's identity.
 #[must_use]
 pub fn ident_row(ident: &StoreIdent) -> Modify {
-    let row = [&[LAYOUT][..], &codec::encode(ident)].concat();
+    ident_row_at(ident, ClusterVersion(0))
+}
+
+/// Returns the change that stores the identity of a Store whose cluster has reached `version`.
+#[must_use]
+pub fn ident_row_at(ident: &StoreIdent, version: ClusterVersion) -> Modify {
+    let row = [&[LAYOUT + version.0][..], &codec::encode(ident)].concat();
     Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), row.into())
 }
 

@@ -12,8 +12,14 @@ fn a_directory_of_another_version_is_refused() {
     write(ident_row(&ident));
     assert_eq!(read_store_ident(&engine).unwrap().as_ref(), Some(&ident));
 
-    let newer = [&[LAYOUT + 1][..], &codec::encode(&ident)].concat();
+    write(ident_row_at(&ident, ClusterVersion::LATEST));
+    assert_eq!(read_store_ident(&engine).unwrap().as_ref(), Some(&ident));
+    assert_eq!(read_cluster_version(&engine).unwrap(), ClusterVersion::LATEST);
+
+    let newer = [&[LATEST_LAYOUT + 1][..], &codec::encode(&ident)].concat();
     write(Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), newer.into()));
     let refused = read_store_ident(&engine).unwrap_err().to_string();
-    assert!(refused.starts_with("the directory has version 4, and this build reads version 3"));
+    let versions =
+        format!("has version {}, and this build reads version {LATEST_LAYOUT}", LATEST_LAYOUT + 1);
+    assert!(refused.contains(&versions), "{refused}");
 }
