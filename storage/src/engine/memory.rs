@@ -74,6 +74,12 @@ impl MemoryEngine {
         self.state().tail.len()
     }
 
+    /// Replaces the content with what is durable in `other`, as restoring an image of a disk would.
+    pub fn copy_from(&self, other: &Self) {
+        let durable = other.state().durable.clone();
+        *self.state() = State { now: durable.clone(), durable, ..State::default() };
+    }
+
     /// Makes the next write fail with no effect.
     pub fn fail_next_write(&self) {
         self.state().fail_next_write = true;

@@ -13,7 +13,7 @@
 //! split into several blocks followed by one sync. Their order does not matter, and a crash may
 //! keep any of them: none has been acknowledged, and Regions are independent.
 //!
-//! Group 0 is not a Region. It holds the Store's promises, the marker of [`EngineRaftLog::purge`],
+//! Group 0 is not a Region. It holds the Store's promises and lineage, the marker of [`EngineRaftLog::purge`],
 //! and the logs that have no entries (see `parked.rs`).
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
@@ -48,6 +48,7 @@ const PLEDGE_KEY: &[u8] = b"p";
 const STORE_GROUP: u64 = 0;
 const MARKER_KEY: &[u8] = b"p";
 const PROMISES_KEY: &[u8] = b"s";
+const LINEAGE_KEY: &[u8] = b"lineage";
 
 /// Tunable raft-engine settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -232,6 +233,12 @@ impl EngineRaftLog {
     fn write(&self, mut batch: raft_engine::LogBatch, sync: bool) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
         self.engine.write(&mut batch, sync).map(|_| ()).map_err(survivable)
+    }
+
+    fn save_record(&self, key: &[u8], record: &[u8]) -> Result<(), StorageError> {
+        let mut batch = raft_engine::LogBatch::with_capacity(1);
+        batch.put(STORE_GROUP, key.to_vec(), record.to_vec()).map_err(StorageError::Log)?;
+        self.write(batch, true)
     }
 
     /// Writes without syncing, unless a purge is running.
@@ -464,15 +471,19 @@ impl RaftLog for EngineRaftLog {
     }
 
     fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {
-        let mut batch = raft_engine::LogBatch::with_capacity(1);
-        batch
-            .put(STORE_GROUP, PROMISES_KEY.to_vec(), record.to_vec())
-            .map_err(StorageError::Log)?;
-        self.write(batch, true)
+        self.save_record(PROMISES_KEY, record)
     }
 
     fn promises(&self) -> Option<Vec<u8>> {
         self.engine.get(STORE_GROUP, PROMISES_KEY)
+    }
+
+    fn save_lineage(&self, record: &[u8]) -> Result<(), StorageError> {
+        self.save_record(LINEAGE_KEY, record)
+    }
+
+    fn lineage(&self) -> Option<Vec<u8>> {
+        self.engine.get(STORE_GROUP, LINEAGE_KEY)
     }
 
     fn figures(&self) -> LogStats {

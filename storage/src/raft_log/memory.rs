@@ -37,12 +37,14 @@ enum Change {
     Compact(Vec<Cut>),
     Remove(RegionId),
     Promises(Vec<u8>),
+    Lineage(Vec<u8>),
 }
 
 #[derive(Clone, Default)]
 struct Image {
     regions: BTreeMap<RegionId, RegionLog>,
     promises: Option<Vec<u8>>,
+    lineage: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Default)]
@@ -121,6 +123,7 @@ impl Image {
                 self.regions.remove(region);
             }
             Change::Promises(record) => self.promises = Some(record.clone()),
+            Change::Lineage(record) => self.lineage = Some(record.clone()),
         }
     }
 
@@ -184,6 +187,22 @@ impl MemoryRaftLog {
     /// Sets whether appends fail as if the disk were full.
     pub fn set_disk_full(&self, full: bool) {
         self.state().disk_full = full;
+    }
+
+    /// Replaces the content with that of `other`, as restoring an image of a disk would.
+    pub fn copy_from(&self, other: &Self) {
+        let now = other.state().now.clone();
+        *self.state() = State { durable: now.clone(), now, ..State::default() };
+    }
+
+    fn save_record(&self, change: Change) -> Result<(), StorageError> {
+        let mut state = self.state();
+        if state.disk_full {
+            return Err(StorageError::DiskFull);
+        }
+        state.figures.syncs += 1;
+        state.sync(change);
+        Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -286,17 +305,19 @@ impl RaftLog for MemoryRaftLog {
     }
 
     fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {
-        let mut state = self.state();
-        if state.disk_full {
-            return Err(StorageError::DiskFull);
-        }
-        state.figures.syncs += 1;
-        state.sync(Change::Promises(record.to_vec()));
-        Ok(())
+        self.save_record(Change::Promises(record.to_vec()))
     }
 
     fn promises(&self) -> Option<Vec<u8>> {
         self.state().now.promises.clone()
+    }
+
+    fn save_lineage(&self, record: &[u8]) -> Result<(), StorageError> {
+        self.save_record(Change::Lineage(record.to_vec()))
+    }
+
+    fn lineage(&self) -> Option<Vec<u8>> {
+        self.state().now.lineage.clone()
     }
 
     fn figures(&self) -> LogStats {

@@ -123,6 +123,16 @@ pub trait RaftLog: Send + Sync + 'static {
     /// Returns the record that was saved last, if any.
     fn promises(&self) -> Option<Vec<u8>>;
 
+    /// Durably replaces the record by which copies and old images of this log are recognised. A log
+    /// that holds the record also holds everything that was appended before it.
+    ///
+    /// # Errors
+    /// See [`RaftLog::append`].
+    fn save_lineage(&self, record: &[u8]) -> Result<(), StorageError>;
+
+    /// Returns the record that [`RaftLog::save_lineage`] saved last, if any.
+    fn lineage(&self) -> Option<Vec<u8>>;
+
     /// Returns the I/O statistics since the log was opened.
     fn figures(&self) -> LogStats;
 }

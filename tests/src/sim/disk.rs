@@ -274,6 +274,14 @@ impl RaftLog for Mounted {
         self.disk.log.promises()
     }
 
+    fn save_lineage(&self, record: &[u8]) -> Result<(), StorageError> {
+        self.write("lineage", || self.disk.log.save_lineage(record))
+    }
+
+    fn lineage(&self) -> Option<Vec<u8>> {
+        self.disk.log.lineage()
+    }
+
     fn figures(&self) -> LogStats {
         self.disk.log.figures()
     }
