@@ -14,8 +14,10 @@ use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
 
+mod presence;
 mod snapshot;
 
+pub use presence::Presence;
 pub use snapshot::{Freshness, Lender, LentSnapshot, SnapshotRefusal, SnapshotRequest};
 
 /// The cluster's nodes and their Stores, as last reported by PD or by the nodes themselves.
@@ -73,6 +75,7 @@ pub struct SharedDirectory(Arc<Shared>);
 struct Shared {
     directory: ArcSwap<Directory>,
     cluster_version: AtomicU8,
+    present: parking_lot::Mutex<presence::Present>,
 }
 
 impl SharedDirectory {
@@ -99,9 +102,10 @@ impl SharedDirectory {
         self.0.directory.load_full()
     }
 
-    /// Replaces the directory, unless `list` is empty.
+    /// Replaces the directory, unless `list` is empty. Connected nodes keep their addresses.
     pub fn update(&self, list: &[(NodeInfo, Vec<StoreId>)]) {
-        let directory = Directory::from_list(list);
+        let present = self.0.present.lock();
+        let directory = Directory::from_list(&present.correct(list));
         if !list.is_empty() && *self.0.directory.load_full() != directory {
             self.0.directory.store(Arc::new(directory));
         }
