@@ -1,0 +1,38 @@
+//! What a Store remembers of its recoveries.
+use super::MANUAL;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use troupe_actors::replica::store::recovery::row;
+use troupe_storage::StorageError;
+use troupe_storage::engine::{Cf, KvEngine, Modify};
+use troupe_types::{ClusterId, StoreId, codec};
+
+const KEY: &[u8] = b"recovery";
+
+/// A row in [`Cf::Raft`]. Its fields must not change (ADR 5).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The plan that is being applied. Replicas may have applied entries that never committed.
+    pub(super) applying: Option<ClusterId>,
+    pub(super) former_clusters: BTreeSet<ClusterId>,
+    pub(super) fenced: BTreeSet<StoreId>,
+}
+
+impl Progress {
+    pub(super) fn load(engine: &dyn KvEngine) -> Result<Self, StorageError> {
+        Ok(row(engine, KEY, "record of recoveries")?.unwrap_or_default())
+    }
+
+    pub(super) fn row(&self) -> Modify {
+        Modify::Put(Cf::Raft, KEY.into(), codec::encode(self).into())
+    }
+}
+
+/// Keeps a Store from starting halfway through a recovery.
+pub(crate) fn check_not_interrupted(engine: &dyn KvEngine) -> Result<(), StorageError> {
+    if Progress::load(engine)?.applying.is_none() {
+        return Ok(());
+    }
+    let detail = format!("`troupe recover` was interrupted; run it again. {MANUAL}");
+    Err(StorageError::Inconsistent { detail })
+}
