@@ -226,7 +226,7 @@ fn gate(state: &HttpState) -> Vec<Sample> {
 type ActorMetric = fn(&Totals) -> u64;
 
 /// Actor metrics, summed by kind.
-const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 10] = [
+const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 11] = [
     ("troupe_actors", "Number of actors.", SampleKind::Gauge, |it| it.actors),
     ("troupe_actors_asleep", "Number of sleeping actors.", SampleKind::Gauge, |it| it.asleep),
     ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |it| it.depth),
@@ -250,6 +250,12 @@ const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 10] = [
         "Time that handled messages spent in mailboxes.",
         SampleKind::Counter,
         |it| it.wait_us,
+    ),
+    (
+        "troupe_actor_busy_microseconds_total",
+        "Deprecated: use troupe_actor_busy_seconds_total.",
+        SampleKind::Counter,
+        |it| it.busy_us,
     ),
 ];
 

@@ -49,7 +49,7 @@ pub struct OperatorAsked {
     /// `add-peer`, `add-learner`, `remove-peer`, `move-peer`, `transfer-leader`, `split`, `merge` or
     /// `finish-joint`.
     pub kind: &'static str,
-    /// `add-peer`, `add-learner`, `remove-peer` and `transfer-leader` only: id of the Store.
+    /// `add-peer`, `add-learner`, `remove-peer` and `transfer-leader`: id of the Store. `move-peer`: the same as `from`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<u64>,
     /// `move-peer` only: id of the source Store.
@@ -82,7 +82,7 @@ impl From<&OperatorRequest> for OperatorAsked {
             OperatorRequest::FinishJoint => of("finish-joint"),
             OperatorRequest::RemovePeer { store } => one("remove-peer", store),
             OperatorRequest::MovePeer { from, to } => {
-                Self { from: Some(from.get()), to: Some(to.get()), ..of("move-peer") }
+                Self { from: Some(from.get()), to: Some(to.get()), ..one("move-peer", from) }
             }
             OperatorRequest::TransferLeader { store } => one("transfer-leader", store),
             OperatorRequest::Split { keys, cause } => Self {

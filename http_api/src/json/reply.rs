@@ -177,6 +177,9 @@ pub struct DeletedOut {
     /// Keys that were not deleted, or may not have been.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<FailedKey>,
+    /// Use `keys`.
+    #[schema(deprecated, required = false)]
+    pub deleted: u64,
 }
 
 /// Result of setting the time to live of several keys.

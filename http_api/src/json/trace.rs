@@ -101,6 +101,22 @@ pub struct SpanOut {
     pub began_us: u64,
     /// When work on it finished, in microseconds since the trace began.
     pub done_us: u64,
+    /// Use `id`.
+    #[schema(deprecated, required = false)]
+    pub seq: usize,
+    /// Use `name`.
+    #[schema(deprecated, required = false)]
+    pub message: String,
+    /// Use `began_us` minus `sent_us`.
+    #[schema(deprecated, required = false)]
+    pub wait_us: u64,
+    /// Use `done_us` minus `began_us`.
+    #[schema(deprecated, required = false)]
+    pub work_us: u64,
+    /// Use `to.node`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(deprecated)]
+    pub node: Option<u64>,
 }
 
 impl From<&TraceSpan> for SpanOut {
@@ -119,6 +135,11 @@ impl From<&TraceSpan> for SpanOut {
             sent_us: span.sent_us,
             began_us: span.began_us,
             done_us: span.done_us,
+            seq: span.id,
+            message: span.name.clone(),
+            wait_us: span.began_us.saturating_sub(span.sent_us),
+            work_us: span.done_us.saturating_sub(span.began_us),
+            node: span.to.node.or(span.from.node).map(NodeId::get),
         }
     }
 }

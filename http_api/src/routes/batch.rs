@@ -4,6 +4,7 @@
 //! in which case the response lists the keys that failed.
 use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::{ENC, IDEMPOTENCY, MAX_STALENESS};
+use super::txn::COMMIT_TS;
 use super::txn::TXN_ERRORS;
 use super::{HandlerResult, VERSION, decimal, json, json_rows, json_with};
 use crate::error::{Problem, worst};
@@ -228,7 +229,7 @@ async fn put(request: HttpRequest, space: Space, call: Call, body: Body) -> Hand
             let (written, steps) = (rows.len(), rows.into_iter().map(put).collect());
             let at = commit(&call, steps, idempotency).await?.commit_ts;
             let (version, committed_at) = (Decimal(at.get()), at.into());
-            commit_reply(at, &KvBatchWritten { written, version, committed_at })
+            commit_reply(at, &KvBatchWritten { written, version, committed_at, commit_ts: version })
         }
     }
 }
@@ -240,14 +241,15 @@ async fn delete(request: HttpRequest, space: Space, call: Call, body: Body) -> H
         Space::Raw => {
             let changes = keys.into_iter().map(|key| (key, RawChange::Delete)).collect();
             let outcome = call.service().raw_write(changes, &call.options()).await;
-            partial_reply(outcome, |keys, failed| DeletedOut { keys, failed })
+            partial_reply(outcome, |keys, failed| DeletedOut { keys, failed, deleted: keys })
         }
         Space::Txn => {
             let count = keys.len();
             let steps = keys.into_iter().map(|key| TxnOp::Delete { key }).collect();
             let at = commit(&call, steps, idempotency).await?.commit_ts;
             let (version, committed_at) = (Decimal(at.get()), at.into());
-            commit_reply(at, &KvBatchDeleted { keys: count, version, committed_at })
+            let (keys, deleted, commit_ts) = (count, count, version);
+            commit_reply(at, &KvBatchDeleted { keys, version, committed_at, commit_ts, deleted })
         }
     }
 }
@@ -323,7 +325,10 @@ async fn commit(
 
 fn commit_reply(at: Timestamp, body: &impl Serialize) -> HandlerResult {
     let mut reply = HttpResponse::Ok();
-    reply.insert_header((VERSION.clone(), decimal(at)));
+    let version = decimal(at);
+    reply
+        .insert_header((VERSION.clone(), version.clone()))
+        .insert_header((COMMIT_TS.clone(), version));
     json_with(reply, body)
 }
 

@@ -7,6 +7,7 @@ use super::operation::{
     schema,
 };
 use super::params::{ENC, IDEMPOTENCY, KENC, MAX_STALENESS};
+use super::txn::COMMIT_TS;
 use super::{HandlerResult, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -498,7 +499,10 @@ async fn kv_write(call: &Call, key: &Key, txn: OneShot) -> Result<OneShotOutcome
 }
 
 fn kv_reply(mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
-    reply.insert_header((VERSION.clone(), decimal(at)));
+    let version = decimal(at);
+    reply
+        .insert_header((VERSION.clone(), version.clone()))
+        .insert_header((COMMIT_TS.clone(), version));
     let (key, version) = (BytesOut::key(key, Enc::Auto), Decimal(at.get()));
     json_with(reply, &KvWritten { key, version, committed_at: at.into() })
 }

@@ -10,9 +10,13 @@ use crate::json::txn::row::RowStyle;
 use crate::txn::idempotency;
 use crate::txn::settings::SettingsIn;
 use crate::txn::steps::{Steps, check_size, conditions};
+use actix_web::http::header::HeaderName;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;
 use troupe_types::txn::session::OneShot;
+
+/// An alias of `Kv-Version`, or of `Kv-Read-Ts` if a transaction changed nothing.
+pub(super) static COMMIT_TS: HeaderName = HeaderName::from_static("kv-commit-ts");
 
 /// Codes that any transaction may fail with.
 pub(super) const TXN_ERRORS: &[Code] = &[
@@ -77,6 +81,7 @@ async fn run(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let mut reply = HttpResponse::Ok();
     let moment = if wrote(&outcome) { &VERSION } else { &READ_TS };
     reply.insert_header((moment.clone(), decimal(outcome.commit_ts)));
+    reply.insert_header((COMMIT_TS.clone(), decimal(outcome.commit_ts)));
     let style = RowStyle { enc, keys_only: false, now: call.service().cluster_time() };
     json_rows(&call, reply, outcome, move |outcome| TxnOut::new(outcome, &asked, style)).await
 }

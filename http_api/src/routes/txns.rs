@@ -4,6 +4,7 @@ use super::operation::{
     Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
 };
 use super::params::{ENC, IDEMPOTENCY};
+use super::txn::COMMIT_TS;
 use super::{HandlerResult, VERSION, decimal, json_rows, json_with, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -286,6 +287,9 @@ async fn commit(request: HttpRequest, call: Call) -> HandlerResult {
     let (mut reply, shown) = (HttpResponse::Ok(), SessionOut::from(&state));
     if let Some(Decimal(version)) = shown.version {
         reply.insert_header((VERSION.clone(), decimal(Timestamp(version))));
+    }
+    if let Some(Decimal(at)) = shown.commit_ts {
+        reply.insert_header((COMMIT_TS.clone(), decimal(Timestamp(at))));
     }
     json_with(reply, &shown)
 }

@@ -13,6 +13,8 @@ pub struct Policy {
     /// Delay before the first restart. Doubles with each further restart in the window.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
+    /// How long a crash counts towards a storm among the actor's siblings.
+    pub storm_window: Duration,
 }
 
 impl Default for Policy {
@@ -21,6 +23,7 @@ impl Default for Policy {
         Self {
             restarts: 3,
             window: Duration::from_secs(600),
+            storm_window: Duration::from_secs(60),
             backoff_min: Duration::from_millis(100),
             backoff_max: Duration::from_secs(30),
         }

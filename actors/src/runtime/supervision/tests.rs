@@ -338,6 +338,7 @@ fn backoff_doubles_up_to_its_limit_and_old_crashes_expire() {
         window: Duration::from_secs(100),
         backoff_min: Duration::from_secs(1),
         backoff_max: Duration::from_secs(6),
+        ..Policy::default()
     };
     let mut crashes = RestartPolicy::new(policy);
     let after = |secs| Decision::RestartAfter(Duration::from_secs(secs));

@@ -192,6 +192,9 @@ pub struct RecordOut {
     /// When the value expires, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
+    /// Use `version`.
+    #[schema(deprecated, value_type = String, required = false)]
+    pub commit_ts: Decimal,
 }
 
 impl RecordOut {
@@ -199,6 +202,7 @@ impl RecordOut {
         let committed = (version.kind != WriteKind::Rollback).then_some(version.commit_ts);
         Self {
             kind: version.kind,
+            commit_ts: Decimal(version.commit_ts.get()),
             start_ts: Decimal(version.start_ts.get()),
             version: committed.map(|ts| Decimal(ts.get())),
             committed_at: committed.map(WallTime::from),
@@ -249,6 +253,9 @@ pub struct BarrierOut {
     pub at: Decimal,
     /// When the barrier expires, in Unix milliseconds; null if it stays until removed.
     pub expires_at_ms: Option<u64>,
+    /// Use `at`.
+    #[schema(deprecated, value_type = String, required = false)]
+    pub ts: Decimal,
 }
 
 impl From<&GcBarrier> for BarrierOut {
@@ -256,6 +263,7 @@ impl From<&GcBarrier> for BarrierOut {
         Self {
             service: barrier.service.clone(),
             at: Decimal(barrier.ts.get()),
+            ts: Decimal(barrier.ts.get()),
             expires_at_ms: barrier.expires_at.map(UnixMillis::get),
         }
     }

@@ -27,6 +27,9 @@ pub enum StepOut {
         /// Cursor to pass to a later scan step for the next page; absent on the last page.
         #[serde(skip_serializing_if = "Option::is_none")]
         next_cursor: Option<String>,
+        /// Use `next_cursor`.
+        #[schema(deprecated)]
+        more: bool,
     },
     /// Rows that were taken.
     Taken {
@@ -76,8 +79,9 @@ fn step_out(asked: &StepInfo, result: TxnOpResult, style: RowStyle) -> StepOut {
             let cursor = |(rest, (cluster, question)): (_, &(_, _))| {
                 cursor::encode(*cluster, question, &Place::new(rest))
             };
+            let more = rest.is_some();
             let next_cursor = rest.zip(asked.scan.as_ref()).map(cursor);
-            StepOut::Rows { items: rows_out(rows), next_cursor }
+            StepOut::Rows { items: rows_out(rows), next_cursor, more }
         }
         TxnOpResult::Taken { rows, stopped_by, next } => {
             let next_start = next.map(|next| BytesOut::key(user_part(&next), style.enc));
@@ -116,6 +120,9 @@ pub struct TxnOut {
     pub repeated: bool,
     /// One result for each step that was executed.
     pub results: Vec<StepOut>,
+    /// Use `version` or `read_ts`.
+    #[schema(deprecated, value_type = String, required = false)]
+    pub commit_ts: Decimal,
 }
 
 impl TxnOut {
@@ -130,6 +137,7 @@ impl TxnOut {
             committed_at: version.map(WallTime::from),
             read_ts: read_ts.map(|ts| Decimal(ts.get())),
             committed_by: (!outcome.repeated).then_some(outcome.committed_by),
+            commit_ts: Decimal(outcome.commit_ts.get()),
             attempts: outcome.attempts,
             repeated: outcome.repeated,
             results: steps_out(asked, outcome.results, style),
@@ -194,6 +202,14 @@ pub struct SessionOut {
     /// Milliseconds until it is rolled back for being idle; only while it is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Use `version`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(deprecated, value_type = Option<String>)]
+    pub commit_ts: Option<Decimal>,
+    /// Use `ttl_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(deprecated)]
+    pub expires_in_ms: Option<u64>,
 }
 
 impl From<&SessionState> for SessionOut {
@@ -208,6 +224,12 @@ impl From<&SessionState> for SessionOut {
             SessionPhase::RolledBack => ("rolled_back", None, None),
             SessionPhase::Unknown => ("unknown", None, None),
         };
+        let commit_ts = if let SessionPhase::Committed { commit_ts, .. } = state.phase {
+            Some(Decimal(commit_ts.get()))
+        } else {
+            None
+        };
+        let ttl_ms = (state.phase == SessionPhase::Open).then_some(state.expires_in_ms);
         let settings = state.settings;
         Self {
             txn: id::format(&state.id),
@@ -222,7 +244,9 @@ impl From<&SessionState> for SessionOut {
             keys: state.keys,
             owner_store: state.id.store.get(),
             began_at_ms: state.began_at.get(),
-            ttl_ms: (state.phase == SessionPhase::Open).then_some(state.expires_in_ms),
+            ttl_ms,
+            commit_ts,
+            expires_in_ms: ttl_ms,
         }
     }
 }

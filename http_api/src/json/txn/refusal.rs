@@ -116,6 +116,7 @@ pub fn facts(error: &TxnError) -> Facts {
             let mut facts = of_key(key, *start_ts);
             facts.push(("conflict_start_ts", ts(*conflict_start_ts)));
             facts.push(("conflict_version", ts(*conflict_commit_ts)));
+            facts.push(("conflict_commit_ts", ts(*conflict_commit_ts)));
             facts.push(("reason", json(reason)));
             facts
         }
@@ -145,13 +146,18 @@ pub fn facts(error: &TxnError) -> Facts {
             let mut facts = of_key(key, *start_ts);
             facts.push(("exists", Fact::Json(Value::Bool(*exists))));
             facts.push(("existing_version", ts(*existing_commit_ts)));
+            facts.push(("existing_commit_ts", ts(*existing_commit_ts)));
             facts
         }
         TxnError::LockNotFound { start_ts, key, .. }
         | TxnError::PessimisticLockNotFound { start_ts, key }
         | TxnError::RolledBack { start_ts, key } => of_key(key, *start_ts),
         TxnError::Committed { start_ts, commit_ts, .. } => {
-            vec![("start_ts", ts(*start_ts)), ("version", ts(*commit_ts))]
+            vec![
+                ("start_ts", ts(*start_ts)),
+                ("version", ts(*commit_ts)),
+                ("commit_ts", ts(*commit_ts)),
+            ]
         }
         TxnError::SnapshotGone { ts: at, safe_point } => {
             vec![("ts", ts(*at)), ("safe_point", ts(*safe_point))]

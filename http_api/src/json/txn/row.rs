@@ -158,6 +158,9 @@ pub struct KvBatchWritten {
     /// Date and time of `version`.
     #[schema(value_type = String, format = DateTime)]
     pub committed_at: WallTime,
+    /// Use `version`.
+    #[schema(deprecated, value_type = String, required = false)]
+    pub commit_ts: Decimal,
 }
 
 /// Result of a batch delete.
@@ -171,6 +174,12 @@ pub struct KvBatchDeleted {
     /// Date and time of `version`.
     #[schema(value_type = String, format = DateTime)]
     pub committed_at: WallTime,
+    /// Use `version`.
+    #[schema(deprecated, value_type = String, required = false)]
+    pub commit_ts: Decimal,
+    /// Use `keys`.
+    #[schema(deprecated, required = false)]
+    pub deleted: usize,
 }
 
 /// Result of a range deletion or its dry run.
