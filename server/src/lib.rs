@@ -14,6 +14,7 @@
 //! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
 //! | [`boot`] | runs a node on real disks and sockets |
 //! | [`node`] | assembles a node from its ports; shared with the simulator |
+//! | [`offline`] | `troupe data`: reads the directory of a stopped node |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
 //! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
 //! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
@@ -40,6 +41,7 @@ pub mod lease;
 pub mod logs;
 pub mod module;
 pub mod node;
+pub mod offline;
 pub mod output;
 pub mod profile;
 pub mod query;
