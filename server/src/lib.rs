@@ -15,6 +15,7 @@
 //! | [`boot`] | runs a node on real disks and sockets |
 //! | [`node`] | assembles a node from its ports; shared with the simulator |
 //! | [`offline`] | `troupe data`: reads the directory of a stopped node |
+//! | [`recover`] | `troupe recover`: rebuilds a cluster that has lost its majority |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
 //! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
 //! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
@@ -45,6 +46,7 @@ pub mod offline;
 pub mod output;
 pub mod profile;
 pub mod query;
+pub mod recover;
 pub mod scenario;
 pub mod start;
 mod sys;
@@ -87,6 +89,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),
+        Command::Recover(args) => privately(|| recover::run(&cli.client, &args)),
         Command::Top(args) => in_runtime(top::run(&cli.client, &args)),
         Command::Debug(command) => in_runtime(debug::run(&cli.client, &command)),
         Command::Scenario(args) => scenario::run(&args),

@@ -12,6 +12,7 @@ mod module;
 mod node;
 mod placement;
 mod query;
+mod recover;
 mod scenario;
 mod top;
 mod txn;
@@ -37,6 +38,7 @@ pub use module::{ModuleArgs, ModuleCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use query::QueryArgs;
+pub use recover::{RecoverArgs, RecoverCommand};
 pub use scenario::{ScenarioArgs, ScenarioCommand, ScenarioRunArgs};
 pub use top::TopArgs;
 pub use txn::{TxnArgs, TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
@@ -110,6 +112,8 @@ pub enum Command {
     Jobs(Box<JobsCommand>),
     /// Inspect and manage a cluster
     Ctl(CtlArgs),
+    /// Rebuild a cluster that has lost its majority for good
+    Recover(RecoverArgs),
     /// Watch the nodes, disks, actors and hot Regions
     Top(TopArgs),
     /// Replay an actor's last inputs, or profile a node
