@@ -64,7 +64,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --t
 SIMULATED_TESTS := --test simulated --test sim_random
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -301,6 +301,8 @@ golden-update: ## regenerate the generated documents, golden files and scripts; 
 doctor: ## check this machine: ports, file limits, clock, disk sync latency
 	$(BUILD)
 	"$(TROUPE)" doctor
+
+deny: supply-chain
 
 supply-chain: setup ## check the licences, advisories and sources of dependencies, and write an SBOM
 	.ci/supply-chain

@@ -3,6 +3,7 @@
 //! | module | subject |
 //! |---|---|
 //! | [`cli`] | argument definitions and help texts only |
+//! | `aliases` | replaced commands and flags that still work |
 //! | [`api`] | sends JSON API requests, or prints them as curl commands |
 //! | [`kv`] | `troupe kv`: keys and values |
 //! | [`txn`] | `troupe txn`: transactions |
@@ -23,6 +24,7 @@
 //! | [`exit`] | exit codes, decided in one place |
 //!
 //! Data goes to stdout; progress and diagnostics go to stderr.
+mod aliases;
 pub mod api;
 pub mod auth;
 pub mod boot;
@@ -55,7 +57,7 @@ pub mod txn;
 
 pub use error::CliError;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use cli::{Cli, Command};
 use std::path::Path;
 use std::process::ExitCode;
@@ -63,7 +65,11 @@ use std::process::ExitCode;
 /// Parses the command line and runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = aliases::command().get_matches();
+    if let Some(outcome) = aliases::run(&matches) {
+        return outcome.map_or_else(|error| error.report("troupe"), |()| ExitCode::SUCCESS);
+    }
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     run(Cli { client: cli.client.complete(), ..cli }).unwrap_or_else(|error| error.report("troupe"))
 }
 

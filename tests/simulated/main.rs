@@ -24,3 +24,4 @@ mod sessions;
 mod short_of_room;
 mod tikv;
 mod traces;
+mod versions;
