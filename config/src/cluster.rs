@@ -1,10 +1,9 @@
 //! Settings for the whole cluster: which keys allow them, and how they combine with a node's own.
 use crate::error::ConfigError;
 use crate::file::{is_known, unknown_key};
-use crate::layers::{Layers, Loaded, Origin};
+use crate::layers::{Layers, Loaded, Origin, info_of};
 use crate::sections::Config;
-use crate::units::duration::from_text;
-use crate::validate::YEAR;
+use crate::table::Kind;
 use std::collections::BTreeMap;
 
 /// What changing a key for the whole cluster does.
@@ -81,7 +80,7 @@ impl Layers {
     /// # Errors
     /// Fails if the node's own configuration is invalid.
     pub fn combine(&self, settings: &BTreeMap<String, String>) -> Result<Combined, ConfigError> {
-        let mut ignored = BTreeMap::new();
+        let (settings, mut ignored) = (spell_out_months(settings), BTreeMap::new());
         if let Ok(loaded) = self.with_settings(settings.iter()) {
             return Ok(Combined { loaded, ignored });
         }
@@ -126,26 +125,16 @@ pub fn check_key(key: &str) -> Result<(), ConfigError> {
     is_known(key).then_some(()).ok_or_else(unknown)
 }
 
-/// Returns why `text` cannot be the cluster's value for `key`, apart from its type and range.
-pub(crate) fn objection(key: &str, text: &str) -> Option<&'static str> {
-    // A filter would take a misspelt level for a module, and silence every node.
-    let has_level = |part: &str| {
-        let level = part.rsplit_once('=').map_or(part, |(_, level)| level);
-        ["off", "error", "warn", "info", "debug", "trace"].contains(&level)
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_:=".contains(c))
-            && part.matches('=').count() <= 1
-            && part.starts_with(|c: char| c.is_ascii_alphabetic())
-    };
-    if Scope::of(key) == Scope::Node {
-        Some("cannot be set for the whole cluster; set it on each node")
-    } else if key == "log.level" && !text.split(',').all(has_level) {
-        Some("must be a level such as `info`, or a list such as `info,troupe_actors=debug`")
-    } else if from_text(text).is_ok_and(|duration| duration > YEAR) {
-        // A timer could overflow, and a node would then not start to fetch a better value.
-        Some("must be at most 365d")
-    } else {
-        None
+/// A cluster may have stored a duration with the unit `M`, which is refused in new values. Ignoring
+/// it could shorten `gc.life-time`.
+fn spell_out_months(settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut settings = settings.clone();
+    for (key, text) in &mut settings {
+        if info_of(key).is_some_and(|info| info.kind == Kind::Duration) {
+            *text = text.replace('M', "months");
+        }
     }
+    settings
 }
 
 #[cfg(test)]

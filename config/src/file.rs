@@ -20,10 +20,13 @@ pub(crate) struct ParsedFile {
 }
 
 pub(crate) fn parse(path: &str, text: &str) -> Result<ParsedFile, ConfigError> {
-    let syntax = |error: toml::de::Error| ConfigError::Syntax {
-        path: path.to_owned(),
-        line: error.span().map_or(1, |span| line_of(text, span.start)),
-        message: error.message().to_owned(),
+    let syntax = |error: toml::de::Error| {
+        let line = error.span().map_or(1, |span| line_of(text, span.start));
+        let mut message = error.message().to_owned();
+        if text.lines().nth(line - 1).is_some_and(|it| it.contains(['\u{a0}', '“', '”'])) {
+            message.push_str("; retype the line's non-breaking spaces or curly quotes");
+        }
+        ConfigError::Syntax { path: path.to_owned(), line, message }
     };
     let document = DeTable::parse(text).map_err(syntax)?;
     let lines = known_keys(path, text, document.get_ref())?;
@@ -47,7 +50,15 @@ fn known_keys(
             unknown.push(unknown_key(format!("{path}:{at}"), name));
             continue;
         }
-        for (key, _) in value.get_ref().as_table().into_iter().flatten() {
+        // serde would also accept an array, whose values no layer would see.
+        let Some(keys) = value.get_ref().as_table() else {
+            return Err(ConfigError::BadValue {
+                origin: format!("{path}:{}", line_of(text, section.span().start)),
+                key: name.to_owned(),
+                message: format!("must be a section: write `[{name}]`, and its keys below"),
+            });
+        };
+        for (key, _) in keys {
             let full = format!("{name}.{}", key.get_ref());
             let at = line_of(text, key.span().start);
             if is_known(&full) {

@@ -1,6 +1,6 @@
 //! Configuration layers: default < profile < file < cluster < environment < flag. Later layers
 //! override earlier ones key by key, and the origin of each value is recorded.
-use crate::cluster::{check_key, objection};
+use crate::cluster::{Scope, check_key};
 use crate::error::ConfigError;
 use crate::file::{self, is_known, unknown_key, value_at};
 use crate::sections::Config;
@@ -182,7 +182,8 @@ impl Layers {
     pub(crate) fn cluster(&mut self, key: &str, text: &str) -> Result<(), ConfigError> {
         let origin = Origin::Cluster.to_string();
         check_key(key)?;
-        if let Some(message) = objection(key, text).map(str::to_owned) {
+        if Scope::of(key) == Scope::Node {
+            let message = "cannot be set for the whole cluster; set it on each node".to_owned();
             return Err(ConfigError::BadValue { origin, key: key.to_owned(), message });
         }
         // All nodes must agree on the numbers of replicas and on the API version.
@@ -234,7 +235,20 @@ impl Layers {
     }
 }
 
-fn info_of(key: &str) -> Option<&'static KeyInfo> {
+/// Returns a warning if the variable `name` would set a key but for its underscores or its case. It is no
+/// error, because a script may have its own use for the variable.
+#[must_use]
+pub fn misspelt_variable(name: &str) -> Option<String> {
+    let lower = name.to_lowercase();
+    let words = Vec::from_iter(lower.split('_').filter(|word| !word.is_empty()));
+    let ["troupe", section, key @ ..] = &words[..] else { return None };
+    (!name.starts_with(PREFIX) && is_known(&format!("{section}.{}", key.join("-")))).then(|| {
+        let meant = format!("{PREFIX}{section}__{}", key.join("_")).to_uppercase();
+        format!("the variable {name} has no effect; did you mean {meant}?")
+    })
+}
+
+pub(crate) fn info_of(key: &str) -> Option<&'static KeyInfo> {
     let (section, name) = key.split_once('.')?;
     Config::section(section)?.key(name)
 }

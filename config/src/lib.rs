@@ -11,6 +11,7 @@
 //! | [`layers`] | default < file < cluster < environment < flag, and which of them set a key |
 //! | `cluster` | which keys can be set for the whole cluster, and which of those need a restart |
 //! | `listeners` | further ports for TiKV's clients |
+//! | `log_filter` | the syntax of `log.level` |
 //! | [`validate`](mod@validate) | range checks and rules that span several keys |
 //! | [`sample`](mod@sample) | the commented sample file |
 //!
@@ -30,6 +31,7 @@ mod fast_clock;
 mod file;
 pub mod layers;
 mod listeners;
+mod log_filter;
 pub mod sample;
 pub mod sections;
 mod table;

@@ -272,3 +272,73 @@ fn the_committed_sample_file_is_fresh() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("troupe.sample.toml");
     troupe_golden::check_file(path, &sample());
 }
+
+/// Returns whether a file, a variable, a flag and, if it can have the key, the cluster accept a value.
+fn verdicts(key: &str, text: &str) -> Vec<bool> {
+    let written = match crate::layers::info_of(key).unwrap().kind {
+        crate::Kind::List => format!("{key} = ['{text}']"),
+        crate::Kind::Map => format!("{key}.{}'", text.replace('=', "='")),
+        _ => format!("{key} = '{text}'"),
+    };
+    let variable = format!("TROUPE__{}", key.replace('.', "__").replace('-', "_").to_uppercase());
+    let mut flagged = Layers::new();
+    let flagged = flagged.flag("--set", key, text).and_then(|()| flagged.load());
+    let own = [load(&written, &[]), load("", &[(variable.as_str(), text)]), flagged];
+    let mut verdicts = Vec::from(own.map(|it| it.is_ok_and(|it| it.config.validate().is_ok())));
+    if crate::Scope::of(key) != crate::Scope::Node {
+        let settings = BTreeMap::from([(key.to_owned(), text.to_owned())]);
+        verdicts.push(Layers::new().check_settings(&settings).is_ok());
+    }
+    verdicts
+}
+
+#[test]
+fn every_layer_refuses_a_value_that_would_be_misread() {
+    for (key, wrong, right) in [
+        ("log.level", "warning", "WARN"),
+        ("log.level", "", "off"),
+        ("log.level", "info,troupe-actors=debug", "info, troupe_actors=debug"),
+        ("log.level", "info,troupe_actors:debug", "info,troupe_actors"),
+        ("log.level", "info,raft=verbose", "info,[{region}]=debug"),
+        ("gc.life-time", "10M", "10m"),
+        ("http.keep-alive", "18446744073709551615s", "10y"),
+        ("http.allowed-hosts", "*.example", "db.example"),
+        ("jobs.directory", "s3://bucket", "/mnt/bucket"),
+        ("node.data", "~/data", "./~/data"),
+        ("node.data", "", "."),
+        ("node.certs", "$HOME/certs", "certs"),
+        ("node.labels", "zone=", "zone=a"),
+        ("node.advertise-grpc", "db:0", "db:1"),
+        ("schedule.location-labels", "zone=a", "zone"),
+    ] {
+        assert!(!verdicts(key, wrong).contains(&true), "{key} = {wrong}");
+        assert!(!verdicts(key, right).contains(&false), "{key} = {right}");
+    }
+}
+
+#[test]
+fn a_stored_setting_in_months_keeps_its_meaning() {
+    let stored = BTreeMap::from([("gc.life-time".to_owned(), "1M".to_owned())]);
+    let life_time = Layers::new().combine(&stored).unwrap().loaded.config.gc.life_time;
+    assert_eq!(life_time.as_secs() / 86_400, 30);
+}
+
+#[test]
+fn a_malformed_file_is_refused_with_the_cause() {
+    for (file, cause) in
+        [("log = ['debug']", "write `[log]`"), ("log.level\u{a0}= 'info'", "non-breaking")]
+    {
+        let message = load(file, &[]).unwrap_err().to_string();
+        assert!(message.starts_with("troupe.toml:1: ") && message.contains(cause), "{message}");
+    }
+}
+
+#[test]
+fn a_variable_with_single_underscores_gets_a_warning() {
+    use crate::layers::misspelt_variable;
+    let warning = misspelt_variable("TROUPE_GC_LIFE_TIME").unwrap();
+    assert!(warning.ends_with("did you mean TROUPE__GC__LIFE_TIME?"), "{warning}");
+    for name in ["TROUPE__GC__LIFE_TIME", "TROUPE_URL", "TROUPE_HTTP_PORT", "LOG_LEVEL"] {
+        assert_eq!(misspelt_variable(name), None);
+    }
+}

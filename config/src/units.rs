@@ -121,6 +121,9 @@ pub mod duration {
     use serde::de::Error as _;
     use std::time::Duration;
 
+    /// A hundred years. A longer setting could overflow a timer, and the node would not start.
+    const MAX_SETTING: Duration = Duration::from_secs(36_525 * 86_400);
+
     /// Formats a duration without spaces, such as `1m30s`.
     #[must_use]
     pub fn to_text(duration: Duration) -> String {
@@ -162,9 +165,15 @@ pub mod duration {
         serializer.serialize_str(&to_text(*duration))
     }
 
-    /// Deserialises a duration from a string.
+    /// Deserialises a setting from a string.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        from_text(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+        let text = String::deserialize(deserializer)?;
+        let problem = match from_text(&text).map_err(D::Error::custom)? {
+            _ if text.contains('M') => "is ambiguous; write `m` for minutes, or `months`",
+            duration if duration > MAX_SETTING => "is too long; the limit is 100 years",
+            duration => return Ok(duration),
+        };
+        Err(D::Error::custom(format!("`{text}` {problem}")))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Validation rules for single values and combinations of values. Every rule is checked, and all
 //! violations are reported together.
+mod text;
+
 use crate::error::{ConfigError, Finding};
 use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
@@ -29,7 +31,7 @@ const MAX_COUNT: usize = 1 << 24;
 /// A shorter interval would keep a core busy, and a shorter timeout would always expire.
 const MIN_TIMER: Duration = Duration::from_millis(10);
 
-pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 struct Findings(Vec<Finding>);
 
@@ -100,6 +102,7 @@ impl Config {
             "must be at least 10s",
         );
         http(&self.http, &mut findings);
+        text::check(self, &mut findings);
         if findings.0.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(findings.0)) }
     }
 }
@@ -140,7 +143,7 @@ fn advertised(
 ) {
     if let Some(address) = advertised {
         let problem = format!("`{address}` is not of the form host:port");
-        findings.require(port_of(address).is_some(), key, problem);
+        findings.require(port_of(address).is_some_and(|port| port > 0), key, problem);
     }
     let reachable = advertised.as_deref().unwrap_or(listen_address);
     let problem = format!(
@@ -422,9 +425,4 @@ fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.within("http.anonymous-per-second", http.anonymous_per_second, 0..=1_000_000);
     findings.count("http.max-connections", http.max_connections);
     findings.at_least("http.header-timeout", http.header_timeout, Duration::from_millis(100));
-    for host in &http.allowed_hosts {
-        let bare = !host.is_empty() && !host.contains(['/', ' ']);
-        let problem = format!("`{host}` is not a host name");
-        findings.require(bare, "http.allowed-hosts", problem);
-    }
 }

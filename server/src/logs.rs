@@ -56,7 +56,11 @@ fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     // Libraries log only warnings and errors, unless the filter names them.
     let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
     // actix logs every malformed request, and h2 every unexpected pong. Any client can send those.
-    EnvFilter::try_new(format!("{quiet},actix_http::h1=off,h2::proto::ping_pong=off,{level}"))
+    let silent = "actix_http::h1=off,h2::proto::ping_pong=off";
+    // The library misreads a directive that follows a space.
+    let level: String = level.split_whitespace().collect();
+    // A filter that names only modules must not hide the warnings of all others.
+    EnvFilter::try_new(format!("warn,{quiet},{silent},{level}"))
 }
 
 /// Changes the log level of the running process.

@@ -33,7 +33,8 @@ impl HostRule {
     pub fn new(config: &Config, node: &NodeInfo, certified: &[String]) -> Self {
         let own = [&node.http_address[..], &config.node.http_address, config.node.reachable_http()];
         let own = own.iter().map(|address| host_of(address).to_ascii_lowercase());
-        let configured = config.http.allowed_hosts.iter().map(|host| host.to_ascii_lowercase());
+        let configured =
+            config.http.allowed_hosts.iter().map(|host| host_of(host).to_ascii_lowercase());
         let certified = certified
             .iter()
             .map(|host| if host.contains(':') { format!("[{host}]") } else { host.clone() });

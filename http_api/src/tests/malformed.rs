@@ -289,10 +289,17 @@ async fn bad_headers_are_client_errors() {
 #[actix_web::test]
 async fn allowed_hosts_and_origins_are_accepted() {
     let mut config = Config::default();
-    config.http.allowed_hosts = vec!["db.example".to_owned()];
+    config.http.allowed_hosts = vec!["db.example".to_owned(), "proxy:8080".to_owned()];
     let (state, _fake) = gateway(config);
     let app = app!(state);
-    for host in ["localhost", "LOCALHOST:1", "127.0.0.1:20180", "[::1]:20180", "db.example:80"] {
+    for host in [
+        "localhost",
+        "LOCALHOST:1",
+        "127.0.0.1:20180",
+        "[::1]:20180",
+        "db.example:80",
+        "proxy:8080",
+    ] {
         let seen = send!(app, request("GET", "/v1/limits").insert_header(("host", host)));
         assert_eq!(seen.status, 200, "{host}");
         let put = request("PUT", "/v1/raw/keys/a").insert_header(("host", host));
