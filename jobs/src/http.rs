@@ -8,7 +8,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Certificate, Client, StatusCode, Url};
 use std::error::Error;
 use std::time::Duration;
 use troupe_actors::client::kv_service::ServiceError;
@@ -17,6 +17,18 @@ use troupe_types::Code;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+
+/// Many servers refuse a large body by closing the connection, and their 413 is lost. Smaller bodies
+/// than this fit in the sockets' buffers.
+const LARGE_BODY_BYTES: usize = 64 << 10;
+/// Fewer in a row may be a restart of the server.
+const SUSPICIOUS_HANG_UPS: u32 = 3;
+const HANG_UP_HINT: &str = "; the server keeps hanging up, so the batch may be too large for it";
+
+/// Returns whether `error` suggests that a smaller request would succeed.
+pub(crate) fn keeps_hanging_up(error: &ServiceError) -> bool {
+    error.detail.ends_with(HANG_UP_HINT)
+}
 
 fn client(ca: Option<&str>) -> reqwest::Result<Client> {
     let roots = match ca {
@@ -37,17 +49,20 @@ fn client(ca: Option<&str>) -> reqwest::Result<Client> {
         .build()
 }
 
-fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     error.source().map_or(error, root_cause)
 }
 
 /// Describes why the location `name` cannot be used.
 pub(crate) fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceError {
     let cause = root_cause(error).to_string();
+    // `object_store` gives the status only as text.
+    let is_too_large = cause.contains("status code: 413") || cause.contains(">EntityTooLarge<");
+    let code = if is_too_large { Code::TooLarge } else { Code::LocationUnavailable };
     // Object stores describe their errors in XML.
     let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
     let cause = message.map_or(cause.as_str(), |(message, _)| message);
-    ServiceError::new(Code::LocationUnavailable, format!("cannot use {name}: {cause:.400}"))
+    ServiceError::new(code, format!("cannot use {name}: {cause:.400}"))
 }
 
 /// Lets `object_store` use this project's HTTP client.
@@ -84,6 +99,8 @@ pub(crate) struct Sender {
     urls: Vec<Url>,
     token: Option<String>,
     is_cluster: bool,
+    /// The large requests that were cut off since the last response.
+    hang_ups: u32,
 }
 
 impl Sender {
@@ -118,7 +135,9 @@ impl Sender {
         }
         match client(remote.ca.as_deref()) {
             _ if urls.is_empty() => fail(Code::BadParameter, "the feed needs at least one URL"),
-            Ok(client) => Ok(Self { client, urls, token: remote.token.clone(), is_cluster }),
+            Ok(client) => {
+                Ok(Self { client, urls, token: remote.token.clone(), is_cluster, hang_ups: 0 })
+            }
             Err(error) => fail(
                 Code::BadParameter,
                 format!("cannot load the certificate authority: {}", root_cause(&error)),
@@ -130,7 +149,7 @@ impl Sender {
 #[async_trait::async_trait]
 impl Endpoint for Sender {
     async fn post(&mut self, content_type: &str, body: Bytes) -> Result<Bytes> {
-        let mut code = Code::LocationUnavailable;
+        let (mut code, is_large) = (Code::LocationUnavailable, body.len() > LARGE_BODY_BYTES);
         let mut request =
             self.client.post(self.urls[0].clone()).header("Content-Type", content_type).body(body);
         if let Some(token) = &self.token {
@@ -138,7 +157,11 @@ impl Endpoint for Sender {
         }
         let why = match request.send().await {
             Ok(response) => {
+                self.hang_ups = 0;
                 let status = response.status();
+                if status == StatusCode::PAYLOAD_TOO_LARGE {
+                    code = Code::TooLarge;
+                }
                 let body =
                     Limited::new(reqwest::Body::from(response), MAX_RESPONSE_BYTES).collect().await;
                 let body = body.map(|it| it.to_bytes()).unwrap_or_default();
@@ -154,6 +177,11 @@ impl Endpoint for Sender {
                 // The text may end up in an administrator's terminal.
                 let detail = problem["detail"].as_str().map(|it| it.replace(char::is_control, " "));
                 detail.map_or(status.to_string(), |detail| format!("{status}: {detail:.300}"))
+            }
+            Err(error) if is_large && !error.is_connect() && !error.is_timeout() => {
+                self.hang_ups = self.hang_ups.saturating_add(1);
+                let hint = if self.hang_ups >= SUSPICIOUS_HANG_UPS { HANG_UP_HINT } else { "" };
+                format!("{}{hint}", root_cause(&error))
             }
             Err(error) => root_cause(&error).to_string(),
         };

@@ -168,7 +168,7 @@ impl Task {
     }
 
     /// Returns whether another node may take over without being asked to. It might not see the same folder,
-    /// and nothing stops a hung node from writing old values to this cluster when it wakes.
+    /// and nothing stops a hung node from writing old raw values to this cluster when it wakes.
     #[must_use]
     pub fn may_move(&self) -> bool {
         match self {

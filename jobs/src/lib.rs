@@ -14,17 +14,19 @@
 //! | `job` | what is stored about a job; batches and checkpoints |
 //! | `create`, `table`, `barrier` | checking new jobs; their rows and barriers |
 //! | `runner`, `run` | the actor that starts a node's jobs; one run of one job |
-//! | `source`, `sink` | the two ends |
+//! | `fence` | keeping a paused or deleted job from writing |
+//! | `source`, `sink`, `shrink` | the two ends; smaller batches for a sink that needs them |
 //! | `write` | applying changes to this cluster |
 //! | `archive`, `format` | a backup's files, and the bytes of one |
 //! | `outside` | the port to everything outside the cluster |
-//! | `location`, `http` | numbered files; the HTTP client |
+//! | `location`, `staging`, `http` | numbered files; creating them without hard links; the HTTP client |
 #[macro_use(planted)]
 extern crate troupe_storage;
 
 mod archive;
 mod barrier;
 mod create;
+mod fence;
 mod format;
 mod http;
 mod job;
@@ -32,8 +34,10 @@ mod location;
 mod outside;
 mod run;
 mod runner;
+mod shrink;
 mod sink;
 mod source;
+mod staging;
 mod table;
 mod write;
 

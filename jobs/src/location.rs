@@ -3,12 +3,13 @@
 //! A file is created once and never replaced. So if two runs of a job overlap, each batch has one winner.
 use crate::format::MAX_FILE_BYTES;
 use crate::http::unavailable;
-use crate::{Outside, Result, fail};
+use crate::{Outside, Result, fail, staging};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, TryStreamExt, future};
 use object_store::path::Path;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use std::sync::atomic::{AtomicBool, Ordering};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::Code;
 
@@ -20,6 +21,8 @@ pub(crate) struct Location {
     pub store: Box<dyn ObjectStore>,
     folder: Path,
     extension: &'static str,
+    /// Saves writing each file twice.
+    lacks_links: AtomicBool,
 }
 
 impl Location {
@@ -27,7 +30,7 @@ impl Location {
     pub(crate) fn open(name: &str, outside: &dyn Outside, extension: &'static str) -> Result<Self> {
         let name = name.strip_suffix('/').unwrap_or(name);
         let (store, folder) = outside.store(name)?;
-        Ok(Self { name: name.to_owned(), store, folder, extension })
+        Ok(Self { name: name.to_owned(), store, folder, extension, lacks_links: false.into() })
     }
 
     pub(crate) fn file_name(&self, number: u64) -> String {
@@ -38,10 +41,22 @@ impl Location {
         format!("{}/{}", self.folder, self.file_name(number)).into()
     }
 
+    fn staging(&self) -> Path {
+        format!("{}/.staging", self.folder).into()
+    }
+
+    /// Consoles and tools mark a folder with an object of its name, or with an empty one inside it.
+    fn is_content(&self, file: &ObjectMeta) -> bool {
+        let is_marker = file.location == self.folder
+            || (file.size == 0 && file.location.extension() != Some(self.extension));
+        !is_marker && !file.location.prefix_matches(&self.staging())
+    }
+
     pub(crate) async fn check_empty(&self) -> Result<()> {
         match self
             .store
             .list(Some(&self.folder))
+            .try_filter(|file| future::ready(self.is_content(file)))
             .try_next()
             .await
             .map_err(|error| unavailable(&self.name, &error))?
@@ -68,11 +83,8 @@ impl Location {
     }
 
     async fn exists(&self, number: u64) -> Result<bool> {
-        match self.store.head(&self.path(number)).await {
-            Ok(_) => Ok(true),
-            Err(Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(unavailable(&self.name, &error)),
-        }
+        staging::was_found(self.store.head(&self.path(number)).await)
+            .map_err(|error| unavailable(&self.name, &error))
     }
 
     /// Returns the highest number of any file. Listing all files of a large backup would take minutes.
@@ -101,12 +113,18 @@ impl Location {
 
     /// Creates a file durably. Returns `false` if it exists.
     pub(crate) async fn create(&self, number: u64, content: Bytes) -> Result<bool> {
-        match self.store.put_opts(&self.path(number), content.into(), PutMode::Create.into()).await
-        {
-            Ok(_) => Ok(true),
-            Err(Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(unavailable(&self.name, &error)),
+        let path = self.path(number);
+        if !self.lacks_links.load(Ordering::Relaxed) {
+            match self.store.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
+                Ok(_) => return Ok(true),
+                Err(Error::AlreadyExists { .. }) => return Ok(false),
+                Err(error) if staging::lacks_links(&error) => {}
+                Err(error) => return Err(unavailable(&self.name, &error)),
+            }
         }
+        let created = staging::create(&*self.store, &self.staging(), &path, content).await;
+        self.lacks_links.store(created.is_ok(), Ordering::Relaxed);
+        created.map_err(|error| unavailable(&self.name, &error))
     }
 
     pub(crate) async fn read(&self, number: u64) -> Result<Bytes> {

@@ -1,11 +1,18 @@
 //! One run of a job: it copies batches, and saves its checkpoint once a second.
+use crate::fence::{Fence, LANES, LEASE};
 use crate::job::{Batch, Job, State};
+use crate::shrink::{self, Limit};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::{Jobs, Result, fail};
 use futures::FutureExt;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::{Class, Code, Moment};
 
@@ -14,15 +21,27 @@ const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
+/// Why a batch was not written.
+enum NotWritten {
+    Failed(ServiceError),
+    /// The destination needs smaller batches.
+    TooLarge(Limit),
+}
+
 struct Run {
     jobs: Jobs,
     /// May be ahead of the job's row.
     job: RefCell<Job>,
+    /// The run may write until then.
+    lease: Cell<Moment>,
+    /// Held during each attempt to write.
+    writing: Mutex<()>,
 }
 
 /// Runs `job` until it ends, or until its row cannot be saved or no longer names this run.
 pub(crate) async fn run(jobs: Jobs, job: Job) {
-    let (name, run) = (job.name.clone(), Run { jobs, job: job.into() });
+    let (lease, writing) = (Cell::new(Moment(0)), Mutex::new(()));
+    let (name, run) = (job.name.clone(), Run { jobs, job: job.into(), lease, writing });
     let Err(error) = run.until_stopped().await else { return };
     tracing::info!(job = name, why = %error, "the job has stopped on this node");
     if error.code == Code::JobNotFound {
@@ -44,18 +63,36 @@ impl Run {
         self.jobs.service().env().spawner.sleep(duration).await;
     }
 
-    async fn until_stopped(&self) -> Result<()> {
+    /// Confirms that this run owns the job, and fences off all earlier runs.
+    async fn begin(&self) -> Result<Fence> {
+        let (job, began, options) = (self.job(), self.now(), self.jobs.options());
+        let fence = Fence { job: job.id, token: self.jobs.service().timestamp(&options).await? };
+        let claims = Vec::from_iter((0..LANES).map(|lane| fence.claim(lane)));
         // The caller's copy of the row may predate the end of the previous run.
-        let current = self
-            .jobs
-            .update(&self.job().name, &self.jobs.options(), |row| self.check_owns(row))
-            .await?;
+        let current =
+            self.jobs.update_with(&job.name, &claims, &options, |row| self.check_owns(row)).await?;
         self.job.replace(current);
-        let copied = tokio::select! {
-            biased;
-            copied = self.copy() => copied,
-            stopped = self.keep_saving() => return stopped,
+        self.lease.set(began.after(LEASE));
+        Ok(fence)
+    }
+
+    async fn until_stopped(&self) -> Result<()> {
+        let fence = self.begin().await?;
+        let stop = async {
+            let Err(error) = self.keep_saving().await;
+            // A write that is abandoned could still take effect later.
+            drop(self.jobs.service().env().within(self.lease.get(), self.writing.lock()).await);
+            error
         };
+        // In this order, a write that waits for the lease is polled as soon as that is renewed.
+        let ended = tokio::select! {
+            biased;
+            error = stop => Err(error),
+            copied = self.copy(fence) => Ok(copied),
+        };
+        let revoked = self.jobs.revoke(fence, &self.jobs.options()).await;
+        let copied = ended?;
+        revoked?;
         self.job.borrow_mut().error = copied.as_ref().err().map(ToString::to_string);
         let job = self.save(if copied.is_ok() { State::Done } else { State::Failed }).await?;
         match copied {
@@ -103,11 +140,13 @@ impl Run {
         Ok(saved)
     }
 
-    async fn keep_saving(&self) -> Result<()> {
+    async fn keep_saving(&self) -> Result<Infallible> {
         let (mut renewed_at, mut batches) = (Moment(0), self.job.borrow().checkpoint.batches);
         loop {
             self.sleep(SAVE_INTERVAL).await;
+            let began = self.now();
             let saved = self.save(State::Running).await?;
+            self.lease.set(began.after(LEASE));
             // Only progress renews the barrier, so that a stuck job cannot fill the disks.
             let is_due = saved.checkpoint.batches > batches
                 && self.now() >= renewed_at.after(BARRIER_INTERVAL);
@@ -115,6 +154,14 @@ impl Run {
                 (renewed_at, batches) = (self.now(), saved.checkpoint.batches);
             }
         }
+    }
+
+    /// Runs `write`, but suspends it whenever the run has no lease, as after its node has hung.
+    async fn under_lease<T>(&self, write: impl Future<Output = T>) -> T {
+        let _writing = self.writing.lock().await;
+        let mut write = pin!(write);
+        let has_lease = || self.now() < self.lease.get();
+        poll_fn(|cx| if has_lease() { write.as_mut().poll(cx) } else { Poll::Pending }).await
     }
 
     /// Repeats `step` while its error is transient, and reports the error meanwhile.
@@ -138,18 +185,27 @@ impl Run {
         }
     }
 
-    async fn copy(&self) -> Result<()> {
-        let mut sink = self.retry(async || Sink::open(&self.jobs, &self.job()).await).await?;
+    async fn copy(&self, fence: Fence) -> Result<()> {
+        let open = async || self.under_lease(Sink::open(&self.jobs, &self.job())).await;
+        let (mut sink, mut limit) = (self.retry(open).await?, None);
         'from_checkpoint: loop {
             let mut source =
-                self.retry(async || Source::open(&self.jobs, self.job()).await).await?;
+                self.retry(async || Source::open(&self.jobs, self.job(), limit).await).await?;
             let mut next = self.read(&mut source).await;
             while let Some(batch) = next? {
                 // A failed read must not cancel the write.
-                ((), next) = tokio::try_join!(
-                    self.write(&mut sink, &batch),
+                let both = tokio::try_join!(
+                    self.write(&mut sink, &batch, fence),
                     self.read(&mut source).map(Ok)
-                )?;
+                );
+                match both {
+                    Ok(((), read)) => next = read,
+                    Err(NotWritten::Failed(error)) => return Err(error),
+                    Err(NotWritten::TooLarge(smaller)) => {
+                        limit = Some(smaller);
+                        continue 'from_checkpoint;
+                    }
+                }
                 if self.job.borrow().checkpoint != batch.end && !planted!(LoserContinues) {
                     continue 'from_checkpoint;
                 }
@@ -168,17 +224,29 @@ impl Run {
         self.retry(async || source.next().await).await.map(Some)
     }
 
-    async fn write(&self, sink: &mut Sink, batch: &Batch) -> Result<()> {
-        let (began, Job { checkpoint: before, bytes_per_second, .. }) = (self.now(), self.job());
+    async fn write(
+        &self,
+        sink: &mut Sink,
+        batch: &Batch,
+        fence: Fence,
+    ) -> std::result::Result<(), NotWritten> {
+        let (began, Job { checkpoint: before, bytes_per_second, task, .. }) =
+            (self.now(), self.job());
         if planted!(CheckpointBeforeWrite) {
             self.job.borrow_mut().checkpoint = batch.end.clone();
         }
-        let reached = self.retry(async || sink.append(batch).await).await?;
-        self.job.borrow_mut().checkpoint = reached;
+        let append = async || match self.under_lease(sink.append(batch, fence)).await {
+            Ok(reached) => Ok(Ok(reached)),
+            Err(error) => shrink::after(error, batch, &task).map(Err),
+        };
+        let reached = self.retry(append).await.map_err(NotWritten::Failed)?;
+        self.job.borrow_mut().checkpoint = reached.map_err(NotWritten::TooLarge)?;
         self.job.borrow_mut().error = None;
         if batch.has_rows && batch.end.position.resolved().is_some() {
             // A webhook must never get a row again after a change of the same key.
-            self.retry(async || self.save(State::Running).await).await?;
+            self.retry(async || self.save(State::Running).await)
+                .await
+                .map_err(NotWritten::Failed)?;
         }
         if let Some(rate) = bytes_per_second {
             let allowed =

@@ -3,6 +3,7 @@
 //! A run starts at its saved checkpoint, so it may repeat batches, and may cut them differently. Files and
 //! other clusters accept each batch number once, and otherwise say where they stand. A webhook gets repeats.
 use crate::archive::Archive;
+use crate::fence::Fence;
 use crate::job::{Batch, Checkpoint, Destination, Job, Task};
 use crate::location::Location;
 use crate::{Endpoint, Jobs, Result, fail};
@@ -77,7 +78,7 @@ impl Sink {
     }
 
     /// Writes `batch` durably, and returns the checkpoint to continue from.
-    pub(crate) async fn append(&mut self, batch: &Batch) -> Result<Checkpoint> {
+    pub(crate) async fn append(&mut self, batch: &Batch, fence: Fence) -> Result<Checkpoint> {
         let lines = || lines(&self.jobs, batch, self.with_old);
         match &mut self.target {
             Target::Backup(archive) => return archive.append(batch).await,
@@ -95,7 +96,7 @@ impl Sink {
             Target::Webhook(sender) => {
                 drop(sender.post("application/x-ndjson", lines().into()).await?)
             }
-            Target::Local => self.jobs.write_all(&batch.changes).await?,
+            Target::Local => self.jobs.write_all(&batch.changes, fence).await?,
         }
         Ok(batch.end.clone())
     }

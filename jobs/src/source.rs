@@ -1,7 +1,9 @@
 //! Where a job's batches come from. A source keeps its progress if a call fails.
 use crate::archive::{Archive, BackupInfo};
 use crate::job::{Batch, Checkpoint, Destination, Job, Position, Task};
+use crate::shrink::Limit;
 use crate::{Jobs, Result, fail};
+use std::collections::VecDeque;
 use troupe_actors::client::kv_service::{ChangePage, ChangeReader};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::key::PREFIX_LEN;
@@ -13,7 +15,7 @@ const BATCH_BYTES: u64 = 4 << 20;
 /// Another cluster applies a batch in one transaction, so its batches are smaller if possible.
 const CLUSTER_BATCH_BYTES: u64 = 512 << 10;
 
-type Part = (Vec<Change>, Position);
+pub(crate) type Part = (Vec<Change>, Position);
 
 pub(crate) struct Source {
     jobs: Jobs,
@@ -21,10 +23,13 @@ pub(crate) struct Source {
     job: Job,
     backup: Option<Backup>,
     tail: Option<Tail>,
+    limit: Option<Limit>,
+    /// What `limit` has cut off the last batch.
+    rest: VecDeque<Part>,
 }
 
 impl Source {
-    pub(crate) async fn open(jobs: &Jobs, job: Job) -> Result<Self> {
+    pub(crate) async fn open(jobs: &Jobs, job: Job, limit: Option<Limit>) -> Result<Self> {
         let mut backup = None;
         if let Task::Restore { from, key, .. } = &job.task {
             let archive = Archive::open(from, &*jobs.parts.outside, *key)?;
@@ -43,7 +48,7 @@ impl Source {
             }
             backup = Some(Backup { archive, info, next_file: (1, Position::START) });
         }
-        Ok(Self { jobs: jobs.clone(), job, backup, tail: None })
+        Ok(Self { jobs: jobs.clone(), job, backup, tail: None, limit, rest: VecDeque::new() })
     }
 
     pub(crate) fn checkpoint(&self) -> &Checkpoint {
@@ -55,12 +60,28 @@ impl Source {
         self.tail
             .as_ref()
             .and_then(|tail| tail.caught_up_at)
+            .filter(|_| self.rest.is_empty())
             .map_or(Moment(0), |at| at.after(self.job.interval))
     }
 
     /// Returns the next batch. The job must not have finished.
     pub(crate) async fn next(&mut self) -> Result<Batch> {
-        let (changes, position) = match (&mut self.backup, &self.job.checkpoint.position) {
+        loop {
+            if let Some((changes, position)) = self.rest.pop_front() {
+                let batch = self.job.checkpoint.next_batch(changes, position);
+                self.job.checkpoint = batch.end.clone();
+                return Ok(batch);
+            }
+            let part = self.read().await?;
+            self.rest = match self.limit {
+                Some(limit) => limit.cut(part, self.job.checkpoint.position.resolved().is_none()),
+                None => [part].into(),
+            };
+        }
+    }
+
+    async fn read(&mut self) -> Result<Part> {
+        Ok(match (&mut self.backup, &self.job.checkpoint.position) {
             (Some(backup), _) => backup.read(&self.job).await?,
             (None, Position::Rows(from)) => self.rows(from.clone()).await?,
             (None, Position::Changes(from)) => {
@@ -69,10 +90,7 @@ impl Source {
                     .read(&self.jobs)
                     .await?
             }
-        };
-        let batch = self.job.checkpoint.next_batch(changes, position);
-        self.job.checkpoint = batch.end.clone();
-        Ok(batch)
+        })
     }
 
     async fn rows(&self, mut from: Key) -> Result<Part> {

@@ -56,6 +56,10 @@ pub(crate) fn job_key(name: &str) -> Key {
     row_key("job", name)
 }
 
+fn put(job: &Job) -> TxnOp {
+    TxnOp::Put { key: job_key(&job.name), value: codec::encode(job).into(), ttl_ms: None }
+}
+
 fn decode<T: DeserializeOwned>(row: &Bytes) -> Result<T> {
     codec::decode(row)
         .map_err(|error| ServiceError::new(Code::Corruption, format!("cannot read a job: {error}")))
@@ -118,12 +122,10 @@ impl Jobs {
         version: Timestamp,
         options: &CallOptions,
     ) -> Result<bool> {
-        let put =
-            TxnOp::Put { key: job_key(&job.name), value: codec::encode(job).into(), ttl_ms: None };
-        self.if_unchanged(job_key(&job.name), version, vec![put], options).await
+        self.if_unchanged(job_key(&job.name), version, vec![put(job)], options).await
     }
 
-    async fn load(&self, name: &str, options: &CallOptions) -> Result<(Job, Timestamp)> {
+    pub(crate) async fn load(&self, name: &str, options: &CallOptions) -> Result<(Job, Timestamp)> {
         let missing =
             || ServiceError::new(Code::JobNotFound, format!("there is no job named {name:.64}"));
         self.read_row(job_key(name), options).await?.ok_or_else(missing)
@@ -156,17 +158,34 @@ impl Jobs {
         options: &CallOptions,
         change: impl Fn(&mut Job) -> Result<()>,
     ) -> Result<Job> {
+        self.update_with(name, &[], options, change).await
+    }
+
+    /// Changes a job's row, and runs `steps` in the same transaction.
+    pub(crate) async fn update_with(
+        &self,
+        name: &str,
+        steps: &[TxnOp],
+        options: &CallOptions,
+        change: impl Fn(&mut Job) -> Result<()>,
+    ) -> Result<Job> {
         loop {
             let (mut job, version) = self.load(name, options).await?;
+            let before = job.clone();
             change(&mut job)?;
+            // The version of a paused job's row tells how long ago its run lost the lease.
+            if job.state == State::Paused && job == before {
+                return Ok(job);
+            }
             job.updated_at = self.service().cluster_time();
-            if self.save(&job, version, options).await? {
+            let steps = steps.iter().cloned().chain([put(&job)]).collect();
+            if self.if_unchanged(job_key(name), version, steps, options).await? {
                 return Ok(job);
             }
         }
     }
 
-    /// Pauses, resumes or finishes a job. Its run notices within about a second.
+    /// Pauses, resumes or finishes a job. Pausing returns once the job has stopped writing.
     pub async fn control(&self, name: &str, action: Action, options: &CallOptions) -> Result<Job> {
         let now = self.service().timestamp(options).await?;
         let change = |job: &mut Job| {
@@ -187,13 +206,23 @@ impl Jobs {
             }
             Ok(())
         };
-        self.update(name, options, change).await.inspect(|_| self.assigned.notify_one())
+        let job = self.update(name, options, change).await?;
+        self.assigned.notify_one();
+        if action == Action::Pause {
+            self.until_quiet(&job, options).await?;
+        }
+        Ok(job)
     }
 
-    /// Stops a job and forgets it. What it has written remains.
+    /// Stops a job and forgets it. What it has written remains. After an error, the job may be paused.
     pub async fn delete(&self, name: &str, options: &CallOptions) -> Result<Job> {
         loop {
             let (job, version) = self.load(name, options).await?;
+            if job.state == State::Running {
+                self.save(&Job { state: State::Paused, ..job }, version, options).await?;
+                continue;
+            }
+            self.until_quiet(&job, options).await?;
             if self
                 .if_unchanged(
                     job_key(name),

@@ -3,15 +3,20 @@ use crate::archive::Archive;
 use crate::http::Sender;
 use crate::job::{Batch, Checkpoint, MAX_CHANGES, Position, Remote, Rename, Task};
 use crate::location::Location;
-use crate::{Endpoint, RealOutside, barrier, format, sink, source};
+use crate::shrink::Limit;
+use crate::{Endpoint, RealOutside, barrier, format, sink, source, staging};
+use object_store::ObjectStoreExt;
+use object_store::aws::AmazonS3Builder;
 use object_store::memory::InMemory;
+use object_store::path::Path;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::gc::GcBarrier;
-use troupe_types::{Code, KeyRange, Timestamp};
+use troupe_types::{Code, Footprint, KeyRange, Timestamp};
 
 fn put(ts: u64, key: &'static str) -> Change {
     let new = Some(RawValue { value: "confidential".into(), expires_at: None });
@@ -191,4 +196,105 @@ async fn only_a_cluster_can_refuse_a_batch_for_good() {
         assert_eq!(error.code, expected);
         assert!(error.to_string().contains(": a [2J"), "{error}");
     }
+}
+
+#[test]
+fn a_smaller_batch_ends_where_the_next_begins() {
+    let changes = vec![put(3, "a"), put(5, "b"), put(5, "c"), put(5, "d"), put(7, "e")];
+    let after = |ts| Position::after(Timestamp(ts));
+    let cut = |are_rows, keeps_commits| {
+        let limit = Limit { bytes: changes[..2].footprint(), keeps_commits };
+        let parts = limit.cut((changes.clone(), after(9)), are_rows);
+        assert!(parts.iter().flat_map(|it| &it.0).eq(&changes));
+        Vec::from_iter(parts.into_iter().map(|(changes, end)| (changes.len(), end)))
+    };
+    let row = |key: &'static str| Position::Rows(key.into());
+    assert_eq!(cut(true, true), [(2, row("c")), (2, row("e")), (1, after(9))]);
+    assert_eq!(cut(false, true), [(1, after(4)), (3, after(6)), (1, after(9))]);
+    let within = Position::Changes(put(5, "d").id);
+    assert_eq!(cut(false, false), [(1, after(4)), (2, within), (2, after(9))]);
+}
+
+/// Returns the folder `daily` of a local S3 server, which gives one `response`.
+async fn s3_answering(response: String) -> Location {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let store = AmazonS3Builder::new()
+        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
+        .with_access_key_id("id")
+        .with_secret_access_key("secret")
+        .with_region("local")
+        .with_bucket_name("bucket")
+        .with_http_connector(crate::http::Connector);
+    tokio::spawn(async move {
+        let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(socket.read_u8().await.unwrap());
+        }
+        socket.write_all(response.as_bytes()).await.unwrap();
+    });
+    let root = tempfile::tempdir().unwrap();
+    let mut location = Location::open("daily", &outside(&root), "backup").unwrap();
+    location.store = Box::new(store.build().unwrap());
+    location
+}
+
+#[tokio::test]
+async fn a_folder_with_only_markers_is_empty() {
+    let object = |key: &str, size: u32| {
+        format!(
+            "<Contents><Key>daily/{key}</Key><Size>{size}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    };
+    let taken = Some(Code::JobConflict);
+    for (key, size, expected) in [
+        ("sub/", 0, None),
+        (".keep", 0, None),
+        ("notes", 1, taken),
+        ("0000000001.backup", 0, taken),
+    ] {
+        let objects = object("", 0) + object(key, size).as_str();
+        let listing =
+            format!("HTTP/1.0 200 OK\r\n\r\n<ListBucketResult>{objects}</ListBucketResult>");
+        let checked = s3_answering(listing).await.check_empty().await;
+        assert_eq!(checked.err().map(|it| it.code), expected, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn an_object_store_can_ask_for_smaller_files() {
+    let location = s3_answering("HTTP/1.0 413 No\r\n\r\n".to_owned()).await;
+    assert_eq!(location.create(1, "".into()).await.unwrap_err().code, Code::TooLarge);
+}
+
+/// Races two writers with many combinations of delays. Returns the most that ever created the same file.
+async fn most_winners(staging_folders: [&str; 2]) -> usize {
+    let (target, mut most) = (Path::from("file"), 0);
+    for schedule in 0..1_usize << 12 {
+        let files = Arc::new(InMemory::new());
+        let write = async |writer: usize| {
+            let delay = |step: usize| {
+                Duration::from_millis(1 << (2 * ((schedule >> (6 * writer + 2 * step)) & 3)))
+            };
+            let delays = ThrottleConfig {
+                wait_put_per_call: delay(0),
+                wait_delete_per_call: delay(1),
+                wait_get_per_call: delay(2),
+                ..Default::default()
+            };
+            let (store, folder) =
+                (ThrottledStore::new(files.clone(), delays), Path::from(staging_folders[writer]));
+            let created = staging::create(&store, &folder, &target, "batch".into()).await;
+            usize::from(matches!(created, Ok(true)))
+        };
+        let (first, second) = tokio::join!(write(0), write(1));
+        most = most.max(first + second + write(0).await);
+        assert!(files.head(&target).await.is_ok(), "a writer without a rival succeeds");
+    }
+    most
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_hard_links_a_file_still_has_one_writer() {
+    assert_eq!(most_winners(["staging", "staging"]).await, 1);
+    assert_eq!(most_winners(["mine", "yours"]).await, 2, "they must delete each other's files");
 }

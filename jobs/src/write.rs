@@ -1,22 +1,21 @@
 //! Applies changes to this cluster with ordinary writes, so that indexes, watches and feeds see them.
 use crate::create::user_keys;
+use crate::fence::{Fence, LANES};
 use crate::job::{Batch, Checkpoint};
 use crate::table::row_key;
 use crate::{Jobs, Result, fail};
-use futures::{StreamExt, stream};
+use futures::future::join_all;
 use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::CallOptions;
 use troupe_types::changes::Change;
 use troupe_types::command::RawChange;
 use troupe_types::key::{PREFIX_LEN, RAW_PREFIX};
 use troupe_types::raw_value::RawValue;
-use troupe_types::txn::session::{OneShot, TxnOp};
+use troupe_types::txn::session::TxnOp;
 use troupe_types::{Code, Footprint, Timestamp, codec};
 
-/// Small enough for a one-phase commit.
 const WRITE_BYTES: u64 = 512 << 10;
 const WRITE_KEYS: usize = 1024;
-const WRITES_AT_ONCE: usize = 4;
 
 /// Returns the last change of each key in key order: those of raw keys, and the others.
 fn net_changes(changes: &[Change]) -> (Vec<&Change>, Vec<&Change>) {
@@ -68,22 +67,27 @@ impl Jobs {
     }
 
     /// Applies `changes` in many writes. Safe to repeat.
-    pub(crate) async fn write_all(&self, changes: &[Change]) -> Result<()> {
+    pub(crate) async fn write_all(&self, changes: &[Change], fence: Fence) -> Result<()> {
         let (raw, txn) = net_changes(changes);
         for chunk in chunks(&raw) {
             self.write_raw(chunk, &self.options()).await?;
         }
-        let write = async |chunk| {
-            let options = self.options();
-            self.service()
-                .txn_once(OneShot { then: self.txn_ops(chunk), ..OneShot::default() }, &options)
-                .await
-                .map(drop)
-        };
         // Wait for all of them, so that none is still running when the next batch starts.
-        let results: Vec<_> =
-            stream::iter(chunks(&txn)).map(write).buffer_unordered(WRITES_AT_ONCE).collect().await;
-        results.into_iter().collect()
+        let lanes = (0..LANES).map(|lane| self.write_lane(&txn, fence, lane));
+        join_all(lanes).await.into_iter().collect()
+    }
+
+    /// Commits the share of `changes` that falls to `lane`.
+    async fn write_lane(&self, changes: &[&Change], fence: Fence, lane: usize) -> Result<()> {
+        for chunk in chunks(changes).skip(lane).step_by(LANES) {
+            let mut ops = self.txn_ops(chunk);
+            // A condition alone leaves a record that every later read of the lane must skip.
+            ops.push(fence.claim(lane));
+            if !self.service().txn_once(fence.guard(lane, ops), &self.options()).await?.succeeded {
+                return fail(Code::JobConflict, "the job was paused, deleted or moved");
+            }
+        }
+        Ok(())
     }
 
     /// Applies an encoded batch from another cluster's feed if it is the next one, and returns that feed's

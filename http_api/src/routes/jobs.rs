@@ -83,7 +83,7 @@ pub const OPERATIONS: &[Operation] = &[
         verb: Verb::Delete,
         name: "jobs_delete",
         summary: "Delete a job",
-        about: "Stops the job within about a second, and removes its barrier. The files and keys that it has written remain.",
+        about: "Pauses the job, waits until it has stopped writing, and removes it and its barrier. The files and keys that it has written remain.",
         curl: "curl -X DELETE localhost:20180/v1/jobs/monday",
         route: || web::to(remove),
         ..CHANGE

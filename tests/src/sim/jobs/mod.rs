@@ -332,6 +332,9 @@ impl Shared {
             self.restore(raw_range, 0, info.manifest.base).await;
             return;
         }
+        if self.between(0, 3) == 0 {
+            return self.abandon_restore(info.latest).await;
+        }
         let at = self.timestamp_in(info.manifest.base..=info.latest);
         let (range, times) = self.restore(txn_range, self.one_of(&[0, 0, BULK_KEYSPACE]), at).await;
         self.flash_back(range, self.timestamp_in(times)).await;
@@ -344,17 +347,39 @@ impl Shared {
         keyspace: u32,
         at: Timestamp,
     ) -> (KeyRange, RangeInclusive<Timestamp>) {
+        let (job, [from, to]) = self.start_restore(keys, keyspace, at).await;
+        self.until_done(&job.name).await;
+        let ended = self.now().await;
+        self.copies.borrow_mut().push(Copied { from: (from, at), to: (to.clone(), ended) });
+        (to, job.id..=ended)
+    }
+
+    /// Deletes a restore while it runs. Its keys must never change afterwards.
+    async fn abandon_restore(&self, at: Timestamp) {
+        let (job, [_, to]) = self.start_restore(txn_range, BULK_KEYSPACE, at).await;
+        sleep(millis(self.between(0, 1_500))).await;
+        let deleted =
+            self.ask(async |jobs, _, options| jobs.delete(&job.name, options).await).await;
+        // An attempt whose reply was lost may have deleted it.
+        assert!(deleted.err().is_none_or(|it| it.code == Code::JobNotFound), "{PROMISE}: delete");
+        let from = (to.clone(), self.now().await);
+        self.copies.borrow_mut().push(Copied { from, to: (to, Timestamp::MAX) });
+    }
+
+    /// Returns the new job, and the keys that it reads and writes.
+    async fn start_restore(
+        &self,
+        keys: fn(u32, &[u8], &[u8]) -> KeyRange,
+        keyspace: u32,
+        at: Timestamp,
+    ) -> (Job, [KeyRange; 2]) {
         self.last_keyspace.update(|last| last + 1);
         let name = format!("restore-{}", self.last_keyspace.get());
         let [from, to] = [keyspace, self.last_keyspace.get()].map(|it| keys(it, b"", b""));
         let rename = Some(Rename { from: from.start.clone(), to: to.start.clone() });
         let task = Task::Restore { from: BACKUP.to_owned(), key: KEY, rename };
         let created = self.create(&name, task, Some(from.clone()), Some(at)).await;
-        let began = created.unwrap_or_else(|error| panic!("{PROMISE}: {error}")).id;
-        self.until_done(&name).await;
-        let ended = self.now().await;
-        self.copies.borrow_mut().push(Copied { from: (from, at), to: (to.clone(), ended) });
-        (to, began..=ended)
+        (created.unwrap_or_else(|error| panic!("{PROMISE}: {error}")), [from, to])
     }
 
     async fn flash_back(&self, range: KeyRange, at: Timestamp) {
