@@ -1,5 +1,7 @@
 //! The few system calls that the standard library lacks.
-#![allow(unsafe_code, reason = "std has no safe wrappers for kill and statvfs")]
+#![allow(unsafe_code, reason = "std has no safe wrappers for kill, statvfs and pre_exec")]
+pub(crate) mod resources;
+
 use std::ffi::CString;
 use std::io;
 use std::mem::MaybeUninit;
@@ -24,6 +26,21 @@ pub(crate) fn signal_process(process: u32, signal: i32) {
         // SAFETY: as above.
         unsafe { libc::kill(process, signal) };
     }
+}
+
+/// Has the kernel kill the process that `command` starts when the calling thread ends, even by `kill -9`.
+#[cfg(target_os = "linux")]
+pub(crate) fn die_with_parent(command: &mut std::process::Command) {
+    use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+    use std::os::unix::process::CommandExt;
+    let parent = getpid();
+    let arm = move || -> io::Result<()> {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The parent may have died before that.
+        if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    };
+    // SAFETY: `arm` makes two system calls, and neither allocates nor takes a lock.
+    unsafe { command.pre_exec(arm) };
 }
 
 /// Returns the free space available to an unprivileged user at `path`, in bytes.

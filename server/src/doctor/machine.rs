@@ -1,7 +1,7 @@
-//! Checks this machine's ports, limits, memory and clock.
+//! Checks this machine's ports, limits, cores, memory and clock.
 use super::Check;
 use crate::clock::{now, unix_seconds};
-use std::fs;
+use crate::sys::resources::Memory;
 use std::net::{TcpListener, ToSocketAddrs};
 use std::time::Duration;
 use troupe_config::Config;
@@ -55,16 +55,33 @@ pub(super) fn open_files() -> Check {
     }
 }
 
-pub(super) fn memory(config: &Config) -> Check {
-    let (stores, needed) = (config.node.data.len(), wanted_mib(config));
-    let info = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let Some(free) = available_mib(&info) else {
+pub(super) fn cores(cores: f64) -> Check {
+    let found = format!("{} available", (cores * 100.0).round() / 100.0);
+    if cores < 1.0 {
+        let advice = "raise the CPU limit of the container or service to a core or more: a node that has used up its quota is paused";
+        return Check::warn("cores", found, advice);
+    }
+    Check::ok("cores", found)
+}
+
+pub(super) fn memory(config: &Config, memory: Option<Memory>) -> Check {
+    let Some(Memory { total, available, is_limited }) = memory else {
         return Check::warn("memory", "cannot be determined", "check with `free -m`");
     };
-    let found = format!("{free} MiB available, up to {needed} MiB needed for {stores} Store(s)");
+    let (stores, needed, free) = (config.node.data.len(), wanted_mib(config), available >> 20);
+    let (limit, remedy) = match is_limited {
+        true => (
+            format!(" within a limit of {} MiB", total >> 20),
+            "raise the limit of the container or service",
+        ),
+        false => (String::new(), "stop other programs"),
+    };
+    let found =
+        format!("{free} MiB available{limit}, up to {needed} MiB needed for {stores} Store(s)");
     if free < needed {
-        let advice = "lower storage.block-cache, raft.log-memory, limits.in-flight-bytes or limits.txn-open-bytes, or \
-                      stop other programs";
+        let advice = format!(
+            "lower storage.block-cache, raft.log-memory, limits.in-flight-bytes or limits.txn-open-bytes, or {remedy}"
+        );
         return Check::warn("memory", found, advice);
     }
     Check::ok("memory", found)
@@ -77,12 +94,6 @@ pub(super) fn wanted_mib(config: &Config) -> u64 {
     let store = engine + raft.log_memory.bytes();
     let requests = limits.in_flight_bytes.bytes() + limits.txn_open_bytes.bytes();
     (store * config.node.data.len() as u64 + requests) >> 20
-}
-
-/// Parses the available memory, in MiB, from `/proc/meminfo`.
-pub(super) fn available_mib(info: &str) -> Option<u64> {
-    let line = info.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib >> 10)
 }
 
 pub(super) fn clock() -> Check {

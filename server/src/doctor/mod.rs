@@ -6,6 +6,7 @@ mod machine;
 use crate::cli::{DoctorArgs, OutputFormat, StartArgs};
 use crate::error::CliError;
 use crate::output::{print_list, stdout_in_colour, write_line};
+use crate::sys::resources::Resources;
 use serde::Serialize;
 use serde_json::json;
 use std::process::ExitCode;
@@ -79,7 +80,9 @@ pub fn checks(config: &Config) -> Vec<Check> {
     checks.push(machine::port("HTTP port", &config.node.http_address, "--http"));
     checks.push(machine::port("gRPC port", &config.node.grpc_address, "--grpc"));
     checks.push(machine::open_files());
-    checks.push(machine::memory(config));
+    let resources = Resources::of_this_process();
+    checks.push(machine::cores(resources.cores));
+    checks.push(machine::memory(config, resources.memory));
     checks.push(machine::clock());
     for directory in &config.node.data {
         checks.extend(disk::checks(directory));

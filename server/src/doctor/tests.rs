@@ -1,6 +1,6 @@
 //! Tests the checks against a temporary directory and synthetic machine data.
-use super::machine::{available_mib, judge_clock, port, wanted_mib};
-use super::{Check, Verdict, checks, disk};
+use super::machine::{cores, judge_clock, memory, port, wanted_mib};
+use super::{Check, Resources, Verdict, checks, disk};
 use std::net::TcpListener;
 use std::path::Path;
 use troupe_config::Config;
@@ -56,9 +56,68 @@ fn a_wrong_or_drifting_clock_fails() {
     assert_eq!(judge_clock(12.0, 0.3, 0.3).verdict, Verdict::Fail);
 }
 
+/// Checks the cores and memory of a machine with 8 cores, 16 GiB and these further files.
+fn on_machine(files: &[(&str, &str)]) -> [Check; 2] {
+    let root = tempfile::tempdir().unwrap();
+    let info = [("proc/meminfo", "MemTotal: 16777216 kB\nMemAvailable:    8388608 kB\n")];
+    for (name, text) in files.iter().chain(&info) {
+        let path = root.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    let resources = Resources::read(root.path(), 8.0);
+    [cores(resources.cores), memory(&Config::default(), resources.memory)]
+}
+
+const V1_MOUNTS: &str = "1 0 0:1 /docker/a /cg/cpu ro - cgroup cgroup rw,cpu,cpuacct\n\
+                         2 0 0:2 /docker/a /cg/memory ro master:7 - cgroup cgroup rw,memory\n";
+const V1_GROUPS: &str = "3:cpuset:/\n2:memory:/docker/a\n1:cpu,cpuacct:/docker/a\n0::/\n";
+
 #[test]
-fn available_memory_is_parsed() {
-    assert_eq!(available_mib("MemTotal: 1 kB\nMemAvailable:    2048 kB\n"), Some(2));
+fn without_limits_the_whole_machine_counts() {
+    let unlimited = [
+        ("proc/self/mountinfo", V1_MOUNTS),
+        ("proc/self/cgroup", V1_GROUPS),
+        ("cg/cpu/cpu.cfs_quota_us", "-1\n"),
+        ("cg/cpu/cpu.cfs_period_us", "100000\n"),
+        ("cg/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+    ];
+    for [cores, memory] in [on_machine(&[]), on_machine(&unlimited)] {
+        assert_eq!((cores.verdict, memory.verdict), (Verdict::Ok, Verdict::Ok));
+        assert_eq!(cores.found, "8 available");
+        assert!(memory.found.starts_with("8192 MiB available, "), "{memory:?}");
+    }
+}
+
+#[test]
+fn the_limits_of_a_container_or_its_parent_count() {
+    let v1 = [
+        ("proc/self/mountinfo", V1_MOUNTS),
+        ("proc/self/cgroup", V1_GROUPS),
+        ("cg/cpu/cpu.cfs_quota_us", "50000\n"),
+        ("cg/cpu/cpu.cfs_period_us", "100000\n"),
+        ("cg/memory/memory.limit_in_bytes", "536870912\n"),
+        ("cg/memory/memory.usage_in_bytes", "3145728\n"),
+        ("cg/memory/memory.stat", "inactive_file 0\ntotal_inactive_file 1048576\n"),
+    ];
+    let v2 = [
+        ("proc/self/mountinfo", "1 0 0:1 / /cg rw - cgroup2 cgroup2 rw\n"),
+        ("proc/self/cgroup", "0::/pod/node\n"),
+        ("cg/pod/node/cpu.max", "max 100000\n"),
+        ("cg/pod/node/memory.max", "max\n"),
+        ("cg/pod/cpu.max", "50000 100000\n"),
+        ("cg/pod/memory.max", "536870912\n"),
+        ("cg/pod/memory.current", "3145728\n"),
+        ("cg/pod/memory.stat", "inactive_file 1048576\n"),
+    ];
+    for [cores, memory] in [on_machine(&v1), on_machine(&v2)] {
+        assert_eq!((cores.verdict, memory.verdict), (Verdict::Warn, Verdict::Warn));
+        assert_eq!(cores.found, "0.5 available");
+        assert!(
+            memory.found.starts_with("510 MiB available within a limit of 512 MiB"),
+            "{memory:?}"
+        );
+    }
 }
 
 /// Regression: the estimate was only half of the memory that the limits allow.
