@@ -102,8 +102,16 @@ fn configure(
     }
     let mut layers = Layers::new();
     layers.profile("demo", &config);
+    layers.environment(std::env::vars().filter(|(name, _)| !is_for_one_node(name)))?;
     crate::start::set(&mut layers, &options.settings)?;
-    Ok(layers.load()?.config)
+    let config = layers.load()?.config;
+    config.validate()?;
+    Ok(config)
+}
+
+/// Returns whether this variable could point the demo at a real node's data, addresses or cluster.
+pub(super) fn is_for_one_node(variable: &str) -> bool {
+    variable.starts_with("TROUPE__NODE__") || variable == "TROUPE__CLUSTER__JOIN"
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Runs nodes as child processes. A dead node is not restarted automatically; the control file has
 //! the command to restart it.
-use super::plan::NodePlan;
+use super::plan::{NodePlan, is_for_one_node};
 use super::{DemoError, DemoOptions, banner};
 use crate::boot::{STOP_TIMEOUT, shutdown_signal};
 use crate::sys::signal_process;
@@ -28,38 +28,46 @@ pub(super) fn run(
     plans: Vec<NodePlan>,
     certs: Option<&Path>,
 ) -> Result<(), DemoError> {
-    let first = plans[0].config.clone();
-    let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
     let system = actix_rt::System::new();
-    let mut processes: Vec<Process> = Vec::new();
-    for plan in plans {
-        processes.push(start(plan)?);
-        // Start the nodes one at a time, so that ids are assigned in order.
-        let last = processes.last().map(|process| process.url.clone()).unwrap_or_default();
-        if let Err(error) = system.block_on(banner::until_listening(&last, certs)) {
-            stop(&system, &mut processes);
-            return Err(error);
-        }
-    }
-    let urls: Vec<String> = processes.iter().map(|process| process.url.clone()).collect();
+    let mut processes = Vec::new();
     let result = system.block_on(async {
-        if let Some(path) = &options.control_file {
-            write_control_file(path, &processes)?;
-        }
-        banner::until_ready(&urls, certs).await?;
-        banner::print(&urls, &first, folder.as_deref(), certs);
-        println!("Kill a node:");
-        for process in &processes {
-            println!("  kill -9 {}   (node {})", process.child.id(), process.number);
-        }
+        // In this order, the signal handlers exist before the first node does.
         tokio::select! {
-            () = shutdown_signal() => {}
-            () = reap(&mut processes) => {}
+            biased;
+            () = shutdown_signal() => Ok(()),
+            result = supervise(options, plans, certs, &mut processes) => result,
         }
-        Ok(())
     });
     stop(&system, &mut processes);
     result
+}
+
+/// Starts the nodes, adds them to `processes`, and watches them. Returns only if they fail to start.
+async fn supervise(
+    options: &DemoOptions,
+    plans: Vec<NodePlan>,
+    certs: Option<&Path>,
+    processes: &mut Vec<Process>,
+) -> Result<(), DemoError> {
+    let first = plans[0].config.clone();
+    let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
+    let urls: Vec<String> = plans.iter().map(NodePlan::url).collect();
+    for (plan, url) in plans.into_iter().zip(&urls) {
+        processes.push(start(plan)?);
+        // Start the nodes one at a time, so that ids are assigned in order.
+        banner::until_listening(url, certs).await?;
+    }
+    if let Some(path) = &options.control_file {
+        write_control_file(path, processes)?;
+    }
+    banner::until_ready(&urls, certs).await?;
+    banner::print(&urls, &first, folder.as_deref(), certs);
+    println!("Kill a node:");
+    for process in processes.iter() {
+        println!("  kill -9 {}   (node {})", process.child.id(), process.number);
+    }
+    reap(processes).await;
+    Ok(())
 }
 
 /// Reaps and reports nodes that exit. Never completes.
@@ -105,7 +113,13 @@ fn start(plan: NodePlan) -> Result<Process, DemoError> {
     // The ports were held so that no two nodes get the same one. The child binds them itself.
     drop((http, grpc));
     let errors = log.try_clone().map_err(|error| failed(error.to_string()))?;
-    let child = Command::new(&program)
+    let mut child = Command::new(&program);
+    #[cfg(target_os = "linux")]
+    crate::sys::die_with_parent(&mut child);
+    for (name, _) in std::env::vars().filter(|(name, _)| is_for_one_node(name)) {
+        child.env_remove(name);
+    }
+    let child = child
         .args(&command[1..])
         .stdin(Stdio::null())
         .stdout(log)

@@ -44,3 +44,9 @@ fn settings_override_the_demo_on_every_node() {
     let error = configs(&options(1, &["regions.split-sise=32MiB"])).unwrap_err();
     assert!(error.to_string().contains("regions.split-size"), "{error}");
 }
+
+#[test]
+fn an_invalid_setting_is_refused_before_any_node_starts() {
+    let error = configs(&options(1, &["log.level=warning"])).unwrap_err();
+    assert!(error.to_string().contains("log.level: must be a level"), "{error}");
+}
