@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/jobs/{name}/pause",
         name: "jobs_pause",
         summary: "Pause a job",
-        about: "The job stops within about a second. The versions that it needs are kept for `jobs.hold`.",
+        about: "Returns once the job has stopped writing. The versions that it needs are kept for `jobs.hold`.",
         curl: "curl -X POST localhost:20180/v1/jobs/monday/pause",
         route: || web::to(|request, call| control(request, call, Action::Pause)),
         ..CHANGE
