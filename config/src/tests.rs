@@ -198,6 +198,7 @@ const BROKEN: &[Broken] = &[
     ("storage.flush-interval", |c| c.storage.flush_interval = Duration::ZERO),
     ("snapshot.chunk", |c| c.snapshot.chunk = ByteSize(1)),
     ("snapshot.rate-per-second", |c| c.snapshot.rate_per_second = ByteSize::kib(1)),
+    ("actors.backoff-max", |c| c.actors.backoff_max = Duration::from_millis(1)),
     ("actors.mailbox-bytes", |c| c.actors.mailbox_bytes = ByteSize(64)),
     ("raft.max-inflight-messages", |c| c.raft.max_inflight_messages = usize::MAX),
     ("actors.storm-min", |c| c.actors.storm_min = 1),

@@ -320,7 +320,10 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let problem = format!(
         "must be at least {least}, that is 2 * (limits.key + limits.value) + 4KiB: an export may need two characters per byte"
     );
-    findings.require(limits.import_line >= least, "limits.import-line", problem);
+    // Files of 0.1.0 may spell out its default, which fits the default rows in base64.
+    let is_old_default =
+        limits.import_line == ByteSize::mib(9) && least <= LimitsConfig::default().import_line;
+    findings.require(limits.import_line >= least || is_old_default, "limits.import-line", problem);
     findings.at_least(
         "limits.deadline-default",
         limits.deadline_default,
@@ -348,13 +351,18 @@ fn actors(actors: &ActorsConfig, findings: &mut Findings) {
         actors.mailbox_bytes,
         ByteSize::mib(1)..=ByteSize(1 << 50),
     );
+    findings.count("actors.yield-after-messages", actors.yield_after_messages as usize);
     findings.within("actors.threads", actors.threads, 0..=64);
     findings.within("actors.network-threads", actors.network_threads, 0..=64);
     findings.within("actors.recorder-inputs", actors.recorder_inputs, 0..=MAX_COUNT);
     findings.within("actors.trace-spans", actors.trace_spans, 0..=MAX_COUNT);
     findings.timer("actors.restart-window", actors.restart_window);
+    findings.timer("actors.backoff-min", actors.backoff_min);
+    let problem = "must be at least actors.backoff-min";
+    findings.require(actors.backoff_max >= actors.backoff_min, "actors.backoff-max", problem);
     let problem = "must be at least 2: a single crash is not a storm";
     findings.require(actors.storm_min >= 2, "actors.storm-min", problem);
+    findings.timer("actors.storm-window", actors.storm_window);
 }
 
 fn pd(pd: &PdConfig, findings: &mut Findings) {
@@ -418,6 +426,7 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
                    through heartbeats and must tolerate losing two";
     let long_enough = gc.safe_point_trust >= pd.store_heartbeat.saturating_mul(3);
     findings.require(long_enough, "gc.safe-point-trust", problem);
+    findings.timer("gc.compact-interval", gc.compact_interval);
 }
 
 fn http(http: &HttpConfig, findings: &mut Findings) {

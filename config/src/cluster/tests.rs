@@ -122,6 +122,7 @@ fn only_budgets_and_thresholds_may_have_any_size() {
         "raft.max-uncommitted-bytes",
         "raft.log-keep-bytes",
         "raft.log-memory",
+        "raft.log-cache-bytes",
         "storage.reserve",
         "snapshot.rate-per-second",
         "limits.scan-bytes",

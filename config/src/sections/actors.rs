@@ -10,6 +10,8 @@ section! {
         mailbox_messages: usize = 16_384,
         /// Maximum total size of the messages in a mailbox; further ones are rejected as busy. At least 1MiB.
         mailbox_bytes: ByteSize = ByteSize::mib(64),
+        /// Number of messages an actor handles before yielding to others on its thread. At least 1.
+        yield_after_messages: u32 = 64,
         /// Number of threads that run the actors of Regions. Each Store also gets this many apply
         /// threads and snapshot threads. 0 to 64; 0 means half the cores, and at least 1.
         threads: usize = 0,
@@ -34,8 +36,17 @@ section! {
         /// Period over which crashes are counted for `restarts`.
         #[serde(with = "crate::units::duration")]
         restart_window: Duration = Duration::from_secs(600),
+        /// Delay before the first restart; doubles with each further restart.
+        #[serde(with = "crate::units::duration")]
+        backoff_min: Duration = Duration::from_millis(100),
+        /// Maximum delay before a restart.
+        #[serde(with = "crate::units::duration")]
+        backoff_max: Duration = Duration::from_secs(30),
         /// Stop the node if more than this many of a Store's Region actors, and more than 1% of
-        /// them, crash within a minute: the fault is not confined to one Region. At least 2.
+        /// them, crash within `storm-window`: the fault is not confined to one Region. At least 2.
         storm_min: u32 = 5,
+        /// Period over which crashes are counted for `storm-min`.
+        #[serde(with = "crate::units::duration")]
+        storm_window: Duration = Duration::from_secs(60),
     }
 }

@@ -18,6 +18,9 @@ section! {
         /// `pd.store-heartbeat`.
         #[serde(with = "crate::units::duration")]
         safe_point_trust: Duration = Duration::from_secs(60),
+        /// A Store runs GC whenever the safe point advances, and at least this often.
+        #[serde(with = "crate::units::duration")]
+        compact_interval: Duration = Duration::from_secs(600),
         /// Number of records to scan for expired values per round; the next round resumes from
         /// there. 0 disables the scan, leaving expired values until GC removes their versions.
         sweep_rows: u32 = 100_000,

@@ -27,7 +27,7 @@ pub(super) fn cells(config: &Config) -> CellOptions {
         mailbox_bytes: config.actors.mailbox_bytes.as_usize(),
         recorder_inputs: config.actors.recorder_inputs,
         recorder_bytes: if records_data { config.actors.recorder_bytes.as_usize() } else { 0 },
-        ..CellOptions::default()
+        yield_after_messages: config.actors.yield_after_messages,
     }
 }
 
@@ -131,7 +131,9 @@ fn store(config: &Config) -> StoreOptions {
         policy: Policy {
             restarts: config.actors.restarts,
             window: config.actors.restart_window,
-            ..Policy::default()
+            backoff_min: config.actors.backoff_min,
+            backoff_max: config.actors.backoff_max,
+            storm_window: config.actors.storm_window,
         },
         storm_min: usize::try_from(config.actors.storm_min).unwrap_or(usize::MAX),
         orphan_after: config.raft.election_timeout() * 5,
@@ -145,7 +147,7 @@ fn store(config: &Config) -> StoreOptions {
         check_interval: config.regions.check_interval,
         collect: CollectOptions {
             min_interval: Duration::from_secs(1),
-            max_interval: Duration::from_secs(600),
+            max_interval: config.gc.compact_interval,
         },
         split: split(config),
         raw_history: config.cluster.raw_history,
