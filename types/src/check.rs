@@ -1,13 +1,19 @@
 //! Consistency checks: the replicas of a Region compare checksums of their data at one log index.
-//! The protocol is described in `docs/internals/regions.md`.
-use crate::ids::{LogIndex, PeerId, RegionId, Timestamp};
+//! The protocol is described in `docs/internals/regions.md`. Stores also check for the remains
+//! of ranges that are about to be given up.
+use crate::ids::{LogIndex, PeerId, RegionId, StoreId, Timestamp};
+use crate::key::KeyRange;
 use crate::region::Peer;
+use crate::txn::LockInfo;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The start of the quarantine reason of every replica whose data differs from the majority's.
 pub const DIVERGED: &str = "its data differs from the other replicas";
+
+/// Maximum number of transactions that are listed as depending on lost keys.
+pub const MAX_IN_DOUBT: usize = 100;
 
 /// A checksum of rows that depends on their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +53,10 @@ pub enum CheckRequest {
     Checksum { index: LogIndex, safe_point: Timestamp },
     /// Quarantines the replica, provided that it is `peer`.
     Quarantine { peer: PeerId, reason: String },
+    /// Checks what the Store has of `ranges`, ignoring the Region. Returns [`CheckReply::Remains`].
+    Remains { ranges: Vec<KeyRange> },
+    /// Makes the Store's node shut out `stores` for good, ignoring the Region.
+    Fence { stores: Vec<StoreId> },
 }
 
 /// The reply to a [`CheckRequest`].
@@ -59,6 +69,12 @@ pub enum CheckReply {
         why: String,
     },
     Report(Box<CheckReport>),
+    Remains {
+        /// A Region whose replica on this Store holds some of the keys.
+        held_by: Option<RegionId>,
+        /// One lock of each transaction whose outcome depends on the keys, up to [`MAX_IN_DOUBT`].
+        in_doubt: Vec<LockInfo>,
+    },
 }
 
 /// The result of a check.

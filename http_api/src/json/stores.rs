@@ -1,9 +1,16 @@
 //! Bodies that describe and change Stores.
 use crate::error::Problem;
+use crate::json::bytes::Enc;
+use crate::json::ranges::RangeOut;
+use crate::json::reply::Hex64;
+use crate::json::txn::locks::LockOut;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use troupe_actors::client::kv_service::Loss;
+use troupe_types::key::keyspace_of;
 use troupe_types::pd::schedule::{DEFAULT_WEIGHT, MAX_WEIGHT, StoreScore};
 use troupe_types::pd::{StoreState, StoreStats, StoreView};
+use troupe_types::{KeyRange, UnixMillis};
 use utoipa::ToSchema;
 
 /// A Store.
@@ -177,6 +184,49 @@ impl From<&StoreScore> for ScheduleOut {
                 .into_iter()
                 .filter_map(|(name, holds)| holds.then_some(name))
                 .collect(),
+        }
+    }
+}
+
+/// What is lost if the Stores that are down never return.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LossOut {
+    /// Identifies these Stores and ranges in the request that gives them up.
+    #[schema(value_type = String)]
+    pub plan: Hex64,
+    /// Ids of the Stores that are down.
+    pub stores: Vec<u64>,
+    /// The ranges that no other Store has a replica of, in key order.
+    pub ranges: Vec<LostRangeOut>,
+    /// One surviving lock of each transaction whose outcome depends on those ranges; at most 100. Such a
+    /// transaction's remaining locks may be rolled back although it had committed.
+    pub in_doubt: Vec<LockOut>,
+}
+
+/// A range without a replica.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LostRangeOut {
+    pub range: RangeOut,
+    /// Whether it goes on beyond the keyspace in which it starts, where `range` cannot show its end.
+    pub spans_keyspaces: bool,
+    /// Estimated size of its data; null if the Placement Driver's current leader does not know it.
+    pub approximate_bytes: Option<u64>,
+}
+
+impl LossOut {
+    /// Converts `loss`, computing the age of its locks at `now`.
+    #[must_use]
+    pub fn new(loss: &Loss, now: UnixMillis) -> Self {
+        let range = |(range, bytes): &(KeyRange, Option<u64>)| LostRangeOut {
+            range: RangeOut::new(range, Enc::Auto),
+            spans_keyspaces: keyspace_of(&range.start) != keyspace_of(&range.end),
+            approximate_bytes: *bytes,
+        };
+        Self {
+            plan: Hex64(loss.digest()),
+            stores: loss.outage.down.iter().map(|store| store.get()).collect(),
+            ranges: loss.ranges.iter().map(range).collect(),
+            in_doubt: loss.in_doubt.values().map(|lock| LockOut::new(lock, now)).collect(),
         }
     }
 }

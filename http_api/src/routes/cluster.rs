@@ -1,4 +1,4 @@
-//! `/v1/cluster`, `/v1/stores`, `/v1/ts`: the cluster as the Placement Driver sees it.
+//! `/v1/cluster`, `/v1/stores`, `/v1/lost-ranges`, `/v1/ts`: the cluster as the Placement Driver sees it.
 use super::operation::{
     Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
@@ -8,14 +8,15 @@ use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
 use crate::json::cluster::{ClusterOut, TimestampsOut};
 use crate::json::reply::Decimal;
-use crate::json::stores::{StoreChanged, StoreOut, StorePatch, StoresOut, weight_in};
+use crate::json::stores::{LossOut, StoreChanged, StoreOut, StorePatch, StoresOut, weight_in};
 use crate::json::strict::not_one_of;
 use crate::pd;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
+use std::collections::BTreeSet;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
-use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest};
-use troupe_types::{Code, StoreId, to_millis};
+use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest, RegionRoute};
+use troupe_types::{Code, Peer, StoreId, to_millis};
 
 const STORE: Param = path("id", ParamType::Number, "Id of the Store.");
 
@@ -67,7 +68,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "cluster",
         summary: "Drain a Store, or change its weights",
         about: "`{\"state\":\"leaving\"}` moves all its replicas to other Stores; GET shows how many are left. \
-                The request is rejected if too few nodes would remain for a Region's replicas. `{\"state\":\"up\"}` \
+                Unless the Store is down, that is rejected if too few nodes would remain for a Region's replicas. `{\"state\":\"up\"}` \
                 lets the Store accept replicas again. Weights and the snapshot limit need a separate request.",
         params: &[STORE],
         body: BodyKind::Json,
@@ -85,13 +86,47 @@ pub const OPERATIONS: &[Operation] = &[
         name: "store_remove",
         tag: "cluster",
         summary: "Remove a Store",
-        about: "The Store must have been drained and hold no replicas. Its id is never reused.",
+        about: "The Store must have been drained and hold no replicas. Its id is never reused. Safe to repeat.",
         params: &[STORE],
         replies: &[Reply::json::<StoreChanged>(200, "Removed.")],
         errors: &[Code::PdUnavailable, Code::StoreNotFound, Code::StoreNotEmpty],
         curl: "curl -X DELETE localhost:20180/v1/stores/4",
         writes: true,
         route: || web::to(remove),
+        ..READ
+    },
+    Operation {
+        path: "/v1/lost-ranges",
+        name: "lost_ranges",
+        tag: "cluster",
+        summary: "List the ranges that have no replica left",
+        about: "Asks every running Store, and returns what is lost if those that are down never return. The \
+                request is rejected while a Region without a majority may still have a replica.",
+        replies: &[Reply::json::<LossOut>(200, "What would be lost.")],
+        errors: &[Code::PdUnavailable, Code::OperatorConflict],
+        curl: "curl localhost:20180/v1/lost-ranges",
+        route: || web::to(lost_ranges),
+        ..READ
+    },
+    Operation {
+        verb: Verb::Delete,
+        path: "/v1/lost-ranges",
+        name: "lost_ranges_give_up",
+        tag: "cluster",
+        summary: "Give up the ranges that have no replica left",
+        about: "Permanently removes the Stores that are down, and replaces the lost ranges with empty Regions, \
+                which start within a Store's heartbeat. Does nothing if no range is lost. If the outcome is \
+                unknown, get a new plan and repeat the request.",
+        params: &[query(
+            "plan",
+            ParamType::Text,
+            "Required. The `plan` that `GET /v1/lost-ranges` returned.",
+        )],
+        replies: &[Reply::json::<LossOut>(200, "What was given up.")],
+        errors: &[Code::PdUnavailable, Code::OperatorConflict, Code::OutcomeUnknown],
+        curl: "curl -X DELETE 'localhost:20180/v1/lost-ranges?plan=5f0c2a9e41d7b368'",
+        writes: true,
+        route: || web::to(give_up),
         ..READ
     },
     Operation {
@@ -190,6 +225,44 @@ async fn remove(request: HttpRequest, call: Call) -> HandlerResult {
     let store = store_id(&request)?;
     pd::command(&call, PdRequest::RemoveStore { store }).await?;
     ok(&StoreChanged { id: store.get(), state: Some("removed") })
+}
+
+async fn lost_ranges(call: Call) -> HandlerResult {
+    let loss = call.service().find_loss(&call.options()).await?;
+    ok(&LossOut::new(&loss, call.state.parts.env.clock.unix()))
+}
+
+async fn give_up(call: Call) -> HandlerResult {
+    let plan = call.query.get("plan").and_then(|text| u64::from_str_radix(text, 16).ok());
+    let detail = "`plan` must be the one that `GET /v1/lost-ranges` returned";
+    let plan = plan.ok_or_else(|| Problem::bad_parameter("plan", detail))?;
+    let loss = call.service().give_up(plan, &call.options()).await?;
+    let out = LossOut::new(&loss, call.state.parts.env.clock.unix());
+    if !out.ranges.is_empty() {
+        call.note_for_audit(&format!(
+            "gave up {} ranges and Stores {:?}",
+            out.ranges.len(),
+            out.stores
+        ));
+    }
+    ok(&out)
+}
+
+/// Corrects the routes whose leader's Store is down. They are its last reports, which show no trouble.
+pub(super) async fn mark_dead_leaders(
+    call: &Call,
+    routes: &mut [RegionRoute],
+) -> Result<(), Problem> {
+    let (view, silence) = (pd::cluster(call).await?, silence_ms(call));
+    let alive = view.stores.iter().filter(|it| it.silent_ms.is_some_and(|ms| ms <= silence));
+    let alive: BTreeSet<StoreId> = alive.map(|store| store.info.id).collect();
+    for route in routes {
+        if route.leader.take_if(|leader| !alive.contains(&leader.store)).is_some() {
+            let is_down = |it: &&Peer| !alive.contains(&it.store) || route.down.contains(&it.id);
+            route.down = route.region.peers.iter().filter(is_down).map(|it| it.id).collect();
+        }
+    }
+    Ok(())
 }
 
 async fn timestamps(call: Call) -> HandlerResult {

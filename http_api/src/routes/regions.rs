@@ -1,4 +1,5 @@
 //! `/v1/regions`: inspecting Regions and changing their replicas.
+use super::cluster::mark_dead_leaders;
 use super::operation::{
     Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
@@ -196,7 +197,8 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let space = call.query.choice("space", Space::NAMES, Space::from_name)?.unwrap_or(Space::Txn);
     let enc = call.enc()?.or_auto();
     if let Some(key) = call.query_key("key")? {
-        let found = pd::region_by_key(&call, space.key(&call, &key)).await?;
+        let mut found = pd::region_by_key(&call, space.key(&call, &key)).await?;
+        mark_dead_leaders(&call, &mut found).await?;
         let items = found.iter().map(|route| RegionOut::new(route, enc)).collect();
         return ok(&RegionsOut { items, next_cursor: None });
     }
@@ -205,7 +207,8 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let start = start.map(|key| space.key(&call, &key)).unwrap_or_default();
     let list = ListingParams { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
     let page = Page::requested(&call, list)?;
-    let (found, rest) = find(&call, (page.range(), store), page.limit).await?;
+    let (mut found, rest) = find(&call, (page.range(), store), page.limit).await?;
+    mark_dead_leaders(&call, &mut found).await?;
     let next_cursor = page.next_cursor(rest);
     let show = move |found: Vec<RegionRoute>| RegionsOut {
         items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
@@ -270,7 +273,8 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
 }
 
 pub(super) async fn show(call: Call, region: RegionId) -> HandlerResult {
-    let route = pd::region(&call, region).await?;
+    let mut route = pd::region(&call, region).await?;
+    mark_dead_leaders(&call, std::slice::from_mut(&mut route)).await?;
     let options = call.options();
     let ask = async |store: StoreId| match call
         .service()

@@ -109,6 +109,7 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         }
         "store_drain" => (vec![], ("PATCH", "/v1/stores/1", r#"{"state":"leaving"}"#)),
         "store_remove" => (vec![], ("DELETE", "/v1/stores/1", "")),
+        "lost_ranges_give_up" => (vec![], ("DELETE", "/v1/lost-ranges?plan=0", "")),
         "region_add_peer" => (vec![], ("POST", "/v1/regions/2/add-peer", r#"{"store":2}"#)),
         "region_remove_peer" => (vec![], ("POST", "/v1/regions/2/remove-peer", r#"{"store":1}"#)),
         "region_move_peer" => (vec![], ("POST", "/v1/regions/2/move-peer", r#"{"from":1,"to":2}"#)),

@@ -171,7 +171,7 @@ impl Serving {
         self.put_cluster(ClusterRow { bootstrapped: true, ..cluster });
     }
 
-    fn new_region(&mut self, range: KeyRange, stores: &[StoreId]) -> Region {
+    pub(super) fn new_region(&mut self, range: KeyRange, stores: &[StoreId]) -> Region {
         let count = u32::try_from(stores.len()).expect("invariant: few replicas");
         let id = self.take_ids(count + 1);
         let peers = stores.iter().zip(id + 1..);
@@ -184,13 +184,20 @@ impl Serving {
         }
     }
 
-    /// Returns the initial Regions that `store` has yet to create.
+    /// Returns the initial Regions, and those in place of lost ranges, that `store` has yet to create.
     pub(super) fn regions_to_create(&self, store: StoreId) -> Vec<Region> {
-        if self.state.stores.get(&store).is_none_or(|store| store.bootstrapped) {
-            return Vec::new();
-        }
-        let regions = self.initial_regions_on(store);
-        regions.filter(|region| !self.is_outdated(region)).cloned().collect()
+        // Replacements have the highest ids, so most heartbeats look at one Region at most.
+        let due = self.state.initial.values().rev().take_while(|it| self.must_create(store, it));
+        let own = due.filter(|it| it.peer_on(store).is_some() && !self.is_outdated(it));
+        let mut regions: Vec<Region> = own.cloned().collect();
+        regions.reverse();
+        regions
+    }
+
+    /// Returns whether `store` has yet to create its replica of the `planned` Region, if it has one.
+    pub(super) fn must_create(&self, store: StoreId, planned: &Region) -> bool {
+        planned.epoch != RegionEpoch::INITIAL
+            || self.state.stores.get(&store).is_some_and(|store| !store.bootstrapped)
     }
 
     /// Returns whether `store` had initial Regions to create, and all of them are outdated.
@@ -220,10 +227,12 @@ impl Serving {
             let stores = region.peers.iter().filter_map(|peer| self.state.stores.get(&peer.store));
             stores.into_iter().any(|s| !s.bootstrapped && s.state != StoreState::Removed)
         };
-        if self.state.initial.values().any(waits) {
+        let initial = self.state.initial.values().filter(|it| it.epoch == RegionEpoch::INITIAL);
+        if initial.clone().any(waits) {
             return;
         }
-        for id in std::mem::take(&mut self.state.initial).into_keys() {
+        for id in initial.map(|region| region.id).collect::<Vec<_>>() {
+            self.state.initial.remove(&id);
             let removed: RowChange = (initial_key(id), None);
             self.writer.stage(removed);
         }

@@ -1,5 +1,6 @@
 //! Handles Store and Region heartbeats and replies with instructions.
 use super::Turn;
+use super::history::involves;
 use super::serving::Serving;
 use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
@@ -81,6 +82,15 @@ impl Serving {
             |it: &Region| it.id != orphan.region && it.epoch.version > orphan.version;
         owner.is_some_and(|route| is_successor(&route.region))
             || (self.routes.get(orphan.region).is_none() && self.remembers_merge(orphan.region))
+            || (orphan.start.is_empty() && self.is_long_gone(orphan.region))
+    }
+
+    /// Returns whether `region` has no route, and cannot be a new child that has yet to report.
+    fn is_long_gone(&self, region: RegionId) -> bool {
+        self.routes.get(region).is_none()
+            && self.knows_all_routes()
+            && !self.state.splits.values().any(|order| order.may_create(region))
+            && !self.state.history.values().any(|event| involves(event, region))
     }
 
     /// Returns an expulsion if the orphan is no longer a member: the Region's route omits it, and no
@@ -122,6 +132,10 @@ impl Serving {
 
     fn on_report(&mut self, report: &RegionReport, turn: &mut Turn<'_>) -> Option<AdminCommand> {
         let region = report.region.id;
+        if self.is_removed(report.leader.store) {
+            return None;
+        }
+        self.settle_replacement(region);
         self.store_reports.touch(report.leader.store, turn.now, self.options.late_after());
         self.settle_split(report, turn);
         let before = self.routes.get(region).filter(|_| !report.pending.is_empty()).cloned();

@@ -12,7 +12,7 @@ pub(super) fn abridged(key: &Key) -> Key {
     Key::copy_from_slice(&key[..key.len().min(MAX_EVENT_KEY_BYTES)])
 }
 
-fn involves(event: &RangeEvent, region: RegionId) -> bool {
+pub(super) fn involves(event: &RangeEvent, region: RegionId) -> bool {
     event.region == region
         || match &event.kind {
             RangeEventKind::Split { children, .. } => children.iter().any(|(id, _)| *id == region),

@@ -4,6 +4,7 @@ use super::rows::{State, node_key, put, store_key};
 use super::rules::layout::Layout;
 use super::serving::{Serving, refuse};
 use std::collections::BTreeSet;
+use troupe_config::units::duration::to_text;
 use troupe_config::validate::is_loopback;
 use troupe_types::pd::{
     MAX_STORES_PER_NODE, NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreRegistration,
@@ -13,6 +14,7 @@ use troupe_types::{Code, Moment, NodeId, StoreId, codec};
 
 /// Anyone may ask to join, so what a node says about itself is limited.
 const MAX_NODE_INFO_BYTES: usize = 1024;
+const LOST_DISK: &str = "See docs/operating/accidents.md#a-node-lost-its-disk";
 
 impl State {
     /// Returns Store `id` unless it has been removed.
@@ -57,7 +59,8 @@ impl Serving {
         self.check_not_a_copy(&node)?;
         self.check_addresses(&node)?;
         self.check_reachable(&node)?;
-        self.check_store_count(node.id, distinct)?;
+        self.check_store_count(node.id, distinct.clone())?;
+        self.check_no_disk_is_missing(node.id, &distinct)?;
         let stores = identities.iter().map(|identity| self.join_store(node.id, *identity));
         let stores: Vec<StoreId> = stores.collect();
         self.put_node(node.clone());
@@ -89,14 +92,44 @@ impl Serving {
             return Ok(());
         };
         self.check_all_reported()?;
-        let has_served =
-            |id| self.store_reports.stats(id).is_some() || self.routes.tally(id).replicas != 0;
-        if !self.state.stores.values().any(|store| store.node == node.id && has_served(store.id)) {
+        if !self
+            .state
+            .stores
+            .values()
+            .any(|store| store.node == node.id && self.has_served(store.id))
+        {
             return Ok(());
         }
         let detail = format!(
             "this data directory is a copy from node {} at {}; join with an empty directory",
             known.id, known.grpc_address
+        );
+        refuse(Code::BadParameter, detail)
+    }
+
+    fn has_served(&self, store: StoreId) -> bool {
+        self.store_reports.stats(store).is_some() || self.routes.tally(store).replicas != 0
+    }
+
+    /// An empty directory in place of a Store may only mean that its disk is not mounted.
+    fn check_no_disk_is_missing(
+        &self,
+        node: NodeId,
+        identities: &BTreeSet<u64>,
+    ) -> Result<(), PdError> {
+        let own = || self.state.stores.values().filter(|store| store.node == node);
+        if identities.iter().all(|identity| own().any(|store| store.identity == *identity)) {
+            return Ok(());
+        }
+        let is_missing = |store: &&StoreInfo| {
+            store.state == StoreState::Up
+                && !identities.contains(&store.identity)
+                && (self.has_served(store.id) || !self.knows_all_routes())
+        };
+        let Some(StoreInfo { id, .. }) = own().find(is_missing) else { return Ok(()) };
+        let detail = format!(
+            "node {node} has an empty directory, but lacks that of Store {id}; mount its disk, or if \
+             it is lost, run `troupe ctl store drain {id}` and start again. {LOST_DISK}"
         );
         refuse(Code::BadParameter, detail)
     }
@@ -140,16 +173,25 @@ impl Serving {
         next
     }
 
-    /// Checks that no other node uses these addresses. Ignores nodes whose Stores are all removed.
+    /// Checks that no other node uses these addresses. A node gives them up once all its Stores are down and
+    /// being drained, so that its machine can take their replicas on a new disk.
     fn check_addresses(&self, node: &NodeInfo) -> Result<(), PdError> {
+        let now = self.store_reports.latest();
         for other in self.state.nodes.values().filter(|other| other.id != node.id) {
             let shares =
                 other.grpc_address == node.grpc_address || other.http_address == node.http_address;
-            let mut stores = self.state.stores.values().filter(|store| store.node == other.id);
-            if shares && stores.any(|store| store.state != StoreState::Removed) {
+            let stores = || self.state.stores.values().filter(|store| store.node == other.id);
+            let may_run =
+                |it: &StoreInfo| it.state == StoreState::Leaving && !self.is_missing(it.id, now);
+            if shares && stores().any(may_run) {
+                let why = format!("node {} may still be running at this address", other.id);
+                return Err(PdError::Unavailable { why });
+            }
+            if shares && let Some(store) = stores().find(|store| store.state == StoreState::Up) {
                 let detail = format!(
-                    "node {} already uses the address {} or {}",
-                    other.id, node.grpc_address, node.http_address
+                    "node {} already uses the address {} or {}; if this is its machine, mount its disk, or \
+                     if that is lost, run `troupe ctl store drain {}` and start again. {LOST_DISK}",
+                    other.id, node.grpc_address, node.http_address, store.id
                 );
                 return refuse(Code::BadParameter, detail);
             }
@@ -191,7 +233,6 @@ impl Serving {
         if !self.state.nodes.contains_key(&node.id) {
             return refuse(Code::NotFound, format!("there is no node {}", node.id));
         }
-        self.check_addresses(&node)?;
         for (store, identity, _) in &stores {
             self.check_registration(node.id, *store, *identity)?;
         }
@@ -229,7 +270,10 @@ impl Serving {
     pub(super) fn on_drain_store(&mut self, id: StoreId) -> PdResult {
         let store = self.state.live_store(id)?.clone();
         if store.state == StoreState::Up {
-            self.check_nodes_without(id)?;
+            // A dead Store's replicas wait for its replacement, which may need its address.
+            if !self.is_missing(id, self.store_reports.latest()) {
+                self.check_nodes_without(id)?;
+            }
             self.put_store(StoreInfo { state: StoreState::Leaving, ..store });
         }
         Ok(PdReply::Done)
@@ -254,22 +298,42 @@ impl Serving {
         }
         let detail = format!(
             "without Store {id}, only {} nodes could take replicas, but a Region needs {needed}; add a node \
-             first",
-            nodes.len()
+             first. To replace its disk in place, stop its node and try again after {}. {LOST_DISK}",
+            nodes.len(),
+            to_text(self.options.silent_after)
         );
         refuse(Code::OperatorConflict, detail)
     }
 
     /// Removes a Store once every Region has reported having no replica on it.
     pub(super) fn on_remove_store(&mut self, id: StoreId, now: Moment) -> PdResult {
-        let store = self.state.live_store(id)?.clone();
+        if self.is_removed(id) {
+            return Ok(PdReply::Done);
+        }
+        let state = self.state.live_store(id)?.state;
+        if self.is_missing(id, now)
+            && !self.is_gathering(now)
+            && self.cluster()?.bootstrapped
+            && !self.routes.cover_all_keys()
+        {
+            let detail = format!(
+                "some keys have no leader, and Store {id} may hold their last replica. \
+                 See docs/operating/accidents.md#a-range-is-lost"
+            );
+            return refuse(Code::StoreNotEmpty, detail);
+        }
         self.check_all_reported()?;
         let held = self.routes.tally(id).replicas.unsigned_abs();
         let said = self.store_reports.stats(id).map_or(0, |stats| stats.regions);
         let is_alive = self.store_reports.is_alive(id, now, self.options.silent_after);
-        if held > 0 || (is_alive && said > 0) {
-            let detail =
-                format!("Store {id} still holds {} replicas; drain it first", said.max(held));
+        let held = if is_alive { said.max(held) } else { held };
+        if held > 0 {
+            let advice = match state {
+                StoreState::Up => "drain it first".to_owned(),
+                _ if is_alive => "wait until they have moved".to_owned(),
+                _ => format!("start its replacement, and wait until they have moved. {LOST_DISK}"),
+            };
+            let detail = format!("Store {id} still holds {held} replicas; {advice}");
             return refuse(Code::StoreNotEmpty, detail);
         }
         if self.operators.influence(id).arriving > 0 {
@@ -278,10 +342,16 @@ impl Serving {
                 format!("a replica is being moved to Store {id}"),
             );
         }
+        self.remove_store(id);
+        Ok(PdReply::Done)
+    }
+
+    /// The checkers replace any replicas that Regions still have on the Store.
+    pub(super) fn remove_store(&mut self, id: StoreId) {
+        let Ok(store) = self.state.live_store(id).cloned() else { return };
         let node = store.node;
         self.put_store(StoreInfo { state: StoreState::Removed, ..store });
         self.revoke_key_if_removed(node);
-        Ok(PdReply::Done)
     }
 
     pub(super) fn put_node(&mut self, node: NodeInfo) {

@@ -19,7 +19,7 @@ use troupe_types::pd::{
     RegionReport, RegionRoute,
 };
 use troupe_types::request::AdminCommand;
-use troupe_types::{Code, Key, Merge, Moment, PeerRole, Region, RegionId, StoreId};
+use troupe_types::{Code, Key, KeyRange, Merge, Moment, PeerRole, Region, RegionId, StoreId};
 
 /// How many ticks a target may wait for its source to freeze.
 const FREEZE_TICKS: u32 = 20;
@@ -279,6 +279,13 @@ impl Serving {
             self.on_absorbed(order.source, &order.boundary, report, turn);
         }
         self.drop_merge_order(region.id);
+    }
+
+    pub(super) fn drop_merge_orders_in(&mut self, range: &KeyRange) {
+        let orders = self.state.merges.values().filter(|order| range.contains(&order.boundary));
+        for target in orders.map(|order| order.target).collect::<Vec<_>>() {
+            self.drop_merge_order(target);
+        }
     }
 
     fn drop_merge_order(&mut self, target: RegionId) {

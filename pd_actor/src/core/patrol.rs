@@ -96,6 +96,7 @@ impl Serving {
         let (cursor, size) = (self.patrol.timed_out, TIMED_OUT_ROUTES_PER_TICK);
         let page: Vec<RegionId> = self.troubles.timeouts.after(cursor).take(size).collect();
         self.patrol.timed_out = self.visit((&page, size), &mut requests, turn).unwrap_or(cursor);
+        self.recount_missing_stores(turn.now);
         let lost = self.lost_stores(turn.now);
         self.patrol.lost.retain(|store, _| lost.contains(store));
         let first = usize::try_from(self.patrol.ticks).unwrap_or(0) % lost.len().max(1);

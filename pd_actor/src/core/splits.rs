@@ -40,6 +40,10 @@ impl SplitOrder {
         self.children.iter().map(|child| child.start.clone()).collect()
     }
 
+    pub(super) fn may_create(&self, region: RegionId) -> bool {
+        self.has_rival || self.children.iter().any(|child| child.id == region)
+    }
+
     /// Returns whether `region` shows that the parent has left the epoch of the order.
     fn is_decided_by(&self, region: &Region) -> bool {
         match region.id == self.parent.id {

@@ -1,4 +1,6 @@
 //! What Stores have reported to this PD leader, and the requests that show and tune them.
+mod lost;
+
 use super::Turn;
 use super::rows::{put, tuning_key};
 use super::schedule::Candidate;
@@ -71,6 +73,11 @@ impl StoreReports {
         self.get(store).map(|report| report.heard)
     }
 
+    /// Returns the time of last contact with any Store.
+    pub(super) fn latest(&self) -> Moment {
+        self.0.values().map(|report| report.heard).max().unwrap_or_default()
+    }
+
     /// Returns whether `store` has been in contact within `limit`.
     #[must_use]
     pub fn is_alive(&self, store: StoreId, now: Moment, limit: Duration) -> bool {
@@ -103,6 +110,28 @@ impl StoreReports {
 }
 
 impl Serving {
+    /// Returns whether this leader has waited in vain for `store` for `silent_after`, as of `at`.
+    pub(super) fn is_missing(&self, store: StoreId, at: Moment) -> bool {
+        at.since(self.store_reports.since(store).unwrap_or(self.began)) > self.options.silent_after
+    }
+
+    /// A dead Store cannot report that its replicas have moved, which is what its administrator waits for.
+    pub(super) fn recount_missing_stores(&mut self, now: Moment) {
+        for (store, report) in &mut self.store_reports.0 {
+            if let Some(stats) = &mut report.stats
+                && now.since(report.heard) > self.options.silent_after
+            {
+                let tally = self.routes.tally(*store);
+                (stats.regions, stats.leaders) =
+                    (tally.replicas.unsigned_abs(), tally.leaders.unsigned_abs());
+            }
+        }
+    }
+
+    pub(super) fn is_removed(&self, store: StoreId) -> bool {
+        self.state.stores.get(&store).is_some_and(|it| it.state == StoreState::Removed)
+    }
+
     pub(super) fn on_health(
         &mut self,
         store: StoreId,

@@ -95,6 +95,17 @@ pub(super) fn from_disks(disks: &[Disk]) -> Result<Option<Membership>, BootError
     }))
 }
 
+/// Like [`from_disks`]. With `--join`, a member joins again to make Stores of its empty directories.
+pub(super) fn unless_joining(
+    config: &Config,
+    disks: &[Disk],
+) -> Result<Option<Membership>, BootError> {
+    match from_disks(disks) {
+        Err(BootError::NewDirectoryOnExistingNode) if !config.cluster.join.is_empty() => Ok(None),
+        found => found,
+    }
+}
+
 fn is_interrupted(disks: &[Disk]) -> bool {
     disks.first().is_some_and(|disk| disk.ident.is_none())
         && disks.iter().all(|disk| identity_file(&disk.disks.folder).exists() && !has_served(disk))
@@ -136,9 +147,15 @@ fn write_idents(
         let (store, identity) = (*store, *identity);
         StoreIdent { cluster, node, store, identity, bootstrapped: false }
     };
-    let idents: Vec<StoreIdent> = stores.iter().zip(identities).map(ident).collect();
-    for (disk, ident) in disks.iter().zip(&idents).rev() {
-        first_start::write_ident(&*disk.disks.engine, ident)?;
+    let mut idents: Vec<StoreIdent> = stores.iter().zip(identities).map(ident).collect();
+    for (disk, ident) in disks.iter().zip(&mut idents).rev() {
+        match disk.ident.as_ref().filter(|_| has_served(disk)) {
+            Some(known) if (known.cluster, known.store) == (cluster, ident.store) => {
+                ident.clone_from(known)
+            }
+            Some(_) => return Err(BootError::MixedDirectories),
+            None => first_start::write_ident(&*disk.disks.engine, ident)?,
+        }
     }
     Ok(idents)
 }
@@ -152,7 +169,10 @@ pub(super) async fn join(
     disks: &[Disk],
 ) -> Result<Membership, BootError> {
     let config = &boot.config;
-    check_not_half_created(disks)?;
+    match disks.iter().filter(|disk| has_served(disk)).find_map(|disk| disk.ident.as_ref()) {
+        Some(member) => check_same_cluster(boot, member.cluster).await?,
+        None => check_not_half_created(disks)?,
+    }
     let identities = identities(env, disks)?;
     let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
@@ -187,6 +207,17 @@ pub(super) async fn join(
         env.spawner.sleep(Duration::from_millis(500)).await;
     }
     Err(BootError::JoinFailed { addresses: config.cluster.join.join(", "), last })
+}
+
+/// Another cluster would take a member's directories for new ones.
+async fn check_same_cluster(boot: &BootConfig, cluster: ClusterId) -> Result<(), BootError> {
+    let join = &boot.config.cluster.join;
+    let found = seeds::wait_for("its id", join, || seeds::ask(boot, join, "/v1/cluster")).await?;
+    if found["id"].as_str().and_then(|id| id.parse::<u64>().ok()) == Some(cluster.get()) {
+        return Ok(());
+    }
+    let detail = "this node's data belongs to another cluster; correct --join".to_owned();
+    Err(BootError::JoinRejected { detail })
 }
 
 /// Rejects directories with a half-created cluster, whose state must not leak into another one.
@@ -259,9 +290,6 @@ pub(super) fn before_opening(folders: &[PathBuf]) -> Result<(Vec<u64>, bool), Bo
     let served: Vec<bool> =
         folders.iter().map(|folder| may_have_served(folder)).collect::<Result<_, _>>()?;
     let is_member = served.contains(&true);
-    if is_member && folders.iter().any(|folder| !identity_file(folder).exists()) {
-        return Err(BootError::NewDirectoryOnExistingNode);
-    }
     let one = |folder: &PathBuf| {
         files::create_folder(folder)
             .and_then(|()| files::replace(&folder.join(JOINING_MARK), b""))

@@ -9,7 +9,7 @@ const KEY: &[u8] = b"history";
 /// Must precede the node's identity on disk.
 pub(super) fn store(disks: &[Disk], is_kept: bool) -> Result<(), StorageError> {
     // An interrupted first start may have stored another answer.
-    if load(disks)? == is_kept {
+    if !is_kept && !load(disks)? {
         return Ok(());
     }
     let row = if is_kept {

@@ -3,6 +3,7 @@
 //! which sends a second request for the longest delay.
 mod check;
 mod config;
+pub mod give_up;
 mod placement;
 mod request;
 mod tables;

@@ -3,10 +3,12 @@ use super::rules::{PlacementRule, Restrictions, RuleName};
 use super::settings::{SettingChange, Settings};
 use super::{OperatorRequest, OperatorState, OperatorView, RegionRoute};
 use crate::ids::{RegionId, StoreId, UnixMillis};
-use crate::key::KeyRange;
+use crate::key::{Key, KeyRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+pub mod lost;
 
 /// Number of finished operators that PD remembers.
 pub const MAX_OPERATOR_HISTORY: usize = 1000;
@@ -369,6 +371,16 @@ pub enum ScheduleRequest {
     },
     /// Replaces the restrictions of their owner, unless PD has newer ones. Returns [`ScheduleReply::Done`].
     SetRestrictions(Restrictions),
+    /// Looks for ranges that no running Store leads. Returns [`ScheduleReply::Unserved`].
+    FindUnserved {
+        from: Key,
+    },
+    /// Removes the Stores that are down in `outage`, and gives each range a new, empty Region. The
+    /// caller has since checked that no survivor holds any of their keys. Returns [`ScheduleReply::Done`].
+    GiveUp {
+        outage: lost::Outage,
+        ranges: Vec<KeyRange>,
+    },
 }
 
 impl ScheduleRequest {
@@ -383,11 +395,13 @@ impl ScheduleRequest {
             | Self::SetRule(_)
             | Self::RemoveRule(_)
             | Self::Scatter(_)
+            | Self::GiveUp { .. }
             | Self::ChangeSettings { .. } => true,
             // Like a report, restrictions only repeat what is stored elsewhere.
             Self::ReportHealth { .. }
             | Self::SetRestrictions(_)
             | Self::Scores
+            | Self::FindUnserved { .. }
             | Self::Schedulers
             | Self::Operators(_)
             | Self::PlanOperator { .. }
@@ -439,6 +453,7 @@ pub enum ScheduleReply {
     SettingChanges(Vec<SettingChange>),
     /// Oldest first.
     Heat(Vec<HeatColumn>),
+    Unserved(Box<lost::Unserved>),
 }
 
 /// The busiest Regions at one time.

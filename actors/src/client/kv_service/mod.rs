@@ -36,7 +36,9 @@ mod types;
 
 pub use changes::{ChangePage, ChangeReader, Watch, WatchEvents, WatchOptions};
 pub(crate) use commands::ROWS_PER_SCAN;
-pub use commands::{ExternalScan, KvService, LocalScan, Location, OpenScan, RowLimits, Staleness};
+pub use commands::{
+    ExternalScan, KvService, LocalScan, Location, Loss, OpenScan, RowLimits, Staleness,
+};
 pub use error::ServiceError;
 pub(crate) use indexes::IndexBuilder;
 pub use leases::{Lease, LeaseList, LeaseRounds, Revoked};

@@ -7,6 +7,7 @@ mod pd;
 mod quarantine;
 mod ranges;
 mod sleepers;
+mod votes;
 
 use super::chores;
 use super::collector::Collector;
@@ -27,7 +28,7 @@ use crate::transport::OutgoingSnapshot;
 use hand_over::{Stopping, shared_lead, step_aside};
 use protobuf::Message as _;
 use raft::eraftpb;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::pd::RegionReport;
@@ -85,6 +86,8 @@ pub struct Store {
     audited: RegionId,
     /// Replicas that PD is asked about ahead of their turn.
     suspects: BTreeSet<RegionId>,
+    /// Regions that had only a term and vote on disk when the Store started.
+    bare_votes: VecDeque<RegionId>,
     /// The last Region that the current round of ticks has reached.
     ticked: RegionId,
     /// Replicas that a split gave their state while they were starting. They must start again.
@@ -142,6 +145,7 @@ impl Store {
             wakes,
             audited: RegionId(0),
             suspects: BTreeSet::new(),
+            bare_votes: VecDeque::new(),
             ticked: RegionId(0),
             created_late: BTreeSet::new(),
             reported_through: None,
@@ -524,6 +528,7 @@ impl ActorBehavior for Store {
             let (store, count) = (self.parts.ident.store, self.quarantined.len());
             tracing::warn!(%store, count, %first, "replicas are still quarantined; see `troupe ctl region release`");
         }
+        self.find_bare_votes();
         for region in std::mem::take(&mut self.parts.replicas) {
             self.start_asleep(region, Origin::Stored, cx);
         }

@@ -38,6 +38,7 @@ mod lend;
 mod locks;
 mod middle;
 mod query;
+mod remains;
 mod stale;
 mod txn;
 

@@ -34,6 +34,7 @@ use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{Policy, start_essential, start_essential_as};
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -224,6 +225,8 @@ pub struct StoreHandle {
     pub deadlocks: Arc<DetectorHost>,
     /// All Stores of the node, once they are started.
     pub siblings: WeakStores,
+    /// The Stores that an administrator has given up since this one started. The node shuts them out.
+    pub given_up: Arc<parking_lot::Mutex<BTreeSet<StoreId>>>,
     /// Number of reads served.
     pub reads: Arc<AtomicU64>,
     pub apply_shared: Arc<ApplyShared>,
@@ -475,6 +478,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         raw_writes,
         deadlocks: Arc::default(),
         siblings,
+        given_up: Arc::default(),
         reads,
         apply_shared,
         garbage,

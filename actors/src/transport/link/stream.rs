@@ -332,6 +332,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         },
         RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => command.approximate_bytes(),
         RegionBody::Session(request) => request.approximate_bytes(),
+        RegionBody::Check(request) => troupe_types::codec::encoded_bytes(request),
         RegionBody::History(read) => troupe_types::codec::encoded_bytes(read),
         RegionBody::WaitTag { key, .. } => key.len(),
         RegionBody::PollChanges(poll) => troupe_types::codec::encoded_bytes(poll),
@@ -343,7 +344,6 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::Status
         | RegionBody::ReadIndex
         | RegionBody::Release { .. }
-        | RegionBody::Check(_)
         | RegionBody::Detect(_)
         | RegionBody::MiddleKey
         | RegionBody::ReportAll

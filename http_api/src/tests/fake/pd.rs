@@ -195,6 +195,7 @@ impl Fake {
                 });
                 ScheduleReply::Rules(rules.collect())
             }
+            ScheduleRequest::FindUnserved { .. } => ScheduleReply::Unserved(Box::default()),
             ScheduleRequest::Settings => ScheduleReply::Settings(settings().clone()),
             ScheduleRequest::ChangeSettings { version, changes } => {
                 let values =

@@ -55,6 +55,10 @@ impl Serving {
                 self.check_rules(&range, set.as_ref(), remove.as_ref(), now).map(Reply::RuleCheck)
             }
             Request::SetRestrictions(new) => self.on_set_restrictions(new, turn.unix).map(done),
+            Request::FindUnserved { from } => {
+                self.find_unserved(&from, now).map(|it| Reply::Unserved(it.into()))
+            }
+            Request::GiveUp { outage, ranges } => self.on_give_up(&outage, ranges, turn).map(done),
             Request::Scatter(range) => self.on_scatter(range).map(done),
             Request::HotRegions { limit } => {
                 let hottest = self.routes.hot().iter().rev().take(check_limit(limit, MAX_PAGE)?);

@@ -92,7 +92,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the best Store for another voter, ignoring the parts of the rule that the present
     /// voters break as well.
-    pub(super) fn fallback(&self, report: &RegionReport) -> Option<StoreId> {
+    pub(in crate::core) fn fallback(&self, report: &RegionReport) -> Option<StoreId> {
         let mut vacancy = self.vacancy(report, PeerRole::Voter, None);
         if vacancy.others.matched() == 0 {
             vacancy.sets.clear();

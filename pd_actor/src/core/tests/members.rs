@@ -136,7 +136,8 @@ fn a_store_is_removed_only_when_all_regions_say_it_is_empty() {
     let reports = vec![report(&data, 1)];
     pd.ask(PdRequest::RegionHeartbeat { reports }).unwrap();
     assert_eq!(pd.code(remove.clone()), "ok");
-    assert_eq!(pd.code(remove), "STORE_NOT_FOUND");
+    assert_eq!(pd.code(remove), "ok", "a removal can be repeated");
+    assert_eq!(pd.code(PdRequest::RemoveStore { store: StoreId(9) }), "STORE_NOT_FOUND");
     let heartbeat = PdRequest::StoreHeartbeat {
         store,
         stats: StoreStats::default(),

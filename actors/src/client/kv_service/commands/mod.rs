@@ -19,6 +19,7 @@
 //! | `gc` | the steps of garbage collection |
 //! | `admin` | replica status and requests to PD |
 //! | `check` | consistency checks |
+//! | `lost` | gives up ranges that have no replica left |
 //! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
 mod changes;
@@ -28,6 +29,7 @@ mod gc;
 mod indexes;
 mod leases;
 mod locks;
+mod lost;
 mod modules;
 mod permissions;
 mod raw_cas;
@@ -41,6 +43,7 @@ mod txn;
 
 pub use external::{ExternalScan, LocalScan, Location, OpenScan};
 pub(crate) use gc::ROWS_PER_SCAN;
+pub use lost::Loss;
 pub use sizes::RowLimits;
 pub use stale::Staleness;
 

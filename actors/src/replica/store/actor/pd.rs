@@ -89,8 +89,12 @@ impl Store {
         cx: &mut Cx<'_, Self>,
         then: impl FnOnce(&mut Self, PdResult, &mut Cx<'_, Self>) + 'static,
     ) {
-        let deadline = cx.now().after(self.parts.options.times.heartbeat.max(PD_TIMEOUT));
+        let deadline = self.pd_deadline(cx.now());
         cx.spawn(self.parts.pd.call(request, deadline), then);
+    }
+
+    pub(super) fn pd_deadline(&self, now: Moment) -> Moment {
+        now.after(self.parts.options.times.heartbeat.max(PD_TIMEOUT))
     }
 
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_, Self>) {
@@ -110,6 +114,7 @@ impl Store {
             store.on_instructions(result, cx);
         });
         self.audit_sleepers(cx);
+        self.audit_votes(cx);
     }
 
     /// Sends nothing while all is well. PD forgets bad news unless it is repeated.
@@ -151,22 +156,29 @@ impl Store {
         for region in instructions.merged {
             self.on_merged(region, cx);
         }
-        if !instructions.create.is_empty() && !self.bootstrapped && !self.bootstrapping {
-            self.bootstrap(instructions.create, cx);
+        let mut regions = instructions.create;
+        // Any Region at a later epoch replaces a range that was given up.
+        regions.retain(|region| match region.epoch {
+            RegionEpoch::INITIAL => !self.bootstrapped,
+            _ => self.parts.ranges.lock().get(region.id).is_none(),
+        });
+        if !regions.is_empty() && !self.bootstrapping {
+            self.create_replicas(regions, cx);
         }
     }
 
-    fn bootstrap(&mut self, regions: Vec<Region>, cx: &mut Cx<'_, Self>) {
+    fn create_replicas(&mut self, regions: Vec<Region>, cx: &mut Cx<'_, Self>) {
         self.bootstrapping = true;
+        let is_first = !self.bootstrapped;
         let ident = StoreIdent { bootstrapped: true, ..self.parts.ident.clone() };
         let rows = vec![ident_row(&ident)];
         let (reply, created) = ReplyTo::channel();
         let task = Task::CreateReplicas { regions, rows, reply };
         let sent = self.parts.apply.tell(ApplyMessage::Task(task));
         assert!(sent.is_ok(), "Apply outlives the Store's work");
-        cx.spawn(created, |store, _, cx| {
+        cx.spawn(created, move |store, _, cx| {
             (store.bootstrapped, store.bootstrapping) = (true, false);
-            if let Some(timetable) = &mut store.timetable {
+            if let Some(timetable) = store.timetable.as_mut().filter(|_| is_first) {
                 timetable.make_due(Chore::Heartbeat, cx.now());
             }
         });

@@ -37,6 +37,11 @@ impl StoreHandle {
             CheckRequest::Checksum { index, safe_point } => {
                 self.checksum(region, (index, safe_point), deadline).await?
             }
+            CheckRequest::Remains { ranges } => self.remains(ranges, deadline).await?,
+            CheckRequest::Fence { stores } => {
+                self.given_up.lock().extend(stores);
+                CheckReply::Done
+            }
             CheckRequest::Quarantine { peer, reason } => {
                 let (reply, answer) = ReplyTo::channel();
                 let message = StoreMessage::QuarantineReplica { region, peer, reason, reply };
