@@ -122,7 +122,7 @@ pub enum RegionBody {
     History(Box<HistoryRead>),
     /// Lists the recent changes on the Store, ignoring the Region. Returns [`RegionReply::StoreChanges`].
     PollChanges(Box<ChangePoll>),
-    /// Like [`RegionBody::Txn`]. Never sent to another node, which may be too old to decode it.
+    /// Like [`RegionBody::Txn`]. Needs [`crate::version::Feature::ClientHints`] between nodes.
     HintedTxn(Box<TxnCommand>, ClientHints),
     /// Fetches the [tag](ClientHints::tag) of a request that is waiting for a lock on the Store.
     /// Returns [`RegionReply::WaitTag`]. An older node refuses it, which only costs the tag.

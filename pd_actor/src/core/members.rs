@@ -55,6 +55,7 @@ impl Serving {
                 "a joining node needs a distinct identity for each Store",
             );
         }
+        self.state.check_version(&node)?;
         node.id = self.joining_node(&distinct)?;
         self.check_not_a_copy(&node)?;
         self.check_addresses(&node)?;
@@ -233,6 +234,7 @@ impl Serving {
         if !self.state.nodes.contains_key(&node.id) {
             return refuse(Code::NotFound, format!("there is no node {}", node.id));
         }
+        self.state.check_version(&node)?;
         for (store, identity, _) in &stores {
             self.check_registration(node.id, *store, *identity)?;
         }

@@ -67,7 +67,7 @@ pub(super) fn node_info(config: &Config, id: NodeId) -> NodeInfo {
         id,
         grpc_address: config.node.reachable_grpc().to_owned(),
         http_address: config.node.reachable_http().to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: troupe_types::version::build(),
     }
 }
 

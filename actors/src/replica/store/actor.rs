@@ -7,6 +7,7 @@ mod pd;
 mod quarantine;
 mod ranges;
 mod sleepers;
+mod version;
 mod votes;
 
 use super::chores;
@@ -40,9 +41,6 @@ const REPORTS_PER_CALL: usize = 512;
 
 /// Requests wait behind the ticks of one turn, so thousands of replicas are not ticked at once.
 const TICKS_PER_TURN: usize = 256;
-
-/// Period over which replica crashes are counted for `storm_min`.
-const STORM_WINDOW: Duration = Duration::from_secs(60);
 
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
@@ -96,6 +94,7 @@ pub struct Store {
     reported_through: Option<RegionId>,
     bootstrapped: bool,
     bootstrapping: bool,
+    version: version::VersionWatch,
     reports: BTreeMap<RegionId, RegionReport>,
     heartbeat_in_flight: bool,
     /// The health that PD has acknowledged.
@@ -130,6 +129,7 @@ impl Store {
         let wakes = WakeQueue::new(parts.options.max_waking);
         let quarantined = parts.quarantined.iter().copied().collect();
         Self {
+            version: version::VersionWatch::restore(&parts),
             peer_parts: Arc::new(peer_parts(me, &parts)),
             parts,
             me: me.clone(),
@@ -214,6 +214,7 @@ impl Store {
         let router = &self.parts.router;
         self.leaderless.retain(|id, _| router.get(*id).is_some_and(|it| !it.view.is_asleep()));
         self.early.expire(now, self.parts.options.core.election_timeout());
+        self.follow_cluster_version(cx);
         self.advance_merges();
         self.measure_reports();
     }
@@ -452,7 +453,7 @@ fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
         id: parts.ident.store,
         options: options.core,
         policy: options.policy,
-        storm: Mutex::new(CrashRateMeter::new(options.storm_min, STORM_WINDOW)),
+        storm: Mutex::new(CrashRateMeter::new(options.storm_min, options.policy.storm_window)),
         engine: parts.engine.clone(),
         log: parts.log.clone(),
         wake_reads: parts.wake_reads.clone(),

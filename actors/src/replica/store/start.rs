@@ -63,7 +63,7 @@ pub struct StoreOptions {
     pub support: Duration,
     /// How often a replica may crash and be restarted.
     pub policy: Policy,
-    /// The process aborts if the replica crashes within a minute exceed both this number and
+    /// The process aborts if the replica crashes within the storm window exceed both this number and
     /// 1% of the replicas.
     pub storm_min: usize,
     /// How long a replica may be leaderless before the Store checks its membership with PD.

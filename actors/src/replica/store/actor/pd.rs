@@ -9,7 +9,7 @@ use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use std::time::Duration;
 use troupe_storage::failure::redact;
-use troupe_storage::region_state::{StoreIdent, ident_row};
+use troupe_storage::region_state::{StoreIdent, ident_row_at};
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
 use troupe_types::pd::{
     Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
@@ -171,7 +171,7 @@ impl Store {
         self.bootstrapping = true;
         let is_first = !self.bootstrapped;
         let ident = StoreIdent { bootstrapped: true, ..self.parts.ident.clone() };
-        let rows = vec![ident_row(&ident)];
+        let rows = vec![ident_row_at(&ident, self.version.recorded)];
         let (reply, created) = ReplyTo::channel();
         let task = Task::CreateReplicas { regions, rows, reply };
         let sent = self.parts.apply.tell(ApplyMessage::Task(task));
