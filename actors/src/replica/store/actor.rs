@@ -395,7 +395,7 @@ impl Store {
 
     fn hand_over(&mut self, cx: &mut Cx<'_, Self>) {
         let Some(stopping) = &mut self.stopping else { return };
-        if cx.now() >= stopping.until || !stopping.hand_over_more(&self.parts.router, cx.now()) {
+        if stopping.advance(&self.parts.router, cx.now()) {
             return self.stop_children();
         }
         cx.wake_after(STOP_POLL_INTERVAL, STOPPING);

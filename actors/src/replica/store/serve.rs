@@ -244,6 +244,7 @@ impl StoreHandle {
         command: WriteCommand,
         deadline: Moment,
     ) -> RegionResult {
+        let _open = self.router.writes.begin(target.region)?;
         let handle = self.peer(target)?;
         // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:
         // `DiskFull` would keep gateways from finding the new leader.

@@ -11,9 +11,14 @@ use troupe_types::{Moment, RegionId, Term};
 /// The time between two searches for sleeping leaders, while others are still being handed over.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long writes may take to finish after the hand-over. Without a majority, they never do.
+const WRITES_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A shutdown in progress.
 pub(super) struct Stopping {
-    pub(super) until: Moment,
+    until: Moment,
+    /// When the Store began to refuse writes.
+    closed_at: Option<Moment>,
     pub(super) reply: Option<ReplyTo<()>>,
     hand_overs: LeaderTransfers,
     /// The sleeping leaders that have not been asked to step aside yet.
@@ -24,11 +29,21 @@ pub(super) struct Stopping {
 impl Stopping {
     pub(super) fn new(until: Moment, reply: ReplyTo<()>) -> Self {
         let (hand_overs, asleep, next_search) = Default::default();
-        Self { until, reply: Some(reply), hand_overs, asleep, next_search }
+        Self { until, closed_at: None, reply: Some(reply), hand_overs, asleep, next_search }
+    }
+
+    /// Hands the leaders over, then waits for the open writes: a former leader learns their outcome
+    /// from its successor. Returns whether the replicas may stop.
+    pub(super) fn advance(&mut self, router: &Router, now: Moment) -> bool {
+        if now < self.until && self.hand_over_more(router, now) {
+            return false;
+        }
+        let closed_at = *self.closed_at.get_or_insert(now);
+        router.writes.close() || now.since(closed_at) >= WRITES_TIMEOUT
     }
 
     /// Asks the next leaders to step aside. Returns `false` once there are none left.
-    pub(super) fn hand_over_more(&mut self, router: &Router, now: Moment) -> bool {
+    fn hand_over_more(&mut self, router: &Router, now: Moment) -> bool {
         let mut handles = router.awake();
         let places = MAX_WAKING.saturating_sub(handles.iter().filter_map(shared_lead).count());
         let woken = self.asleep.drain(self.asleep.len().saturating_sub(places)..);

@@ -148,6 +148,7 @@ impl StoreHandle {
         hints: ClientHints,
         deadline: Moment,
     ) -> RegionResult {
+        let _open = self.router.writes.begin(target.region)?;
         // Reject an unknown Region without involving the scheduler.
         self.peer(target)?;
         if let Some(refusal) = self.refuse_future(target, command.newest_ts()).await? {
