@@ -207,6 +207,8 @@ pub struct VersionOut {
     pub version: String,
     /// Version of this API.
     pub api: &'static str,
+    /// The address at which other nodes reach this one.
+    pub grpc: String,
 }
 
 /// The process is alive.

@@ -85,7 +85,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "version",
         tag: "system",
         summary: "Get the server version",
-        about: "Returns the server version and the API version.",
+        about: "Returns the server version, the API version and the node's gRPC address.",
         replies: &[Reply::json::<VersionOut>(200, "The version.")],
         curl: "curl localhost:20180/v1/version",
         audience: Audience::Users,
@@ -174,5 +174,10 @@ async fn limits(call: Call) -> HandlerResult {
 
 async fn version(call: Call) -> HandlerResult {
     let version = call.state.parts.node.release().to_owned();
-    ok(&VersionOut { name: NAME, version, api: "v1" })
+    ok(&VersionOut {
+        name: NAME,
+        version,
+        api: "v1",
+        grpc: call.state.parts.node.grpc_address.clone(),
+    })
 }
