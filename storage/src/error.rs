@@ -154,7 +154,8 @@ impl StorageError {
 
 fn layout_advice(found: u8) -> &'static str {
     match found {
-        1 => {
+        // `troupe migrate` sets the version to 0 while it works.
+        0 | 1 => {
             "stop all nodes, and run `troupe migrate --data DIR` on each. See \
              docs/operating/accidents.md#a-directory-is-too-old"
         }

@@ -12,6 +12,7 @@ pub mod memory;
 mod synced;
 mod torn;
 
+pub use protobuf::Message;
 pub use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState};
 
 #[cfg(test)]
