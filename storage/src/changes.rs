@@ -28,9 +28,20 @@ pub fn read(
     read: &HistoryRead,
     known: Option<Listing>,
 ) -> Result<HistoryReply, StorageError> {
+    read_dated(snapshot, read, known, &|ts| UnixMillis(ts.physical_ms()))
+}
+
+/// Like [`read`], for timestamps that may be ahead of the time by which raw values expire. `date_of`
+/// returns that time for a timestamp.
+pub fn read_dated(
+    snapshot: &dyn KvSnapshot,
+    read: &HistoryRead,
+    known: Option<Listing>,
+    date_of: &dyn Fn(Timestamp) -> UnixMillis,
+) -> Result<HistoryReply, StorageError> {
     let reply = match (&read.query, known) {
         (HistoryQuery::Fetch { ids, with_old }, _) => {
-            return fetch(snapshot, ids, *with_old, read.max_bytes);
+            return fetch(snapshot, ids, *with_old, read.max_bytes, date_of);
         }
         (HistoryQuery::List(_), Some(listing)) => HistoryReply::Listed { listing, rest: None },
         (HistoryQuery::List(window), None) => {
@@ -39,9 +50,11 @@ pub fn read(
         (HistoryQuery::Diff { from }, _) => {
             let keys =
                 written_keys(snapshot, &read.range, ChangeId::after(*from).ts..=read.view.ts)?;
-            compare(snapshot, read, Some(*from), keys)?
+            compare(snapshot, read, Some(*from), keys, date_of)?
         }
-        (HistoryQuery::RawRows, _) => compare(snapshot, read, None, raw_keys(snapshot, read)?)?,
+        (HistoryQuery::RawRows, _) => {
+            compare(snapshot, read, None, raw_keys(snapshot, read)?, date_of)?
+        }
     };
     let mut covered = read.range.clone();
     if let HistoryReply::Listed { rest: Some(rest), .. }
@@ -196,12 +209,15 @@ fn compare(
     read: &HistoryRead,
     from: Option<Timestamp>,
     (keys, mut rest): Candidates,
+    date_of: &dyn Fn(Timestamp) -> UnixMillis,
 ) -> Result<HistoryReply, StorageError> {
     let (mut changes, mut bytes, ts) = (Vec::new(), 0, read.view.ts);
     for key in keys {
         let live_at = |ts: Timestamp| {
             let value = value_at(snapshot, &key, ts, true);
-            value.map(|it| it.filter(|it| !it.is_expired(UnixMillis(ts.physical_ms()))))
+            let is_raw = key.first() == Some(&RAW_PREFIX);
+            let now = if is_raw { date_of(ts) } else { UnixMillis(ts.physical_ms()) };
+            value.map(|it| it.filter(|it| !it.is_expired(now)))
         };
         let (new, old) = (live_at(ts)?, from.map_or(Ok(None), live_at)?);
         let change = Change { id: ChangeId { ts, key }, new, old };
@@ -224,6 +240,7 @@ fn fetch(
     ids: &[ChangeId],
     with_old: bool,
     max_bytes: u64,
+    date_of: &dyn Fn(Timestamp) -> UnixMillis,
 ) -> Result<HistoryReply, StorageError> {
     let (mut changes, mut bytes) = (Vec::new(), 0);
     for id in ids {
@@ -232,11 +249,17 @@ fn fetch(
             Some(&RAW_PREFIX) => undo::value_at(snapshot, &id.key, id.ts)?,
             _ => value_of(snapshot, &id.key, &WriteRecord::decode(&stored)?, true)?,
         };
-        let old = if with_old || new.is_none() {
+        let mut old = if with_old || new.is_none() {
             value_at(snapshot, &id.key, id.resolved(), with_old)?
         } else {
             None
         };
+        if let Some(RawValue { expires_at: Some(end), .. }) = &mut old
+            && id.key.first() == Some(&RAW_PREFIX)
+        {
+            // `Change::kind` compares this with the timestamp, to tell an expiry from a delete.
+            end.0 = end.0.saturating_add(id.ts.physical_ms().saturating_sub(date_of(id.ts).get()));
+        }
         let change = Change { id: id.clone(), new, old };
         bytes += change.footprint();
         match bytes > max_bytes {
