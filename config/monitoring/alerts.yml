@@ -66,3 +66,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The certificate of node {{ $labels.instance }} expires within two weeks. See its log.
+      - alert: TroupeClockWrong
+        expr: abs(troupe_clock_offset_seconds) > 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of node {{ $labels.instance }} is over a second from the cluster's time. See /v1/clocks.

@@ -72,8 +72,11 @@ impl Export {
     async fn next_lines(&mut self) -> Result<Bytes, Problem> {
         self.call.pace().await?;
         let page = self.next_page().await?;
-        let (mut sum, shown) =
-            (self.sum, RowFormat { enc: self.scan.enc, keys_only: self.scan.keys_only() });
+        let shift_ms = self.scan.space.shift_ms(&self.call);
+        let (mut sum, shown) = (
+            self.sum,
+            RowFormat { enc: self.scan.enc, keys_only: self.scan.keys_only(), shift_ms },
+        );
         let make = move |rows: Vec<Row>| {
             let mut lines = Vec::with_capacity(rows.len() * 64);
             for row in rows {
@@ -126,6 +129,7 @@ impl Export {
 struct RowFormat {
     enc: Enc,
     keys_only: bool,
+    shift_ms: u64,
 }
 
 impl RowFormat {
@@ -135,7 +139,7 @@ impl RowFormat {
         ExportRow {
             value: (!self.keys_only).then_some(BytesOut::value(&key, row.value, enc)),
             key: BytesOut::key(key, key_enc),
-            expires_at_ms: row.expires_at.map(UnixMillis::get),
+            expires_at_ms: row.expires_at.map(|UnixMillis(ms)| ms.saturating_sub(self.shift_ms)),
         }
     }
 }

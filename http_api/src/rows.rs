@@ -59,7 +59,7 @@ pub fn imported(
 ) -> Result<RawRow, Problem> {
     let after = |ttl_ms: u64| UnixMillis(now.get().saturating_add(ttl_ms));
     let expires_at = match (row.ttl.as_deref(), row.expires_at_ms) {
-        (None, end) => end.map(UnixMillis),
+        (None, end) => end.map(|ms| UnixMillis(ms.saturating_add(space.shift_ms(call)))),
         (Some(ttl), None) => Some(after(ttl_ms(ttl)?)),
         (Some(_), Some(_)) => {
             let detail = "a row may have `ttl` or `expires_at_ms`, not both";

@@ -52,7 +52,8 @@ impl Scan {
         let place = match params.cursor {
             Some(text) => {
                 let place = cursor::decode(call.state.parts.cluster, &listing, &text)?;
-                check_moment(&place, params.at)?;
+                let at = params.at.map(|at| moment::shifted(call, "at", at)).transpose()?;
+                check_moment(&place, at)?;
                 place
             }
             None => Place { rest: listing.range.clone(), read_ts: read_ts(call, params.at).await? },

@@ -92,6 +92,14 @@ impl Space {
         }
     }
 
+    /// Returns how far [`Space::now`] is ahead of the dates in imports and exports.
+    pub(crate) fn shift_ms(self, call: &Call) -> u64 {
+        match self {
+            Self::Raw => 0,
+            Self::Txn => call.shift().ms,
+        }
+    }
+
     /// Returns the etag of `row`.
     #[must_use]
     pub fn etag(self, row: &Row) -> u64 {

@@ -1,5 +1,6 @@
 //! The PD actor. Every node runs one; it leads PD while the node leads the system Region.
 //! See `lib.rs` for an overview and `core/` for the logic.
+use crate::clocks::ClockChecks;
 use crate::core::{BootstrapPlan, Core, Input, LocalStatus, Output, PdOptions, RequestId, Turn};
 use crate::oracle::TsoOracle;
 use crate::schedulers::{Schedulers, SharedCore};
@@ -20,9 +21,10 @@ use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
 use troupe_types::{Code, RegionEpoch, SYSTEM_REGION, StoreId, Term, UnixMillis, codec};
 
-/// The tokens of the two timers.
+/// The tokens of the timers.
 const TICK: u64 = 0;
 const BACKLOG: u64 = 1;
+const CLOCKS: u64 = 2;
 /// The pause before each costly request. Without it, a whole turn of them would delay the timers and
 /// futures that the timestamp bound depends on.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
@@ -87,6 +89,8 @@ pub struct PdParts {
 pub struct PdActor {
     parts: PdParts,
     core: SharedCore,
+    oracle: Arc<TsoOracle>,
+    clocks: ClockChecks,
     schedulers: Schedulers,
     /// The options as the node last set them.
     options: watch::Receiver<PdOptions>,
@@ -109,12 +113,13 @@ impl PdActor {
         schedulers: Schedulers,
         mut options: watch::Receiver<PdOptions>,
     ) -> Self {
+        oracle.set_awaits_clock(!parts.env.is_clock_checked());
         let current = options.borrow_and_update().clone();
         let core = SharedCore::new(Core::new(
             parts.node.clone(),
             current,
             parts.bootstrap.clone(),
-            oracle,
+            oracle.clone(),
         ));
         let timeout = (parts.options.tick * 10).max(Duration::from_secs(5));
         let region = SystemRegionClient {
@@ -127,6 +132,8 @@ impl PdActor {
         Self {
             parts,
             core,
+            oracle,
+            clocks: ClockChecks::default(),
             schedulers,
             options,
             region,
@@ -143,6 +150,11 @@ impl PdActor {
     }
 
     fn serve(&mut self, call: PdCall, cx: &mut Cx<'_, Self>) {
+        // A change may drop the tokens that have expired.
+        if self.oracle.awaits_clock() && call.request.is_change() && self.lease().is_some() {
+            let why = "its leader has just started, and is checking its clock".to_owned();
+            return call.reply.send(Err(PdError::Unavailable { why }));
+        }
         let id = self.next_request;
         self.next_request += 1;
         self.waiting.insert(id, call.reply);
@@ -169,6 +181,43 @@ impl PdActor {
         for output in std::mem::take(&mut self.outputs) {
             self.perform(output, cx);
         }
+        if let Some(clock) = self.parts.env.clock.cluster()
+            && lease.is_some()
+            && self.is_serving()
+        {
+            clock.set_shift(self.oracle.shift());
+        }
+    }
+
+    fn is_serving(&self) -> bool {
+        self.core.write().view(self.parts.env.now()).is_some()
+    }
+
+    fn compare_clocks(&mut self, cx: &mut Cx<'_, Self>) {
+        for call in self.clocks.ask(&self.parts) {
+            cx.spawn(call, |actor, node, cx| {
+                actor.clocks.finished(node);
+                actor.correct_time(cx);
+            });
+        }
+        self.correct_time(cx);
+        cx.wake_after(ClockChecks::interval(&self.parts), CLOCKS);
+    }
+
+    fn correct_time(&mut self, cx: &mut Cx<'_, Self>) {
+        let Some(clock) = self.parts.env.clock.cluster() else { return };
+        if !clock.is_checked() && self.is_serving() {
+            clock.lead(match self.oracle.next_ms() {
+                // A new cluster has no past.
+                0 => self.parts.env.clock.unix(),
+                reached => UnixMillis(reached.saturating_sub(self.oracle.shift().ms)),
+            });
+        }
+        self.clocks.decide(&self.parts);
+        if self.oracle.awaits_clock() && clock.is_checked() {
+            self.oracle.set_awaits_clock(false);
+            self.step(Input::Tick, cx);
+        }
     }
 
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
@@ -178,6 +227,7 @@ impl PdActor {
                 cx.spawn(load, move |actor, (rows, epoch), cx| {
                     actor.region.epoch = epoch;
                     actor.step(Input::RowsLoaded { id, rows }, cx);
+                    actor.correct_time(cx);
                 });
             }
             Output::WriteRows { id, store, expect, rows } => {
@@ -292,11 +342,17 @@ impl ActorBehavior for PdActor {
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
+        if self.parts.env.clock.cluster().is_some() {
+            self.compare_clocks(cx);
+        }
         self.ask_status(cx);
         cx.wake_after(self.parts.options.tick, TICK);
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        if token == CLOCKS {
+            return self.compare_clocks(cx);
+        }
         if token == BACKLOG {
             return self.serve_backlog(cx);
         }
@@ -306,7 +362,10 @@ impl ActorBehavior for PdActor {
             let options = Box::new(self.options.borrow_and_update().clone());
             self.step(Input::Configure(options), cx);
         }
-        self.step(Input::Tick, cx);
+        // A leader's tick drops what has expired.
+        if !(self.oracle.awaits_clock() && self.is_serving()) {
+            self.step(Input::Tick, cx);
+        }
         self.ask_status(cx);
     }
 }

@@ -142,6 +142,12 @@ impl LocalPd for PdHandle {
         {
             return futures::future::ready(Ok(PdReply::Timestamps { last, count })).boxed();
         }
+        if let (PdRequest::Clock, Some(clock)) = (&request, self.shared.env.clock.cluster()) {
+            let Shared { env, regions, oracle, .. } = &*self.shared;
+            let lease = regions.leaseholder(SYSTEM_REGION, env.now());
+            let reading = clock.reading(lease.is_some_and(|(_, term)| oracle.is_open(term)));
+            return futures::future::ready(Ok(PdReply::Clock(reading))).boxed();
+        }
         let (reply, answer) = ReplyTo::channel();
         let Some(mailbox) = self.shared.mailbox() else {
             return futures::future::ready(unavailable("it is not running here")).boxed();

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`core`] | all logic, as a pure state machine |
 //! | [`actor`] | the thin actor: messages in, effects out |
+//! | `clocks` | compares this node's clock with those of others |
 //! | `schedulers` | one supervised actor for each scheduler and checker |
 //! | [`system_region`] | reading and writing the rows |
 //! | [`oracle`] | the shared timestamp window, which bypasses the mailbox |
@@ -22,6 +23,7 @@
 //!                    TsoOracle          RegionService: replica of Region 1 on a local Store
 //! ```
 pub mod actor;
+mod clocks;
 pub mod core;
 pub mod handle;
 pub mod oracle;

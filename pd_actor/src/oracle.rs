@@ -8,8 +8,9 @@
 //! ───────────────┬──────────────────────┬─────────────────────────────────────────────►
 //!               next                  limit
 //! ```
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_types::ids::TIMESTAMP_LOGICAL_BITS;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::{Term, Timestamp, UnixMillis};
 
 /// Number of timestamps per millisecond.
@@ -33,6 +34,11 @@ pub struct TsoOracle {
     limit: AtomicU64,
     /// The system Region's term for which the window is open; 0 means revoked.
     term: AtomicU64,
+    /// The fields of the [`TimestampShift`]. Only the actor reads both.
+    shift_ms: AtomicU64,
+    shift_since: AtomicU64,
+    /// Set until this node has checked its clock. The core keeps the window closed meanwhile.
+    awaits_clock: AtomicBool,
 }
 
 impl TsoOracle {
@@ -55,7 +61,8 @@ impl TsoOracle {
             return Err(TakeError::Revoked);
         }
         let limit = self.limit.load(Ordering::SeqCst);
-        let clock = unix.get() << TIMESTAMP_LOGICAL_BITS;
+        // A shift that does not fit `unix` is harmless: the sum is below `next` or beyond `limit`.
+        let clock = (unix.get() + self.shift_ms.load(Ordering::SeqCst)) << TIMESTAMP_LOGICAL_BITS;
         let reserve = |next: u64| {
             let last = last_of(next.max(clock), count);
             (last < limit).then_some(last + 1)
@@ -93,6 +100,29 @@ impl TsoOracle {
     /// Revokes the window. No call that starts after this one gets a timestamp.
     pub fn revoke(&self) {
         self.term.store(0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn shift(&self) -> TimestampShift {
+        let since = UnixMillis(self.shift_since.load(Ordering::SeqCst));
+        TimestampShift { ms: self.shift_ms.load(Ordering::SeqCst), since }
+    }
+
+    pub(crate) fn set_shift(&self, shift: TimestampShift) {
+        self.shift_ms.store(shift.ms, Ordering::SeqCst);
+        self.shift_since.store(shift.since.get(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn awaits_clock(&self) -> bool {
+        self.awaits_clock.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_awaits_clock(&self, awaits: bool) {
+        self.awaits_clock.store(awaits, Ordering::SeqCst);
+    }
+
+    /// Returns whether this node has opened the window as the leader in `term`.
+    pub(crate) fn is_open(&self, term: Term) -> bool {
+        self.term.load(Ordering::SeqCst) == term.get()
     }
 
     /// Returns the millisecond of the next timestamp.

@@ -1,5 +1,6 @@
 //! An actor's environment: clock, randomness, workers for blocking work, the registry, the trace
 //! ring and (in tests) fault injection. The simulator supplies its own version of each.
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::runtime::registry::Registry;
 use crate::runtime::trace::TraceRing;
 use std::future::Future;
@@ -8,17 +9,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::{Moment, RegionId, UnixMillis};
 
 /// A source of monotonic and wall-clock time.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the monotonic time, which never goes backwards.
     fn now(&self) -> Moment;
-    /// Returns the wall-clock time, for expiry and display.
+    /// Returns the time for expiry and display. On a node, this is the [cluster's time](ClusterClock).
     fn unix(&self) -> UnixMillis;
-    /// Returns the wall-clock time in microseconds, for traces.
+    /// Returns the machine's wall-clock time in microseconds, for traces.
     fn unix_micros(&self) -> u64 {
         self.unix().get().saturating_mul(1000)
+    }
+    /// Returns a time that has certainly passed, if one is known. Data may be deleted by this time only.
+    fn certain_unix(&self) -> Option<UnixMillis> {
+        Some(self.unix())
+    }
+    /// Returns how far timestamps are ahead of [`Clock::unix`].
+    fn shift(&self) -> TimestampShift {
+        TimestampShift::default()
+    }
+    /// Returns this clock, if it is compared with those of other nodes.
+    fn cluster(&self) -> Option<&ClusterClock> {
+        None
     }
 }
 
@@ -240,6 +254,18 @@ impl Env {
     pub fn with(mut self, change: impl FnOnce(&mut EnvParts)) -> Self {
         change(Arc::make_mut(&mut self.0));
         self
+    }
+
+    /// Returns the environment for a node, whose clock keeps the cluster's time.
+    #[must_use]
+    pub fn with_cluster_clock(self) -> Self {
+        self.with(|it| it.clock = Arc::new(ClusterClock::new(it.clock.clone())))
+    }
+
+    /// Returns false while a node that has just started has yet to compare its clock with others.
+    #[must_use]
+    pub fn is_clock_checked(&self) -> bool {
+        self.clock.cluster().is_none_or(ClusterClock::is_checked)
     }
 
     /// Returns the current monotonic time.

@@ -8,7 +8,9 @@
 //! | [`trace`] | request tracing |
 //! | [`observe`] | live figures, slow requests and the log, for dashboards |
 //! | [`env`], [`real_env`] | clock, randomness, workers: traits and production implementations |
+//! | [`cluster_clock`] | the time that the nodes agree on |
 pub mod cell;
+pub mod cluster_clock;
 pub mod env;
 pub mod observe;
 pub mod real_env;

@@ -26,6 +26,7 @@ use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, Staleness};
 use troupe_actors::runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_config::units::duration;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::request::Consistency;
 use troupe_types::{Code, Key, Moment, Timestamp, TraceTags};
 
@@ -128,6 +129,12 @@ impl Call {
             timeout,
             consistency,
         })
+    }
+
+    /// Returns how far timestamps are ahead of the dates that clients see.
+    #[must_use]
+    pub fn shift(&self) -> TimestampShift {
+        self.state.parts.env.clock.shift()
     }
 
     /// Returns the service that executes data requests.

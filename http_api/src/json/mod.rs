@@ -13,6 +13,7 @@
 //! | [`query`] | queries and their results |
 //! | [`changes`], [`jobs`] | events and differences; backups, restores, feeds and flashbacks |
 //! | [`indexes`] | secondary indexes |
+//! | [`clock`] | the cluster's time |
 //! | [`modules`] | WebAssembly modules |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
@@ -24,6 +25,7 @@ pub mod auth;
 pub mod bytes;
 pub mod changes;
 pub mod check;
+pub mod clock;
 pub mod cluster;
 mod decode_error;
 pub mod formats;

@@ -90,8 +90,16 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
+fn describe(call: &Call, state: impl Into<GcOut>) -> GcOut {
+    let mut shown: GcOut = state.into();
+    for end in shown.barriers.iter_mut().filter_map(|it| it.expires_at_ms.as_mut()) {
+        *end = call.shift().date_of(UnixMillis(*end)).get();
+    }
+    shown
+}
+
 async fn show(call: Call) -> HandlerResult {
-    ok(&GcOut::from(pd::gc(&call, PdRequest::GcState).await?))
+    ok(&describe(&call, pd::gc(&call, PdRequest::GcState).await?))
 }
 
 async fn advance(call: Call, body: Body) -> HandlerResult {
@@ -104,7 +112,7 @@ async fn advance(call: Call, body: Body) -> HandlerResult {
         return Err(Problem::bad_parameter("safe_point", detail));
     }
     let state = pd::gc(&call, PdRequest::AdvanceTxnSafePoint { target }).await?;
-    ok(&GcOut { requested: Some(Decimal(target.get())), ..GcOut::from(state) })
+    ok(&GcOut { requested: Some(Decimal(target.get())), ..describe(&call, state) })
 }
 
 async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -127,12 +135,12 @@ async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     // The safe point never moves back, so the same request can never succeed.
     let refused =
         |problem: Problem| Problem { is_final: problem.code == Code::SnapshotGone, ..problem };
-    ok(&GcOut::from(set.map_err(refused)?))
+    ok(&describe(&call, set.map_err(refused)?))
 }
 
 async fn release(request: HttpRequest, call: Call) -> HandlerResult {
     let service = service_of(&request)?;
-    ok(&GcOut::from(pd::gc(&call, PdRequest::RemoveGcBarrier { service }).await?))
+    ok(&describe(&call, pd::gc(&call, PdRequest::RemoveGcBarrier { service }).await?))
 }
 
 fn service_of(request: &HttpRequest) -> Result<String, Problem> {

@@ -98,7 +98,7 @@ async fn list(call: Call) -> HandlerResult {
     let max_ts = moment::optional(&call, "began_by", text, &options).await?;
     let (locks, rest) =
         call.service().txn_locks(page.range(), max_ts, page.limit, &options).await?;
-    let now = call.state.parts.env.clock.unix();
+    let now = call.service().cluster_time();
     let next_cursor = page.next_cursor(rest);
     let show = move |locks: Vec<LockInfo>| LocksOut {
         items: locks.iter().map(|lock| LockOut::new(lock, now)).collect(),

@@ -1,9 +1,10 @@
-//! `/v1/actors`: the actors on this node.
+//! `/v1/actors` and `/v1/clocks`: the actors on this node, and its view of the time.
 use super::live::{NODE, ask_one};
 use super::operation::{Audience, Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
+use crate::json::clock::ClocksOut;
 use crate::json::node::{ActorDetail, ActorsOut, RestartOut, RestartsOut};
 use actix_web::{HttpRequest, web};
 use std::cmp::Reverse;
@@ -72,7 +73,24 @@ pub const OPERATIONS: &[Operation] = &[
         route: || web::to(one),
         ..READ
     },
+    Operation {
+        path: "/v1/clocks",
+        name: "clocks",
+        tag: "node",
+        summary: "Compare clocks",
+        about: "Shows the cluster's time, and how far the wall clocks of this node and up to seven others are \
+                from it. Works without the Placement Driver.",
+        replies: &[Reply::json::<ClocksOut>(200, "The clocks.")],
+        curl: "curl localhost:20180/v1/clocks",
+        audience: Audience::Monitors,
+        route: || web::to(clocks),
+        ..READ
+    },
 ];
+
+async fn clocks(call: Call) -> HandlerResult {
+    ok(&ClocksOut::new(call.state.parts.node.id, &*call.state.parts.env.clock))
+}
 
 async fn list(call: Call) -> HandlerResult {
     let kind = call.query.get("kind").map(str::to_owned);

@@ -1,8 +1,9 @@
 //! Resolves the times given in requests to timestamps.
 use crate::error::Problem;
 use crate::gate::call::Call;
-use crate::json::txn::when::When;
+use crate::json::txn::when::{WallTime, When};
 use troupe_actors::client::kv_service::CallOptions;
+use troupe_actors::runtime::cluster_clock::ADVICE;
 use troupe_types::{Timestamp, UnixMillis, to_millis};
 
 /// Returns whether `ts` matches `when`. An age always does, as it resolves differently each time.
@@ -13,6 +14,20 @@ pub fn matches_time(ts: Timestamp, when: When) -> bool {
         When::Wall(at) => at.get() == ts.physical_ms(),
         When::Ago(_) => true,
     }
+}
+
+/// Turns a date into the physical part of the timestamps that were issued then.
+pub(crate) fn shifted(call: &Call, name: &'static str, when: When) -> Result<When, Problem> {
+    let When::Wall(date) = when else { return Ok(when) };
+    let shift = call.shift();
+    shift.physical_at(date).map(When::Wall).ok_or_else(|| {
+        let detail = format!(
+            "the cluster's clock was wrong before {}, so earlier dates are ambiguous; \
+             give `{name}` as a version, or an age such as `-5m`. {ADVICE}",
+            WallTime(shift.since)
+        );
+        Problem::bad_parameter(name, detail)
+    })
 }
 
 /// Resolves `when` to a timestamp using the oracle's clock. This node's clock may be ahead, which
@@ -31,7 +46,7 @@ pub async fn resolve(
         true => Ok(Timestamp::compose(call.service().cluster_time().get(), 0)),
         false => call.service().timestamp(options).await,
     };
-    let ts = match when {
+    let ts = match shifted(call, name, when)? {
         When::At(ts) => Some(ts),
         When::Wall(at) => at_time(at, now().await?),
         When::Ago(ago) => {

@@ -14,13 +14,18 @@
 //!
 //! *In step with the wall clock.* TTLs and the age of stale reads are measured in timestamps. After a
 //! quick hand-over the bound is still in the future, so the new leader waits for its clock to reach it.
-use super::rows::{State, TSO, put};
+//!
+//! *Shifted.* The wall clock here is the cluster's time, which no single machine can move. If all clocks
+//! were a year ahead and are corrected, catching up would take eight years. So timestamps then keep
+//! their distance, the [`TimestampShift`], and advance at the normal pace.
+use super::rows::{SHIFT, State, TSO, put};
 use super::writer::Writer;
 use super::{PdOptions, RequestId, Turn};
 use crate::oracle::{TakeError, TsoOracle};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::pd::{MAX_TIMESTAMP_BATCH, PdError, PdReply};
 use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
 
@@ -28,8 +33,8 @@ use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
 const MAX_WAITERS: usize = 16_384;
 /// The longest wait for the wall clock, which may be wrong.
 const CATCH_UP_TICKS: u32 = 3;
-/// Wall-clock jumps larger than this between two ticks are logged.
-const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
+/// The wall clock catches up with timestamps that are at most this far ahead, besides the window.
+const MAX_CATCH_UP_MS: u64 = 30_000;
 
 /// Controls the shared [`TsoOracle`] for one leadership term.
 #[derive(Debug)]
@@ -47,8 +52,6 @@ pub struct Tso {
     /// The oracle's position when the bound was last raised.
     position: u64,
     waiters: VecDeque<(RequestId, u32)>,
-    /// Both clocks at the last tick.
-    clocks: Option<(Moment, UnixMillis)>,
     /// The monotonic time and the oracle's time at the last tick.
     last_tick: Option<(Moment, u64)>,
 }
@@ -64,7 +67,8 @@ impl Tso {
         (now, unix): (Moment, UnixMillis),
     ) -> Self {
         oracle.begin(state.tso_ms);
-        let lead = Duration::from_millis(state.tso_ms.saturating_sub(unix.get()));
+        oracle.set_shift(state.shift);
+        let lead = Duration::from_millis(state.tso_ms.saturating_sub(unix.get() + state.shift.ms));
         let position = oracle.position();
         Self {
             oracle,
@@ -75,7 +79,6 @@ impl Tso {
             is_staged: false,
             position,
             waiters: VecDeque::new(),
-            clocks: None,
             last_tick: None,
         }
     }
@@ -83,7 +86,39 @@ impl Tso {
     /// Returns the oracle's time, which trails neither the wall clock nor any issued timestamp.
     #[must_use]
     pub fn reached_ms(&self, unix: UnixMillis) -> u64 {
-        self.oracle.next_ms().max(unix.get())
+        if self.oracle.awaits_clock() {
+            return self.oracle.next_ms();
+        }
+        self.oracle.next_ms().max(unix.get() + self.shift_at(unix).ms)
+    }
+
+    /// Returns the shift with which timestamps carry on from where they are.
+    fn shift_at(&self, unix: UnixMillis) -> TimestampShift {
+        let (shift, slack) = (self.oracle.shift(), self.window_ms + MAX_CATCH_UP_MS);
+        let reached = self.oracle.next_ms().max(self.last_tick.map_or(0, |(_, ms)| ms));
+        let ahead = reached.saturating_sub(unix.get());
+        // If the clock makes up most of the shift, it was wrong to go back. A smaller gain is downtime.
+        if (shift.ms / 2..=shift.ms + slack).contains(&ahead) {
+            shift
+        } else if ahead > slack {
+            TimestampShift { ms: ahead, since: unix }
+        } else {
+            TimestampShift::default()
+        }
+    }
+
+    /// Updates the shift. Returns false if the clock cannot be used yet.
+    fn follow_clock(&self, writer: &mut Writer, unix: UnixMillis) -> bool {
+        if self.oracle.awaits_clock() {
+            return false;
+        }
+        let shift = self.shift_at(unix);
+        if shift != self.oracle.shift() {
+            // If this write is lost, the next leader finds the shift again.
+            writer.stage(put(SHIFT, &shift));
+            self.oracle.set_shift(shift);
+        }
+        true
     }
 
     /// Records that the bound `persisted_ms` is durable.
@@ -108,6 +143,9 @@ impl Tso {
 
     /// Serves queued requests in order, and stages a higher bound when needed.
     pub fn serve(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
+        if !self.follow_clock(writer, turn.unix) {
+            return;
+        }
         if turn.now >= self.in_step_at {
             self.oracle.open(self.term);
         }
@@ -128,7 +166,9 @@ impl Tso {
 
     /// Keeps the bound ahead while timestamps are in use; an idle oracle writes nothing.
     pub fn tick(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
-        self.watch_clocks(turn);
+        if !self.follow_clock(writer, turn.unix) {
+            return;
+        }
         let is_used = self.oracle.position() != self.position;
         self.advance_time(turn, is_used);
         let reached = self.reached_ms(turn.unix);
@@ -151,7 +191,7 @@ impl Tso {
     fn advance_time(&mut self, turn: &Turn<'_>, is_used: bool) {
         if let Some((moment, ms)) = self.last_tick {
             let ms = ms + to_millis(turn.now.since(moment)) * 7 / 8;
-            if turn.unix.get() < ms {
+            if turn.unix.get() + self.oracle.shift().ms < ms {
                 self.oracle.pass(ms);
             }
         }
@@ -160,19 +200,6 @@ impl Tso {
         if !is_used {
             // Advancing the time does not count as use.
             self.position = self.oracle.position();
-        }
-    }
-
-    fn watch_clocks(&mut self, turn: &mut Turn<'_>) {
-        if let Some((moment, unix)) = self.clocks.replace((turn.now, turn.unix)) {
-            let expected = unix.get() + to_millis(turn.now.since(moment));
-            let off = turn.unix.get().abs_diff(expected);
-            if off > CLOCK_JUMP_THRESHOLD_MS {
-                let way = if turn.unix.get() > expected { "forward" } else { "back" };
-                turn.note(format!(
-                    "the wall clock jumped {way} by {off} ms; timestamps stay monotonic"
-                ));
-            }
         }
     }
 

@@ -148,7 +148,9 @@ fn replicas_whose_clocks_are_an_hour_apart_agree_on_what_has_expired() {
         let seen = swap(&cluster, NodeId(2), 2).await;
         assert_eq!(seen.as_deref(), Some(&b"1"[..]), "the row has not expired yet");
         let seen = swap(&cluster, NodeId(3), 3).await;
-        assert_eq!(seen, None, "the row has expired by node 3's clock, so it is replaced");
+        assert_eq!(seen.as_deref(), Some(&b"1"[..]), "node 3's clock does not count");
+        sleep(6 * SECOND).await;
+        assert_eq!(swap(&cluster, NodeId(1), 3).await, None, "nor does node 1's");
         sleep(6 * SECOND).await;
         // Each node loses its unflushed data and replays its log, an hour later by its clock.
         for node in cluster.world.ids() {

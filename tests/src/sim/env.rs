@@ -57,7 +57,8 @@ pub fn sim_env(parts: LifeParts) -> Env {
     let traces = Arc::new(TraceRing::new(TRACE_SPANS, rngs.rng("traces").next_u64()));
     let registry = Arc::new(Registry::new());
     let observer = Arc::new(Observer::new(Arc::default(), Some(Arc::new(FirstCrash))));
-    EnvParts { clock, rngs, spawner, registry, traces, observer, faults, cells, power }.into()
+    Env::from(EnvParts { clock, rngs, spawner, registry, traces, observer, faults, cells, power })
+        .with_cluster_clock()
 }
 
 /// How long jobs take.

@@ -57,6 +57,8 @@ pub enum Fault {
     Freeze(NodeId, Duration),
     /// A wall clock jumps by this many milliseconds.
     Step(NodeId, i64),
+    /// All wall clocks jump together, which the cluster follows.
+    StepAll(i64),
     /// A wall clock freezes for this duration, then catches up.
     FreezeWall(NodeId, Duration),
     /// A leader transfer is requested.
@@ -99,6 +101,7 @@ impl Fault {
             Self::StuckDisk(..) => "disk: stuck",
             Self::Drift(..) => "clock: pace",
             Self::Freeze(..) => "clock: monotonic stands still",
+            Self::StepAll(_) => "clock: all walls step",
             Self::Step(..) => "clock: wall steps",
             Self::FreezeWall(..) => "clock: wall stands still",
             Self::Transfer(..) => "members: leader transfer",
@@ -162,6 +165,7 @@ impl fmt::Display for Fault {
             Self::Freeze(node, time) => {
                 write!(f, "the monotonic clock of node {node} freezes for {time:?}")
             }
+            Self::StepAll(ms) => write!(f, "all wall clocks step by {ms} ms"),
             Self::Step(node, ms) => write!(f, "the wall clock of node {node} steps by {ms} ms"),
             Self::FreezeWall(node, time) => {
                 write!(f, "the wall clock of node {node} freezes for {time:?}")
@@ -342,7 +346,13 @@ impl Draw {
             Kind::Step => {
                 // Steps of a few seconds are the hardest to notice.
                 let ms = signed(rng, 3_600_000);
-                Fault::Step(node, if ms % 2 == 0 { ms } else { ms / 900 })
+                match ms.rem_euclid(6) {
+                    0 => Fault::StepAll(ms),
+                    1 => Fault::StepAll(ms / 900),
+                    2 => Fault::Step(node, ms * 24 * 365),
+                    3 => Fault::Step(node, ms),
+                    _ => Fault::Step(node, ms / 900),
+                }
             }
             Kind::FreezeWall => Fault::FreezeWall(node, seconds(rng, 10)),
             Kind::Transfer => return transfer(rng, world),

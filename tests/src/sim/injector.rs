@@ -197,6 +197,11 @@ impl FaultInjector {
             }
             Fault::Drift(node, ppm) => world.with_node(node, |node| node.clock.set_drift(ppm)),
             Fault::Freeze(node, time) => return self.freeze(node, time),
+            Fault::StepAll(ms) => {
+                for node in world.ids() {
+                    world.with_node(node, |node| node.clock.step_unix(ms));
+                }
+            }
             Fault::Step(node, ms) => world.with_node(node, |node| node.clock.step_unix(ms)),
             Fault::FreezeWall(node, time) => {
                 world.with_node(node, |node| node.clock.freeze_unix(time));

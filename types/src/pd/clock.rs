@@ -1,5 +1,5 @@
 //! What nodes tell each other about the time, and how timestamps relate to dates.
-use crate::ids::{Timestamp, UnixMillis};
+use crate::ids::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 /// How well a node knows the cluster's time, from worst to best.
@@ -36,10 +36,9 @@ pub struct TimestampShift {
 }
 
 impl TimestampShift {
-    /// Returns when `ts` was issued.
+    /// Returns the date at which the physical part of timestamps is `ms`.
     #[must_use]
-    pub fn date_of(self, ts: Timestamp) -> UnixMillis {
-        let ms = ts.physical_ms();
+    pub fn date_of(self, UnixMillis(ms): UnixMillis) -> UnixMillis {
         UnixMillis(if ms <= self.since.get() { ms } else { ms.saturating_sub(self.ms) })
     }
 

@@ -1,6 +1,7 @@
 //! Fetches timestamps and tracks the oracle's clock.
 use super::region_client::RegionClient;
 use super::{CallOptions, ServiceError};
+use crate::runtime::cluster_clock::{ADVICE, MAX_OFFSET_MS};
 use crate::runtime::trace;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use troupe_types::{Code, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Timeout for querying the oracle to decide whether a value has expired.
 const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a request looks whether the clock has been checked.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// This node's view of the timestamp oracle in PD.
 pub(crate) struct Oracle {
@@ -68,6 +71,27 @@ impl Oracle {
         Err(ServiceError::new(Code::BadParameter, detail))
     }
 
+    /// Waits until a node that has just started has checked its clock. Fails if the clock was wrong,
+    /// because the caller has computed an expiry from it.
+    pub(super) async fn wait_for_clock(&self, options: &CallOptions) -> Result<(), ServiceError> {
+        let env = &self.client.env;
+        if env.is_clock_checked() {
+            return Ok(());
+        }
+        let (began, before) = (env.now(), env.clock.unix());
+        while !env.is_clock_checked() && env.now() < options.deadline {
+            env.spawner.sleep(CLOCK_POLL_INTERVAL).await;
+        }
+        let expected = before.get() + ms_between(began, env.now());
+        if env.is_clock_checked() && env.clock.unix().get().abs_diff(expected) <= MAX_OFFSET_MS {
+            return Ok(());
+        }
+        let detail = format!(
+            "this node has just started, and did not know the cluster's time; retry. {ADVICE}"
+        );
+        Err(ServiceError::new(Code::NotReady, detail))
+    }
+
     /// Estimates the oracle's time from the latest timestamp received.
     pub(super) fn cluster_time(&self) -> UnixMillis {
         let env = &self.client.env;
@@ -75,7 +99,7 @@ impl Oracle {
             Some(newest) => {
                 UnixMillis(newest.ts.physical_ms() + ms_between(newest.received_at, env.now()))
             }
-            None => env.clock.unix(),
+            None => UnixMillis(env.clock.unix().get().saturating_add(env.clock.shift().ms)),
         }
     }
 

@@ -23,7 +23,9 @@ use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::txn::session::{
     SessionError, SessionReply, SessionRequest, SessionResult, SessionState, TxnId, TxnSettings,
 };
-use troupe_types::{Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis};
+use troupe_types::{
+    Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis, to_millis,
+};
 
 /// Number of finished transactions whose outcomes are kept in memory.
 const MAX_REMEMBERED_OUTCOMES: usize = 4096;
@@ -128,7 +130,7 @@ pub struct TxnSessions {
     parts: SessionsParts,
     memory: Arc<MemoryLimit>,
     /// When this incarnation started. An unknown transaction with a later start never existed.
-    since: UnixMillis,
+    since: Moment,
     nonces: Box<dyn Rng>,
     open: BTreeMap<TxnId, Open>,
     /// Number of transactions waiting for their start timestamp.
@@ -244,7 +246,11 @@ impl TxnSessions {
     /// lost when the node or its actor crashed.
     fn ask_record(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
         let SessionCall { request, deadline, reply, .. } = call;
-        let (service, since) = (self.parts.service.clone(), self.since);
+        let service = self.parts.service.clone();
+        // The clock was unchecked when this actor started.
+        let clock = &service.env().clock;
+        let age_ms = to_millis(clock.now().since(self.since));
+        let since = UnixMillis((clock.unix().get() + clock.shift().ms).saturating_sub(age_ms));
         let o = service.client.internal_options(deadline, trace::current().tags);
         let work = async move {
             let answer =
@@ -335,7 +341,7 @@ impl ChildSpec for SessionsSpec {
     fn build(&mut self, generation: Generation) -> Result<TxnSessions, StartFailure> {
         let env = self.parts.service.env();
         Ok(TxnSessions {
-            since: env.clock.unix(),
+            since: env.now(),
             // A nonce proves who owns a transaction, so it must not repeat after a restart.
             nonces: env.rngs.rng(&format!("{}#{generation}", TxnSessions::KIND)),
             parts: self.parts.clone(),

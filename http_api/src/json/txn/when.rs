@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use std::fmt;
 use std::time::Duration;
 use troupe_config::units::duration;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::{Timestamp, UnixMillis};
 
 /// The oracle never issues a timestamp above this.
@@ -127,6 +128,14 @@ fn days([year, month, day]: [i64; 3]) -> Option<i64> {
 /// A time in a response: RFC 3339 in UTC, with milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallTime(pub UnixMillis);
+
+impl WallTime {
+    /// Turns the physical part of a timestamp into the date at which it was issued.
+    #[must_use]
+    pub fn dated(self, shift: TimestampShift) -> Self {
+        Self(shift.date_of(self.0))
+    }
+}
 
 impl From<Timestamp> for WallTime {
     fn from(ts: Timestamp) -> Self {

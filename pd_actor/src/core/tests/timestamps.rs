@@ -184,3 +184,22 @@ fn a_new_leader_does_not_start_ahead_of_the_wall_clock() {
     let Ok(PdReply::Timestamps { last, .. }) = new.replies[&asked] else { panic!("no timestamp") };
     assert_eq!(last.physical_ms(), new.unix.get());
 }
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// Regression: they ran an eighth slower until the clock had caught up, eight years later.
+#[test]
+fn timestamps_that_are_a_year_ahead_keep_the_normal_pace_under_every_leader() {
+    let mut old = Bench::first(1, 1);
+    old.unix.0 += YEAR_MS;
+    take(&mut old, 1);
+    old.unix.0 -= YEAR_MS;
+    for _ in 0..100 {
+        assert_eq!(take(&mut old, 1).physical_ms(), old.unix.get() + YEAR_MS);
+        old.tick(true);
+    }
+    let mut new = Bench::new(2, &old.rows, None);
+    new.unix.0 = old.unix.get() + 3_600_000;
+    new.lead();
+    assert_eq!(take(&mut new, 1).physical_ms(), new.unix.get() + YEAR_MS);
+}

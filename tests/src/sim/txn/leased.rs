@@ -7,7 +7,6 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
-use troupe_actors::runtime::env::Clock;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Code, Key, Timestamp};
@@ -93,7 +92,6 @@ impl TxnClients {
 
     /// Waits until all leased keys are deleted. The clients must have stopped renewing.
     pub(super) async fn until_leases_expire(&self) {
-        self.set_clocks().await;
         let keys: Vec<Key> = (0..self.leased.get()).map(|number| key("leased", number)).collect();
         let is_over = || async {
             let keys = keys.clone();
@@ -108,18 +106,5 @@ impl TxnClients {
             is_over
         };
         self.world.until("leased keys to be deleted", EXPIRY_TIMEOUT, is_over).await;
-    }
-
-    /// Advances all wall clocks to the oracle's time, which stalls while it is ahead of them.
-    async fn set_clocks(&self) {
-        let node = self.world.ids()[0];
-        let now = |service: KvService, o: CallOptions| async move { time(&service, &o).await };
-        let now = self.final_call(node, now).await.expect("all faults are healed");
-        for node in self.world.ids() {
-            self.world.with_node(node, |node| {
-                let behind_ms = now.physical_ms().saturating_sub(node.clock.unix().get());
-                node.clock.step_unix(i64::try_from(behind_ms).unwrap());
-            });
-        }
     }
 }

@@ -58,7 +58,8 @@ impl KvService {
         expires_at: Option<UnixMillis>,
         options: &CallOptions,
     ) -> Vec<(Key, Result<bool, ServiceError>)> {
-        if let Err(error) = self.admit_keys(Level::Write, &keys, options) {
+        let admitted = self.admit_keys(Level::Write, &keys, options);
+        if let Err(error) = admitted.and(self.oracle.wait_for_clock(options).await) {
             return keys.into_iter().map(|key| (key, Err(error.clone()))).collect();
         }
         let options = &self.traced("raw_touch", options);
@@ -117,6 +118,7 @@ impl KvService {
         max_copied: u64,
         options: &CallOptions,
     ) -> Result<Swapped, ServiceError> {
+        self.oracle.wait_for_clock(options).await?;
         if max_copied > SMALL_VALUE {
             self.client.reserve_memory(0, max_copied, options).await?;
         }

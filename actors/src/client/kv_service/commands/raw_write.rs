@@ -29,6 +29,14 @@ impl KvService {
         if let Err(error) = fits.and_then(|()| changes.iter().try_for_each(admit)) {
             return WriteOutcome::refused(changes[0].0.clone(), error);
         }
+        let expires =
+            |(_, it): &(Key, RawChange)| matches!(it, RawChange::Put { expires_at: Some(_), .. });
+        if changes.iter().any(expires)
+            && !self.client.env.is_clock_checked()
+            && let Err(error) = Box::pin(self.oracle.wait_for_clock(options)).await
+        {
+            return WriteOutcome::refused(changes[0].0.clone(), error);
+        }
         let options = &self.traced("raw_write", options);
         match changes.first() {
             Some((key, _)) if changes.len() == 1 => {

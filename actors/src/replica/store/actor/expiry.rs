@@ -5,10 +5,10 @@
 //! removed by a compare-and-swap that expects the key to be absent as of a time after its expiry.
 //! The command is replicated, so all replicas agree, and a value written in the meantime survives.
 //!
-//! The time comes from PD, since nodes' wall clocks may differ. A value is kept for [`GRACE`] after
-//! it expires.
+//! Raw values are stamped with the cluster's time, and kept until [`GRACE`] after that has certainly
+//! passed. PD's timestamps must have passed it too: among nodes of an old build they are the only witness.
 use super::Store;
-use crate::replica::apply::expiry::{ExpiryScanResult, GRACE, later};
+use crate::replica::apply::expiry::{ExpiryScanResult, GRACE};
 use crate::replica::changes::RawWrites;
 use crate::replica::router::PeerHandle;
 use crate::replica::store::chores;
@@ -20,7 +20,9 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::expiry::{Ended, find_expired};
 use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::pd::{PdReply, PdRequest};
-use troupe_types::{Key, KeyRange, Moment, RegionEpoch, RegionId, UnixMillis, WriteCommand};
+use troupe_types::{
+    Key, KeyRange, Moment, RegionEpoch, RegionId, UnixMillis, WriteCommand, to_millis,
+};
 
 /// Per-batch limits: values removed and bytes of rows scanned.
 const BATCH_LIMITS: (usize, usize) = (256, 2 << 20);
@@ -35,7 +37,7 @@ impl Store {
         if self.removing_expired {
             return;
         }
-        let now = cx.env().clock.unix();
+        let Some(now) = cx.env().clock.certain_unix() else { return };
         let Some((region, walk)) = self.next_walk(now, cx) else { return };
         self.removing_expired = true;
         let began = cx.now();
@@ -50,7 +52,7 @@ impl Store {
         };
         cx.spawn(walked, move |store, result, cx| {
             store.removing_expired = false;
-            let (now, took) = (cx.env().clock.unix(), cx.now().since(began));
+            let (now, took) = (cx.env().clock.certain_unix().unwrap_or(now), cx.now().since(began));
             store.parts.apply_shared.expiry.finish_scan(region, now, took, result);
         });
     }
@@ -99,10 +101,12 @@ impl Walk {
 
     /// Removes the values that expired at least [`GRACE`] before `now`.
     async fn run(self, now: UnixMillis) -> ExpiryScanResult {
-        let expired_by = UnixMillis(now.get().saturating_sub(later(UnixMillis(0), GRACE).get()));
         let (mut rest, mut next) = (Some(self.range.clone()), None);
         while let Some(range) = rest {
             let began = self.env.now();
+            // The time may be set back during a long scan.
+            let now = now.min(self.env.clock.certain_unix().unwrap_or_default());
+            let expired_by = UnixMillis(now.get().saturating_sub(to_millis(GRACE)));
             let Some(found) = self.look(range, expired_by).await else {
                 return ExpiryScanResult::Incomplete;
             };

@@ -3,6 +3,7 @@
 //! Both are snapshot reads, and their order matters: raise the maximum read timestamp, look for writes in
 //! flight, take a snapshot as the leader, and only then consult the journal. See ADR 26.
 use super::{Outcome, busy, check_version};
+use crate::replica::apply::expiry::{GRACE, later};
 use crate::replica::store::StoreHandle;
 use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::Worker;
@@ -18,7 +19,9 @@ use troupe_types::command::SMALL_READ;
 use troupe_types::error::{BusyReason, NotReadyReason};
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::{LockInfo, ReadView};
-use troupe_types::{Footprint, KeyRange, Moment, RangeSet, RegionError, RegionId};
+use troupe_types::{
+    Footprint, KeyRange, Moment, RangeSet, RegionError, RegionId, Timestamp, UnixMillis,
+};
 
 /// How long a poll waits for writes in flight, and how long a read of their Region does.
 const POLL_PATIENCE: Duration = Duration::from_millis(50);
@@ -63,7 +66,12 @@ impl StoreHandle {
                 let pool = if turn.is_some() { &self.history_scans } else { &self.read_pool };
                 let work = move || {
                     let _held = turn;
-                    changes::read(&*snapshot, &read, store.list_from_journal(&read))
+                    // The limit keeps live values in a backup even if this node has yet to learn the shift.
+                    let (shift, limit) =
+                        (store.env.clock.shift(), later(store.env.clock.unix(), GRACE));
+                    let date_of =
+                        |ts: Timestamp| shift.date_of(UnixMillis(ts.physical_ms())).min(limit);
+                    changes::read_dated(&*snapshot, &read, store.list_from_journal(&read), &date_of)
                 };
                 self.run_on(&**pool, region, max_bytes, deadline, work).await?
             }
