@@ -38,6 +38,7 @@ pub mod access;
 pub mod bootstrap;
 pub mod boundaries;
 mod catalog;
+mod clone;
 pub mod gc;
 pub mod heartbeats;
 pub mod heat;

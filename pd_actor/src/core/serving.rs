@@ -121,6 +121,8 @@ impl Serving {
                 Some(plan) => self.write_initial_rows(plan),
                 None => turn.note("the system Region is empty and this node has no bootstrap plan"),
             }
+        } else if let Some(plan) = plan {
+            self.adopt_if_cloned(plan);
         }
         self.update_directory(turn);
         self.gather_routes(turn);
