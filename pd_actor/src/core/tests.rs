@@ -7,6 +7,7 @@ mod catalog;
 mod disks;
 mod gc;
 mod leadership;
+mod lost;
 mod members;
 mod merges;
 mod operators;

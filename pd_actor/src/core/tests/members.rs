@@ -174,6 +174,33 @@ fn draining_needs_enough_remaining_nodes_and_can_be_undone() {
 }
 
 #[test]
+fn an_empty_disk_takes_the_place_of_a_store_only_once_that_is_down_and_drained() {
+    for (identities, node) in [(&[7][..], 4), (&[1003, 7], 3)] {
+        let mut pd = Bench::first(9, 4);
+        pd.join(2);
+        pd.ask(join("n3:1", "n3:2", &[1003, 6])).unwrap();
+        report_system(&mut pd, &[1, 2, 4]);
+        let drain = |store| PdRequest::DrainStore { store: StoreId(store) };
+        let replacement = join("n3:1", "n3:2", identities);
+        assert!(pd.ask(replacement.clone()).unwrap_err().to_string().contains("mount its disk"));
+        assert_eq!(pd.code(drain(4)), "ok");
+        if node == 4 {
+            assert_eq!(pd.code(drain(3)), "OPERATOR_CONFLICT");
+            assert_eq!(pd.code(replacement.clone()), "unavailable");
+            pd.pass(Duration::from_secs(31));
+            pd.heartbeat(1, false);
+            assert_eq!(pd.code(replacement.clone()), "BAD_PARAMETER");
+            assert_eq!(pd.code(drain(3)), "ok");
+        }
+        let joined = pd.ask(replacement);
+        let Ok(PdReply::Joined { node: given, stores, .. }) = joined else { panic!("{joined:?}") };
+        assert_eq!((given, stores.last()), (NodeId(node), Some(&StoreId(5))));
+        // The old disk may yet turn up.
+        pd.register(3, StoreId(3));
+    }
+}
+
+#[test]
 fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
     let mut pd = Bench::first(9, 4);
     for id in 2..=4 {
