@@ -19,7 +19,7 @@ pub struct RecoverArgs {
     pub ignore_running: bool,
 }
 
-/// The steps for survivors on several machines.
+/// The steps for survivors on several machines, and for a cluster that still runs.
 #[derive(Debug, Subcommand)]
 pub enum RecoverCommand {
     /// Write a report on a stopped survivor, without changing it
@@ -51,4 +51,6 @@ pub enum RecoverCommand {
         #[arg(long)]
         ignore_running: bool,
     },
+    /// Give up the ranges that have no replica left, while the cluster runs
+    GiveUp(crate::ctl::give_up::GiveUpArgs),
 }

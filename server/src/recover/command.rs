@@ -34,6 +34,9 @@ pub(crate) fn run(client: &ClientArgs, args: &RecoverArgs) -> Result<(), CliErro
             }
             Some(_) | None => Ok(()),
         },
+        Some(RecoverCommand::GiveUp(args)) => {
+            crate::in_runtime(crate::ctl::give_up::run(client, args)).map(drop)
+        }
         Some(RecoverCommand::Collect { data, out }) => save(out, &collect_all(data)?),
         Some(RecoverCommand::Plan { reports, out }) => {
             let reports = reports.iter().map(|path| load::<Vec<Report>>(path, "report"));

@@ -133,6 +133,10 @@ fn warnings(plan: &Plan) -> Vec<String> {
             txn,
             "A transaction that committed after a range's newest write may lack its keys in that range.",
         ),
+        (
+            plan.skips_time,
+            "The cluster's time is ahead of the survivors' clocks. It skips an hour, which shortens TTLs. Are the clocks right?",
+        ),
         ((pd || txn) && !is_pd_gone, "Secondary indexes are built again."),
         (
             true,

@@ -81,11 +81,13 @@ fn members(plan: &Plan, state: &State) -> Vec<RowChange> {
         (store.identity, store.state, store.bootstrapped) = (ident.identity, StoreState::Up, true);
     }
     // PD numbers new members from its last rows.
-    let (node, store) = (NodeId(plan.last_member), StoreId(plan.last_member));
-    stores.entry(store).or_insert_with(|| {
-        nodes.entry(node).or_insert_with(|| unknown(node));
-        removed(store, node)
-    });
+    let node = NodeId(plan.last_member);
+    for store in plan.lost.iter().copied().chain([StoreId(plan.last_member)]) {
+        stores.entry(store).or_insert_with(|| {
+            nodes.entry(node).or_insert_with(|| unknown(node));
+            removed(store, node)
+        });
+    }
     let nodes = nodes.values().map(|node| put(rows::node_key(node.id), node));
     nodes.chain(stores.values().map(|store| put(rows::store_key(store.id), store))).collect()
 }

@@ -42,8 +42,10 @@ pub struct Plan {
     /// No node or Store can have had a higher id.
     pub last_member: u64,
     pub next_id: u64,
-    /// Where the timestamp oracle continues.
+    /// Where the timestamp oracle continues. PD moves on to the present once it has checked its clock.
     pub tso_ms: u64,
+    /// Whether `tso_ms` includes an hour's margin, because it is ahead of the survivors' clocks.
+    pub skips_time: bool,
     /// Set if garbage collection may have gone further than the surviving rows of PD say.
     pub safe_point: Option<Timestamp>,
     /// Transactions that may be rolled back although they had committed.
@@ -114,7 +116,8 @@ pub fn plan(mut reports: Vec<Report>) -> Result<Plan, RecoverError> {
         // Every node has a Store, so no node's id is higher.
         last_member: highest(members.union(&removed).map(|store| store.get())),
         next_id: highest_id(reports).next_multiple_of(1000) + SKIPPED_IDS,
-        tso_ms: next_time(reports, pd_ms.max(newest.physical_ms())),
+        tso_ms: pd_ms.max(newest.physical_ms()) + CLOCK_MARGIN_MS,
+        skips_time: false,
         safe_point: None,
         in_doubt: Vec::new(),
         files,
@@ -122,6 +125,9 @@ pub fn plan(mut reports: Vec<Report>) -> Result<Plan, RecoverError> {
     let spans = spans(reports);
     add_regions(&mut plan, &spans, reports);
     if plan.may_lose(&KeyRange::system()) {
+        let now = highest(reports.iter().map(|report| report.collected_at.get()));
+        plan.skips_time = plan.tso_ms > now + MAX_LEAD_MS;
+        plan.tso_ms += if plan.skips_time { BLIND_MARGIN_MS } else { 0 };
         plan.last_member += SKIPPED_MEMBERS;
         plan.safe_point = (newest.physical_ms() > pd_ms).then_some(newest);
     }
@@ -190,12 +196,6 @@ fn highest_id(reports: &[Report]) -> u64 {
     let regions = replicas(reports).map(|it| it.region.id.get());
     let peers = replicas(reports).flat_map(|it| &it.region.peers).map(|peer| peer.id.get());
     highest(regions.chain(peers).chain(reports.iter().map(|report| report.pd.ids)))
-}
-
-fn next_time(reports: &[Report], known_ms: u64) -> u64 {
-    let now = highest(reports.iter().map(|report| report.collected_at.get()));
-    let margin = if known_ms > now + MAX_LEAD_MS { BLIND_MARGIN_MS } else { CLOCK_MARGIN_MS };
-    known_ms.max(now) + margin
 }
 
 fn system_log(reports: &[Report]) -> Position {
