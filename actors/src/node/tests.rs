@@ -27,3 +27,22 @@ fn an_introduction_changes_only_its_own_entry_until_pd_sends_its_list() {
         assert_eq!(directory.load().version == version, expected == from_pd);
     }
 }
+
+#[test]
+fn a_node_keeps_its_latest_address_for_as_long_as_it_is_connected() {
+    let directory = SharedDirectory::default();
+    let meet = |address| directory.meet(entry(2, address, &[]).0, vec![StoreId(2)]);
+    let after_update = || {
+        directory.update(&[entry(2, "a:1", &[2])]);
+        directory.load().nodes[&NodeId(2)].grpc_address.clone()
+    };
+    let [_earlier_run, first, second] = ["b:1", "c:1", "c:1"].map(meet);
+    drop(second);
+    assert_eq!(after_update(), "c:1");
+    drop(first);
+    assert_eq!(after_update(), "a:1");
+
+    let _removed = meet("c:1");
+    directory.update(&[entry(1, "d:1", &[1])]);
+    assert!(!directory.load().nodes.contains_key(&NodeId(2)));
+}

@@ -9,7 +9,8 @@ use super::sender::Sender;
 use super::server::ServerParts;
 use super::service::NodeService;
 use super::wire::proto::node_server::NodeServer;
-use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
+use super::wire::{CLUSTER_HEADER, LINEAGE_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ use troupe_types::{StoreId, codec};
 const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 
 const NODE_PATHS: &str = "/troupe.node.v1.Node/";
+const GREET_PATH: &str = "/troupe.node.v1.Node/Greet";
+const QUESTION_PATH: &str = "/troupe.node.v1.Node/Question";
 const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
 const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
 
@@ -107,7 +110,18 @@ impl Admission {
                 None => refuse(Status::unimplemented("")),
             };
         }
-        let sender = match self.authenticate(&request, remote) {
+        let sender = self.authenticate(&request, remote);
+        // A node that is refused everything else may still ask why.
+        if request.uri().path() == QUESTION_PATH
+            && (sender.is_ok() || remote.certificate.as_ref().is_some_and(|it| it.is_of_node))
+        {
+            if sender.is_ok() && self.is_member(&request) {
+                // The doorkeeper takes note of the sender, whatever its verdict.
+                let _ = self.admit_member(&request, remote);
+            }
+            return self.non_members.clone().call(request).map(|Ok(response)| response).boxed();
+        }
+        let sender = match sender {
             Ok(sender) => sender,
             Err(why) => {
                 if let Some((tls, from)) = self.parts.tls.as_ref().zip(remote.address) {
@@ -118,20 +132,30 @@ impl Admission {
         };
         let is_member = self.is_member(&request) && !matches!(sender, Sender::Joining(_));
         request.extensions_mut().insert(sender);
-        if is_member {
-            self.admit_member(&request, remote);
+        if is_member && let Err(why) = self.admit_member(&request, remote) {
+            *remote.presence.lock() = None;
+            return refuse(Status::permission_denied(why));
         }
         let service = if is_member { &self.members } else { &self.non_members };
         service.clone().call(request).map(|Ok(response)| response).boxed()
     }
 
-    fn admit_member(&self, request: &http::Request<Body>, remote: &Remote) {
-        remote.admit_member();
-        if request.uri().path() == RAFT_PATH
-            && let Some((node, stores)) = sender_of(request)
-        {
-            self.parts.directory.introduce(node, stores);
+    /// Asks the doorkeeper about the sender, and remembers its addresses. The error says why it is refused.
+    fn admit_member(&self, request: &http::Request<Body>, remote: &Remote) -> Result<(), String> {
+        let ServerParts { identity, directory, .. } = &*self.parts;
+        if let Some((node, stores)) = sender_of(request) {
+            let lineage = binary_header(request, LINEAGE_HEADER).unwrap_or_default();
+            identity.admit(&node, &stores, &lineage)?;
+            // An older build does not greet.
+            if [GREET_PATH, RAFT_PATH].contains(&request.uri().path()) && node.id != identity.node()
+            {
+                // A node that was downgraded before it recorded the cluster version must not vote or lead.
+                directory.cluster_version().admit(&node)?;
+                *remote.presence.lock() = Some(directory.meet(node, stores));
+            }
         }
+        remote.admit_member();
+        Ok(())
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
@@ -163,7 +187,11 @@ impl Admission {
 
 /// Returns the sender's own description of its node and Stores.
 fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> {
-    request.headers().get(SENDER_HEADER)?;
+    codec::decode(&binary_header(request, SENDER_HEADER)?).ok()
+}
+
+fn binary_header(request: &http::Request<Body>, name: &'static str) -> Option<Bytes> {
+    request.headers().get(name)?;
     let metadata = MetadataMap::from_headers(request.headers().clone());
-    codec::decode(&metadata.get_bin(SENDER_HEADER)?.to_bytes().ok()?).ok()
+    metadata.get_bin(name)?.to_bytes().ok()
 }

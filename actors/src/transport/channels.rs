@@ -1,63 +1,76 @@
 //! Connections for requests that do not use a link: PD, support, traces and snapshots.
+use super::dial::{Dialed, Expect, dial};
 use super::link::actor::LinkParts;
-use super::link::stream::{client, connect, describe};
-use super::options::TransportOptions;
+use super::link::stream::describe;
 use super::port::TransportError;
-use super::tls::Tls;
 use super::wire::proto::node_client::NodeClient;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tonic::Code;
 use tonic::transport::Channel;
 
+type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
+
 /// One connection per address, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
-    options: TransportOptions,
-    tls: Option<Tls>,
-    open: Mutex<BTreeMap<String, Channel>>,
+    parts: LinkParts,
+    open: Mutex<BTreeMap<String, Dialing>>,
 }
 
 impl Channels {
     pub(super) fn new(parts: &LinkParts) -> Self {
-        Self { options: parts.options, tls: parts.tls.clone(), open: Mutex::default() }
+        Self { parts: parts.clone(), open: Mutex::default() }
     }
 
     /// Returns a client for `address`, connecting if necessary.
     ///
     /// # Errors
-    /// [`TransportError::Unreachable`] if connecting fails, in which case nothing was sent.
+    /// Fails if connecting does, in which case nothing was sent.
     pub(super) async fn client(
         &self,
         address: &str,
     ) -> Result<NodeClient<Channel>, TransportError> {
-        let known = self.open.lock().get(address).cloned();
-        let channel = match known {
-            Some(channel) => channel,
-            None => {
-                let made = connect(address, &self.options, self.tls.as_ref()).await;
-                let channel = made.map_err(|why| TransportError::Unreachable { why })?;
-                self.open.lock().insert(address.to_owned(), channel.clone());
-                channel
-            }
-        };
-        Ok(client(channel))
+        Ok(self.dialing(address).await?.client)
+    }
+
+    /// Callers share one attempt, which outlasts them: a resolver may take longer than any of them waits.
+    fn dialing(&self, address: &str) -> Dialing {
+        let mut open = self.open.lock();
+        if let Some(known) = open.get(address)
+            && known.peek().is_none_or(|ended| ended.as_ref().is_ok_and(Dialed::is_open))
+        {
+            return known.clone();
+        }
+        let (parts, to) = (self.parts.clone(), address.to_owned());
+        let dialing = async move { dial(&parts, &to, Expect::Advertiser).await }.boxed().shared();
+        tokio::spawn(dialing.clone());
+        open.insert(address.to_owned(), dialing.clone());
+        dialing
     }
 
     /// Classifies a failed call, and discards the connection if it is broken.
     pub(super) fn failed(&self, address: &str, status: &tonic::Status) -> TransportError {
-        let why = describe(status);
-        match status.code() {
-            Code::FailedPrecondition
-            | Code::InvalidArgument
-            | Code::ResourceExhausted
-            | Code::PermissionDenied
-            | Code::NotFound
-            | Code::DataLoss
-            | Code::Unimplemented => TransportError::Refused { why },
-            _ => {
-                self.open.lock().remove(address);
-                TransportError::Broken { why }
-            }
+        let error = classify(status);
+        if matches!(error, TransportError::Broken { .. }) {
+            self.open.lock().remove(address);
         }
+        error
+    }
+}
+
+/// Tells a call that the receiver has refused from one whose connection broke.
+pub(super) fn classify(status: &tonic::Status) -> TransportError {
+    let why = describe(status);
+    match status.code() {
+        Code::FailedPrecondition
+        | Code::InvalidArgument
+        | Code::ResourceExhausted
+        | Code::PermissionDenied
+        | Code::NotFound
+        | Code::DataLoss
+        | Code::Unimplemented => TransportError::Refused { why },
+        _ => TransportError::Broken { why },
     }
 }

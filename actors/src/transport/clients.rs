@@ -3,7 +3,9 @@ use super::admission::UnverifiedConnections;
 use super::tls::{Certificate, Stream, Traffic};
 use crate::client::access::Strangers;
 use crate::client::kv_service::ServiceError;
+use crate::node::Presence;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::any::Any;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +31,8 @@ pub struct Remote {
     /// Whatever the gateway keeps for the life of the connection.
     pub state: OnceLock<Arc<dyn Any + Send + Sync>>,
     pub traffic: Arc<Traffic>,
+    /// Set while a node that has introduced itself is at the other end.
+    pub(super) presence: Mutex<Option<Presence>>,
     is_member: AtomicBool,
     is_admitted: AtomicBool,
     is_closed: AtomicBool,
@@ -82,6 +86,7 @@ impl Remote {
     /// Closes the connection.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
+        *self.presence.lock() = None;
         if let Some((socket, _)) = &self.socket {
             // Fails only if it is already closed.
             let _ = socket.shutdown(Shutdown::Both);

@@ -1,5 +1,7 @@
 //! The production [`Transport`], built on gRPC.
-use super::channels::Channels;
+use super::channels::{Channels, classify};
+use super::dial::{Expect, dial};
+use super::greeting::Greeted;
 use super::link::actor::{LinkParts, LinkSpec, PeerLink};
 use super::link::calls::{Calls, PendingCall};
 use super::link::core::{Input, QueuedCall};
@@ -14,6 +16,7 @@ use crate::runtime::observe::{Query, Report};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, supervise};
 use crate::runtime::trace;
+use bytes::Bytes;
 use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -97,6 +100,33 @@ impl GrpcTransport {
     #[must_use]
     pub fn counters(&self) -> &Arc<super::NetCounters> {
         &self.parts.counters
+    }
+
+    /// Greets whichever member is at `address`, so that each has the other in its directory. Returns
+    /// `None` if that is an older build.
+    pub fn greet(
+        &self,
+        address: &str,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<Greeted>, TransportError>> {
+        let (parts, address) = (self.parts.clone(), address.to_owned());
+        self.run(deadline, async move { Ok(dial(&parts, &address, Expect::Member).await?.greeted) })
+    }
+
+    /// Asks the doorkeeper of whichever node is at `address`, on a new connection. An older build refuses.
+    pub fn question(
+        &self,
+        address: &str,
+        question: Bytes,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let (parts, address) = (self.parts.clone(), address.to_owned());
+        self.run(deadline, async move {
+            let mut client = dial(&parts, &address, Expect::Anyone).await?.client;
+            let request = parts.identity.request(proto::DoorkeeperNote { content: question });
+            let answer = client.question(request).await.map_err(|status| classify(&status))?;
+            Ok(answer.into_inner().content)
+        })
     }
 
     fn link_to(&self, store: StoreId) -> Option<LinkHandle> {

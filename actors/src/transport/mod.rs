@@ -12,6 +12,7 @@
 //! | [`port`] | the trait used by the rest of the node |
 //! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
+//! | `dial`, [`greeting`] | opening a connection, and finding out who is at its other end |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
 //! | [`server`], `connection`, `admission`, `service`, `receive_snapshot` | the server side |
 //! | [`http2`], `bodies` | an incoming HTTP/2 connection; the JSON API uses them too |
@@ -29,6 +30,8 @@ mod channels;
 pub mod clients;
 mod connection;
 pub mod counters;
+mod dial;
+pub mod greeting;
 pub mod grpc;
 pub mod http2;
 pub mod link;
@@ -46,6 +49,7 @@ pub mod tls;
 pub mod wire;
 
 pub use counters::NetCounters;
+pub use greeting::Doorkeeper;
 pub use grpc::GrpcTransport;
 pub use link::actor::LinkParts;
 pub use options::{LinkOptions, ServerOptions, TransportOptions};

@@ -1,5 +1,8 @@
 //! The network runtime and the node's identity.
-use super::wire::{CLUSTER_HEADER, SENDER_HEADER};
+use super::greeting::Doorkeeper;
+use super::wire::{CLUSTER_HEADER, LINEAGE_HEADER, SENDER_HEADER};
+use bytes::Bytes;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 use tonic::metadata::BinaryMetadataValue;
 use troupe_types::pd::NodeInfo;
@@ -60,8 +63,17 @@ impl Drop for Place {
 }
 
 /// This node's ids and addresses, known only once it has joined. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct Identity(Arc<OnceLock<Ids>>);
+#[derive(Clone, Default)]
+pub struct Identity {
+    ids: Arc<OnceLock<Ids>>,
+    doorkeeper: Arc<OnceLock<Arc<dyn Doorkeeper>>>,
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Identity").field(&self.ids).finish()
+    }
+}
 
 #[derive(Debug)]
 struct Ids {
@@ -81,27 +93,56 @@ impl Identity {
     /// Sets the identity after the node has joined. Later calls have no effect.
     pub fn set(&self, cluster: ClusterId, node: &NodeInfo, stores: &[StoreId]) {
         let sender = BinaryMetadataValue::from_bytes(&codec::encode(&(node, stores)));
-        let _ = self.0.set(Ids { cluster, node: node.id, sender });
+        let _ = self.ids.set(Ids { cluster, node: node.id, sender });
     }
 
     /// Returns the cluster id, or 0 if it is not known yet.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.0.get().map_or(ClusterId(0), |ids| ids.cluster)
+        self.ids.get().map_or(ClusterId(0), |ids| ids.cluster)
     }
 
     /// Returns the node id, or 0 if it is not known yet.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        self.0.get().map_or(NodeId(0), |ids| ids.node)
+        self.ids.get().map_or(NodeId(0), |ids| ids.node)
+    }
+
+    /// Makes `doorkeeper` check other nodes. Until then, all are admitted. Later calls have no effect.
+    pub fn set_doorkeeper(&self, doorkeeper: Arc<dyn Doorkeeper>) {
+        let _ = self.doorkeeper.set(doorkeeper);
+    }
+
+    pub(super) fn doorkeeper(&self) -> Option<&Arc<dyn Doorkeeper>> {
+        self.doorkeeper.get()
+    }
+
+    pub(super) fn lineage(&self) -> Bytes {
+        self.doorkeeper().map(|it| it.lineage()).unwrap_or_default()
+    }
+
+    pub(super) fn admit(
+        &self,
+        node: &NodeInfo,
+        stores: &[StoreId],
+        lineage: &[u8],
+    ) -> Result<(), String> {
+        self.doorkeeper().map_or(Ok(()), |it| it.admit(node, stores, lineage))
+    }
+
+    /// Returns this node's encoded entry in the directory.
+    pub(super) fn description(&self) -> Bytes {
+        self.ids.get().and_then(|ids| ids.sender.to_bytes().ok()).unwrap_or_default()
     }
 
     /// Wraps `message` in a request whose headers say who sends it.
     pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if let Some(ids) = self.0.get() {
+        if let Some(ids) = self.ids.get() {
             request.metadata_mut().insert(CLUSTER_HEADER, ids.cluster.get().into());
             request.metadata_mut().insert_bin(SENDER_HEADER, ids.sender.clone());
+            let lineage = BinaryMetadataValue::from_bytes(&self.lineage());
+            request.metadata_mut().insert_bin(LINEAGE_HEADER, lineage);
         }
         request
     }

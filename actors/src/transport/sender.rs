@@ -42,8 +42,10 @@ impl Sender {
         if !names_node(certificate, &node) {
             return Err(format!("the certificate does not name the addresses of node {}", node.id));
         }
-        // The directory may be older than the sender, so an unknown node is accepted.
+        // The directory may be older than the sender, so an unknown node is accepted. The nodes of a
+        // clone start without addresses.
         if let Some(known) = directory.nodes.get(&node.id)
+            && !known.grpc_address.is_empty()
             && !certificate.names(&known.grpc_address)
         {
             return Err(wrong_host(node.id, &known.grpc_address));

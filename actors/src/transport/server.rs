@@ -51,8 +51,8 @@ pub struct ServerParts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Serving,
-    /// In-flight requests finish, but no new ones are accepted. Streams between nodes are closed in
-    /// this phase, since they never close on their own.
+    /// In-flight requests finish, but no new ones are accepted. The Raft streams are closed, which
+    /// tells other nodes to stop forwarding requests. Those that are on their way are still answered.
     Draining,
     /// All remaining work is aborted.
     Ended,

@@ -1,5 +1,6 @@
 //! The gRPC service: checks each frame's recipient and dispatches it.
 use super::counters::{add, count};
+use super::greeting;
 use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
 use super::sender::Sender;
@@ -87,6 +88,24 @@ const MAX_RESPONSE_FRAME_BYTES: usize = 2 << 20;
 impl proto::node_server::Node for NodeService {
     type RegionsStream = AnswerStream<proto::RegionAnswers>;
     type TimestampsStream = AnswerStream<proto::PdAnswer>;
+
+    async fn greet(
+        &self,
+        request: Request<proto::GreetCall>,
+    ) -> Result<Response<proto::Greeting>, Status> {
+        self.check_cluster(request.get_ref().cluster)?;
+        Ok(Response::new(greeting::own(&self.parts)))
+    }
+
+    async fn question(
+        &self,
+        request: Request<proto::DoorkeeperNote>,
+    ) -> Result<Response<proto::DoorkeeperNote>, Status> {
+        let doorkeeper =
+            self.parts.identity.doorkeeper().ok_or_else(|| Status::unimplemented(""))?;
+        let content = doorkeeper.answer(&request.get_ref().content);
+        Ok(Response::new(proto::DoorkeeperNote { content }))
+    }
 
     async fn raft(
         &self,
@@ -250,7 +269,8 @@ impl NodeService {
         let in_flight = Arc::new(Semaphore::new(max_in_flight));
         let sessions = Arc::new(Semaphore::new(max_in_flight / SESSIONS_SHARE));
         let shared = Shared { lanes, sessions, reads: Reads::default() };
-        let mut frames = frames.take_until(self.reached(Phase::Draining));
+        // A request that is left unread would have an unknown outcome, so the caller ends this stream.
+        let mut frames = frames.take_until(self.reached(Phase::Ended));
         let mut foreign_calls = 0;
         while let Some(Ok(frame)) = frames.next().await {
             add(&self.parts.counters.calls_received, frame.calls.len());

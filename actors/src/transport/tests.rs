@@ -1,5 +1,5 @@
 //! The harness for tests over loopback, with a transport on one side and a server backed by probes on the other.
-use super::link::stream;
+use super::dial;
 use super::wire::{self, MAX_MESSAGE_BYTES, proto};
 use super::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, OutgoingSnapshot, ServerHandle,
@@ -40,6 +40,7 @@ mod abandoned;
 mod certificates;
 mod connections;
 mod fuzz;
+mod greetings;
 mod non_members;
 mod raft;
 mod requests;
@@ -166,6 +167,8 @@ impl LocalPd for Probe {
 struct Net {
     env: Env,
     transport: Arc<GrpcTransport>,
+    parts: LinkParts,
+    identity_there: Identity,
     here: Arc<Probe>,
     there: Arc<Probe>,
     counters_there: Arc<NetCounters>,
@@ -208,10 +211,13 @@ impl Net {
         options.unverified_connections = 64;
         edit(&mut client, &mut options);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let info = NodeInfo { http_address: address.clone(), ..node(2, &address) };
+        let identity_there = identity(theirs, info, 2);
         let directory_there = SharedDirectory::default();
         let parts = ServerParts {
             env: env.clone(),
-            identity: identity(theirs, node(2, ""), 2),
+            identity: identity_there.clone(),
             tls: tls_there,
             directory: directory_there.clone(),
             access: crate::client::access::SharedAccess::default(),
@@ -223,7 +229,6 @@ impl Net {
             options,
         };
         let server = serve(&runtime, listener, parts).unwrap();
-        let address = server.address.to_string();
         let directory = SharedDirectory::default();
         directory.update(&[(node(2, &address), vec![REMOTE, StoreId(3)])]);
         let here = Arc::new(Probe::default());
@@ -237,11 +242,13 @@ impl Net {
             options: client,
             counters: Arc::default(),
         };
-        let transport = GrpcTransport::start(parts, ActorId(0));
+        let transport = GrpcTransport::start(parts.clone(), ActorId(0));
         let server = Some(server);
         Self {
             env,
             transport,
+            parts,
+            identity_there,
             here,
             there,
             counters_there,
@@ -285,6 +292,11 @@ impl Net {
     /// Opens the link. It is created on demand, and Raft messages sent before then are dropped.
     async fn connect(&self) {
         assert!(self.call(2, 5000).await.is_ok());
+    }
+
+    /// Connects without a greeting, as an older build does.
+    async fn ungreeted(&self) -> dial::Dialed {
+        dial::dial(&self.parts, &self.address, dial::Expect::Anyone).await.unwrap()
     }
 
     /// Returns the number of requests being served.
@@ -345,9 +357,7 @@ struct Lazy {
 
 impl Lazy {
     async fn of(net: &Net) -> Self {
-        let options = TransportOptions::default();
-        let mut client =
-            stream::client(stream::connect(&net.address, &options, None).await.unwrap());
+        let mut client = net.ungreeted().await.client;
         let (calls, queue) = unbounded_channel();
         let queue = identity(CLUSTER, node(1, ""), 1).request(UnboundedReceiverStream::new(queue));
         let answers = client.regions(queue).await.unwrap().into_inner();

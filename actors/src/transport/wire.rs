@@ -32,6 +32,8 @@ const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 pub const CLUSTER_HEADER: &str = "troupe-cluster";
 /// The request header with the sender's entry in the directory.
 pub const SENDER_HEADER: &str = "troupe-sender-bin";
+/// The request header with what the sender's doorkeeper presents.
+pub const LINEAGE_HEADER: &str = "troupe-lineage-bin";
 
 /// Packs an envelope, encoding its header and leaving the Raft message as is.
 #[must_use]

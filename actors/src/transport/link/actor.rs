@@ -14,7 +14,8 @@ use crate::transport::options::TransportOptions;
 use crate::transport::runtime::{Identity, NetRuntime};
 use crate::transport::tls::Tls;
 use crate::transport::wire::{self, MAX_CALL_BYTES, proto};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use troupe_types::pd::NodeInfo;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{Generation, Moment, NodeId, RegionError, StoreId, TraceTags};
 
@@ -42,6 +43,8 @@ pub struct PeerLink {
     calls: Arc<Calls>,
     jitter: Box<dyn Rng>,
     connection: Option<Connection>,
+    /// The latest attempt to connect, and the remote node's presence when it began.
+    latest: (Attempt, Weak<NodeInfo>),
 }
 
 impl PeerLink {
@@ -79,6 +82,7 @@ impl PeerLink {
     }
 
     fn connect(&mut self, attempt: Attempt, cx: &mut Cx<'_, Self>) {
+        self.latest = (attempt, self.presence().unwrap_or_default());
         let mailbox = cx.mailbox();
         let events = move |event| {
             // Fails only if the link has stopped, in which case the event is irrelevant.
@@ -90,12 +94,9 @@ impl PeerLink {
         };
         let plan = Plan {
             address: info.grpc_address.clone(),
-            identity: self.parts.identity.clone(),
-            tls: self.parts.tls.clone(),
-            options: self.parts.options,
+            node: self.node,
+            parts: self.parts.clone(),
             calls: self.calls.clone(),
-            counters: self.parts.counters.clone(),
-            env: self.parts.env.clone(),
         };
         self.connection = Some(Connection::open(&self.parts.runtime, plan, attempt, events));
     }
@@ -110,6 +111,17 @@ impl PeerLink {
             let why = "the node has a new address".to_owned();
             self.on_event(connection.attempt, LinkEvent::Lost { why }, cx);
         }
+    }
+
+    /// Ends the backoff if the node has come back. In a rolling restart, it is needed at once.
+    fn reconnect_if_back(&mut self, cx: &mut Cx<'_, Self>) {
+        if self.presence().is_some_and(|presence| !presence.ptr_eq(&self.latest.1)) {
+            self.step(Input::Woken(self.latest.0), cx);
+        }
+    }
+
+    fn presence(&self) -> Option<Weak<NodeInfo>> {
+        self.parts.directory.presence(self.node).as_ref().map(Arc::downgrade)
     }
 
     fn trace_header(&self, tags: TraceTags) -> TraceHeader {
@@ -178,6 +190,13 @@ impl PeerLink {
                 tracing::info!(node = %self.node, "connected");
                 self.step(Input::Connected(attempt), cx);
             }
+            LinkEvent::Closing => {
+                if let Some(connection) =
+                    self.connection.as_mut().filter(|it| it.attempt == attempt)
+                {
+                    connection.close_calls();
+                }
+            }
             LinkEvent::Lost { why } => {
                 tracing::info!(node = %self.node, why, "no connection");
                 let jitter = self.jitter.next_u64();
@@ -207,7 +226,10 @@ impl ActorBehavior for PeerLink {
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
-        self.disconnect_if_moved(cx);
+        match self.connection {
+            Some(_) => self.disconnect_if_moved(cx),
+            None => self.reconnect_if_back(cx),
+        }
         let (raft_room, call_room) = self.connection.as_ref().map_or((0, 0), Connection::room);
         self.step(Input::Flush { raft_room, call_room }, cx);
     }
@@ -245,6 +267,7 @@ impl ChildSpec for LinkSpec {
             calls: self.calls.clone(),
             jitter: self.parts.env.rngs.rng(&self.name()),
             connection: None,
+            latest: Default::default(),
         })
     }
 

@@ -17,6 +17,8 @@ pub enum LinkMessage {
 #[derive(Debug)]
 pub enum LinkEvent {
     Connected,
+    /// The remote node takes no further requests.
+    Closing,
     /// The connection attempt failed, or the connection broke.
     Lost {
         why: String,

@@ -1,39 +1,29 @@
 //! A connection to a remote node, carrying the Raft stream and the Regions stream.
+use super::actor::LinkParts;
 use super::calls::Calls;
 use super::core::Attempt;
 use super::messages::LinkEvent;
-use crate::runtime::env::Env;
-use crate::transport::counters::{NetCounters, count};
-use crate::transport::options::TransportOptions;
-use crate::transport::runtime::{Identity, NetRuntime};
-use crate::transport::tls::{self, Tls};
-use crate::transport::wire::proto::node_client::NodeClient;
-use crate::transport::wire::{self, MAX_MESSAGE_BYTES, proto};
-use futures::future::BoxFuture;
+use crate::transport::counters::count;
+use crate::transport::dial::{Dialed, Expect, dial};
+use crate::transport::runtime::NetRuntime;
+use crate::transport::wire::{self, proto};
 use futures::{FutureExt, Stream, StreamExt};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
-use tonic::codegen::Service;
-use tonic::transport::{Channel, Endpoint, Uri};
-use troupe_storage::error::with_causes;
-use troupe_types::KeyRange;
+use tokio::task::JoinSet;
 use troupe_types::command::ReadCommand;
 use troupe_types::request::{RegionBody, RegionRequest};
+use troupe_types::{KeyRange, NodeId};
 
 /// Where to connect and where to deliver responses.
 pub(super) struct Plan {
     pub(super) address: String,
-    pub(super) identity: Identity,
-    pub(super) tls: Option<Tls>,
-    pub(super) options: TransportOptions,
+    pub(super) node: NodeId,
+    pub(super) parts: LinkParts,
     pub(super) calls: Arc<Calls>,
-    pub(super) counters: Arc<NetCounters>,
-    pub(super) env: Env,
 }
 
 /// Counts the frames queued for a stream but not yet consumed.
@@ -128,7 +118,7 @@ impl Connection {
             let events = events.clone();
             Arc::new(move || events(LinkEvent::Room))
         };
-        let (address, limit) = (plan.address.clone(), plan.options.link.frames_ahead);
+        let (address, limit) = (plan.address.clone(), plan.parts.options.link.frames_ahead);
         let (raft, raft_frames) = lane(limit, &on_room);
         let (calls, call_frames) = lane(limit, &on_room);
         let task = runtime.handle().spawn(async move {
@@ -158,6 +148,11 @@ impl Connection {
         self.raft.send(frame).is_ok()
     }
 
+    /// Ends the Regions stream after the frames that are queued. Responses still arrive.
+    pub(super) fn close_calls(&mut self) {
+        self.calls.queue = mpsc::unbounded_channel().0;
+    }
+
     /// Queues a frame on the Regions stream. Returns the frame if the stream is closed.
     pub(super) fn send_calls(&self, frame: proto::RegionCalls) -> Result<(), proto::RegionCalls> {
         self.calls.send(frame)
@@ -182,49 +177,60 @@ async fn run(
     calls: Frames<proto::RegionCalls>,
     events: &(dyn Fn(LinkEvent) + Send + Sync),
 ) -> String {
-    let channel = match connect(&plan.address, &plan.options, plan.tls.as_ref()).await {
-        Ok(channel) => channel,
-        Err(error) => return error,
-    };
-    let mut client = client(channel);
+    let Dialed { mut client, greeted, .. } =
+        match dial(&plan.parts, &plan.address, Expect::Advertiser).await {
+            Ok(dialed) => dialed,
+            Err(error) => return error.to_string(),
+        };
+    if let Some(other) = greeted.map(|it| it.node.id).filter(|id| *id != plan.node) {
+        return format!("node {other} runs at {} now", plan.address);
+    }
     let mut raft_client = client.clone();
-    let answers = match client.regions(plan.identity.request(calls)).await {
+    let answers = match client.regions(plan.parts.identity.request(calls)).await {
         Ok(answers) => answers.into_inner(),
         Err(status) => return describe(&status),
     };
     events(LinkEvent::Connected);
-    let request = plan.identity.request(raft);
+    let request = plan.parts.identity.request(raft);
     let raft = async move {
         match raft_client.raft(request).await {
             Ok(_) => "the remote node closed the Raft stream".to_owned(),
             Err(status) => describe(&status),
         }
     };
-    tokio::select! {
+    let mut answers = pin!(take_answers(answers, &plan));
+    let why = tokio::select! {
         why = raft => why,
-        why = take_answers(answers, &plan) => why,
-    }
+        why = &mut answers => return why,
+    };
+    // The node is stopping, and still answers every request that is on its way.
+    events(LinkEvent::Closing);
+    let _ = tokio::time::timeout(plan.parts.options.keepalive, answers).await;
+    why
 }
 
 async fn take_answers(mut answers: tonic::Streaming<proto::RegionAnswers>, plan: &Plan) -> String {
-    loop {
+    let mut decoding = JoinSet::new();
+    let why = loop {
         match answers.next().await {
             Some(Ok(frame)) => {
                 for answer in frame.answers {
                     let trace_header = wire::trace_header_from_wire(&answer.trace);
-                    drop(trace_header.arrive(&plan.env, "Answer", answer.answer.len()));
-                    take_answer(answer, plan);
+                    drop(trace_header.arrive(&plan.parts.env, "Answer", answer.answer.len()));
+                    take_answer(answer, plan, &mut decoding);
                 }
             }
-            Some(Err(status)) => return describe(&status),
-            None => return "the remote node closed the response stream".to_owned(),
+            Some(Err(status)) => break describe(&status),
+            None => break "the remote node closed the response stream".to_owned(),
         }
-    }
+    };
+    while decoding.join_next().await.is_some() {}
+    why
 }
 
 /// Completes a call. A large response is decoded in a separate task so it does not delay others.
-fn take_answer(answer: proto::RegionAnswer, plan: &Plan) {
-    let (calls, counters) = (plan.calls.clone(), plan.counters.clone());
+fn take_answer(answer: proto::RegionAnswer, plan: &Plan, decoding: &mut JoinSet<()>) {
+    let (calls, counters) = (plan.calls.clone(), plan.parts.counters.clone());
     let mut taken = Box::pin(async move {
         match wire::decode_answer(answer.answer).await {
             Ok(result) => calls.complete(answer.id, result),
@@ -235,71 +241,8 @@ fn take_answer(answer: proto::RegionAnswer, plan: &Plan) {
         }
     });
     if taken.as_mut().now_or_never().is_none() {
-        tokio::spawn(taken);
-    }
-}
-
-/// Creates a client with our message size limits.
-pub(in crate::transport) fn client(channel: Channel) -> NodeClient<Channel> {
-    NodeClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-/// Connects to `address` (`host:port`).
-pub(in crate::transport) async fn connect(
-    address: &str,
-    options: &TransportOptions,
-    tls: Option<&Tls>,
-) -> Result<Channel, String> {
-    let uri = format!("http://{address}");
-    let endpoint =
-        Endpoint::from_shared(uri).map_err(|e| format!("invalid address {address}: {e}"))?;
-    let endpoint = endpoint
-        .connect_timeout(options.connect_timeout)
-        .tcp_nodelay(true)
-        .initial_stream_window_size(options.window_bytes)
-        .initial_connection_window_size(options.window_bytes.saturating_mul(2))
-        .http2_keep_alive_interval(options.keepalive)
-        .keep_alive_timeout(options.keepalive)
-        .keep_alive_while_idle(true);
-    let connected = match tls.cloned() {
-        Some(tls) => {
-            endpoint.connect_with_connector(Connector { tls, address: address.to_owned() }).await
-        }
-        None => endpoint.connect().await,
-    };
-    connected.map_err(|error| {
-        // The error alone says only "transport error".
-        let why = tls::explain(&error).unwrap_or_else(|| with_causes(&error));
-        format!("cannot connect to {address}: {why}")
-    })
-}
-
-/// Opens a channel's connections, each with the certificates that are current by then.
-struct Connector {
-    tls: Tls,
-    address: String,
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<tls::Stream>;
-    type Error = std::io::Error;
-    type Future = BoxFuture<'static, std::io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let (tls, address) = (self.tls.clone(), self.address.clone());
-        // Unlike `TcpStream`, it tries a host's other addresses while the first does not respond.
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        Box::pin(async move {
-            let socket = tcp.call(uri).await.map_err(std::io::Error::other)?;
-            tls.connect(socket.into_inner(), &address).await.map(TokioIo::new)
-        })
+        while decoding.try_join_next().is_some() {}
+        decoding.spawn(taken);
     }
 }
 

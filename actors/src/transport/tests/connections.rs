@@ -117,6 +117,30 @@ async fn a_stopping_server_finishes_its_requests() {
     assert_eq!(tokio::join!(async move { client.take().await }, stopped), (vec![1], Some(())));
 }
 
+#[actix::test]
+async fn a_stopping_server_leaves_no_forwarded_request_in_doubt() {
+    let patience = Duration::from_secs(60);
+    let mut net = Net::with(CLUSTER, CLUSTER, |client, _| client.keepalive = patience);
+    let server = net.server.take().unwrap();
+    let (net, answered) = (&net, &AtomicU64::new(0));
+    let callers = futures::future::join_all((2..50).map(|region| async move {
+        loop {
+            match net.call(region, 60_000).await {
+                Ok(_) => answered.fetch_add(1, Ordering::SeqCst),
+                Err(error) => return error,
+            };
+        }
+    }));
+    let stop = async {
+        until("requests flow", || answered.load(Ordering::SeqCst) > 50).await;
+        server.stop(&net.env, patience).await;
+    };
+    for error in tokio::join!(callers, stop).0 {
+        assert!(matches!(error, TransportError::Unreachable { .. }), "{error}");
+    }
+    assert_eq!(answered.load(Ordering::SeqCst), net.there.served.load(Ordering::SeqCst));
+}
+
 /// Regression test: a client that did not read could queue any number of resets.
 #[actix::test]
 async fn a_tls_client_cannot_cause_endless_stream_errors() {

@@ -5,10 +5,8 @@ use std::io::Write;
 #[actix::test]
 async fn traffic_from_another_cluster_is_rejected() {
     let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
-    assert_eq!(net.call(2, 5000).await, Ok(Err(RegionError::WrongRecipient)));
-    net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
-    until("call and frame counted", || net.counter("wrong_cluster") == 2).await;
-    assert!(net.there.raft.lock().unwrap().is_empty());
+    let call = net.call(2, 5000).await;
+    assert!(matches!(call, Err(TransportError::Unreachable { .. })), "{call:?}");
     let asked = net.transport.call_pd(&net.address, PdRequest::Cluster, net.deadline(5000)).await;
     assert!(matches!(asked, Err(TransportError::Refused { .. })), "{asked:?}");
     let span = net
@@ -19,10 +17,31 @@ async fn traffic_from_another_cluster_is_rejected() {
     assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
 }
 
+#[actix::test]
+async fn another_cluster_gains_nothing_by_skipping_the_greeting() {
+    let (net, cluster) = (Net::with(CLUSTER, ClusterId(78), |_, _| {}), CLUSTER.get());
+    let mut lazy = Lazy::of(&net).await;
+    lazy.ask(2, RegionBody::ReadIndex);
+    let answer = lazy.answers.message().await.unwrap().unwrap().answers.remove(0).answer;
+    assert_eq!(wire::decode_answer(answer).await, Ok(Err(RegionError::WrongRecipient)));
+
+    let mut client = net.ungreeted().await.client;
+    let messages = vec![envelope(ClusterId(78), REMOTE, 1)];
+    let frame = wire::raft_frame(CLUSTER, REMOTE, messages, &Default::default());
+    client.raft(futures::stream::iter([frame])).await.unwrap();
+    let request = wire::to_bytes(&PdRequest::Cluster);
+    assert!(client.pd(proto::PdCall { cluster, request, timeout_us: 1 }).await.is_err());
+    assert!(client.inspect(proto::InspectCall { cluster, ..Default::default() }).await.is_err());
+    assert!(client.support(proto::SupportCall { cluster, ..Default::default() }).await.is_err());
+    assert_eq!(net.counter("wrong_cluster"), 5);
+    assert!(net.there.raft.lock().unwrap().is_empty());
+    assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
+}
+
 /// Regression test: memory was allocated for a message before its sender was checked.
 #[actix::test]
 async fn a_non_member_may_send_only_small_messages() {
-    let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
+    let net = Net::with(ClusterId(0), CLUSTER, |_, _| {});
     let write = |bytes: usize| {
         let change = RawChange::Put { value: vec![b'x'; bytes].into(), expires_at: None };
         let command = WriteCommand::RawWrite { changes: vec![(Bytes::new(), change)] };

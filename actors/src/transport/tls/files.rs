@@ -179,7 +179,7 @@ impl NodeCredentials {
         }
     }
 
-    /// Describes the `chain` that a handshake has accepted from a client.
+    /// Describes the `chain` that a handshake has accepted.
     pub(super) fn certificate_of(&self, chain: &[CertificateDer<'_>]) -> Option<Certificate> {
         let (own, issuers) = chain.split_first()?;
         let mut certificate = Certificate::parse(own)?;

@@ -223,8 +223,13 @@ impl Tls {
 
     /// Performs the handshake with the node at `address`, whose certificate must name that host.
     pub(super) async fn connect(&self, socket: TcpStream, address: &str) -> io::Result<Stream> {
-        let config = self.0.current.load().outgoing.clone();
-        Stream::connect(config, socket, address).await
+        let credentials = self.0.current.load_full();
+        let stream = Stream::connect(credentials.outgoing.clone(), socket, address).await?;
+        Ok(stream.identified(|chain| {
+            let mut certificate = credentials.certificate_of(chain)?;
+            certificate.is_revoked = self.0.revoked_keys.lock().contains(&certificate.key.digest);
+            Some(certificate)
+        }))
     }
 
     /// Performs the server's side of the handshake.

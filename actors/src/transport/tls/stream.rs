@@ -1,6 +1,7 @@
 //! One type for connections with and without TLS, so that the servers are compiled only once.
 use super::certificate::{Certificate, host_of};
 use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -83,7 +84,19 @@ impl Stream {
         Ok(Self::encrypted(TlsConnector::from(config).connect(host, socket).await?.into(), None))
     }
 
-    /// Returns the certificate that the client of an incoming connection has presented.
+    /// Records the certificate that `describe` finds in the other end's chain.
+    pub(super) fn identified(
+        mut self,
+        describe: impl FnOnce(&[CertificateDer<'static>]) -> Option<Certificate>,
+    ) -> Self {
+        if let Io::Encrypted(stream) = &self.io {
+            self.certificate =
+                stream.get_ref().1.peer_certificates().and_then(describe).map(Arc::new);
+        }
+        self
+    }
+
+    /// Returns the certificate that the other end has presented to this node.
     #[must_use]
     pub fn certificate(&self) -> Option<&Arc<Certificate>> {
         self.certificate.as_ref()

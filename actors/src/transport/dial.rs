@@ -1,0 +1,185 @@
+//! Opens a connection to another node.
+//!
+//! A name is resolved anew for each connection. Its records may be stale, and their addresses may
+//! belong to other nodes by now, so all of them are tried and the greeting decides.
+use super::channels::classify;
+use super::greeting::{self, Greeted};
+use super::link::actor::LinkParts;
+use super::options::TransportOptions;
+use super::port::TransportError;
+use super::tls::{self, Certificate, Stream, Tls, Traffic};
+use super::wire::proto::node_client::NodeClient;
+use super::wire::{MAX_MESSAGE_BYTES, proto};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use hyper_util::rt::TokioIo;
+use std::future::{Ready, ready};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::net::{TcpStream, lookup_host};
+use tonic::codegen::Service;
+use tonic::transport::{Channel, Endpoint, Uri};
+use troupe_storage::error::with_causes;
+
+/// The head start that each address of a name has on the next.
+const STAGGER: Duration = Duration::from_millis(50);
+
+/// Whom a connection must lead to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expect {
+    /// Any server. It is not greeted.
+    Anyone,
+    /// Any node of this cluster.
+    Member,
+    /// The node of this cluster that advertises the address.
+    Advertiser,
+}
+
+/// An open connection.
+#[derive(Clone)]
+pub(super) struct Dialed {
+    pub(super) client: NodeClient<Channel>,
+    /// `None` if there was no greeting, because this node has not joined or the other is an older build.
+    pub(super) greeted: Option<Greeted>,
+    certificate: Option<Arc<Certificate>>,
+    /// Lives as long as the socket.
+    traffic: Weak<Traffic>,
+}
+
+impl Dialed {
+    pub(super) fn is_open(&self) -> bool {
+        self.traffic.strong_count() > 0
+    }
+}
+
+/// Connects to `address` (`host:port`). An error means that no request was sent.
+pub(super) async fn dial(
+    parts: &LinkParts,
+    address: &str,
+    expect: Expect,
+) -> Result<Dialed, TransportError> {
+    let sockets: Vec<SocketAddr> = lookup_host(address)
+        .await
+        .map_err(|error| unreachable(address, &error.to_string()))?
+        .collect();
+    dial_any(parts, address, sockets, expect).await
+}
+
+/// Connects to whichever of `sockets`, to which `address` has resolved, is the first to meet `expect`.
+pub(super) async fn dial_any(
+    parts: &LinkParts,
+    address: &str,
+    sockets: Vec<SocketAddr>,
+    expect: Expect,
+) -> Result<Dialed, TransportError> {
+    let mut attempts = FuturesUnordered::new();
+    for (turn, socket) in (0_u32..).zip(sockets) {
+        attempts.push(async move {
+            tokio::time::sleep(STAGGER * turn).await;
+            attempt(parts, address, socket, expect).await
+        });
+    }
+    let mut failure = unreachable(address, "the name has no address");
+    while let Some(result) = attempts.next().await {
+        match result {
+            Ok(dialed) => return Ok(dialed),
+            // A refusal says more than a dead address.
+            Err(_) if matches!(failure, TransportError::Refused { .. }) => {}
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+async fn attempt(
+    parts: &LinkParts,
+    address: &str,
+    socket: SocketAddr,
+    expect: Expect,
+) -> Result<Dialed, TransportError> {
+    let opened = open(address, socket, &parts.options, parts.tls.as_ref()).await;
+    let mut dialed = opened.map_err(|error| {
+        unreachable(address, &tls::explain(&error).unwrap_or_else(|| with_causes(&error)))
+    })?;
+    let cluster = parts.identity.cluster().get();
+    if expect == Expect::Anyone || cluster == 0 {
+        return Ok(dialed);
+    }
+    let greeting =
+        match dialed.client.greet(parts.identity.request(proto::GreetCall { cluster })).await {
+            Ok(greeting) => greeting.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(dialed),
+            Err(status) => {
+                return Err(match classify(&status) {
+                    TransportError::Broken { why } => unreachable(address, &why),
+                    refused => refused,
+                });
+            }
+        };
+    let greeted = greeting::accept(parts, greeting, dialed.certificate.as_ref())
+        .map_err(|why| unreachable(address, &why))?;
+    let node = &greeted.node;
+    if expect == Expect::Advertiser && node.grpc_address != address {
+        let why = format!("{socket} is node {}, which advertises {}", node.id, node.grpc_address);
+        return Err(unreachable(address, &why));
+    }
+    Ok(Dialed { greeted: Some(greeted), ..dialed })
+}
+
+fn unreachable(address: &str, why: &str) -> TransportError {
+    TransportError::Unreachable { why: format!("cannot connect to {address}: {why}") }
+}
+
+/// Connects to `socket` without a greeting. With TLS, its certificate must name the host of `address`.
+async fn open(
+    address: &str,
+    socket: SocketAddr,
+    options: &TransportOptions,
+    tls: Option<&Tls>,
+) -> io::Result<Dialed> {
+    let stream =
+        tokio::time::timeout(options.connect_timeout, handshake(address, socket, tls)).await??;
+    let (certificate, traffic) = (stream.certificate().cloned(), Arc::downgrade(&stream.traffic));
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(io::Error::other)?
+        .initial_stream_window_size(options.window_bytes)
+        .initial_connection_window_size(options.window_bytes.saturating_mul(2))
+        .http2_keep_alive_interval(options.keepalive)
+        .keep_alive_timeout(options.keepalive)
+        .keep_alive_while_idle(true);
+    let channel =
+        endpoint.connect_with_connector(Once(Some(stream))).await.map_err(io::Error::other)?;
+    let client = NodeClient::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    Ok(Dialed { client, greeted: None, certificate, traffic })
+}
+
+async fn handshake(address: &str, socket: SocketAddr, tls: Option<&Tls>) -> io::Result<Stream> {
+    let socket = TcpStream::connect(socket).await?;
+    socket.set_nodelay(true)?;
+    match tls {
+        Some(tls) => tls.connect(socket, address).await,
+        None => Ok(socket.into()),
+    }
+}
+
+/// Gives a channel its only connection. tonic would otherwise reconnect without a greeting.
+struct Once(Option<Stream>);
+
+impl Service<Uri> for Once {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        ready(self.0.take().map(TokioIo::new).ok_or_else(|| io::ErrorKind::NotConnected.into()))
+    }
+}
