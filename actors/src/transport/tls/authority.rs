@@ -12,6 +12,9 @@ use std::time::Duration;
 use troupe_types::pd::access::{Authority, NodeKey};
 use troupe_types::{UnixMillis, to_millis};
 
+/// Ends a message about an authority's expiry.
+pub const SEE_MANUAL: &str = "See docs/operating/security.md#replacing-the-authority";
+
 const NAME_PREFIX: &str = "Troupe authority ";
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Certificates are valid from this long before they are signed, because clocks differ.
@@ -93,10 +96,27 @@ pub fn each_certificate(pem: &str) -> impl Iterator<Item = &str> {
     pem.split_inclusive("-----END CERTIFICATE-----")
 }
 
-/// Returns the authority among `certificates` that has `key`.
+/// Returns the authority among `certificates` that has `key`. If it has been renewed, returns the latest.
 #[must_use]
 pub fn find(certificates: &str, key: &str) -> Option<Authority> {
-    each_certificate(certificates).find_map(|certificate| matching(certificate, key))
+    each_certificate(certificates).filter_map(|it| matching(it, key)).max_by_key(valid_until)
+}
+
+fn valid_until(authority: &Authority) -> Option<UnixMillis> {
+    Certificate::from_pem(authority.certificate.as_bytes()).map(|it| it.valid_until)
+}
+
+/// Returns how long `authority` remains valid, or why it cannot sign at `now`.
+pub fn time_left(authority: &Authority, now: UnixMillis) -> Result<Duration, String> {
+    let end = valid_until(authority).map_or(u64::MAX, UnixMillis::get);
+    let problem = match now.get() {
+        now if now < authority.valid_from.get() => "is not valid yet",
+        now if now >= end => "has expired",
+        now => return Ok(Duration::from_millis(end - now)),
+    };
+    Err(format!(
+        "the certificate authority {problem}; check the clock, or replace the authority. {SEE_MANUAL}"
+    ))
 }
 
 fn matching(certificate: &str, key: &str) -> Option<Authority> {
@@ -110,13 +130,21 @@ fn matching(certificate: &str, key: &str) -> Option<Authority> {
 }
 
 /// Returns a new certificate in PEM format. The authority's own follows it, so that a joining node
-/// can find it by its fingerprint.
+/// can find it by its fingerprint. It expires with the authority at the latest: most clients
+/// reject it from then on, and the alert on its expiry must come before that.
 pub fn sign(
     authority: &Authority,
     holder: Holder<'_>,
     public_key: &[u8],
-    validity: (UnixMillis, Duration),
+    (now, lifetime): (UnixMillis, Duration),
 ) -> Result<String, String> {
+    let left = time_left(authority, now)?;
+    if left < lifetime {
+        tracing::warn!(
+            "shortening a certificate, because its authority expires soon. {SEE_MANUAL}"
+        );
+    }
+    let validity = (now, lifetime.min(left));
     let sign = || {
         let issuer =
             Issuer::from_ca_cert_pem(&authority.certificate, KeyPair::from_pem(&authority.key)?)?;
