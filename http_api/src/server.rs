@@ -2,7 +2,7 @@
 use crate::gate::connection::Connection;
 use crate::gate::record::gather_traces;
 use crate::gate::socket::Socket;
-use crate::gate::{gate, http2};
+use crate::gate::{gate, http2, listener};
 use crate::routes;
 use crate::state::{HttpParts, HttpState};
 use actix_http::HttpService;
@@ -35,6 +35,8 @@ const EXTRA_CONNECTIONS: usize = 64;
 /// A handle to a running server. Dropping it does not stop the server; call `stop`.
 pub struct HttpServer {
     address: SocketAddr,
+    /// A second handle to the listening socket.
+    socket: TcpListener,
     handle: ServerHandle,
     thread: Option<JoinHandle<io::Result<()>>>,
     state: Arc<HttpState>,
@@ -53,8 +55,16 @@ impl HttpServer {
         &self.state
     }
 
+    /// Sends clients to other nodes without failing a request. Takes a few seconds at most.
+    pub async fn drain(&self) {
+        listener::close(&self.socket, &self.handle).await;
+        self.state.stopping.send_replace(true);
+        self.state.connections.drain().await;
+    }
+
     /// Stops listening. If `graceful`, waits for in-flight requests to finish.
     pub async fn stop(mut self, graceful: bool) {
+        drop(self.socket);
         self.state.stopping.send_replace(true);
         self.handle.stop(graceful).await;
         if let Some(thread) = self.thread.take() {
@@ -69,7 +79,7 @@ impl HttpServer {
 /// # Errors
 /// Fails if the listener is unusable or the thread cannot be spawned.
 pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> {
-    let address = listener.local_addr()?;
+    let (address, socket) = (listener.local_addr()?, listener.try_clone()?);
     let state = HttpState::new(parts).map_err(io::Error::other)?;
     let (sender, receiver) = mpsc::channel();
     let shared = state.clone();
@@ -91,7 +101,7 @@ pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> 
         })
     })?;
     let handle = receiver.recv().map_err(io::Error::other)??;
-    Ok(HttpServer { address, handle, thread: Some(thread), state })
+    Ok(HttpServer { address, socket, handle, thread: Some(thread), state })
 }
 
 /// Assembles the server from actix's parts, because its `HttpServer` cannot wrap a socket.

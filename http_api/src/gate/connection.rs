@@ -29,6 +29,10 @@ use troupe_types::Moment;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a stopping node waits for the next request of an idle connection.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// How long an evicted connection has to close by itself.
 const EVICTED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -391,6 +395,7 @@ pub struct Connections {
     probing: Arc<Slots>,
     streams: Arc<Slots>,
     watches: Arc<Slots>,
+    are_draining: AtomicBool,
     /// A watch with a socket of its own is refused once there are this many watches. It needs two file descriptors.
     pub(crate) max_watch_sockets: usize,
 }
@@ -416,6 +421,7 @@ impl Connections {
             probing,
             streams,
             watches: Slots::new(config.max_watches),
+            are_draining: AtomicBool::new(false),
             max_watch_sockets,
         }
     }
@@ -472,6 +478,25 @@ impl Connections {
         let stream = Arc::new(stream);
         self.streams.note(now, &stream);
         stream
+    }
+
+    /// Makes each connection's next response its last, and waits a while for that. HTTP/1 has no other
+    /// way to close a connection on which a request may be under way.
+    pub(crate) async fn drain(&self) {
+        self.are_draining.store(true, Ordering::Relaxed);
+        let all_closed = async {
+            loop {
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+                if self.usual.are_free() && self.spare.are_free() {
+                    return;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, all_closed).await;
+    }
+
+    pub(super) fn are_draining(&self) -> bool {
+        self.are_draining.load(Ordering::Relaxed)
     }
 
     /// Periodically closes connections that have timed out. Runs for as long as the server does.

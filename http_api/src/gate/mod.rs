@@ -10,6 +10,7 @@
 //! | `audit` | the events of the audit log |
 //! | [`admission`] | requests and bytes in flight |
 //! | [`connection`] | connection timeouts |
+//! | `listener` | closing the port without losing a request |
 //! | `places` | connection slots and eviction |
 //! | `socket` | serving pipelined requests one at a time |
 //! | `http2` | serving the requests of an HTTP/2 connection concurrently |
@@ -27,6 +28,7 @@ pub mod call;
 pub mod connection;
 pub mod host;
 pub(crate) mod http2;
+pub(crate) mod listener;
 mod places;
 pub(crate) mod record;
 pub(crate) mod socket;
@@ -145,7 +147,10 @@ pub async fn gate<B: MessageBody + 'static>(
     let mut response =
         answer::send(render_problem(response?, &state, &context), turn, &state, &context);
     finish(&state, &context, &mut response);
-    if is_last || (may_abandon_body(response.request()) && !has_read_body(&response)) {
+    if is_last
+        || state.connections.are_draining()
+        || (may_abandon_body(response.request()) && !has_read_body(&response))
+    {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     Ok(response)

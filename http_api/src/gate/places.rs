@@ -67,6 +67,10 @@ impl Slots {
         Slot(self.clone())
     }
 
+    pub(super) fn are_free(&self) -> bool {
+        self.taken.load(Ordering::Relaxed) == 0
+    }
+
     /// Registers a new connection.
     pub(super) fn note(&self, now: Moment, connection: &Arc<Connection>) {
         let address = Arc::as_ptr(connection) as usize;

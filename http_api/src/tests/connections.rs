@@ -411,3 +411,15 @@ async fn evict_pipeline(rest: &str) {
     assert!(String::from_utf8_lossy(&received).matches("connection: close").count() <= 1);
     server.stop(false).await;
 }
+
+#[actix_web::test]
+async fn a_draining_server_refuses_new_connections_and_answers_on_open_ones() {
+    let server = server(|_| {});
+    let mut client = Client::connect(&server);
+    assert!(!client.get("/v1/version").contains("connection: close"));
+    server.drain().await;
+    assert!(TcpStream::connect(server.address()).is_err());
+    let last = client.get("/v1/version");
+    assert!(last.contains("200 OK") && last.contains("connection: close"), "{last}");
+    server.stop(false).await;
+}

@@ -3,11 +3,14 @@ use super::identity::JOIN_TIMEOUT;
 use super::{BootConfig, BootError};
 use futures::future::join_all;
 use reqwest::redirect::Policy;
-use reqwest::{Client, RequestBuilder};
+use reqwest::{Client, RequestBuilder, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::slice;
 use std::time::Duration;
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 use troupe_actors::transport::tls::{self, ClientConfig, Tls};
 use troupe_storage::error::with_causes;
@@ -53,7 +56,56 @@ pub(super) async fn describe(
     Ok((addresses, cluster["raw_history"] == true))
 }
 
+/// Returns the gRPC addresses of the nodes in `cluster.join` that respond. They need no PD for that.
+pub(super) async fn grpc_addresses(boot: &BootConfig) -> Vec<String> {
+    let tls = boot.tls.as_ref().map(Tls::client_config);
+    let asked = boot.config.cluster.join.iter().map(|seed| grpc_addresses_of(seed, tls.as_ref()));
+    join_all(asked).await.concat()
+}
+
+async fn grpc_addresses_of(seed: &str, tls: Option<&ClientConfig>) -> Vec<String> {
+    let base = base_url(seed, tls.is_some());
+    let url = &format!("{base}/v1/version");
+    let ask =
+        |client: Result<Client, NoAnswer>| async move { respond::<Value>(client?.get(url)).await };
+    let mut addresses = Vec::new();
+    for answer in join_all(clients(&base, tls).await.into_iter().map(ask)).await {
+        match answer {
+            Ok(version) => addresses.extend(version["grpc"].as_str().map(str::to_owned)),
+            Err(NoAnswer { why, is_final: true }) => {
+                tracing::warn!(seed, why, "cannot use an address in --join")
+            }
+            Err(NoAnswer { why, .. }) => tracing::debug!(seed, why, "no response"),
+        }
+    }
+    addresses
+}
+
+/// Waits until the names on which this node is to listen lead to this machine. A container's
+/// record often appears only after it has started.
+pub(super) async fn wait_for_own_names(boot: &BootConfig) {
+    let (node, began) = (&boot.config.node, crate::clock::now());
+    for address in [&node.http_address, &node.grpc_address] {
+        while began.elapsed() < JOIN_TIMEOUT && is_pending(address).await {
+            tracing::warn!(
+                address,
+                "waiting for this name to resolve to an address of this machine"
+            );
+            tokio::time::sleep(BRIEFLY).await;
+        }
+    }
+}
+
+async fn is_pending(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err()
+        && match lookup_host(address).await {
+            Ok(mut all) => all.all(|one| TcpListener::bind((one.ip(), 0)).is_err()),
+            Err(error) => error.kind() != ErrorKind::InvalidInput,
+        }
+}
+
 /// Returns the gRPC addresses to try if none of the `known` nodes, which include this one, responds.
+/// This also finds older builds, which answer no greeting.
 pub(super) async fn further_addresses(
     boot: &BootConfig,
     known: &[(NodeInfo, Vec<StoreId>)],
@@ -108,25 +160,49 @@ pub(super) async fn send<T: DeserializeOwned>(
     tls: Option<ClientConfig>,
     build: impl Fn(&Client, &str) -> RequestBuilder,
 ) -> Result<T, NoAnswer> {
-    let mut client = Client::builder().timeout(TIMEOUT).no_proxy().redirect(Policy::none());
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    if let Some(tls) = tls {
-        client = client.use_preconfigured_tls(tls).https_only(true);
-    }
-    let client = client.build()?;
     let mut last = NoAnswer { why: "no address was given".to_owned(), is_final: true };
-    for address in seeds {
-        let base =
-            if address.contains("://") { address.clone() } else { format!("{scheme}://{address}") };
-        match respond(build(&client, &base)).await {
-            Ok(answer) => return Ok(answer),
-            Err(NoAnswer { why, is_final }) => {
-                last =
-                    NoAnswer { why: format!("{base}: {why}"), is_final: is_final && last.is_final };
+    for seed in seeds {
+        let base = base_url(seed, tls.is_some());
+        for client in clients(&base, tls.as_ref()).await {
+            match async { respond(build(&client?, &base)).await }.await {
+                Ok(answer) => return Ok(answer),
+                Err(NoAnswer { why, is_final }) => {
+                    last = NoAnswer {
+                        why: format!("{base}: {why}"),
+                        is_final: is_final && last.is_final,
+                    };
+                }
             }
         }
     }
     Err(last)
+}
+
+fn base_url(seed: &str, has_tls: bool) -> String {
+    let scheme = if has_tls { "https" } else { "http" };
+    if seed.contains("://") { seed.to_owned() } else { format!("{scheme}://{seed}") }
+}
+
+/// Returns a client for each address that the host of `base` has now. One name may stand for many
+/// nodes, and the first to accept a connection may be this one, or another that is still starting.
+async fn clients(base: &str, tls: Option<&ClientConfig>) -> Vec<Result<Client, NoAnswer>> {
+    let builder = || {
+        let builder = Client::builder().timeout(TIMEOUT).no_proxy().redirect(Policy::none());
+        match tls {
+            Some(tls) => builder.use_preconfigured_tls(tls.clone()).https_only(true),
+            None => builder,
+        }
+    };
+    let Some(name) = Url::parse(base).ok().and_then(|url| url.domain().map(str::to_owned)) else {
+        return vec![builder().build().map_err(NoAnswer::from)];
+    };
+    // The URL supplies the port.
+    match lookup_host((name.clone(), 0)).await {
+        Ok(all) => {
+            all.map(|one| builder().resolve(&name, one).build().map_err(NoAnswer::from)).collect()
+        }
+        Err(error) => vec![Err(NoAnswer::transient(error.to_string()))],
+    }
 }
 
 async fn respond<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, NoAnswer> {

@@ -8,6 +8,7 @@ use super::tikv_ports::TikvPorts;
 use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use actix_rt::Arbiter;
+use search::Search;
 use std::cell::RefCell;
 use std::net::TcpListener;
 use std::rc::Rc;
@@ -28,9 +29,12 @@ use troupe_http_api::json::changes::feed_lines;
 use troupe_http_api::{HttpParts, HttpServer};
 use troupe_jobs::{Jobs, JobsParts, RealOutside};
 use troupe_types::NodeId;
+use troupe_types::pd::NodeInfo;
 
-/// How long calls from other nodes may take to finish during shutdown.
-const GRPC_GRACE: Duration = Duration::from_millis(100);
+mod search;
+
+/// How long other nodes have to stop forwarding requests and read the last responses.
+const GRPC_GRACE: Duration = Duration::from_secs(2);
 
 /// A node's listening sockets. The caller binds them, so that a port conflict is detected early.
 pub struct Listeners {
@@ -50,6 +54,7 @@ pub struct Server {
     gateway: Arc<Gateway>,
     settings: ChildHandle,
     job_runner: Arbiter,
+    search: actix_rt::task::JoinHandle<()>,
 }
 
 impl Server {
@@ -90,6 +95,7 @@ impl Server {
         }
         let node = Node::start(&parts)?;
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
+        let search = network.search(&node, &boot, &parts.info);
         let gateway = network.start_gateway(&node, &config);
         let grpc = network.serve(&node, &config, gateway.clone(), listeners.grpc)?;
         let tikv_ports = Rc::new(RefCell::new(TikvPorts::new(&grpc, gateway.clone())));
@@ -135,6 +141,7 @@ impl Server {
             grpc,
             gateway,
             job_runner,
+            search: actix_rt::spawn(search.run()),
         })
     }
 
@@ -143,6 +150,9 @@ impl Server {
         self.progress.stopping.store(true, Ordering::Relaxed);
         self.settings.stop();
         self.job_runner.stop();
+        self.search.abort();
+        // First, because the last requests may need replicas that only this node has.
+        self.http.drain().await;
         let env = self.node.env.clone();
         // Until its leaders have moved, TiKV's clients still need this node.
         let grpc = async {
@@ -251,6 +261,17 @@ impl Network {
             counters,
             transport,
         })
+    }
+
+    fn search(&self, node: &Node, boot: &BootConfig, own: &NodeInfo) -> Search {
+        Search {
+            env: node.env.clone(),
+            boot: boot.clone(),
+            own: own.clone(),
+            transport: self.transport.clone(),
+            directory: self.directory.clone(),
+            registered: node.registered.clone(),
+        }
     }
 
     fn start_gateway(&self, node: &Node, config: &Arc<Config>) -> Arc<Gateway> {
