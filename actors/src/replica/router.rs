@@ -205,6 +205,8 @@ pub struct Router {
     index: Mutex<Index>,
     /// The Store is working through replicas that must wake.
     is_waking: AtomicBool,
+    /// Counts the heartbeats that committed entries which a replica has acknowledged, but lacks.
+    pub missed_commits: AtomicU64,
     pub writes: OpenWrites,
 }
 

@@ -16,12 +16,23 @@ type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
 /// One connection per address, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
     parts: LinkParts,
+    expect: Expect,
     open: Mutex<BTreeMap<String, Dialing>>,
 }
 
 impl Channels {
     pub(super) fn new(parts: &LinkParts) -> Self {
-        Self { parts: parts.clone(), open: Mutex::default() }
+        Self { parts: parts.clone(), expect: Expect::Advertiser, open: Mutex::default() }
+    }
+
+    /// Creates connections that lead to whoever listens at an address.
+    pub(super) fn without_greeting(parts: &LinkParts) -> Self {
+        Self { expect: Expect::Anyone, ..Self::new(parts) }
+    }
+
+    pub(super) fn is_connected(&self, address: &str) -> bool {
+        let open = self.open.lock();
+        matches!(open.get(address).and_then(|it| it.peek()), Some(Ok(dialed)) if dialed.is_open())
     }
 
     /// Returns a client for `address`, connecting if necessary.
@@ -43,8 +54,8 @@ impl Channels {
         {
             return known.clone();
         }
-        let (parts, to) = (self.parts.clone(), address.to_owned());
-        let dialing = async move { dial(&parts, &to, Expect::Advertiser).await }.boxed().shared();
+        let (parts, to, expect) = (self.parts.clone(), address.to_owned(), self.expect);
+        let dialing = async move { dial(&parts, &to, expect).await }.boxed().shared();
         tokio::spawn(dialing.clone());
         open.insert(address.to_owned(), dialing.clone());
         dialing

@@ -1,5 +1,5 @@
 //! The production [`Transport`], built on gRPC.
-use super::channels::{Channels, classify};
+use super::channels::Channels;
 use super::dial::{Expect, dial};
 use super::greeting::Greeted;
 use super::link::actor::{LinkParts, LinkSpec, PeerLink};
@@ -62,8 +62,9 @@ pub struct GrpcTransport {
     /// Queue of the task that starts links on the arbiter.
     opener: mpsc::UnboundedSender<LinkSpec>,
     channels: Arc<Channels>,
-    /// Connections that carry nothing else.
+    /// Connections that carry only small requests.
     support: Arc<Channels>,
+    ungreeted: Arc<Channels>,
     timestamps: TimestampStreams,
     snapshots: SnapshotSender,
 }
@@ -90,6 +91,7 @@ impl GrpcTransport {
             snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(&parts))),
             channels,
             support: Arc::new(Channels::new(&parts)),
+            ungreeted: Arc::new(Channels::without_greeting(&parts)),
             links: DashMap::new(),
             opener,
             parts,
@@ -113,18 +115,22 @@ impl GrpcTransport {
         self.run(deadline, async move { Ok(dial(&parts, &address, Expect::Member).await?.greeted) })
     }
 
-    /// Asks the doorkeeper of whichever node is at `address`, on a new connection. An older build refuses.
+    /// Asks the doorkeeper of whichever node is at `address`. An older build refuses.
     pub fn question(
         &self,
         address: &str,
         question: Bytes,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (parts, address) = (self.parts.clone(), address.to_owned());
+        // Only a greeted connection is sure not to have followed a stale record of a name.
+        let channels =
+            if self.support.is_connected(address) { &self.support } else { &self.ungreeted };
+        let (channels, address) = (channels.clone(), address.to_owned());
+        let call = self.parts.identity.request(proto::DoorkeeperNote { content: question });
         self.run(deadline, async move {
-            let mut client = dial(&parts, &address, Expect::Anyone).await?.client;
-            let request = parts.identity.request(proto::DoorkeeperNote { content: question });
-            let answer = client.question(request).await.map_err(|status| classify(&status))?;
+            let mut client = channels.client(&address).await?;
+            let answer =
+                client.question(call).await.map_err(|status| channels.failed(&address, &status))?;
             Ok(answer.into_inner().content)
         })
     }

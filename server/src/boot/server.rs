@@ -68,7 +68,7 @@ impl Server {
         let BootConfig { config, layers, tls, authority, .. } = boot.clone();
         let disks = disks::open(&config, &env)?;
         let network = Network::start(&env, &config, tls.clone())?;
-        let membership = match identity::from_disks(&disks)? {
+        let membership = match identity::unless_joining(&config, &disks)? {
             Some(known) => known,
             None if config.cluster.join.is_empty() => {
                 raw_history::store(&disks, config.cluster.raw_history)?;
