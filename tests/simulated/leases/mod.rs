@@ -8,6 +8,7 @@ mod many;
 mod planted;
 mod scripts;
 mod sleep;
+mod stopping;
 
 use troupe_tests::leases::{confirmed, lasting, random};
 
