@@ -8,12 +8,12 @@
 use crate::batch::MAX_ROWS;
 use crate::codec::Row;
 use crate::codec::request::{self, decode};
-use crate::dag::Dag;
 use crate::error::{Error, Result};
 use crate::session::Session;
-use crate::{analyze, checksum, tipb};
+use crate::{analyze, checksum, dag, tipb};
 use bytes::Bytes;
 use prost::Message;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::Timestamp;
 
@@ -46,6 +46,10 @@ pub struct Environment {
 /// The work of one kind of request.
 pub(crate) trait Job: Send {
     fn add(&mut self, rows: &[Row<'_>], session: &mut Session) -> Result<()>;
+
+    fn begin_lookup(&mut self, _: &mut Session) -> Result<BTreeSet<Vec<u8>>> {
+        Ok(BTreeSet::new())
+    }
 
     /// Returns the most rows that the next batch should have. A job that takes more than one must
     /// call [`Session::commit_batch`].
@@ -96,7 +100,7 @@ impl Task {
         let mut session = Session::new(&dag, mode.sql_mode, environment)?;
         session.count_plan_bytes(request.len())?;
         let job: Box<dyn Job> = match kind {
-            DAG => Box::new(Dag::new(dag, &mut session)?),
+            DAG => dag::job(&dag, &mut session)?,
             ANALYZE => analyze::job(decode(request, request::PLAIN)?, &mut session)?,
             CHECKSUM => Box::new(checksum::Checksum::new(decode(request, request::PLAIN)?)?),
             _ => return Err(Error::unsupported(format!("the request type {kind}"))),
@@ -108,6 +112,12 @@ impl Task {
     /// By default, both come from the snapshot's timestamp.
     pub fn set_clock_and_seed(&mut self, unix_time: Duration, seed: u64) {
         (self.session.clock, self.session.seed) = (unix_time, seed);
+    }
+
+    /// Returns the timestamp at which all of the task's rows must be read.
+    #[must_use]
+    pub fn read_ts(&self) -> Timestamp {
+        self.session.environment.read_ts
     }
 
     /// Returns whether the task wants its rows in descending order.
@@ -179,6 +189,13 @@ impl Task {
         let affordable = count * SLICE_WORK / self.session.work.max(1);
         self.batch_rows = affordable.clamp(1, MAX_ROWS.min(2 * self.batch_rows));
         Ok(count)
+    }
+
+    /// Returns the keys of the rows that an index lookup has found. Until the next response,
+    /// [`Self::add`] takes any of those rows, and [`Self::is_done`] says when it has had enough.
+    pub fn begin_lookup(&mut self) -> Result<BTreeSet<Vec<u8>>> {
+        self.session.start_response();
+        self.job.begin_lookup(&mut self.session)
     }
 
     /// Encodes the result for the rows since the last response. `took` is reported to `EXPLAIN ANALYZE`.

@@ -438,3 +438,48 @@ fn a_stream_fails_once_garbage_collection_passes_its_snapshot() {
         assert!(error.contains("SNAPSHOT_GONE"), "{error}");
     });
 }
+
+#[test]
+fn an_index_lookup_returns_each_entry_or_its_row() {
+    with_wire(async |wire| {
+        wire.insert(50, 10).await;
+        let entry = |handle: u64| {
+            let index = b"t\x80\0\0\0\0\0\0\x01_i\x80\0\0\0\0\0\0\x01\x03";
+            txn_key(0, &[&index[..], &(handle | 1 << 63).to_be_bytes()].concat())
+        };
+        let put = |it| TxnOp::Put { key: entry(it), value: "0".into(), ttl_ms: None };
+        let entries = OneShot { then: (0..100).map(put).collect(), ..OneShot::default() };
+        wire.once(N1, entries, 5 * SECOND).await.unwrap();
+
+        let mut request = scan(vec![KeyRange { start: entry(0), end: entry(100) }], false, 1000);
+        let mut dag = tipb::DagRequest::decode(request.data).unwrap();
+        let handle = tipb::ColumnInfo { tp: 8, pk_handle: true, ..Default::default() };
+        let index =
+            tipb::IndexScan { columns: vec![handle.encode_to_vec().into()], ..Default::default() };
+        for (at, tp, idx_scan) in [
+            (0, tipb::ExecType::TypeIndexScan, Some(index)),
+            (2, tipb::ExecType::TypeIndexLookUp, None),
+        ] {
+            let executor = tipb::Executor { tp: tp.into(), idx_scan, ..Default::default() };
+            dag.executors.insert(at, executor.encode_to_vec().into());
+        }
+        let channel = tipb::IntermediateOutputChannel { executor_idx: 2, output_offsets: vec![0] };
+        dag.intermediate_output_channels.push(channel.encode_to_vec().into());
+        (request.data, request.paging_size) = (dag.encode_to_vec().into(), 32);
+
+        let (mut rows, mut entries) = (Vec::new(), Vec::new());
+        loop {
+            let response = wire.select(&request).await;
+            rows.extend(handles_in(&response));
+            let mut page = tipb::SelectResponse::decode(response.data).unwrap();
+            page.chunks = page.intermediate_outputs.remove(0).chunks;
+            entries.extend(handles_in(&Response {
+                data: page.encode_to_vec().into(),
+                ..Default::default()
+            }));
+            let Some(covered) = response.range else { break };
+            request.ranges[0].start = covered.end;
+        }
+        assert_eq!((rows, entries), (Vec::from_iter(0..50), Vec::from_iter(50..100)));
+    });
+}

@@ -16,6 +16,8 @@ use crate::session::Session;
 use crate::types::{Collation, FieldType, Kind, code};
 
 const MAX_SHORT_VALUE: usize = 9;
+/// With the separator `_i`.
+const INDEX_ID_BYTES: usize = 10;
 const VERSION: u8 = 125;
 const PARTITION: u8 = 126;
 const CLUSTERED_HANDLE: u8 = 127;
@@ -104,6 +106,7 @@ pub(crate) struct IndexReader {
     pub(crate) columns: Vec<StoredColumn>,
     indexed: usize,
     handle_end: usize,
+    has_row_keys: bool,
 }
 
 impl IndexReader {
@@ -122,7 +125,19 @@ impl IndexReader {
         }
         let indexed = indexed
             .ok_or_else(|| Error::invalid("the index scan lacks the columns of its handle"))?;
-        Ok(Self { columns, indexed, handle_end })
+        Ok(Self { columns, indexed, handle_end, has_row_keys: false })
+    }
+
+    /// Adds a last column with the key of each entry's row.
+    pub(crate) fn with_row_keys(mut self) -> Self {
+        let ty = FieldType::plain(code::VAR_STRING, 0);
+        self.columns.push(StoredColumn {
+            id: 0,
+            ty,
+            is_handle: false,
+            default: Default::default(),
+        });
+        Self { has_row_keys: true, ..self }
     }
 
     pub(crate) fn open<'a>(
@@ -133,7 +148,7 @@ impl IndexReader {
         let mut cells = Vec::with_capacity(rows.len() * self.columns.len());
         for row in rows {
             let (start, (table, key)) = (cells.len(), split_index_key(row.key)?);
-            self.append_cells(table, key, row.value, &mut cells)
+            self.append_cells(table, key, row, &mut cells)
                 .ok_or_else(|| Error::malformed("an index entry"))?;
             session.spend(cells[start..].iter().map(|it| size_of_val(it) + it.bytes()).sum())?;
         }
@@ -145,10 +160,11 @@ impl IndexReader {
         &self,
         table: i64,
         mut key: &'a [u8],
-        value: &'a [u8],
+        row: &Row<'a>,
         cells: &mut Vec<Cell<'a>>,
     ) -> Option<()> {
-        let (extras, end) = (Extras::new(value)?, cells.len() + self.columns.len());
+        let table_prefix = &row.key[..row.key.len() - key.len() - INDEX_ID_BYTES];
+        let (extras, end) = (Extras::new(row.value)?, cells.len() + self.columns.len());
         for column in &self.columns[..self.indexed] {
             cells.push(extras.restore(column, datum::take(&mut key)?, true)?);
         }
@@ -161,6 +177,13 @@ impl IndexReader {
             });
         }
         cells.resize(end, Cell::Int(extras.partition.or(partition).unwrap_or(table)));
+        if self.has_row_keys {
+            let is_int = self.columns[..self.handle_end].last()?.is_handle;
+            let int = extras.int_handle.or_else(|| datum::int(key)).filter(|_| is_int);
+            let int = int.map(|it| (it ^ i64::MIN).to_be_bytes());
+            let handle = int.as_ref().map_or(extras.clustered_handle.unwrap_or(key), |it| it);
+            cells[end - 1] = Cell::Restored([table_prefix, b"_r", handle].concat());
+        }
         Some(())
     }
 }

@@ -3,14 +3,11 @@
 //!
 //! A response may cover just a part of the Region, and then has partial aggregates and a partial
 //! top-N. TiDB merges those as it does for different Regions.
-//!
-//! An *index lookup* asks the Store to follow index entries to their rows. The protocol lets it hand
-//! back any entry instead, because the row may be in another Region. A task sees one range of keys, so
-//! it hands back all of them, and TiDB reads the rows as it does without the push-down.
 mod aggregate;
 mod aggregation;
 mod executor;
 mod keys;
+mod lookup;
 mod output;
 mod top_n;
 
@@ -23,8 +20,8 @@ use crate::tipb::{self, ExecType};
 use crate::types::FieldType;
 use bytes::Bytes;
 use executor::Executor;
+use lookup::{Entries, IndexLookup};
 use output::Output;
-use prost::Message;
 use std::time::Duration;
 
 const MAX_EXECUTORS: usize = 64;
@@ -36,7 +33,8 @@ enum Scan {
 
 impl Scan {
     /// Also returns whether the scan is in descending order.
-    fn new(executor: tipb::Executor, session: &mut Session) -> Result<(Self, bool)> {
+    fn new(encoded: &Bytes, session: &mut Session) -> Result<(Self, bool)> {
+        let executor = decode_executor(encoded)?;
         match (ExecType::try_from(executor.tp), executor.tbl_scan, executor.idx_scan) {
             (Ok(ExecType::TypeTableScan), Some(scan), _) => {
                 let columns = StoredColumn::decode_all(scan.columns, session)?;
@@ -60,6 +58,10 @@ impl Scan {
         }
     }
 
+    fn types(&self) -> Vec<FieldType> {
+        self.columns().iter().map(|it| it.ty.clone()).collect()
+    }
+
     fn read<'a>(&'a self, rows: &[Row<'a>], session: &mut Session) -> Result<Batch<'a>> {
         session.spend(rows.iter().map(Row::bytes).sum::<usize>() + self.columns().len())?;
         let stored = match self {
@@ -70,23 +72,6 @@ impl Scan {
     }
 }
 
-/// Returns the channel for the entries of an index lookup, if the request has one.
-fn lookup_channel(
-    request: &tipb::DagRequest,
-    session: &Session,
-) -> Result<Option<tipb::IntermediateOutputChannel>> {
-    let channel: tipb::IntermediateOutputChannel = match &request.intermediate_output_channels[..] {
-        [] => return Ok(None),
-        [channel] if !session.environment.is_stream => Message::decode(channel.clone())?,
-        _ => return Err(Error::unsupported("an index lookup in a stream or after another")),
-    };
-    let lookup = request.executors.get(channel.executor_idx as usize).cloned().unwrap_or_default();
-    if decode_executor(&lookup)?.tp() != ExecType::TypeIndexLookUp {
-        return Err(Error::invalid("an intermediate output must belong to an index lookup"));
-    }
-    Ok(Some(channel))
-}
-
 fn decode_executor(encoded: &Bytes) -> Result<tipb::Executor> {
     request::decode(encoded.clone(), request::EXECUTOR)
 }
@@ -94,6 +79,8 @@ fn decode_executor(encoded: &Bytes) -> Result<tipb::Executor> {
 /// Everything after the scan.
 struct Pipeline {
     executors: Vec<Executor>,
+    /// In an index lookup, these take the rows before the output does.
+    entries: Option<Entries>,
     output: Output,
     /// The rows that the scan and each executor of the request have produced.
     produced: Vec<u64>,
@@ -112,8 +99,10 @@ impl Pipeline {
                 *produced += batch.rows() as u64;
             }
         }
-        if batch.rows() > 0 {
-            self.output.push(&mut batch, session)?;
+        match &mut self.entries {
+            _ if batch.rows() == 0 => {}
+            Some(entries) if entries.has_room() => entries.push(&mut batch, session)?,
+            Some(_) | None => self.output.push(&mut batch, session)?,
         }
         self.produced = produced;
         Ok(())
@@ -133,11 +122,15 @@ impl Pipeline {
     }
 
     fn bytes(&self) -> usize {
-        self.output.bytes() + self.executors.iter().map(Executor::bytes).sum::<usize>()
+        self.output.bytes()
+            + self.entries.as_ref().map_or(0, |it| it.bytes)
+            + self.executors.iter().map(Executor::bytes).sum::<usize>()
     }
 
     fn pending_rows(&self) -> usize {
-        self.output.rows() + self.executors.iter().map(Executor::groups).sum::<usize>()
+        self.output.rows()
+            + self.entries.as_ref().map_or(0, |it| it.all.len())
+            + self.executors.iter().map(Executor::groups).sum::<usize>()
     }
 
     /// Returns the number of rows that the limits will still let pass.
@@ -147,7 +140,7 @@ impl Pipeline {
     }
 }
 
-pub(crate) struct Dag {
+struct Dag {
     scan: Scan,
     is_reverse: bool,
     pipeline: Pipeline,
@@ -156,36 +149,57 @@ pub(crate) struct Dag {
     wants_summaries: bool,
 }
 
+/// Compiles a DAG request.
+pub(crate) fn job(request: &tipb::DagRequest, session: &mut Session) -> Result<Box<dyn Job>> {
+    if !(1..=MAX_EXECUTORS).contains(&request.executors.len()) {
+        return Err(Error::invalid(format!("a DAG request needs 1 to {MAX_EXECUTORS} executors")));
+    } else if !request.intermediate_output_channels.is_empty() {
+        return Ok(Box::new(IndexLookup::new(request, session)?));
+    }
+    let (scan, rest) = (Scan::new(&request.executors[0], session)?, &request.executors[1..]);
+    Ok(Box::new(Dag::new(scan, rest, &request.output_offsets, request, session)?))
+}
+
 impl Dag {
-    pub(crate) fn new(request: tipb::DagRequest, session: &mut Session) -> Result<Self> {
-        let count = request.executors.len();
-        if !(1..=MAX_EXECUTORS).contains(&count) {
-            return Err(Error::invalid(format!(
-                "a DAG request needs 1 to {MAX_EXECUTORS} executors"
-            )));
+    fn new(
+        (scan, is_reverse): (Scan, bool),
+        rest: &[Bytes],
+        output_offsets: &[u32],
+        request: &tipb::DagRequest,
+        session: &mut Session,
+    ) -> Result<Self> {
+        let (mut types, mut executors) = (scan.types(), Vec::new());
+        for encoded in rest {
+            executors.push(Executor::new(decode_executor(encoded)?, &mut types, session)?);
         }
-        let channel = lookup_channel(&request, session)?;
-        let first = decode_executor(&request.executors[0])?;
-        let mut parent = first.parent_idx;
-        let (scan, is_reverse) = Scan::new(first, session)?;
-        let mut types: Vec<FieldType> = scan.columns().iter().map(|it| it.ty.clone()).collect();
-        let mut executors = Vec::new();
-        for encoded in &request.executors[1..] {
-            if channel.as_ref().is_some_and(|it| it.executor_idx == parent) {
-                break;
-            }
-            let executor = decode_executor(encoded)?;
-            parent = executor.parent_idx;
-            executors.push(Executor::new(executor, &mut types, session)?);
-        }
-        let output = Output::new(&request, channel.as_ref(), &types, session)?;
+        let output = Output::new(request, output_offsets, &types, session)?;
+        let produced = vec![0; 1 + rest.len()];
         Ok(Self {
             scan,
             is_reverse,
-            pipeline: Pipeline { executors, output, produced: vec![0; count] },
-            reported: vec![0; count],
+            reported: produced.clone(),
+            pipeline: Pipeline { executors, entries: None, output, produced },
             wants_summaries: request.collect_execution_summaries,
         })
+    }
+
+    /// Releases the rows that executors hold back, and reports on each since the last response.
+    fn finish(
+        &mut self,
+        took: Duration,
+        session: &mut Session,
+    ) -> Result<Vec<tipb::ExecutorExecutionSummary>> {
+        self.pipeline.flush(session)?;
+        // The executors run as one loop, so each reports the time of all.
+        let summary = |(produced, reported)| tipb::ExecutorExecutionSummary {
+            time_processed_ns: Some(took.as_nanos() as u64),
+            num_produced_rows: Some(produced - reported),
+            num_iterations: Some(1),
+        };
+        let counts = self.pipeline.produced.iter().zip(&self.reported);
+        let summaries = counts.filter(|_| self.wants_summaries).map(summary).collect();
+        self.reported.clone_from(&self.pipeline.produced);
+        Ok(summaries)
     }
 }
 
@@ -208,17 +222,8 @@ impl Job for Dag {
     }
 
     fn respond(&mut self, took: Duration, session: &mut Session) -> Result<Vec<u8>> {
-        self.pipeline.flush(session)?;
-        // The executors run as one loop, so each reports the time of all.
-        let summary = |(produced, reported)| tipb::ExecutorExecutionSummary {
-            time_processed_ns: Some(took.as_nanos() as u64),
-            num_produced_rows: Some(produced - reported),
-            num_iterations: Some(1),
-        };
-        let counts = self.pipeline.produced.iter().zip(&self.reported);
-        let summaries = counts.filter(|_| self.wants_summaries).map(summary).collect();
-        self.reported.clone_from(&self.pipeline.produced);
-        Ok(self.pipeline.output.respond(summaries, session))
+        let summaries = self.finish(took, session)?;
+        Ok(self.pipeline.output.respond(summaries, Vec::new(), session))
     }
 
     fn is_reverse(&self) -> bool {

@@ -13,8 +13,6 @@ pub(super) struct Output {
     columns: Vec<(usize, FieldType)>,
     encoding: EncodeType,
     is_stream: bool,
-    /// Whether the rows are index entries that TiDB has yet to look up.
-    is_intermediate: bool,
     chunks: Vec<tipb::Chunk>,
     /// The chunk in progress, in the default encoding or in columns.
     datums: Vec<u8>,
@@ -26,11 +24,10 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn new(
         request: &tipb::DagRequest,
-        channel: Option<&tipb::IntermediateOutputChannel>,
+        offsets: &[u32],
         types: &[FieldType],
         session: &mut Session,
     ) -> Result<Self> {
-        let offsets = channel.map_or(&request.output_offsets, |it| &it.output_offsets);
         session.count_plan_items(offsets.len())?;
         let columns =
             offsets.iter().map(|it| Some((*it as usize, types.get(*it as usize)?.clone())));
@@ -46,7 +43,6 @@ impl Output {
         Ok(Self {
             encoding: if has_chunks { EncodeType::TypeChunk } else { EncodeType::TypeDefault },
             is_stream,
-            is_intermediate: channel.is_some(),
             chunks: Vec::new(),
             datums: Vec::new(),
             chunk_columns: columns
@@ -110,24 +106,31 @@ impl Output {
         }
     }
 
+    /// Removes the rows so far.
+    pub(super) fn take(&mut self) -> tipb::IntermediateOutput {
+        self.end_chunk();
+        (self.rows, self.bytes) = (0, 0);
+        tipb::IntermediateOutput {
+            encode_type: self.encoding.into(),
+            chunks: take(&mut self.chunks),
+        }
+    }
+
     pub(super) fn respond(
         &mut self,
         execution_summaries: Vec<tipb::ExecutorExecutionSummary>,
+        intermediate_outputs: Vec<tipb::IntermediateOutput>,
         session: &mut Session,
     ) -> Vec<u8> {
-        self.end_chunk();
-        (self.rows, self.bytes) = (0, 0);
-        let (mut chunks, (warnings, count)) = (take(&mut self.chunks), session.take_warnings());
-        let (error, warning_count, encode_type) = (None, Some(count), self.encoding.into());
+        let tipb::IntermediateOutput { encode_type, mut chunks } = self.take();
+        let (warnings, count) = session.take_warnings();
+        let (error, warning_count) = (None, Some(count));
         if self.is_stream {
             return tipb::StreamResponse { error, data: chunks.pop(), warnings, warning_count }
                 .encode_to_vec();
         }
-        let intermediate = self
-            .is_intermediate
-            .then(|| tipb::IntermediateOutput { encode_type, chunks: take(&mut chunks) });
         tipb::SelectResponse {
-            intermediate_outputs: intermediate.into_iter().collect(),
+            intermediate_outputs,
             error,
             chunks,
             warnings,

@@ -78,22 +78,23 @@ fn a_count_of_several_arguments_skips_rows_with_any_null() {
 }
 
 #[test]
-fn an_index_lookup_hands_its_entries_back() {
+fn an_index_lookup_hands_back_the_entries_whose_rows_it_does_not_get() {
     let info = |pk_handle| {
         encoded(tipb::ColumnInfo { tp: code::BIGINT.into(), pk_handle, ..Default::default() })
     };
     let idx_scan =
         Some(tipb::IndexScan { columns: vec![info(false), info(true)], ..Default::default() });
+    let tbl_scan = Some(tipb::TableScan { columns: vec![info(true)], ..Default::default() });
     let executors = [
         tipb::Executor { idx_scan, ..executor(ExecType::TypeIndexScan) },
-        tipb::Executor { parent_idx: 3, ..limit(2) },
-        executor(ExecType::TypeTableScan),
+        limit(2),
+        tipb::Executor { tbl_scan, ..executor(ExecType::TypeTableScan) },
         executor(ExecType::TypeIndexLookUp),
     ];
     let channel = tipb::IntermediateOutputChannel { executor_idx: 3, output_offsets: vec![1] };
     let request = tipb::DagRequest {
         executors: executors.map(encoded).into(),
-        output_offsets: vec![0, 1, 2],
+        output_offsets: vec![0],
         intermediate_output_channels: vec![encoded(channel)],
         collect_execution_summaries: true,
         ..Default::default()

@@ -1,7 +1,7 @@
 //! Drives one request for one Region. Between the steps of its [`Work`], the request waits here for
 //! a place in a lane, for memory and for locks, so that it never waits on a worker.
 use super::lanes::{Lanes, Place};
-use super::work::{Progress, Work};
+use super::work::{Lookup, Progress, Work};
 use super::{Stop, busy};
 use crate::proto::coprocessor::{self, Request, Response};
 use crate::tikv::context::{RegionCall, check_count};
@@ -138,7 +138,13 @@ impl<'a> Execution<'a> {
 
     async fn step(self, place: &mut Place<'_>) -> Result<Self, Stop> {
         let Self { call, mut work, memory, rest, .. } = self;
-        if work.scan.is_blocked() {
+        if let Some(Lookup::Wanted(keys)) = &work.lookup {
+            let keys = keys.iter().filter_map(|key| call.key(Bytes::copy_from_slice(key)).ok());
+            let ranges = keys.map(|key| KeyRange::new(key.clone(), successor(&key))).collect();
+            let open = Box::pin(call.open_scan(ranges, work.task.read_ts().get()));
+            let rows = place.during(call, &memory, open).await?.start(false, false);
+            work.lookup = Some(Lookup::Reading(rows.into()));
+        } else if work.is_blocked() {
             let unblock = Box::pin(call.service().unblock_local_scan(work.scan, &call.options));
             work.scan = place.during(call, &memory, unblock).await?;
         }

@@ -2,6 +2,7 @@
 //! It leaves the worker only to respond, to get past a lock, or to let other requests have their turn.
 use super::Stop;
 use crate::proto::coprocessor::{ExecDetails, Response, ScanDetail, TimeDetail, TimeDetailV2};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{LocalScan, OpenScan};
@@ -28,8 +29,10 @@ pub(super) enum Progress {
 }
 
 pub(super) struct Work {
-    task: Task,
+    pub(super) task: Task,
     pub(super) scan: LocalScan,
+    /// Set while an index lookup reads its rows, which ends each of its pages.
+    pub(super) lookup: Option<Lookup>,
     /// The length of the prefix that the client's keys lack.
     prefix_bytes: usize,
     clock: Arc<dyn Clock>,
@@ -38,6 +41,12 @@ pub(super) struct Work {
     /// The size of the batches that the last step has read.
     pub(super) scanned_bytes: usize,
     cost: Cost,
+}
+
+pub(super) enum Lookup {
+    /// The keys of the rows, as the client knows them.
+    Wanted(BTreeSet<Vec<u8>>),
+    Reading(Box<LocalScan>),
 }
 
 /// What a request has cost since its last response.
@@ -83,6 +92,7 @@ impl Work {
     ) -> Self {
         Self {
             scan: scan.start(task.is_reverse(), !task.needs_values()),
+            lookup: None,
             task,
             prefix_bytes,
             clock,
@@ -95,6 +105,10 @@ impl Work {
 
     pub(super) fn is_short(&self) -> bool {
         self.short_batches_left > 0
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.lookup.is_none() && self.scan.is_blocked()
     }
 
     pub(super) fn is_reverse(&self) -> bool {
@@ -112,7 +126,8 @@ impl Work {
             Progress::Paused => 0,
             Progress::Page(response) | Progress::Done(response) => response.data.len(),
         };
-        (self.scan.bytes() + 2 * (self.task.bytes() + response)) as u64
+        let looked_up = if let Some(Lookup::Reading(it)) = &self.lookup { it.bytes() } else { 0 };
+        (self.scan.bytes() + looked_up + 2 * (self.task.bytes() + response)) as u64
     }
 
     /// Works for a short time. It also pauses at a lock, and when the request stops being short.
@@ -120,19 +135,19 @@ impl Work {
         let (began, task_bytes, was_short) = (self.clock.now(), self.task.bytes(), self.is_short());
         self.scanned_bytes = 0;
         loop {
-            let has_new_rows = self.feed()?;
-            let is_last = self.task.is_done() || self.scan.is_done();
+            let is_ready = self.advance()?;
             let took = self.clock.now().since(began);
-            if is_last || (has_new_rows && self.task.has_full_page()) {
+            if is_ready {
                 let response = self.respond(began)?;
-                return Ok(if is_last {
+                return Ok(if self.task.is_done() || self.scan.is_done() {
                     Progress::Done(response)
                 } else {
                     Progress::Page(response)
                 });
             }
             let grown = self.task.bytes().saturating_sub(task_bytes);
-            if self.scan.is_blocked()
+            if self.is_blocked()
+                || matches!(self.lookup, Some(Lookup::Wanted(_)))
                 || self.is_short() != was_short
                 || took >= STEP_TIME
                 || self.scanned_bytes.max(grown) >= STEP_BYTES
@@ -143,41 +158,58 @@ impl Work {
         }
     }
 
+    /// Feeds the task once, and returns whether it is time to respond.
+    fn advance(&mut self) -> Result<bool, Stop> {
+        let has_new_rows = self.feed()?;
+        if let Some(Lookup::Reading(rows)) = &self.lookup {
+            return Ok(self.task.is_done() || rows.is_done() || rows.is_blocked());
+        }
+        if !(self.task.is_done()
+            || self.scan.is_done()
+            || (has_new_rows && self.task.has_full_page()))
+        {
+            return Ok(false);
+        }
+        let keys = self.task.begin_lookup()?;
+        self.lookup = (!keys.is_empty()).then_some(Lookup::Wanted(keys));
+        Ok(self.lookup.is_none())
+    }
+
     /// Offers the task the rest of the batch, or a new one. Returns whether it has taken any row.
     fn feed(&mut self) -> Result<bool, Stop> {
-        if self.scan.rows().len() == 0 {
-            self.read()?;
+        let scan = match &mut self.lookup {
+            Some(Lookup::Reading(rows)) => &mut **rows,
+            Some(Lookup::Wanted(_)) | None => &mut self.scan,
+        };
+        if scan.rows().len() == 0 {
+            let began = self.clock.now();
+            self.cost.rows.total_versions += scan.advance(self.batch_rows)?;
+            self.cost.reading += self.clock.now().since(began);
+            self.scanned_bytes += scan.bytes();
+            self.batch_rows = MAX_BATCH_ROWS.min(self.batch_rows * 4);
+            self.short_batches_left = self.short_batches_left.saturating_sub(1);
         }
         let prefix_bytes = self.prefix_bytes;
-        let count = self.task.add(self.scan.rows().map(|it| Row {
+        let count = self.task.add(scan.rows().map(|it| Row {
             key: &it.key[prefix_bytes..],
             value: it.value,
             commit_ts: it.commit_ts.get(),
         }))?;
-        let sizes = self.scan.consume(count).map(|it| it.key.len() - prefix_bytes + it.value.len());
+        let sizes = scan.consume(count).map(|it| it.key.len() - prefix_bytes + it.value.len());
         self.cost.rows.processed_versions_size += sizes.sum::<usize>() as u64;
         self.cost.rows.processed_versions += count as u64;
-        if self.scan.rows().len() > 0 || self.task.bytes() > SHORT_TASK_BYTES {
+        if scan.rows().len() > 0 || self.task.bytes() > SHORT_TASK_BYTES {
             self.short_batches_left = 0;
         }
-        if self.scan.is_blocked() {
+        if scan.is_blocked() {
             // The rows behind a lock are read in vain, and more locks are likely.
             self.batch_rows = FIRST_BATCH_ROWS;
         }
         Ok(count > 0)
     }
 
-    fn read(&mut self) -> Result<(), Stop> {
-        let began = self.clock.now();
-        self.cost.rows.total_versions += self.scan.advance(self.batch_rows)?;
-        self.cost.reading += self.clock.now().since(began);
-        self.scanned_bytes += self.scan.bytes();
-        self.batch_rows = MAX_BATCH_ROWS.min(self.batch_rows * 4);
-        self.short_batches_left = self.short_batches_left.saturating_sub(1);
-        Ok(())
-    }
-
     fn respond(&mut self, step_began: Moment) -> Result<Response, Stop> {
+        self.lookup = None;
         let data = self.task.respond(self.cost.working + self.clock.now().since(step_began))?;
         let now = self.clock.now();
         self.cost.working += now.since(step_began);
