@@ -16,6 +16,7 @@
 //! | [`boot`] | runs a node on real disks and sockets |
 //! | [`node`] | assembles a node from its ports; shared with the simulator |
 //! | [`offline`] | `troupe data`: reads the directory of a stopped node |
+//! | [`migrate`] | `troupe migrate`: converts an old data directory |
 //! | [`recover`] | `troupe recover`: rebuilds a cluster that has lost its majority |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
 //! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
@@ -42,6 +43,7 @@ pub mod job;
 pub mod kv;
 pub mod lease;
 pub mod logs;
+pub mod migrate;
 pub mod module;
 pub mod node;
 pub mod offline;
@@ -98,6 +100,8 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Recover(args) => privately(|| recover::run(&cli.client, &args)),
         Command::Top(args) => in_runtime(top::run(&cli.client, &args)),
         Command::Debug(command) => in_runtime(debug::run(&cli.client, &command)),
+        Command::Data(command) => privately(|| offline::run(&command, cli.client.output)),
+        Command::Migrate(args) => privately(|| migrate::run(&args)),
         Command::Scenario(args) => scenario::run(&args),
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),

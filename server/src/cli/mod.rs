@@ -10,6 +10,7 @@ mod kv;
 mod lease;
 mod module;
 mod node;
+mod offline;
 mod placement;
 mod query;
 mod recover;
@@ -36,6 +37,7 @@ pub use kv::{
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use module::{ModuleArgs, ModuleCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
+pub use offline::{DataCommand, DataExportArgs, MigrateArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use query::QueryArgs;
 pub use recover::{RecoverArgs, RecoverCommand};
@@ -119,6 +121,14 @@ pub enum Command {
     /// Replay an actor's last inputs, or profile a node
     #[command(subcommand)]
     Debug(DebugCommand),
+    /// Inspect, verify or export a stopped node's directory, without changing it
+    #[command(subcommand)]
+    Data(DataCommand),
+    /// Convert a stopped node's directory that is too old for this build
+    ///
+    /// Stop all nodes first, and keep a copy: the old build cannot read the result. If the command is
+    /// interrupted, run it again.
+    Migrate(MigrateArgs),
     /// Run test scripts against fresh clusters
     Scenario(ScenarioArgs),
     /// Check whether this machine is suitable for a node
