@@ -117,6 +117,7 @@ impl Metrics {
         let mut text = gathered.unwrap_or_default();
         let mut samples = gate(state);
         samples.extend(actors(&state.parts.env.registry.totals()));
+        samples.extend(clocks(state));
         samples.extend((state.parts.extra_metrics)());
         write_samples(&mut text, &samples);
         write_syncs(&mut text, &state.parts.env.observer.syncs());
@@ -178,6 +179,29 @@ fn labels(labels: &[(&'static str, String)]) -> String {
 #[expect(clippy::cast_precision_loss, reason = "metrics need not be exact")]
 fn to_f64(number: u64) -> f64 {
     number as f64
+}
+
+fn clocks(state: &HttpState) -> [Sample; 2] {
+    let clock = &state.parts.env.clock;
+    let seconds = |name, help, ms: f64| Sample {
+        name,
+        help,
+        kind: SampleKind::Gauge,
+        labels: Vec::new(),
+        value: ms / 1000.0,
+    };
+    [
+        seconds(
+            "troupe_clock_offset_seconds",
+            "How far this machine's clock is ahead of the cluster's time.",
+            clock.cluster().map_or(0, |it| it.status().own_offset_ms) as f64,
+        ),
+        seconds(
+            "troupe_timestamp_shift_seconds",
+            "How far timestamps are ahead of the cluster's time.",
+            to_f64(clock.shift().ms),
+        ),
+    ]
 }
 
 fn gate(state: &HttpState) -> Vec<Sample> {

@@ -17,6 +17,7 @@ use crate::json::reply::{
 use crate::json::request::{KeysBody, KvTouchBody, PutBody, TouchBody};
 use crate::json::txn::request::KvGetBody;
 use crate::json::txn::row::{KvBatchDeleted, KvBatchWritten, KvItems, RowStyle};
+use crate::json::txn::when::WallTime;
 use crate::rows::{CheckedRow, checked_rows, expiry, new_ttl_ms, stored_keys};
 use crate::space::Space;
 use crate::txn::steps::leased;
@@ -228,7 +229,8 @@ async fn put(request: HttpRequest, space: Space, call: Call, body: Body) -> Hand
             let put = |CheckedRow { key, value, ttl_ms }| TxnOp::Put { key, value, ttl_ms };
             let (written, steps) = (rows.len(), rows.into_iter().map(put).collect());
             let at = commit(&call, steps, idempotency).await?.commit_ts;
-            let (version, committed_at) = (Decimal(at.get()), at.into());
+            let (version, committed_at) =
+                (Decimal(at.get()), WallTime::from(at).dated(call.shift()));
             commit_reply(at, &KvBatchWritten { written, version, committed_at, commit_ts: version })
         }
     }
@@ -247,7 +249,8 @@ async fn delete(request: HttpRequest, space: Space, call: Call, body: Body) -> H
             let count = keys.len();
             let steps = keys.into_iter().map(|key| TxnOp::Delete { key }).collect();
             let at = commit(&call, steps, idempotency).await?.commit_ts;
-            let (version, committed_at) = (Decimal(at.get()), at.into());
+            let (version, committed_at) =
+                (Decimal(at.get()), WallTime::from(at).dated(call.shift()));
             let (keys, deleted, commit_ts) = (count, count, version);
             commit_reply(at, &KvBatchDeleted { keys, version, committed_at, commit_ts, deleted })
         }
@@ -264,7 +267,7 @@ async fn touch(request: HttpRequest, space: Space, call: Call, body: Body) -> Ha
             let touch =
                 |key: &Key| leased(TxnOp::Touch { key: key.clone(), ttl_ms }, lease.as_deref());
             let steps = keys.iter().map(touch).collect::<Result<_, _>>()?;
-            kv_touched(&keys, &commit(&call, steps, idempotency).await?)
+            kv_touched(&call, &keys, &commit(&call, steps, idempotency).await?)
         }
     };
     json(status(&reply.failed), &reply)
@@ -292,13 +295,13 @@ async fn raw_touch(
 }
 
 /// Renders the outcome of a transaction that has one touch step for each of `keys`.
-fn kv_touched(keys: &[Key], outcome: &OneShotOutcome) -> TouchedOut {
+fn kv_touched(call: &Call, keys: &[Key], outcome: &OneShotOutcome) -> TouchedOut {
     let results = keys.iter().zip(&outcome.results);
     let missing = results.filter(|(_, result)| **result == TxnOpResult::Value(None));
     let missing: Vec<BytesOut> = missing.map(|(key, _)| key_out(key)).collect();
     let touched = keys.len() - missing.len();
     let version = (touched > 0).then_some(Decimal(outcome.commit_ts.get()));
-    let committed_at = (touched > 0).then(|| outcome.commit_ts.into());
+    let committed_at = (touched > 0).then(|| WallTime::from(outcome.commit_ts).dated(call.shift()));
     TouchedOut { touched, missing, version, committed_at, failed: Vec::new() }
 }
 

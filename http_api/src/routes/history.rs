@@ -49,7 +49,8 @@ async fn history(request: HttpRequest, call: Call) -> HandlerResult {
     let next = older(&history).map(|read_ts| Place { rest: listing.range.clone(), read_ts });
     let next = next.map(|place| cursor::encode(cluster, &listing, &place));
     let shown = (enc, call.service().cluster_time());
-    let show = move |history: MvccHistory| HistoryOut::new(&history, next, shown);
+    let shift = call.shift();
+    let show = move |history: MvccHistory| HistoryOut::new(&history, next, shown).dated(shift);
     json_rows(&call, HttpResponse::Ok(), history, show).await
 }
 

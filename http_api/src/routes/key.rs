@@ -15,6 +15,7 @@ use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{Decimal, Hex64, KeyWritten, RowOut};
 use crate::json::txn::row::{KvRow, KvWritten, RowStyle};
+use crate::json::txn::when::WallTime;
 use crate::precondition::Precondition;
 use crate::rows::{expiry, key_in_path, mismatch, new_ttl_ms, not_found, ttl_ms};
 use crate::space::{Row, Space};
@@ -347,8 +348,10 @@ async fn get(request: HttpRequest, space: Space, call: Call) -> HandlerResult {
     match space {
         Space::Raw => json_rows(&call, reply, row, move |row| RowOut::new(row.raw(), style)).await,
         Space::Txn => {
-            let (read_ts, committed_at) =
-                (at.map(|at| Decimal(at.get())), Some(row.version.into()));
+            let (read_ts, committed_at) = (
+                at.map(|at| Decimal(at.get())),
+                Some(WallTime::from(row.version).dated(call.shift())),
+            );
             let show =
                 move |row: Row| KvRow { read_ts, committed_at, ..KvRow::new(row.txn(), style) };
             json_rows(&call, reply, row, show).await
@@ -436,7 +439,7 @@ async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let is_insert = condition == Some(Condition::Exists(false));
     let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
     let is_new = is_insert || (reads_first && found_version(&outcome).is_none());
-    kv_reply(put_reply(Space::Txn, is_new, outcome.commit_ts.get()), key, outcome.commit_ts)
+    kv_reply(&call, put_reply(Space::Txn, is_new, outcome.commit_ts.get()), key, outcome.commit_ts)
 }
 
 async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
@@ -446,7 +449,7 @@ async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
     let condition = Precondition::of_write(Space::Txn, &request)?;
     let then = vec![TxnOp::Delete { key: stored.clone() }];
     let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
-    kv_reply(HttpResponse::Ok(), key, outcome.commit_ts)
+    kv_reply(&call, HttpResponse::Ok(), key, outcome.commit_ts)
 }
 
 async fn kv_touch(request: HttpRequest, call: Call) -> HandlerResult {
@@ -459,7 +462,7 @@ async fn kv_touch(request: HttpRequest, call: Call) -> HandlerResult {
     if outcome.results == [TxnOpResult::Value(None)] {
         return Err(not_found(&key));
     }
-    kv_reply(HttpResponse::Ok(), key, outcome.commit_ts)
+    kv_reply(&call, HttpResponse::Ok(), key, outcome.commit_ts)
 }
 
 /// Builds a transaction that runs `then` if `condition` holds for the stored key `key`, and
@@ -498,13 +501,16 @@ async fn kv_write(call: &Call, key: &Key, txn: OneShot) -> Result<OneShotOutcome
     }
 }
 
-fn kv_reply(mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
+fn kv_reply(call: &Call, mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
     let version = decimal(at);
     reply
         .insert_header((VERSION.clone(), version.clone()))
         .insert_header((COMMIT_TS.clone(), version));
     let (key, version) = (BytesOut::key(key, Enc::Auto), Decimal(at.get()));
-    json_with(reply, &KvWritten { key, version, committed_at: at.into() })
+    json_with(
+        reply,
+        &KvWritten { key, version, committed_at: WallTime::from(at).dated(call.shift()) },
+    )
 }
 
 /// Parses the optional `ttl` of a put.

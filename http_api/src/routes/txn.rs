@@ -83,5 +83,10 @@ async fn run(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     reply.insert_header((moment.clone(), decimal(outcome.commit_ts)));
     reply.insert_header((COMMIT_TS.clone(), decimal(outcome.commit_ts)));
     let style = RowStyle { enc, keys_only: false, now: call.service().cluster_time() };
-    json_rows(&call, reply, outcome, move |outcome| TxnOut::new(outcome, &asked, style)).await
+    let shift = call.shift();
+    let show = move |outcome| {
+        let shown = TxnOut::new(outcome, &asked, style);
+        TxnOut { committed_at: shown.committed_at.map(|at| at.dated(shift)), ..shown }
+    };
+    json_rows(&call, reply, outcome, show).await
 }

@@ -230,7 +230,12 @@ async fn begin(call: Call, body: Body) -> HandlerResult {
     let state = ask(&call, SessionRequest::Begin { settings, idle_ms }).await?;
     let mut reply = HttpResponse::Created();
     reply.insert_header((header::LOCATION, format!("/v1/txns/{}", id::format(&state.id))));
-    json_with(reply, &SessionOut::from(&state))
+    json_with(reply, &describe(&call, &state))
+}
+
+fn describe(call: &Call, state: &SessionState) -> SessionOut {
+    let shown = SessionOut::from(state);
+    SessionOut { committed_at: shown.committed_at.map(|at| at.dated(call.shift())), ..shown }
 }
 
 pub(super) async fn list(call: Call) -> HandlerResult {
@@ -245,17 +250,17 @@ pub(super) async fn list(call: Call) -> HandlerResult {
 
 async fn status(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
-    ok(&SessionOut::from(&ask(&call, SessionRequest::Status { id }).await?))
+    ok(&describe(&call, &ask(&call, SessionRequest::Status { id }).await?))
 }
 
 async fn rollback(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
-    ok(&SessionOut::from(&ask(&call, SessionRequest::Rollback { id }).await?))
+    ok(&describe(&call, &ask(&call, SessionRequest::Rollback { id }).await?))
 }
 
 async fn keepalive(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
-    ok(&SessionOut::from(&ask(&call, SessionRequest::KeepAlive { id }).await?))
+    ok(&describe(&call, &ask(&call, SessionRequest::KeepAlive { id }).await?))
 }
 
 async fn ops(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -284,7 +289,7 @@ async fn commit(request: HttpRequest, call: Call) -> HandlerResult {
         }
         _ => problem,
     })?;
-    let (mut reply, shown) = (HttpResponse::Ok(), SessionOut::from(&state));
+    let (mut reply, shown) = (HttpResponse::Ok(), describe(&call, &state));
     if let Some(Decimal(version)) = shown.version {
         reply.insert_header((VERSION.clone(), decimal(Timestamp(version))));
     }

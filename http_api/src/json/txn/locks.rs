@@ -4,6 +4,7 @@ use super::when::WallTime;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{Decimal, user_part};
 use serde::Serialize;
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::txn::deadlock::{DeadlockRecord, LockWait, WaitEdge};
 use troupe_types::txn::gc::{GcBarrier, GcRound, GcState};
 use troupe_types::txn::{LockInfo, LockKind, MvccHistory, MvccVersion, WriteKind};
@@ -226,6 +227,16 @@ pub struct HistoryOut {
 }
 
 impl HistoryOut {
+    /// Corrects the dates for timestamps that are ahead.
+    pub(crate) fn dated(mut self, shift: TimestampShift) -> Self {
+        for version in &mut self.versions {
+            version.committed_at = version.committed_at.map(|at| at.dated(shift));
+            version.expires_at_ms =
+                version.expires_at_ms.map(|ms| shift.date_of(UnixMillis(ms)).get());
+        }
+        self
+    }
+
     /// Converts `history`, computing the age of any lock at `now`.
     #[must_use]
     pub fn new(
