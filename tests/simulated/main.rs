@@ -14,6 +14,7 @@ mod joining;
 mod known_bugs;
 mod leases;
 mod left_behind;
+mod lost_stores;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod placement;
