@@ -126,8 +126,8 @@ impl Client {
 
     pub(crate) fn view(&self) -> View {
         match self.listener {
-            Some(listener) => View(listener.api(), listener.keyspace()),
-            None => View(*self.shared.api.read(), 0),
+            Some(listener) => View { api: listener.api(), keyspace: listener.keyspace() },
+            None => View { api: *self.shared.api.read(), keyspace: 0 },
         }
     }
 

@@ -30,7 +30,10 @@ pub(crate) enum Space {
 
 /// An API version, and the keyspace of its keys if it is V1.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View(pub(crate) TikvApi, pub(crate) u32);
+pub(crate) struct View {
+    pub(crate) api: TikvApi,
+    pub(crate) keyspace: u32,
+}
 
 pub(crate) fn region_id(shown: u64) -> RegionId {
     RegionId(shown & !TAIL_BIT)
@@ -49,13 +52,13 @@ pub(crate) fn peer(peer: Peer) -> metapb::Peer {
 impl View {
     /// Returns the stored keys that clients may use in `space`, if any.
     pub(crate) fn keys(self, space: Space) -> Option<KeyRange> {
-        match (self.0, space) {
+        match (self.api, space) {
             (TikvApi::V2, Space::Raw) => Some(KeyRange::raw_space()),
             (TikvApi::V2, Space::Txn) => {
                 Some(KeyRange::new(txn_key(0, b""), txn_key(COORDINATOR_KEYSPACE, b"")))
             }
-            (TikvApi::V1Raw, Space::Raw) => Some(raw_range(self.1, b"", b"")),
-            (TikvApi::V1Txn, Space::Txn) => Some(txn_range(self.1, b"", b"")),
+            (TikvApi::V1Raw, Space::Raw) => Some(raw_range(self.keyspace, b"", b"")),
+            (TikvApi::V1Txn, Space::Txn) => Some(txn_range(self.keyspace, b"", b"")),
             (TikvApi::V1Raw, Space::Txn) | (TikvApi::V1Txn, Space::Raw) => None,
         }
     }
@@ -67,21 +70,21 @@ impl View {
     }
 
     pub(crate) fn stored(self, key: Bytes) -> Key {
-        match self.0 {
+        match self.api {
             TikvApi::V2 => key,
-            TikvApi::V1Raw => raw_key(self.1, &key),
-            TikvApi::V1Txn => txn_key(self.1, &key),
+            TikvApi::V1Raw => raw_key(self.keyspace, &key),
+            TikvApi::V1Txn => txn_key(self.keyspace, &key),
         }
     }
 
     pub(crate) fn shown(self, key: Key) -> Bytes {
-        if self.0 == TikvApi::V2 { key } else { key.slice(PREFIX_LEN.min(key.len())..) }
+        if self.api == TikvApi::V2 { key } else { key.slice(PREFIX_LEN.min(key.len())..) }
     }
 
     /// Converts a key in the form that PD uses. One from a client of another API version is taken as
     /// it is, so that the client reaches a Store and gets a clear error.
     pub(crate) fn stored_bound(self, bound: &Bytes) -> Key {
-        let decoded = decode_ordered(bound).filter(|_| self.0 != TikvApi::V1Raw);
+        let decoded = decode_ordered(bound).filter(|_| self.api != TikvApi::V1Raw);
         self.stored(decoded.map_or_else(|| bound.clone(), |(key, _)| key))
     }
 
@@ -107,7 +110,7 @@ impl View {
     }
 
     fn tail_of(self, range: &KeyRange) -> Option<Key> {
-        let tail = (self.0 == TikvApi::V1Raw).then(|| raw_key(self.1, &TAIL_START))?;
+        let tail = (self.api == TikvApi::V1Raw).then(|| raw_key(self.keyspace, &TAIL_START))?;
         (range.start < tail && tail < range.end).then_some(tail)
     }
 
@@ -135,7 +138,7 @@ impl View {
 
     pub(crate) fn shown_bound(self, key: Key) -> Bytes {
         let all = self.all();
-        match self.0 {
+        match self.api {
             _ if key <= all.start || key >= all.end => Bytes::new(),
             TikvApi::V1Raw => self.shown(key),
             TikvApi::V2 if key == KeyRange::raw_space().end => {

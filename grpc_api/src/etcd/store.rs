@@ -72,7 +72,7 @@ impl Call {
         &self,
         work: impl FnMut(&mut Draft<'_>) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        self.with_meta_of(self.view().1, work).await
+        self.with_meta_of(self.view().keyspace, work).await
     }
 
     /// Like [`Self::with_meta`], for the etcd of the ports that have `keyspace`.

@@ -100,7 +100,7 @@ pub(crate) async fn watch_one<R: Message>(
     wanted: WatchCreateRequest,
     convert: impl Fn(WatchResponse) -> R,
 ) -> Result<(), Status> {
-    let keyspace = exchange.client.view().1;
+    let keyspace = exchange.client.view().keyspace;
     watch_one_of(keyspace, exchange, wanted, None, convert).await
 }
 
@@ -265,7 +265,7 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     let (client, mut is_open) = (exchange.client.clone(), true);
     let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
     let mut watchers = Watchers {
-        follower: Follower::new(&client, client.view().1),
+        follower: Follower::new(&client, client.view().keyspace),
         by_id: BTreeMap::new(),
         of_users: BTreeMap::new(),
         updates: sender,

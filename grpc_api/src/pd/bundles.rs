@@ -12,7 +12,7 @@ pub(super) const DEFAULT_GROUP: &str = "default";
 /// Returns what the groups of `view` start with in PD. TiDB names them after the ids of its tables,
 /// which repeat in another keyspace.
 pub(super) fn group_prefix(view: View) -> String {
-    if view.1 == 0 { String::new() } else { format!("keyspace-{}-", view.1) }
+    if view.keyspace == 0 { String::new() } else { format!("keyspace-{}-", view.keyspace) }
 }
 
 /// Lists are optional, because Go sends an empty one as `null`.

@@ -42,7 +42,7 @@ struct Scope {
 
 impl Scope {
     fn new(call: &Call, named: u32) -> Self {
-        let of_port = Some(call.view().1).filter(|it| *it != 0);
+        let of_port = Some(call.view().keyspace).filter(|it| *it != 0);
         Self { named, keyspace: if named == NO_KEYSPACE { of_port } else { Some(named) } }
     }
 

@@ -119,7 +119,7 @@ pub(super) async fn get(call: &Call, which: Which<'_>) -> Result<KeyspaceMeta> {
 /// disabled one for up to [`MAX_AGE`].
 pub(crate) async fn check_keyspace(call: &Call, id: u32) -> std::result::Result<(), ServiceError> {
     let is_recent = |at: &Moment| call.shared().env().now().since(*at) < MAX_AGE;
-    let is_enabled = [DEFAULT_ID, call.view().1].contains(&id)
+    let is_enabled = [DEFAULT_ID, call.view().keyspace].contains(&id)
         || call.shared().meta.enabled_keyspaces.read().get(&id).is_some_and(is_recent);
     if is_enabled { Ok(()) } else { Box::pin(check_in_etcd(call, id)).await }
 }

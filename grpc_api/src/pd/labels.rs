@@ -147,7 +147,7 @@ fn restrictions(
         Some(last) if !has_changed => last.mod_revision,
         _ => draft.set(LAST_CHANGE, "").map(|()| draft.revision())?,
     };
-    let all = Restrictions { owner: view.1, revision, list };
+    let all = Restrictions { owner: view.keyspace, revision, list };
     if codec::encoded_bytes(&all) > MAX_RESTRICTIONS_BYTES {
         return Err(Status::invalid_argument(format!(
             "the ranges of all label rules may have at most {MAX_RESTRICTIONS_BYTES} bytes"

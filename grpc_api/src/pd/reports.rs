@@ -40,7 +40,7 @@ pub(super) async fn config(call: &Call) -> Report {
 
 /// TiDB checks the engine before it deletes a dropped table's data, and clients read the API version.
 pub(super) fn store_config(call: &Call) -> Value {
-    let api = call.view().0;
+    let api = call.view().api;
     let version = if api == TikvApi::V2 { 2 } else { 1 };
     json!({ "storage": { "engine": "raft-kv", "api-version": version, "enable-ttl": api != TikvApi::V1Txn } })
 }

@@ -140,7 +140,7 @@ async fn list(
     call.client.check_admin()?;
     let by_name = call.with_meta(|draft| draft.resource_groups(request.keyspace_id)).await?;
     let budgets = call.shared().budgets.lock();
-    let budgets = budgets.get(&(call.view().1, prefix(request.keyspace_id)));
+    let budgets = budgets.get(&(call.view().keyspace, prefix(request.keyspace_id)));
     let groups = by_name.into_iter().map(|(name, group)| {
         let used = budgets.and_then(|all| all.get(&name)).map(|it| it.used).unwrap_or_default();
         ResourceGroup { ru_stats: request.with_ru_stats.then_some(used), ..group }
@@ -207,7 +207,7 @@ async fn acquire(call: &Call, request: TokenBucketsRequest) -> Result<TokenBucke
     }
     let groups = call.with_meta(|draft| draft.resource_groups(keyspace_id)).await?;
     let (mut budgets, now) = (call.shared().budgets.lock(), call.shared().env().now());
-    let budgets = budgets.entry((call.view().1, prefix(keyspace_id))).or_default();
+    let budgets = budgets.entry((call.view().keyspace, prefix(keyspace_id))).or_default();
     budgets.retain(|name, _| groups.contains_key(name));
     let period =
         Duration::from_millis(request.target_request_period_ms).clamp(MIN_PERIOD, MAX_PERIOD);

@@ -37,7 +37,7 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
     let (mut keys, mut ids) = (BTreeSet::from_iter(keys), Vec::new());
     let (mut requested, mut pinned) = (BTreeSet::new(), Vec::new());
     // TiDB splits its last Region for each new table. That must not interrupt etcd, whose rows come next.
-    let edge = call.view().keys(Space::Txn).filter(|_| call.view().1 != 0).map(|it| it.end);
+    let edge = call.view().keys(Space::Txn).filter(|_| call.view().keyspace != 0).map(|it| it.end);
     while let Some(first) = keys.first() {
         let region = route_of(call, first).await?.region;
         if keys.remove(&region.range.start) {

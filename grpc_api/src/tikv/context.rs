@@ -68,7 +68,7 @@ pub(super) fn check_api(
             return Err(invalid("ApiVersionNotMatched: use API V1 or V2"));
         }
     };
-    let keys = call.view().keys(space).filter(|_| needed.api() == call.view().0);
+    let keys = call.view().keys(space).filter(|_| needed.api() == call.view().api);
     keys.ok_or_else(|| wrong_port(call, needed))
 }
 
@@ -85,7 +85,7 @@ fn wrong_port(call: &Call, needed: TikvListener) -> ServiceError {
     invalid(format!(
         "ApiVersionNotMatched: this port serves API {}, but the request needs {}; connect to {advice}. \
          A listener is open if the setting {} names it; see docs/COMPATIBILITY.md",
-        call.view().0.name(),
+        call.view().api.name(),
         needed.name(),
         TikvListener::KEY,
     ))
@@ -141,7 +141,7 @@ impl RegionCall {
             Location::Here(range) => {
                 // Checked last, because the Java client probes for leaders with requests that are not valid.
                 let space = check_api(&call, &context, space)?;
-                if call.view().0 == TikvApi::V2 && context.keyspace_id != 0 {
+                if call.view().api == TikvApi::V2 && context.keyspace_id != 0 {
                     crate::pd::check_keyspace(&call, context.keyspace_id).await?;
                 }
                 return Ok(Self {

@@ -95,7 +95,7 @@ impl RegionCall {
             let ranges = keys.iter().map(|it| KeyRange::new(it.clone(), successor(it))).collect();
             let scan = Box::pin(self.open_scan(ranges, version)).await?;
             Box::pin(self.collect(scan.start(false, false), keys.len(), 1)).await?
-        } else if self.client.is_batch() {
+        } else if self.is_client_go() {
             let committed = self.context.committed_locks.iter().take(MAX_COMMITTED_LOCKS);
             view.access = committed.copied().map(Timestamp).collect();
             service.external_get_or_locks(keys, &view, needs_commit_ts, &options).await?
