@@ -1,6 +1,7 @@
 //! Tests that do not depend on real time: simulated clusters, models and single cores.
 //! They are a crate of their own so that they can stay unoptimised, unlike the simulator they call.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+mod clocks;
 mod cluster;
 mod ranges;
 mod transactions;

@@ -116,7 +116,7 @@ pub(super) async fn list(call: &Call, ids: Option<Vec<String>>) -> Result<Vec<Va
     stored.retain(|it| ids.as_ref().is_none_or(|ids| ids.contains(&text(&it.key[RULES.len()..]))));
     call.reserve(stored.iter().map(|it| PlainJson::parsed_bytes(&it.value)).sum())?;
     let mut rules = Vec::from_iter(stored.iter().filter_map(|it| PlainJson::parse(&it.value)));
-    rules.retain_mut(|it| drop_expired(it, call.service().cluster_time()));
+    rules.retain_mut(|it| drop_expired(it, call.service().env().clock.unix()));
     Ok(rules)
 }
 
@@ -159,7 +159,7 @@ fn restrictions(
 /// Deletes and sets rules in one step.
 pub(super) async fn change(call: &Call, patch: Patch) -> Result<(), Status> {
     call.administer()?;
-    let (view, now) = (call.view(), call.service().cluster_time());
+    let (view, now) = (call.view(), call.service().env().clock.unix());
     let sets = (patch.sets.into_iter().flatten().map(|PlainJson(rule)| entry(rule, view, now)))
         .collect::<Result<BTreeMap<_, _>, _>>()
         .map_err(|why| {
