@@ -26,7 +26,8 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     };
     let token =
         args.token.as_deref().map(|text| JoinToken::parse(text).ok_or_else(invalid)).transpose()?;
-    let boot = BootConfig::load(layers(args, std::env::vars())?, token)?;
+    let mut boot = BootConfig::load(layers(args, std::env::vars())?, token)?;
+    boot.is_intended = args.new_cluster;
     if args.check_config {
         eprintln!("troupe: the configuration is valid");
         return Ok(ExitCode::SUCCESS);

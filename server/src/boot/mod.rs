@@ -10,6 +10,7 @@
 //! | `disks.rs`, `files.rs` | data directories, and the small files in them |
 //! | `identity.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
+//! | `strays.rs` | refusing to run as a copy, an old image or a second cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
 //! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
@@ -30,6 +31,7 @@ mod raw_history;
 mod seeds;
 mod server;
 mod settings;
+mod strays;
 mod tikv_ports;
 
 pub(crate) use identity::nodes_known_to;
@@ -128,6 +130,9 @@ pub enum BootError {
     /// The data directory belongs to a node on another host.
     #[error("this data directory belongs elsewhere: {why}")]
     WrongHost { why: String },
+    /// The cluster has gone on without this state of the data directories.
+    #[error(transparent)]
+    Stray(#[from] crate::node::guard::Stray),
     /// No node in the cluster responded in time.
     #[error(
         "cannot join the cluster through {addresses}: {last}; are these HTTP addresses of running nodes?"
@@ -158,6 +163,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let env = environment(&config);
         let url = boot.url(config.node.reachable_http());
         let marks = config.node.data.first().cloned();
+        strays::check_not_expected(&env, &boot, &listeners.grpc).await?;
         let server = Server::start(env.clone(), boot, listeners).await?;
         tracing::info!(%url, "listening");
         let forget = clear_marks_when_healthy(marks, env);
@@ -189,6 +195,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
                 | BootError::Untrusted { .. }
                 | BootError::ForeignCertificate { .. }
                 | BootError::WrongHost { .. }
+                | BootError::Stray(_)
                 | BootError::JoinFailed { .. }
                 | BootError::CrashLoop { .. } => ExitCode::FAILURE,
             }

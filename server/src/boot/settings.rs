@@ -30,6 +30,8 @@ pub struct BootConfig {
     /// Set if `ca.key` lies beside the node's certificate.
     pub(super) authority: Option<Authority>,
     pub(super) token: Option<JoinToken>,
+    /// The node may be a cluster of its own, even if another expects a member at its addresses.
+    pub(crate) is_intended: bool,
 }
 
 impl BootConfig {
@@ -51,6 +53,7 @@ impl BootConfig {
             tls: certificates(&own).or_else(|error| token.as_ref().map(|_| None).ok_or(error))?,
             authority: own_authority(&own)?,
             token,
+            is_intended: true,
         })
     }
 
@@ -102,7 +105,7 @@ impl BootConfig {
         Ok(Self { config: Arc::new(loaded.config), ..self })
     }
 
-    fn may_be_member(&self) -> bool {
+    pub(super) fn may_be_member(&self) -> bool {
         self.config.node.data.iter().any(|it| identity::may_have_served(it).unwrap_or(true))
     }
 

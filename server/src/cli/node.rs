@@ -22,6 +22,9 @@ pub struct StartArgs {
     /// HTTP address of a node in the cluster to join; may be repeated [cluster.join]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub join: Vec<String>,
+    /// Run a cluster of its own, even if another cluster expects a member at these addresses
+    #[arg(long, conflicts_with = "join")]
+    pub new_cluster: bool,
     /// One-time token from `troupe join-token`; ignored while the node has a valid certificate
     #[arg(long, env = "TROUPE_JOIN_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
@@ -49,6 +52,17 @@ pub struct StartArgs {
     /// Check the configuration without starting the node
     #[arg(long)]
     pub check_config: bool,
+}
+
+/// Make copies of a cluster's data directories a separate cluster.
+#[derive(Clone, Debug, Args)]
+pub struct CloneArgs {
+    /// Name of the new cluster; the same for each directory, and new for each clone
+    #[arg(long)]
+    pub name: String,
+    /// Copy of a data directory, which can never rejoin the original; may be repeated
+    #[arg(long, value_name = "DIR", required = true)]
+    pub data: Vec<PathBuf>,
 }
 
 /// Run a small cluster on this machine.

@@ -9,7 +9,7 @@ use troupe_types::{Moment, Timestamp};
 
 /// This node's PD. Until it starts, calls fail with `NotLeader`.
 #[derive(Default)]
-pub(super) struct LatePd(OnceLock<PdHandle>);
+pub(crate) struct LatePd(OnceLock<PdHandle>);
 
 impl LatePd {
     pub(super) fn fill(&self, pd: PdHandle) {

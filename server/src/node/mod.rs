@@ -7,15 +7,19 @@
 //! The caller supplies the environment, the disks and the outgoing transport, then routes incoming
 //! traffic to the started node: other nodes to `stores` and `pd`, clients to `service`.
 //! [`boot`](crate::boot) does this with real disks and sockets.
+mod cloned;
 pub mod first_start;
+pub mod guard;
 mod late_pd;
 mod parts;
+mod removal;
 
+pub(crate) use late_pd::LatePd;
 pub use parts::{DataDirectory, NewCluster, NodeOptions, NodeParts};
 
-use late_pd::LatePd;
-use std::sync::Arc;
+use removal::RemovalWatch;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_actors::client::kv_service::{KvService, ServiceParts};
 use troupe_actors::client::pd_client::{PdClient, PdClientParts};
@@ -35,8 +39,8 @@ use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_pd_actor::{BootstrapPlan, PdHandle, PdParts};
 use troupe_storage::StorageError;
-use troupe_types::NodeId;
 use troupe_types::pd::{PdRequest, StoreRegistration};
+use troupe_types::{ClusterId, NodeId, StoreId};
 
 /// The parent of a node's top-level actors.
 pub(crate) const ROOT: ActorId = ActorId(0);
@@ -56,6 +60,9 @@ pub struct Node {
     pub gc: GcHandle,
     /// This node's PD actor, which serves only while it leads.
     pub pd: PdHandle,
+    /// The cluster's id, if `troupe clone` gave it to this node.
+    pub(crate) cloned: Option<ClusterId>,
+    removed: Arc<OnceLock<StoreId>>,
     snapshots: Vec<ChildHandle>,
     /// The Stores hold only a weak reference.
     _sessions: Arc<dyn SessionService>,
@@ -81,10 +88,15 @@ impl Node {
             bootstrap: parts.seeds.clone(),
             own_address: parts.info.grpc_address.clone(),
         }));
-        let started = parts.data.iter().map(|data| start_store(parts, data, &pd_client));
+        let names = parts.data.iter().find_map(|data| data.clone_name().transpose());
+        let (clone_name, removed) = (names.transpose()?, Arc::new(OnceLock::new()));
+        let cloned = clone_name.as_ref().and(parts.data.first()).map(|data| data.ident.cluster);
+        let watched: Arc<dyn PdCaller> =
+            Arc::new(RemovalWatch { pd: pd_client.clone(), removed: removed.clone() });
+        let started = parts.data.iter().map(|data| start_store(parts, data, &watched));
         let (stores, snapshots): (Vec<_>, Vec<_>) = started.collect::<Result<_, _>>()?;
         let stores = LocalStores::new(stores);
-        let pd = start_pd(parts, &stores);
+        let pd = start_pd(parts, &stores, clone_name);
         late_pd.fill(pd.clone());
         let registered = register(parts, pd_client.clone());
 
@@ -125,6 +137,8 @@ impl Node {
             registered,
             gc,
             pd,
+            cloned,
+            removed,
             snapshots,
             _sessions: sessions,
             indexer,
@@ -210,7 +224,7 @@ fn start_store(
     Ok((store::start(ROOT, &setup), child))
 }
 
-fn start_pd(parts: &NodeParts, stores: &LocalStores) -> PdHandle {
+fn start_pd(parts: &NodeParts, stores: &LocalStores, clone_name: Option<String>) -> PdHandle {
     let pd = PdParts {
         env: parts.env.clone(),
         node: parts.info.clone(),
@@ -219,18 +233,19 @@ fn start_pd(parts: &NodeParts, stores: &LocalStores) -> PdHandle {
         transport: parts.transport.clone(),
         directory: parts.directory.clone(),
         options: parts.options.pd.clone(),
-        bootstrap: bootstrap_plan(parts),
+        bootstrap: bootstrap_plan(parts, clone_name),
     };
     troupe_pd_actor::start(pd, ROOT)
 }
 
-/// Returns PD's initial state on the node that created the cluster. Harmless on later starts.
-fn bootstrap_plan(parts: &NodeParts) -> Option<BootstrapPlan> {
+/// Returns PD's initial state on the node that created the cluster, and on those of a clone.
+/// Harmless on later starts.
+fn bootstrap_plan(parts: &NodeParts, clone_name: Option<String>) -> Option<BootstrapPlan> {
     let new = &parts.options.new_cluster;
     let cluster = parts.data.first()?.ident.cluster;
-    (parts.info.id == NodeId(1)).then(|| BootstrapPlan {
+    (parts.info.id == NodeId(1) || clone_name.is_some()).then(|| BootstrapPlan {
         cluster,
-        name: new.name.clone(),
+        name: clone_name.unwrap_or_else(|| new.name.clone()),
         node: parts.info.clone(),
         stores: registrations(parts),
         replicas: new.replicas,

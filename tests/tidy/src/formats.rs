@@ -11,8 +11,15 @@ use troupe_types::Code;
 /// The list of frozen formats.
 pub const FROZEN: &str = "tests/tidy/formats.txt";
 
-const CRATES: [&str; 6] =
-    ["types/src/", "storage/src/", "coprocessor/src/", "actors/src/", "pd_actor/src/", "jobs/src/"];
+const CRATES: [&str; 7] = [
+    "types/src/",
+    "storage/src/",
+    "coprocessor/src/",
+    "actors/src/",
+    "pd_actor/src/",
+    "jobs/src/",
+    "server/src/node/guard/",
+];
 
 /// These types are encoded only in recordings, which only the build that wrote them replays.
 const RECORDED: [&str; 6] = [

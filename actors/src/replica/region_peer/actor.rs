@@ -1,6 +1,6 @@
 //! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
 //! `core/io.rs` for the messages.
-use super::core::{Delegate, Input, Output, RegionCore};
+use super::core::{Delegate, Input, MISSED_COMMIT, Output, RegionCore};
 use super::replay::StepRecorder;
 use super::{PeerMessage, PeerParts, Waiter};
 use crate::replica::apply::ApplyMessage;
@@ -172,6 +172,9 @@ impl RegionPeer {
             Output::Destroy => self.destroy(cx),
             Output::Refuse { from, why } => {
                 tracing::error!(%region, peer = %self.me.id, %from, why, "rejected a Raft message");
+                if why == MISSED_COMMIT {
+                    self.parts.router.missed_commits.fetch_add(1, Ordering::Relaxed);
+                }
             }
             Output::Role { role, term } => {
                 tracing::debug!(%region, peer = %self.me.id, role, %term, "role");

@@ -62,6 +62,7 @@ mod snapshots;
 
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
 pub use log_reader::LogRead;
+pub(super) use plausible::MISSED_COMMIT;
 
 use crate::replica::support::SupportView;
 use backlog::Backlog;

@@ -9,6 +9,9 @@ use troupe_types::raft_message::SnapshotManifest;
 /// Maximum number of terms that a replica can have missed: one every few seconds for years.
 const MAX_MISSED_TERMS: u64 = 1 << 26;
 
+/// The refusal that a correct leader gets if this replica's disk was rolled back.
+pub(crate) const MISSED_COMMIT: &str = "it commits entries that this replica never acknowledged";
+
 impl<W> RegionCore<W> {
     /// Returns why `message` is invalid, or `None` if a correct replica could have sent it.
     pub(super) fn invalid_reason(&self, from: PeerId, message: &Message) -> Option<&'static str> {
@@ -38,7 +41,7 @@ impl<W> RegionCore<W> {
             && message.term >= raft.term
             && message.commit > last
         {
-            Some("it commits entries that this replica never acknowledged")
+            Some(MISSED_COMMIT)
         } else if kind == MessageType::MsgAppendResponse
             && (raft.state, raft.term) == (StateRole::Leader, message.term)
             && message.index.max(message.request_snapshot) > last
