@@ -137,7 +137,12 @@ pub fn file_and_environment(
     if let Some(path) = file {
         layers.read_file(path)?;
     }
-    Ok(layers.environment(environment)?)
+    let warn = |(name, _): &(String, String)| {
+        if let Some(warning) = troupe_config::layers::misspelt_variable(name) {
+            eprintln!("troupe: {warning}");
+        }
+    };
+    Ok(layers.environment(environment.into_iter().inspect(warn))?)
 }
 
 fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {

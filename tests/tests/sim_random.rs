@@ -59,7 +59,7 @@ fn simulate(test: &'static str, options_of: fn(u64) -> RunOptions, seeds: u64) -
 }
 
 fn usual(seed: u64) -> RunOptions {
-    let options = RunOptions::of_seed(seed);
+    let options = RunOptions { has_guards: seed.is_multiple_of(3), ..RunOptions::of_seed(seed) };
     RunOptions { balances: options.balances || number_of("SIM_BALANCE") == Some(1), ..options }
 }
 

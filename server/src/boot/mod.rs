@@ -6,7 +6,7 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | `server.rs` | the steps above |
+//! | `server.rs`, `server/search.rs` | the steps above; finding nodes that have moved |
 //! | `disks.rs`, `files.rs` | data directories, and the small files in them |
 //! | `identity.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
@@ -88,13 +88,15 @@ pub enum BootError {
     Network(#[source] std::io::Error),
     /// Some directories belong to a cluster while others are new.
     #[error(
-        "a new data directory was added to a node that already belongs to a cluster: use it for a new node instead"
+        "a data directory is empty, but this node already belongs to a cluster: mount its disk, or start with \
+         --join to make it a new Store. See docs/operating/accidents.md#a-node-lost-its-disk"
     )]
     NewDirectoryOnExistingNode,
     /// The database or the Raft log of a node that has served is gone.
     #[error(
         "{} is missing or empty, but this node has served before: mount it or put it back unchanged; if it is lost, \
-         remove this node's Stores from the cluster and start a new node with empty data directories",
+         run `troupe ctl store drain` for its Store, and start with an empty data directory and --join. \
+         See docs/operating/accidents.md#a-node-lost-its-disk",
         folder.display()
     )]
     LostData {
@@ -156,7 +158,8 @@ pub enum BootError {
 pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
     let result = actix_rt::System::new().block_on(async move {
-        // First, so that a node that cannot listen does not use up its token.
+        seeds::wait_for_own_names(&boot).await;
+        // Early, so that a node that cannot listen does not use up its token.
         let listeners = listen(&boot.config).map_err(|error| boot.explain(error))?;
         let boot = boot.enrol_if_needed().await?.fetch_if_missing().await?;
         let config = boot.config.clone();
@@ -222,7 +225,7 @@ pub fn environment(config: &Config) -> Env {
     let mut observer = Observer::new(crate::logs::recent(), archive);
     observer.audit =
         config.node.data.first().map(|data| Arc::new(audit::FileAuditLog::new(data)) as _);
-    let env = real_env(options::cells(config), config.actors.trace_spans);
+    let env = real_env(options::cells(config), config.actors.trace_spans).with_cluster_clock();
     env.with(|it| (it.spawner, it.observer) = (spawner, Arc::new(observer)))
 }
 

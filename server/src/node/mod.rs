@@ -188,6 +188,7 @@ fn start_store(
     pd: &Arc<dyn PdCaller>,
 ) -> Result<(StoreHandle, ChildHandle), StorageError> {
     let (env, engine) = (&parts.env, &data.disks.engine);
+    crate::recover::check_not_interrupted(&**engine)?;
     let found = find_replicas(&**engine)?;
     let left_over = snapshot::folders::left_over(&data.snapshot_folder, &**engine)?;
     if !left_over.is_empty() {

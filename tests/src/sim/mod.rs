@@ -20,6 +20,7 @@
 //! | [`net`], [`transport`] | the network, and each node's interface to it |
 //! | [`filters`], [`holds`] | control of messages and disk threads for targeted tests |
 //! | [`node`] | starting, crashing and restarting a node |
+//! | [`strays`] | copying, rolling back and wiping a disk; the guards that notice |
 //! | [`world`] | creating and inspecting the cluster; comparing replicas |
 //! | [`clients`], [`txn`], [`watchers`] | single-key and transactional workloads, and watches of both |
 //! | [`jobs`] | backups, feeds, restores and flashbacks, and the places that they write to |
@@ -61,6 +62,7 @@ pub mod run;
 mod schedule;
 pub mod settled;
 pub mod space;
+pub mod strays;
 pub mod summary;
 pub mod transport;
 pub mod txn;

@@ -7,6 +7,7 @@
 use super::checkers::order::VoteWatch;
 use super::filters::{FilterId, Filters, Held, Parked, Seen, Verdict};
 use super::log::{EventLog, Place};
+use super::strays::Guarded;
 use super::transport::{Endpoint, RaftLine, info};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -110,6 +111,7 @@ struct State {
     rng: Box<dyn Rng>,
     weather: NetConditions,
     ends: BTreeMap<NodeId, Endpoint>,
+    guards: BTreeMap<NodeId, Guarded>,
     cuts: BTreeSet<Link>,
     queue: BTreeMap<(u64, u64), Packet>,
     next: u64,
@@ -144,6 +146,7 @@ impl Net {
             rng,
             weather: NetConditions::CALM,
             ends: BTreeMap::new(),
+            guards: BTreeMap::new(),
             cuts: BTreeSet::new(),
             queue: BTreeMap::new(),
             next: 0,
@@ -172,6 +175,14 @@ impl Net {
     /// Connects a node that has started.
     pub fn plug_in(&self, node: NodeId, end: Endpoint) {
         self.state().ends.insert(node, end);
+    }
+
+    pub(super) fn set_guard(&self, node: NodeId, guard: Guarded) {
+        self.state().guards.insert(node, guard);
+    }
+
+    pub(super) fn guard(&self, node: NodeId) -> Option<Guarded> {
+        self.state().guards.get(&node).cloned()
     }
 
     /// Disconnects a node that has stopped.
@@ -280,7 +291,9 @@ impl Net {
         };
         let log = &self.0.log;
         match (packet.load, end) {
-            (Load::Raft { store, envelope, trace_header }, Some(end)) => {
+            (Load::Raft { store, envelope, trace_header }, Some(end))
+                if self.admits((from, to)) =>
+            {
                 log.note((from, to), format_args!("{}", RaftLine(&envelope)));
                 // A real node introduces itself when it opens its stream of Raft messages.
                 if !end.directory.load().stores.contains_key(&envelope.from.store) {
@@ -290,7 +303,7 @@ impl Net {
                 let tags = trace::tags_of(arrival.as_ref());
                 end.gate.within(|| end.stores.deliver(store, vec![envelope], tags));
             }
-            (Load::Raft { envelope, .. }, None) => {
+            (Load::Raft { envelope, .. }, _) => {
                 log.note((from, to), format_args!("lost: {}", RaftLine(&envelope)));
             }
             (Load::Unreachable { store }, Some(end)) => {

@@ -150,6 +150,8 @@ pub struct Plan {
     pub has_history: bool,
     /// Whether replicas write tapes, which takes time and changes no event.
     pub records: bool,
+    /// Whether nodes check each other for copied and rolled-back disks.
+    pub has_guards: bool,
 }
 
 impl Plan {
@@ -199,6 +201,7 @@ impl Plan {
             indexes: false,
             has_history: false,
             records: true,
+            has_guards: false,
         }
     }
 

@@ -52,6 +52,8 @@ pub struct RunOptions {
     pub strands: bool,
     /// See [`Plan::indexes`].
     pub indexes: bool,
+    /// See [`Plan::has_guards`].
+    pub has_guards: bool,
     /// Whether a client deletes ranges of raw keys.
     pub deletes_ranges: bool,
     /// Whether jobs run. They need watchers, whose history checks them.
@@ -82,6 +84,7 @@ impl RunOptions {
             strands: seed % 4 == 2,
             indexes: seed % 4 == 1,
             deletes_ranges: seed % 4 == 3,
+            has_guards: false,
             has_jobs: false,
             watchers: 0,
             checks_replays: false,
@@ -262,7 +265,7 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     RECORDING.set(None);
     let mut plan = Plan::wild(options.seed);
     (plan.balances, plan.strands) = (options.balances, options.strands);
-    plan.indexes = options.indexes;
+    (plan.indexes, plan.has_guards) = (options.indexes, options.has_guards);
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };

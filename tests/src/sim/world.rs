@@ -177,6 +177,9 @@ impl World {
     pub fn start(&self, id: NodeId) {
         self.log.note(id, format_args!("starts"));
         self.with_node(id, SimNode::start);
+        if self.plan.has_guards {
+            self.start_guard(id);
+        }
     }
 
     /// Schedules a stopped node to start after `wait`, unless a start is already scheduled.
