@@ -32,6 +32,7 @@ pub mod boot;
 mod certs;
 pub mod cli;
 pub mod clock;
+mod clone;
 pub mod ctl;
 pub mod debug;
 pub mod demo;
@@ -84,6 +85,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
             Ok(demo::run(args.into()))
         }
         Command::Init(args) => privately(|| certs::init(&args)),
+        Command::Clone(args) => privately(|| clone::run(&args)),
         Command::Cert(command) => privately(|| certs::run(&cli.client, &command)),
         Command::JoinToken(args) => in_runtime(auth::join_token(&cli.client, &args)),
         Command::Auth(command) => in_runtime(auth::run(&cli.client, &command)),

@@ -24,6 +24,7 @@ mod queries;
 mod replay;
 mod sessions;
 mod short_of_room;
+mod strays;
 mod tikv;
 mod traces;
 mod versions;

@@ -36,7 +36,7 @@ pub use kv::{
 };
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use module::{ModuleArgs, ModuleCommand};
-pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
+pub use node::{CloneArgs, DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use offline::{DataCommand, DataExportArgs, MigrateArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use query::QueryArgs;
@@ -89,6 +89,8 @@ pub enum Command {
     Demo(DemoArgs),
     /// Create the certificate authority for a cluster on several machines
     Init(InitArgs),
+    /// Make copies of a cluster's data directories a separate cluster
+    Clone(CloneArgs),
     /// Create a token that admits one more node
     JoinToken(JoinTokenArgs),
     /// Manage users, roles and tokens
