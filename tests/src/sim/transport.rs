@@ -149,7 +149,7 @@ impl SimTransport {
             return Err(TransportError::Unreachable { why: "connection refused".to_owned() });
         }
         let end = if self.net.carry(link, what.clone(), false).await {
-            self.net.end(link.1)
+            self.net.end(link.1).filter(|_| self.net.admits(link))
         } else {
             None
         };
