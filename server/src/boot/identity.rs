@@ -53,6 +53,8 @@ impl Membership {
     /// Rejects a data directory that was copied from another host. The other nodes would too.
     pub(super) fn check_host(&self, tls: &Tls) -> Result<(), BootError> {
         match self.directory.iter().find(|(node, _)| node.id == self.node) {
+            // A clone has no address yet.
+            Some((known, _)) if known.grpc_address.is_empty() => Ok(()),
             Some((known, _)) if !tls.certificate().names(&known.grpc_address) => {
                 Err(BootError::WrongHost { why: wrong_host(self.node, &known.grpc_address) })
             }
