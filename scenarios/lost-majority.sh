@@ -19,7 +19,7 @@ has_all_rows() { [ "$(checksum), $(exported kv)" = "$rows" ] || fail "rows are m
 # NODE: starts a new node at the addresses of a lost one.
 replace() {
     local data=$TROUPE_SCRATCH/new-$1 grpc
-    grpc=$(sed -n 's/^grpc-address = "\(.*\)"/\1/p' "$(data_of "$1")/../troupe.toml")
+    grpc=$(control ".nodes[$1 - 1].grpc")
     troupe join-token
     printf '%s\n' "$TROUPE_BIN" start --fast-clock --data "$data" --http "${NODE_URLS[$1 - 1]#https://}" \
         --grpc "$grpc" --join "${BASE#https://}" --token "$(jq -r .token <<<"$BODY")" | jq -R . >arguments

@@ -13,6 +13,7 @@ use super::core::{Part, Plan, pd_rows};
 use super::progress::Progress;
 use super::tail::{replay, replica_states};
 use crate::node::DataDirectory;
+use crate::node::guard::fence;
 use troupe_pd_actor::core::rows::State;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{
@@ -46,6 +47,7 @@ pub fn apply(plan: &Plan, data: &DataDirectory) -> Result<(), RecoverError> {
     let begun = Progress { applying: Some(plan.cluster), ..Progress::load(engine)? };
     engine.write(WriteBatch { changes: vec![begun.row()] }, Durability::Synced)?;
     replay(data, &plan.intact)?;
+    plan.former_clusters.iter().try_for_each(|former| fence(&*data.disks.log, *former))?;
     let mut changes = end_old_replicas(plan, data)?;
     for part in &plan.parts {
         let Some(peer) = part.region.peer_on(data.ident.store) else { continue };

@@ -9,17 +9,20 @@ use futures::future::join_all;
 use outage::Outage;
 use std::cell::Cell;
 use troupe_actors::runtime::env::{Rng, Rngs};
+use troupe_server::node::guard::Stray;
 use troupe_server::recover::core::Loss;
 use troupe_server::recover::{RecoverError, apply};
-use troupe_storage::engine::{Cf, KvEngine};
+use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
+use troupe_storage::region_state::{ReplicaState, replica_row};
 use troupe_tests::sim::checkers::ranges::Step;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
+use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::raw_value::RawValue;
 use troupe_types::request::Consistency;
 use troupe_types::txn::TxnCommand;
-use troupe_types::{KeyRange, NodeId, SYSTEM_REGION, StoreId, Timestamp};
+use troupe_types::{KeyRange, LogIndex, NodeId, SYSTEM_REGION, StoreId, Term, Timestamp};
 
 const KEYS: u32 = 8;
 const ONE: NodeId = NodeId(1);
@@ -237,4 +240,56 @@ fn a_plan_is_refused_once_a_survivor_has_moved_on() {
         assert!(matches!(apply(&old, &outage.directory(ONE)), Err(RecoverError::OutOfDate(_))));
         assert!(matches!(apply(&old, &outage.directory(TWO)), Err(RecoverError::NotInPlan(_))));
     });
+}
+
+#[test]
+fn lost_nodes_that_return_together_stop() {
+    in_cluster(Plan { has_guards: true, ..plan(7) }, |cluster| async move {
+        let (world, lost) = (&cluster.world, cluster.others(ONE));
+        let outage = Outage::strike(&cluster, &[ONE]);
+        outage.recover(&outage.plan()).await;
+        cluster.put(ONE, KEY, 7).await;
+        lost.iter().for_each(|node| world.start(*node));
+        let are_fenced = || lost.iter().all(|node| world.verdict(*node) == Some(Stray::LeftOut));
+        cluster.until("the lost nodes to stop", 5 * SECOND, are_fenced).await;
+        assert_eq!(read(&cluster, ONE, KEY).await, 7);
+    });
+}
+
+#[test]
+fn a_half_installed_snapshot_counts_only_with_its_files() {
+    for (has_files, loss, value) in [(true, Loss::LatestWrites, 7), (false, Loss::Everything, 0)] {
+        in_cluster(plan(8), |cluster| async move {
+            cluster.put(TWO, KEY, 6).await;
+            sleep(SECOND).await;
+            cluster.cut_off(ONE);
+            cluster.put(TWO, KEY, 7).await;
+            sleep(SECOND).await;
+            let region = cluster.shape(&World::key(KEY));
+            let (id, held) = (region.id, region.range.clone());
+            let (sender, peer) = (cluster.probe(TWO, id).engine, cluster.peer(ONE, id).id);
+            let scratch = tempfile::tempdir().unwrap();
+            let exported = sender.export(&*sender.snapshot(), &held, scratch.path()).unwrap();
+            let outage = Outage::strike(&cluster, &[ONE]);
+            let data = outage.directory(ONE);
+            std::fs::create_dir(data.snapshot_folder.join("recv")).unwrap();
+            if has_files {
+                std::fs::copy(&exported[0].path, data.snapshot_folder.join("recv/0")).unwrap();
+            }
+            let files = vec![exported[0].meta.clone()];
+            let manifest = SnapshotManifest { region, index: LogIndex(99), term: Term(99), files };
+            let state = ReplicaState::Applying {
+                peer,
+                manifest,
+                folder: "recv".to_owned(),
+                held: held.clone(),
+            };
+            let changes = vec![replica_row(id, &state)];
+            data.disks.engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
+            let plan = outage.plan();
+            assert_eq!(plan.parts_in(&held).next().unwrap().loss, loss);
+            outage.recover(&plan).await;
+            assert_eq!(read(&cluster, ONE, KEY).await, value);
+        });
+    }
 }

@@ -295,3 +295,18 @@ fn only_distinct_members_of_one_cluster_are_survivors() {
     assert!(refusal(|it| it.ident.cluster = ClusterId(8)).contains("different clusters"));
     assert!(refusal(|it| it.fenced = [StoreId(1)].into()).contains("has been removed"));
 }
+
+#[test]
+fn time_continues_above_the_data_whatever_the_clock_says() {
+    const DAY: u64 = 86_400_000;
+    const NEWEST: Timestamp = Timestamp::compose(2 * DAY, 1);
+    for (clock, skips_time) in [(DAY, true), (365 * DAY, false)] {
+        let reports = (1..=STORES).map(|store| {
+            let report = History::random(1).report(StoreId(store), |it, _| it.newest = NEWEST);
+            Report { collected_at: UnixMillis(clock), ..report }
+        });
+        let plan = plan(reports.collect()).unwrap();
+        assert!((2 * DAY + 1..3 * DAY).contains(&plan.tso_ms));
+        assert_eq!((plan.skips_time, plan.safe_point), (skips_time, Some(NEWEST)));
+    }
+}

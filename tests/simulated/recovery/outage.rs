@@ -1,8 +1,6 @@
 //! The fault: all nodes lose power, some for good, and an operator recovers the rest.
 use crate::cluster::{Cluster, SECOND};
-use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,11 +10,10 @@ use troupe_server::node::{DataDirectory, first_start};
 use troupe_server::recover::core::{NodeFiles, Plan, Report, plan};
 use troupe_server::recover::{apply, collect};
 use troupe_storage::engine::memory::MemoryEngine;
-use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{StoreIdent, read_store_ident};
 use troupe_tests::sim::disk::DiskFault;
 use troupe_tests::sim::gate::Gate;
-use troupe_types::{KeyRange, NodeId};
+use troupe_types::NodeId;
 
 pub struct Outage<'a> {
     cluster: &'a Cluster,
@@ -57,7 +54,9 @@ impl<'a> Outage<'a> {
             }
         }
         copy.snapshot_folder = scratch.path().to_owned();
-        copy.disks.engine = Arc::new(copy_of(&*copy.disks.engine));
+        let engine = MemoryEngine::new();
+        self.cluster.world.with_node(id, |node| engine.copy_from(&node.disk.engine));
+        copy.disks.engine = Arc::new(engine);
         let now = self.cluster.world.with_node(id, |node| node.clock.unix());
         collect(&copy, NodeFiles::default(), now).unwrap()
     }
@@ -110,21 +109,4 @@ impl<'a> Outage<'a> {
         world.ids().into_iter().filter(|id| !up.contains(id)).for_each(|id| world.forget_node(id));
         self.cluster.converge().await;
     }
-}
-
-fn copy_of(engine: &dyn KvEngine) -> MemoryEngine {
-    let (copy, mut changes) = (MemoryEngine::new(), Vec::new());
-    for cf in Cf::ALL {
-        let scanned = engine.snapshot().scan(cf, &KeyRange::default(), false, &mut |key, value| {
-            changes.push(Modify::Put(
-                cf,
-                Bytes::copy_from_slice(key),
-                Bytes::copy_from_slice(value),
-            ));
-            ControlFlow::Continue(())
-        });
-        scanned.unwrap();
-    }
-    copy.write(WriteBatch { changes }, Durability::Synced).unwrap();
-    copy
 }
