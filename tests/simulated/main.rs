@@ -4,6 +4,7 @@
 mod clocks;
 mod cluster;
 mod ranges;
+mod recovery;
 mod transactions;
 
 mod batching;
