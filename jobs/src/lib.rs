@@ -15,6 +15,7 @@
 //! | `create`, `table`, `barrier` | checking new jobs; their rows and barriers |
 //! | `runner`, `run` | the actor that starts a node's jobs; one run of one job |
 //! | `fence` | keeping a paused or deleted job from writing |
+//! | `inherited` | the jobs that a clone must not run |
 //! | `source`, `sink`, `shrink` | the two ends; smaller batches for a sink that needs them |
 //! | `write` | applying changes to this cluster |
 //! | `archive`, `format` | a backup's files, and the bytes of one |
@@ -29,6 +30,7 @@ mod create;
 mod fence;
 mod format;
 mod http;
+mod inherited;
 mod job;
 mod location;
 mod outside;

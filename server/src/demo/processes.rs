@@ -121,6 +121,7 @@ fn start(plan: NodePlan) -> Result<Process, DemoError> {
     }
     let child = child
         .args(&command[1..])
+        .args(config.cluster.join.is_empty().then_some("--new-cluster"))
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(errors)
