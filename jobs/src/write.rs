@@ -12,7 +12,7 @@ use troupe_types::command::RawChange;
 use troupe_types::key::{PREFIX_LEN, RAW_PREFIX};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::session::TxnOp;
-use troupe_types::{Code, Footprint, Timestamp, codec};
+use troupe_types::{Code, Footprint, Timestamp, UnixMillis, codec};
 
 const WRITE_BYTES: u64 = 512 << 10;
 const WRITE_KEYS: usize = 1024;
@@ -39,14 +39,19 @@ fn chunks<'a>(changes: &'a [&'a Change]) -> impl Iterator<Item = &'a [&'a Change
 impl Jobs {
     fn txn_ops(&self, changes: &[&Change]) -> Vec<TxnOp> {
         let now = self.service().cluster_time();
-        let op = |change: &&Change| match (
-            change.id.key.clone(),
-            change.new.clone().filter(|it| !it.is_expired(now)),
-        ) {
-            (key, Some(RawValue { value, expires_at })) => {
-                TxnOp::Put { key, value, ttl_ms: expires_at.map(|at| at.get() - now.get()) }
+        let shift_ms = self.service().env().clock.shift().ms;
+        let op = |change: &&Change| {
+            // An expiry is measured like the timestamp of its change, which may be from before this cluster's
+            // timestamps got ahead, or from another cluster.
+            let is_unshifted = change.id.ts.physical_ms() + shift_ms / 2 < now.get();
+            let now =
+                if is_unshifted { UnixMillis(now.get().saturating_sub(shift_ms)) } else { now };
+            match (change.id.key.clone(), change.new.clone().filter(|it| !it.is_expired(now))) {
+                (key, Some(RawValue { value, expires_at })) => {
+                    TxnOp::Put { key, value, ttl_ms: expires_at.map(|at| at.get() - now.get()) }
+                }
+                (key, None) => TxnOp::Delete { key },
             }
-            (key, None) => TxnOp::Delete { key },
         };
         changes.iter().map(op).collect()
     }

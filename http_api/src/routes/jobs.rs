@@ -95,7 +95,11 @@ fn name_of(request: &HttpRequest) -> &str {
 }
 
 pub(super) fn describe(call: &Call, job: Job) -> JobOut {
-    JobOut::new(job, &call.state.parts.jobs, call.service().cluster_time())
+    let mut shown = JobOut::new(job, &call.state.parts.jobs, call.service().cluster_time());
+    for point in shown.resolved.iter_mut().chain([&mut shown.created]) {
+        point.time = point.time.dated(call.shift());
+    }
+    shown
 }
 
 async fn list(call: Call) -> HandlerResult {
