@@ -29,10 +29,14 @@ pub struct HostRule {
 
 impl HostRule {
     /// Allows loopback names, the node's own addresses, the hosts in its certificate and `http.allowed-hosts`.
+    /// A name in `cluster.join` may stand for all nodes, so it counts as the node's own.
     #[must_use]
     pub fn new(config: &Config, node: &NodeInfo, certified: &[String]) -> Self {
         let own = [&node.http_address[..], &config.node.http_address, config.node.reachable_http()];
-        let own = own.iter().map(|address| host_of(address).to_ascii_lowercase());
+        let own = own
+            .into_iter()
+            .chain(config.cluster.join.iter().map(String::as_str).filter(|it| !it.contains("://")));
+        let own = own.map(|address| host_of(address).to_ascii_lowercase());
         let configured =
             config.http.allowed_hosts.iter().map(|host| host_of(host).to_ascii_lowercase());
         let certified = certified
