@@ -200,6 +200,14 @@ fn issue(
             folder.join("ca.crt").display()
         )));
     }
+    let left = authority::time_left(authority, SystemClock.unix()).map_err(CliError::Failed)?;
+    if left < lifetime {
+        eprintln!(
+            "troupe: the authority expires within {} days, and this certificate with it. {}",
+            left.as_secs().div_ceil(24 * 3600),
+            authority::SEE_MANUAL
+        );
+    }
     let public_key = key(folder, owner).map_err(cannot_write(folder))?;
     let chain = authority::sign(authority, holder, &public_key, (SystemClock.unix(), lifetime))
         .map_err(CliError::Failed)?;

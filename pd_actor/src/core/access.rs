@@ -6,6 +6,7 @@ use super::rows::{ACCESS, AUTHORITY, JOIN_TOKENS, key_row, put};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use troupe_actors::transport::tls::authority::time_left;
 use troupe_types::access::{Access, Digest, Refusal};
 use troupe_types::pd::access::{AccessReply, AccessRequest, Authority, NodeKey};
 use troupe_types::pd::{NodeInfo, PdError, StoreState};
@@ -63,6 +64,10 @@ impl Serving {
                 return Ok(AccessReply::Done);
             }
             AccessRequest::Enrol { token, key, node, identities } => {
+                // Signing comes last, and would fail only after the node had become a member.
+                if self.state.join_tokens.contains_key(&token) {
+                    self.valid_authority(turn.unix)?;
+                }
                 let node = self.enrol(&token, &key.digest, (node, &identities), turn.unix)?;
                 return self.certify(node, key);
             }
@@ -100,13 +105,20 @@ impl Serving {
         self.state.authority.as_ref().map_or_else(|| refuse(Code::OperatorConflict, detail), Ok)
     }
 
+    fn valid_authority(&self, now: UnixMillis) -> Result<&Authority, PdError> {
+        let authority = self.authority()?;
+        time_left(authority, now)
+            .map(|_| authority)
+            .or_else(|why| refuse(Code::OperatorConflict, why))
+    }
+
     fn add_join_token(
         &mut self,
         token: Digest,
         expires_at: UnixMillis,
         now: UnixMillis,
     ) -> AccessResult {
-        let fingerprint = self.authority()?.fingerprint.clone();
+        let fingerprint = self.valid_authority(now)?.fingerprint.clone();
         let tokens = &mut self.state.join_tokens;
         tokens.retain(|_, token| token.expires_at > now);
         if tokens.len() >= MAX_JOIN_TOKENS && !tokens.contains_key(&token) {

@@ -36,3 +36,26 @@ fn only_a_bare_host_gets_the_default_port() {
         assert_eq!(with_http_port(node), node);
     }
 }
+
+#[test]
+fn no_certificate_outlives_its_authority() {
+    let aged = |days: i64| {
+        let created = SystemClock.unix().get().saturating_add_signed(-days * 86_400_000);
+        authority::create(troupe_types::UnixMillis(created))
+    };
+    let end = |pem: &[u8]| Certificate::from_pem(pem).unwrap().valid_until;
+    let hosts = ["db1".to_owned()];
+    for (holder, file) in [(Holder::Node(&hosts), "node.crt"), (Holder::User(ADMIN), "client.crt")]
+    {
+        let out = tempfile::tempdir().unwrap();
+        for (days, why) in [(3651, "has expired"), (-1, "is not valid yet")] {
+            let error = issue(&aged(days), holder, YEAR, out.path()).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+            assert_eq!(std::fs::read_dir(out.path()).unwrap().count(), 0);
+        }
+        let old = aged(3640);
+        issue(&old, holder, YEAR, out.path()).unwrap();
+        let issued = std::fs::read(out.path().join(file)).unwrap();
+        assert_eq!(end(&issued), end(old.certificate.as_bytes()));
+    }
+}

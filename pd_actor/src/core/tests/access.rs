@@ -191,3 +191,18 @@ fn a_revoked_administrator_cannot_change_access() {
         }
     }
 }
+
+#[test]
+fn an_expired_authority_admits_no_node() {
+    use troupe_actors::transport::tls::authority::create;
+    let (mut pd, ten_years) = (Bench::first(3, 4), 3650 * 86_400_000);
+    pd.access(AccessRequest::SetAuthority(create(UnixMillis(UNIX + 5_000 - ten_years)))).unwrap();
+    pd.access(add_token("t")).unwrap();
+    pd.unix.0 += 10_000;
+    assert!(pd.certified(enrol("t", "a", 50)).contains("authority has expired"));
+    assert!(pd.access(add_token("u")).unwrap_err().contains("authority has expired"));
+
+    pd.access(AccessRequest::SetAuthority(create(UnixMillis(UNIX)))).unwrap();
+    pd.access(add_token("u")).unwrap();
+    assert_eq!(pd.certified(enrol("u", "b", 60)), "certified 2", "the refused node took no id");
+}
