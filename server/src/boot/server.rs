@@ -4,6 +4,7 @@ use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
 use super::raw_history;
+use super::strays::Guarded;
 use super::tikv_ports::TikvPorts;
 use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
@@ -47,6 +48,7 @@ pub struct Listeners {
 /// A node with its HTTP and gRPC servers. Lives on the arbiter that started it.
 pub struct Server {
     node: Node,
+    guarded: Guarded,
     progress: Arc<health::Progress>,
     http: HttpServer,
     grpc: ServerHandle,
@@ -87,6 +89,8 @@ impl Server {
         if config.cluster.raw_history && !parts.options.store.raw_history {
             tracing::warn!("ignoring cluster.raw-history: the cluster was created without it");
         }
+        let peers = (&network.transport, &network.identity, &network.directory);
+        let guarded = Guarded::begin((&env, &boot), (&disks, &membership), peers).await?;
         network.identity.set(membership.cluster, &parts.info, &membership.stores());
         if let Some(first) = disks.first() {
             let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());
@@ -133,6 +137,7 @@ impl Server {
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self {
+            guarded: guarded.patrol(&node),
             settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
             tikv_ports,
             node,
@@ -161,6 +166,7 @@ impl Server {
             self.gateway.stop().await;
         };
         self.node.stop(timeout, self.http.stop(true), grpc).await;
+        self.guarded.end().await;
     }
 }
 
@@ -179,9 +185,12 @@ fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
         life_time: config.gc.life_time,
         render: feed_lines,
     });
-    let (arbiter, for_runner) = (Arbiter::new(), jobs.clone());
+    let (arbiter, for_runner, cloned) = (Arbiter::new(), jobs.clone(), node.cloned);
     arbiter.spawn_fn(move || {
         actix_rt::spawn(async move {
+            if let Some(cluster) = cloned {
+                for_runner.delete_inherited(cluster).await;
+            }
             let _runner = troupe_jobs::start(for_runner, ROOT);
             std::future::pending::<()>().await;
         });
