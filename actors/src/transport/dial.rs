@@ -42,7 +42,7 @@ pub(super) enum Expect {
 #[derive(Clone)]
 pub(super) struct Dialed {
     pub(super) client: NodeClient<Channel>,
-    /// `None` if there was no greeting, because this node has not joined or the other is an older build.
+    /// `None` if this node has not joined, or the other is an older build or has not proved who it is.
     pub(super) greeted: Option<Greeted>,
     certificate: Option<Arc<Certificate>>,
     /// Lives as long as the socket.
@@ -121,12 +121,14 @@ async fn attempt(
         };
     let greeted = greeting::accept(parts, greeting, dialed.certificate.as_ref())
         .map_err(|why| unreachable(address, &why))?;
-    let node = &greeted.node;
-    if expect == Expect::Advertiser && node.grpc_address != address {
+    if let Some(Greeted { node, .. }) = &greeted
+        && expect == Expect::Advertiser
+        && node.grpc_address != address
+    {
         let why = format!("{socket} is node {}, which advertises {}", node.id, node.grpc_address);
         return Err(unreachable(address, &why));
     }
-    Ok(Dialed { greeted: Some(greeted), ..dialed })
+    Ok(Dialed { greeted, ..dialed })
 }
 
 fn unreachable(address: &str, why: &str) -> TransportError {

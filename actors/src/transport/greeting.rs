@@ -61,22 +61,27 @@ pub(super) fn own(parts: &ServerParts) -> proto::Greeting {
 }
 
 /// Checks the node that has answered as strictly as one that calls, and remembers its addresses.
+///
+/// Returns `None` if its certificate does not prove who it is. It is still worth asking: this node
+/// may have missed a move, and only PD can tell it so.
 pub(super) fn accept(
     parts: &LinkParts,
     greeting: proto::Greeting,
     certificate: Option<&Arc<Certificate>>,
-) -> Result<Greeted, String> {
+) -> Result<Option<Greeted>, String> {
     let proto::Greeting { sender, lineage, mut contacts } = greeting;
     let (node, stores): (NodeInfo, Vec<StoreId>) =
         codec::decode(&sender).map_err(|error| format!("its greeting is malformed: {error}"))?;
-    if parts.tls.is_some() {
-        let certificate = certificate.ok_or("its certificate cannot be parsed")?;
-        Sender::check(certificate, Some((node.clone(), stores.clone())), &parts.directory.load())?;
+    let claim = Some((node.clone(), stores.clone()));
+    if parts.tls.is_some()
+        && certificate.is_none_or(|it| Sender::check(it, claim, &parts.directory.load()).is_err())
+    {
+        return Ok(None);
     }
     parts.identity.admit(&node, &stores, &lineage)?;
     if node.id != parts.identity.node() {
         drop(parts.directory.meet(node.clone(), stores));
     }
     contacts.truncate(MAX_CONTACTS);
-    Ok(Greeted { node, contacts })
+    Ok(Some(Greeted { node, contacts }))
 }

@@ -105,7 +105,7 @@ impl GrpcTransport {
     }
 
     /// Greets whichever member is at `address`, so that each has the other in its directory. Returns
-    /// `None` if that is an older build.
+    /// `None` if that is an older build, or has not proved who it is.
     pub fn greet(
         &self,
         address: &str,

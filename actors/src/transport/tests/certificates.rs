@@ -125,6 +125,15 @@ async fn a_node_may_move_with_a_certificate_for_both_hosts() {
 }
 
 #[actix::test]
+async fn a_node_that_has_missed_a_move_believes_no_greeting_but_reaches_pd() {
+    let net = secure(member(1, HOME, 1), &[HOME]);
+    net.directory.update(&[(node_at(2, ELSEWHERE), vec![REMOTE])]);
+    let known = net.directory.load();
+    assert!(net.pd(PdRequest::Cluster).await.is_ok());
+    assert_eq!(net.directory.load(), known);
+}
+
+#[actix::test]
 async fn a_new_node_may_only_join_and_only_at_its_own_host() {
     let net = secure(Identity::unknown(), &[ELSEWHERE]);
     let join = |host| net.pd(PdRequest::Join { node: node_at(0, host), identities: vec![1] });
