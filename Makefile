@@ -63,7 +63,7 @@ UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
@@ -97,7 +97,7 @@ test-binaries:
 	$(INTEGRATION) --test command_line --no-run
 
 # This needs no lock on the target directory, so it can use the core that the first crates leave idle.
-test-sources: fmt-check
+test-sources: fmt-check lint-scripts
 	tests/clients/run --build rust
 
 # The scenarios use the binaries that `test` has built. They come first, because cargo would have to
@@ -174,6 +174,9 @@ fmt-check:
 # The `mutants` feature only adds code, so one pass covers both builds.
 lint:
 	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
+
+lint-scripts: ## lint the shell, Python, Go and JavaScript files
+	.ci/lint
 
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
