@@ -32,7 +32,8 @@ put '/v1/kv/keys/old?ttl=30d' v
 troupe backup create healthy
 
 step "found another on a machine that is a year ahead"
-start_with_clock +365d --set cluster.raw-history=true
+folder=$(dirname "$TROUPE_CONTROL")/cluster/node-1/data/files
+start_with_clock +365d --set cluster.raw-history=true --set "jobs.directory=$folder"
 use_node 2
 get /v1/ts
 expect_status 200
@@ -68,7 +69,9 @@ expect '.detail | contains("a-clock-is-wrong")'
 
 step "a backup holds the raw key"
 troupe backup create shifted
+troupe backup inspect shifted
 expect '.rows == 3'
+is_today .latest.time
 
 step "the first clock is corrected, and another jumps back"
 set_clock 2 +0

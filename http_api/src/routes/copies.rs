@@ -193,12 +193,20 @@ async fn inspect(call: Call, body: Body) -> HandlerResult {
     let (body, parts) = (call.json::<InspectBody>(body).await?, &call.state.parts);
     let found =
         parts.env.within(call.deadline(), parts.jobs.inspect(&body.from, secret(body.key)?)).await;
-    ok(&BackupOut::from(found.ok_or_else(|| {
+    let mut shown = BackupOut::from(found.ok_or_else(|| {
         Problem::new(
             Code::LocationUnavailable,
             "the backup's files could not be listed before the deadline; try a longer timeout",
         )
-    })??))
+    })??);
+    // Only the times that a restore can be given as dates. Earlier ones may be from another cluster.
+    for point in [&mut shown.earliest, &mut shown.latest] {
+        let date = point.time.dated(call.shift());
+        if date.0 >= call.shift().since {
+            point.time = date;
+        }
+    }
+    ok(&shown)
 }
 
 async fn restore(mut call: Call, body: Body) -> HandlerResult {
