@@ -8,7 +8,7 @@
 # shellcheck source=scenarios/lib.sh
 source "$(dirname "$0")/lib.sh"
 HERE=$(cd "$(dirname "$0")" && pwd)
-DATA=$TROUPE_SCRATCH/cluster/node-1/data
+DATA=$TROUPE_SCRATCH/../cluster/node-1/data
 cd "$TROUPE_SCRATCH" || exit
 mkdir temporary
 export TMPDIR=$PWD/temporary

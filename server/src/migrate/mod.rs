@@ -60,13 +60,13 @@ fn migrate(folder: &Path, after_write: AfterWrite<'_>) -> Result<bool, CliError>
     let engine = open_engine(folder)?;
     let migration = Migration { folder, engine: &engine, after_write };
     let row = engine.get(Cf::Raft, IDENT)?.ok_or_else(|| no_store(folder))?;
-    let Some((&(version @ (UNFINISHED | OLD_FORMAT)), body)) = row.split_first() else {
+    let Some((version @ &(UNFINISHED | OLD_FORMAT), body)) = row.split_first() else {
         read_store_ident(&engine)?;
         return migration.remove_staging().map(|()| false);
     };
     let ident: StoreIdent = translate::decode(body).map_err(|e| damaged("the identity", &e))?;
     let log = open_log(folder)?;
-    if version == OLD_FORMAT {
+    if *version == OLD_FORMAT {
         migration.prepare(&log)?;
         let row = [&[UNFINISHED][..], body].concat();
         migration

@@ -1,6 +1,6 @@
 //! `troupe data export`: writes one keyspace in the format of `troupe kv export`.
 use super::rows::{Rows, key_name, keyspace_name};
-use super::{Tail, latest, open_replayed};
+use super::{latest, open_replayed};
 use crate::cli::{DataExportArgs, SpaceName};
 use crate::error::CliError;
 use crate::output::{Progress, output_error};
@@ -15,7 +15,7 @@ use troupe_types::{KeyRange, UnixMillis};
 
 pub(super) fn run(args: &DataExportArgs) -> Result<(), CliError> {
     let range = range(args)?;
-    let (stopped, replayed, mut problems) = open_replayed(&args.data, Tail::All)?;
+    let (stopped, replayed, mut problems) = open_replayed(&args.data)?;
     let (rows, mut output) = (Rows::of(&stopped)?, BufWriter::new(output(args)?));
     let (mut sum, mut progress) = (RawChecksum::default(), Progress::new("export"));
     let locked = latest::values(&rows, &range, &mut problems, &mut |key, stored| {

@@ -1,12 +1,12 @@
-//! `troupe data inspect`: describes a Store as it would be once it had applied its committed entries.
+//! `troupe data inspect`: describes a Store as it would be once it had applied its whole log.
 use super::rows::{Rows, key_name};
-use super::{Stopped, Tail, open_replayed};
+use super::{Stopped, open_replayed};
 use crate::cli::OutputFormat;
 use crate::error::CliError;
 use crate::output::{Cell, Column, column, print_list, print_object, write_line};
 use serde_json::{Value, json};
 use std::path::Path;
-use troupe_storage::region_state::{ReplicaState, read_apply_state};
+use troupe_storage::region_state::ReplicaState;
 use troupe_types::{Region, SYSTEM_REGION};
 
 const COLUMNS: &[Column] = &[
@@ -16,13 +16,13 @@ const COLUMNS: &[Column] = &[
     column("END", "/end", Cell::Plain),
     column("STORES", "/stores", Cell::Plain),
     column("TERM", "/term", Cell::Plain),
-    column("APPLIED", "/applied", Cell::Plain),
+    column("COMMITTED", "/committed", Cell::Plain),
     column("LAST", "/last_index", Cell::Plain),
     column("SIZE", "/approximate_bytes", Cell::Bytes),
 ];
 
 pub(super) fn run(folder: &Path, format: OutputFormat) -> Result<(), CliError> {
-    let (stopped, _, problems) = open_replayed(folder, Tail::Committed)?;
+    let (stopped, _, problems) = open_replayed(folder)?;
     let mut replicas = stopped.replicas()?;
     replicas.sort_by(|one, other| one.1.range().cmp(&other.1.range()));
     let mut items = Vec::new();
@@ -52,7 +52,6 @@ pub(super) fn run(folder: &Path, format: OutputFormat) -> Result<(), CliError> {
 fn describe(stopped: &Stopped, region: &Region, state: &str) -> Result<Value, CliError> {
     let (engine, range) = (&*stopped.disks.engine, &region.range);
     let log = stopped.disks.log.state(region.id)?.unwrap_or_default();
-    let applied = read_apply_state(engine, region.id)?.map(|it| it.applied);
     let start = if region.id == SYSTEM_REGION { "(PD)".to_owned() } else { key_name(&range.start) };
     // The end of a space is a single byte.
     let end = (range.end.len() > 1).then(|| key_name(&range.end));
@@ -66,7 +65,7 @@ fn describe(stopped: &Stopped, region: &Region, state: &str) -> Result<Value, Cl
         "term": log.hard_state.term,
         "vote": log.hard_state.vote,
         "first_index": log.truncated.0.next(),
-        "applied": applied,
+        "committed": log.hard_state.commit,
         "last_index": log.last_index,
         "approximate_bytes": engine.approximate_bytes(&range.data_range()),
     }))

@@ -46,12 +46,13 @@ pub(crate) fn warn_of_full_disks() {
     let _ = log.with_writer(std::io::stderr).with_ansi(false).try_init();
 }
 
-/// Opens what is readable in `folder`, and applies its logs.
-fn open_replayed(folder: &Path, tail: Tail) -> Result<(Stopped, Replayed, Findings), CliError> {
+/// Opens what is readable in `folder`, and applies all of its logs: the last acknowledged write to a
+/// Region is usually beyond the stored commit index.
+fn open_replayed(folder: &Path) -> Result<(Stopped, Replayed, Findings), CliError> {
     let stopped = Stopped::open(folder, Access::Salvage)?;
     let mut problems = Findings::default();
     stopped.damage.iter().for_each(|damage| problems.add(damage.clone()));
-    let replayed = replay(&stopped, tail).unwrap_or_else(|error| {
+    let replayed = replay(&stopped, Tail::All).unwrap_or_else(|error| {
         problems.add(format!("the Raft log cannot be replayed in TMPDIR: {error}"));
         Replayed::default()
     });

@@ -1,6 +1,6 @@
 //! `troupe data verify`: reads and decodes every log entry and row, which checks their checksums too.
 use super::rows::Rows;
-use super::{BATCH_BYTES, Tail, open_replayed};
+use super::{BATCH_BYTES, open_replayed};
 use crate::cli::OutputFormat;
 use crate::error::CliError;
 use crate::output::print_object;
@@ -20,7 +20,7 @@ use troupe_types::txn::{LockKind, WriteKind};
 use troupe_types::{KeyRange, LogIndex, RegionId};
 
 pub(super) fn run(folder: &Path, format: OutputFormat) -> Result<(), CliError> {
-    let (stopped, _, mut problems) = open_replayed(folder, Tail::Committed)?;
+    let (stopped, _, mut problems) = open_replayed(folder)?;
     let (log, mut entries) = (&*stopped.disks.log, 0);
     for region in log.regions() {
         match read_log(log, region) {
