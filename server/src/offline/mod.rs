@@ -18,12 +18,14 @@ pub(crate) mod stopped;
 mod verify;
 
 pub(crate) use replay::BATCH_BYTES;
-pub use replay::{Replayed, Tail, replay, replay_until};
+pub use replay::{Replayed, replay_until};
 pub use stopped::{Access, Stopped};
 
 use crate::cli::{DataCommand, OutputFormat};
 use crate::error::CliError;
 use std::path::Path;
+use troupe_storage::error::with_causes;
+use troupe_types::LogIndex;
 
 /// Findings beyond this number are only counted.
 const MAX_LISTED: usize = 1000;
@@ -52,8 +54,8 @@ fn open_replayed(folder: &Path) -> Result<(Stopped, Replayed, Findings), CliErro
     let stopped = Stopped::open(folder, Access::Salvage)?;
     let mut problems = Findings::default();
     stopped.damage.iter().for_each(|damage| problems.add(damage.clone()));
-    let replayed = replay(&stopped, Tail::All).unwrap_or_else(|error| {
-        problems.add(format!("the Raft log cannot be replayed in TMPDIR: {error}"));
+    let replayed = replay_until(&stopped.data(), &|_| LogIndex(u64::MAX)).unwrap_or_else(|error| {
+        problems.add(format!("the Raft log cannot be replayed in TMPDIR: {}", with_causes(&error)));
         Replayed::default()
     });
     for (region, why) in &replayed.stuck {

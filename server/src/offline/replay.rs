@@ -1,6 +1,4 @@
 //! Applies the entries that are only in a stopped Store's Raft log, with the code that a node uses.
-use super::stopped::Stopped;
-use crate::error::CliError;
 use crate::node::DataDirectory;
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -21,16 +19,7 @@ use troupe_types::{Generation, LogIndex, RegionId};
 /// Maximum size of the entries that are read at a time.
 pub(crate) const BATCH_BYTES: u64 = 4 << 20;
 
-/// How much of each log to apply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tail {
-    /// Up to the stored commit index, which may lag behind acknowledged writes.
-    Committed,
-    /// Every entry, including any that a later leader has discarded.
-    All,
-}
-
-/// The outcome of [`replay`].
+/// The outcome of [`replay_until`].
 #[derive(Debug, Default)]
 pub struct Replayed {
     /// The number of entries that were applied beyond the stored commit index, if any.
@@ -39,16 +28,8 @@ pub struct Replayed {
     pub stuck: BTreeMap<RegionId, String>,
 }
 
-/// Finishes the installation of snapshots and applies the logs, durably. Does not change the logs.
-pub fn replay(stopped: &Stopped, tail: Tail) -> Result<Replayed, CliError> {
-    let last = |region| match (tail, stopped.disks.log.state(region)) {
-        (Tail::All, _) => LogIndex(u64::MAX),
-        (Tail::Committed, log) => LogIndex(log.ok().flatten().map_or(0, |it| it.hard_state.commit)),
-    };
-    Ok(replay_until(&stopped.data(), &last)?)
-}
-
-/// Like [`replay`], but applies each Region's log only up to the index that `last` returns.
+/// Durably finishes the installation of snapshots, and applies each Region's log up to the index that
+/// `last` returns, whether or not that is committed. Does not change the logs.
 pub fn replay_until(
     data: &DataDirectory,
     last: &dyn Fn(RegionId) -> LogIndex,
