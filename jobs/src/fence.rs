@@ -11,7 +11,7 @@ use crate::job::{Job, State};
 use crate::table::row_key;
 use crate::{Jobs, Result};
 use std::time::Duration;
-use troupe_actors::client::kv_service::{CallOptions, ServiceError};
+use troupe_actors::client::kv_service::CallOptions;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, Timestamp, codec};
 
@@ -55,16 +55,6 @@ impl Jobs {
 
     /// Waits until `job`, which is not in the state `Running`, can write no more or is resumed.
     pub(crate) async fn until_quiet(&self, job: &Job, options: &CallOptions) -> Result<()> {
-        self.outwait_run(job, options).await.map_err(|error| {
-            let detail = format!(
-                "job {} is paused, but may still be writing; repeat the request: {}",
-                job.name, error.detail
-            );
-            ServiceError::new(Code::OutcomeUnknown, detail)
-        })
-    }
-
-    async fn outwait_run(&self, job: &Job, options: &CallOptions) -> Result<()> {
         let env = self.service().env();
         let began = env.now();
         while let Some((token, _)) =

@@ -60,6 +60,16 @@ fn put(job: &Job) -> TxnOp {
     TxnOp::Put { key: job_key(&job.name), value: codec::encode(job).into(), ttl_ms: None }
 }
 
+/// Stopping a job takes several steps, so the error of one must not claim that nothing has happened.
+fn half_done(name: &str, error: ServiceError) -> ServiceError {
+    if error.code == Code::JobNotFound {
+        return error;
+    }
+    let detail =
+        format!("job {name} may not have stopped yet; repeat the request: {}", error.detail);
+    ServiceError::new(Code::OutcomeUnknown, detail)
+}
+
 fn decode<T: DeserializeOwned>(row: &Bytes) -> Result<T> {
     codec::decode(row)
         .map_err(|error| ServiceError::new(Code::Corruption, format!("cannot read a job: {error}")))
@@ -209,13 +219,18 @@ impl Jobs {
         let job = self.update(name, options, change).await?;
         self.assigned.notify_one();
         if action == Action::Pause {
-            self.until_quiet(&job, options).await?;
+            self.until_quiet(&job, options).await.map_err(|error| half_done(name, error))?;
         }
         Ok(job)
     }
 
     /// Stops a job and forgets it. What it has written remains. After an error, the job may be paused.
     pub async fn delete(&self, name: &str, options: &CallOptions) -> Result<Job> {
+        self.load(name, options).await?;
+        self.stop_and_forget(name, options).await.map_err(|error| half_done(name, error))
+    }
+
+    async fn stop_and_forget(&self, name: &str, options: &CallOptions) -> Result<Job> {
         loop {
             let (job, version) = self.load(name, options).await?;
             if job.state == State::Running {
