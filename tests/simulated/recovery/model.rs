@@ -60,7 +60,10 @@ impl History {
             0 => child = self.split(at, key(number)),
             1 => self.merge(at, &reached),
             2 | 3 => self.change_members(at),
-            4 => self.depose(at),
+            4 | 5 => {
+                self.depose(at, &reached);
+                self.regions[at].writes[number] += 1;
+            }
             _ => self.regions[at].writes[number] += 1,
         }
         self.commit(at, &reached);
@@ -163,9 +166,11 @@ impl History {
     }
 
     /// The leader appends entries that reach no one, and loses its place.
-    fn depose(&mut self, at: usize) {
+    fn depose(&mut self, at: usize, reached: &[Peer]) {
         let state = &mut self.regions[at];
-        let mut replicas = self.replicas.values_mut().map(|(_, it)| it);
+        let cut_off =
+            self.replicas.values_mut().filter(|it| reached.iter().all(|peer| peer.id != it.0));
+        let mut replicas = cut_off.map(|(_, it)| it);
         if let Some(leader) =
             replicas.find(|it| (it.region.id, it.at) == (state.region.id, state.at))
         {

@@ -12,9 +12,10 @@ use troupe_types::{
     SYSTEM_REGION, StoreId, Term, Timestamp, codec,
 };
 
-/// The lost nodes may have used ids and versions that no survivor has seen. This many are skipped.
+/// The lost nodes may have used ids, terms and versions that no survivor has seen. This many are skipped.
 const SKIPPED_IDS: u64 = 100_000_000;
 const SKIPPED_MEMBERS: u64 = 100;
+const SKIPPED_TERMS: u64 = 1000;
 const SKIPPED_VERSIONS: u64 = 1000;
 /// How far a lost node's clock may have been ahead.
 const CLOCK_MARGIN_MS: u64 = 3000;
@@ -202,7 +203,7 @@ fn system_log(reports: &[Report]) -> Position {
     let applied = replicas(reports).filter(|it| it.region.id == SYSTEM_REGION).map(|it| it.applied);
     let (terms, indexes): (Vec<Term>, Vec<LogIndex>) =
         applied.chain(reports.iter().map(|report| report.system_log)).unzip();
-    (highest(terms.into_iter()).next(), highest(indexes.into_iter()).next())
+    (Term(highest(terms.into_iter()).get() + SKIPPED_TERMS), highest(indexes.into_iter()).next())
 }
 
 fn add_regions(plan: &mut Plan, spans: &[Span<'_>], reports: &[Report]) {
