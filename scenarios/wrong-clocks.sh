@@ -21,7 +21,6 @@ start_with_clock() {
     set_clock "$node" "$1"
     LD_PRELOAD=$LIBRARY FAKETIME_TIMESTAMP_FILE=$TROUPE_SCRATCH/clock-$node FAKETIME_CACHE_DURATION=1 \
         FAKETIME_DONT_FAKE_MONOTONIC=1 start_node --grpc "127.0.0.1:$(free_port)" "${@:2}"
-    wait_ready 60 "$node"
 }
 clocks_show() { get /v1/clocks && expect "$1"; }
 is_today() { expect "($1 | .[:19] + \"Z\" | fromdate) - now | fabs < 300"; }
@@ -34,14 +33,16 @@ troupe backup create healthy
 step "found another on a machine that is a year ahead"
 folder=$(dirname "$TROUPE_CONTROL")/cluster/node-1/data/files
 start_with_clock +365d --set cluster.raw-history=true --set "jobs.directory=$folder"
+wait_ready 60 2
 use_node 2
 get /v1/ts
 expect_status 200
 
 step "two nodes with the right time join, and outvote it"
 start_with_clock +0 --join "${BASE#http://}"
-start_with_clock +0 --join "${BASE#http://}"
+start_node --grpc "127.0.0.1:$(free_port)" --join "${BASE#http://}"
 for node in 4 3 2; do
+    wait_ready 120 "$node"
     use_node "$node"
     wait_until 60 "the time is set back" clocks_show ".timestamp_shift_ms > $YEAR_MS * 0.99"
     wait_until 60 "the wrong clock is named" clocks_show '[.items[] | select(.wrong).node] == [1]'
