@@ -12,8 +12,8 @@ use troupe_actors::node::Directory;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{ClusterId, Moment, NodeId, StoreId};
 
-/// By how many beats a call may be overtaken by later calls of the same run.
-const OVERTAKEN_BEATS: u64 = 4;
+/// By how many beats a call may be overtaken by later calls of the same run, even on a starved machine.
+const OVERTAKEN_BEATS: u64 = 16;
 
 /// The lineages of a node's Stores.
 pub type Lineages = BTreeMap<StoreId, Lineage>;

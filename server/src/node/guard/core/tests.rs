@@ -61,7 +61,7 @@ fn a_fresh_copy_takes_over_only_if_the_original_stays_silent() {
 fn an_image_of_memory_cannot_catch_up_and_stays_a_stray_until_it_is_cloned() {
     let [mut node, mut other] = pair();
     let mut image = node.clone();
-    for _ in 0..10 {
+    for _ in 0..2 * OVERTAKEN_BEATS {
         assert!(ask(&mut node, &mut other, Moment(0)));
         save(&mut node);
         save(&mut image);
