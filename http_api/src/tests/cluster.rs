@@ -122,7 +122,10 @@ async fn replica_changes_create_operators() {
     let moved = request("POST", "/v1/regions/3/move-peer?wait=5s");
     let moved = send!(app, moved.set_payload("{\"from\":1,\"to\":4}"));
     assert_eq!((moved.status.as_u16(), &moved.json()["state"]), (200, &json!("succeeded")));
-    assert_eq!(moved.json()["request"], json!({"kind": "move-peer", "from": 1, "to": 4}));
+    assert_eq!(
+        moved.json()["request"],
+        json!({"kind": "move-peer", "store": 1, "from": 1, "to": 4})
+    );
     let transfer = request("POST", "/v1/regions/1/transfer-leader").set_payload("{\"store\":1}");
     assert_eq!(send!(app, transfer).status, 202);
     let of_two = send!(app, request("GET", "/v1/operators?region=2")).json();

@@ -155,7 +155,7 @@ async fn batches_keep_their_order_and_their_bytes() {
     assert_eq!(items[2]["value"], json!("{\"n\":[1,2]}"));
     assert_eq!(items[3]["value"], "1");
     let deleted = send!(app, request("POST", "/v1/raw/delete").set_payload(keys.clone()));
-    assert_eq!(deleted.json(), json!({"keys": 4}));
+    assert_eq!(deleted.json(), json!({"keys": 4, "deleted": 4}));
     let got = send!(app, request("POST", "/v1/raw/get").set_payload(keys)).json();
     assert!(got["items"].as_array().unwrap().iter().all(|item| item["missing"] == true));
 }
