@@ -77,6 +77,7 @@ impl Fake {
             | PdRequest::StoreHeartbeat { .. }
             | PdRequest::AuditReplicas { .. }
             | PdRequest::CopyRoutes { .. }
+            | PdRequest::Clock
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),
