@@ -102,16 +102,27 @@ record() (
 )
 [ -z "${RECORD:-}" ] || record
 
-# N: stops a node as a service manager would, and starts the new build in its place.
-upgrade_node() {
+# N BINARY: stops a node as a service manager would, and starts another build in its place.
+replace_build() {
     local pid
     pid=$(node_pid "$1")
-    kill -TERM "$pid"
+    kill -TERM "$pid" 2>/dev/null || is_gone "$pid"
     wait_until 30 "node $1 has stopped" is_gone "$pid"
-    jq --arg new "$NEW" ".nodes[$1 - 1].command[0] = \$new" "$TROUPE_CONTROL" >"$TROUPE_SCRATCH/control"
+    jq --arg new "$2" ".nodes[$1 - 1].command[0] = \$new" "$TROUPE_CONTROL" >"$TROUPE_SCRATCH/control"
     mv "$TROUPE_SCRATCH/control" "$TROUPE_CONTROL"
     restart_node "$1"
-    wait_ready 60 "$1"
+}
+upgrade_node() { replace_build "$1" "$NEW" && wait_ready 60 "$1"; }
+# N: checks the cluster version while the first N nodes run the new build.
+check_cluster_version() {
+    use_member 1
+    ctl cluster
+    new_version=$(jq ".nodes[] | select(.id == $(node_id 1)).supports" <<<"$BODY")
+    if (($1 < 3 && new_version > old_version)); then
+        expect ".cluster_version == $old_version and .held_back_by == $(control "[.nodes[$1:][].id] | sort")"
+    else
+        expect ".cluster_version == $new_version and .cluster_version > 0 and .held_back_by == []"
+    fi
 }
 region_of() { get "/v1/regions?space=raw&key=$1" && jq -er '.items[0].id' <<<"$BODY"; }
 splits_at() { ctl region split "$(region_of "$1")" "$1" --wait 20s; }
@@ -121,6 +132,8 @@ runs_version() { ctl cluster && expect "all(.nodes[]; .version == \"$1\")"; }
 step "fill a cluster of $("$TROUPE_BIN" --version), and start writers and transfers"
 use_member 1
 fill 3
+ctl cluster
+old_version=$(jq '.cluster_version // 0' <<<"$BODY")
 describe >"$TROUPE_SCRATCH/filled"
 LOAD_PAUSE=0.02 start_load "${NODE_URLS[@]:0:3}"
 mkdir "$BANK"
@@ -131,6 +144,14 @@ for node in 1 2 3; do
     step "upgrade node $node; every node still serves everything, and a Region splits"
     wait_for_writes 100
     upgrade_node "$node"
+    check_cluster_version "$node"
+    if ((node == 2 && new_version > old_version)); then
+        step "until the last node is upgraded, a node can go back"
+        replace_build 2 "$TROUPE_BIN"
+        wait_ready 60 2
+        check_cluster_version 1
+        upgrade_node 2
+    fi
     for through in 1 2 3; do
         use_member "$through"
         wait_until 30 "node $through answers the repeated payment" pay
@@ -138,6 +159,15 @@ for node in 1 2 3; do
     done
     wait_until 60 "the Region splits" splits_at "$((node * 2))"
 done
+
+if ((new_version > old_version)); then
+    step "the old build can neither join nor open a data directory any more"
+    fails_with "build is too old" start --fast-clock --data "$TROUPE_SCRATCH/late" --join "${BASE#http://}" \
+        --http "127.0.0.1:$(free_port)" --grpc "127.0.0.1:$(free_port)"
+    replace_build 3 "$TROUPE_BIN"
+    wait_until 30 "the old build gives up" grep -q "start the build that wrote it" "$TROUPE_SCRATCH/node-3.log"
+    upgrade_node 3
+fi
 
 step "nothing was lost, and all replicas are equal"
 wait_until 30 "all nodes report their version" runs_version "$("$NEW" --version | cut -d ' ' -f 2)"
