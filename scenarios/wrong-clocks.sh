@@ -78,6 +78,7 @@ step "the first clock is corrected, and another jumps back"
 set_clock 2 +0
 set_clock 3 -365d
 wait_until 60 "the wrong clock is named" clocks_show '[.items[] | select(.wrong).node] == [2]'
+get /v1/clocks
 is_today .time
 put '/v1/raw/keys/b?ttl=30d' v
 use_node 4
