@@ -108,3 +108,21 @@ fn a_cluster_whose_timestamps_are_a_year_ahead_returns_to_the_right_time() {
         }
     });
 }
+
+#[test]
+pub(crate) fn a_lease_keeps_its_length_when_all_clocks_jump() {
+    for ms in [YEAR_MS, -YEAR_MS] {
+        in_cluster(plan(7_031), |cluster| async move {
+            let (service, options) =
+                (cluster.service(FIRST), || cluster.options(FIRST, 5 * SECOND));
+            let id = service.grant_lease(20_000, &options()).await.unwrap().id;
+            step(&cluster, &cluster.world.ids(), ms);
+            sleep(17 * SECOND).await;
+            let kept = service.keep_lease(id, &options()).await;
+            assert!(kept.is_ok(), "transaction guarantees hold: the lease has expired early");
+            sleep(25 * SECOND).await;
+            let late = service.keep_lease(id, &options()).await;
+            assert_eq!(late.err().map(|error| error.code), Some(Code::LeaseNotFound));
+        });
+    }
+}

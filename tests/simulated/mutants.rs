@@ -320,7 +320,11 @@ fn collected_means_rolled_back_is_caught() {
 /// Needs the oracle's clock to jump forward between two keepalives of a long lease.
 #[test]
 fn no_lease_grace_is_caught() {
-    is_caught(Mutant::NoLeaseGrace, World::Random(&[Kind::Step, Kind::Heal]), 50);
+    is_caught(
+        Mutant::NoLeaseGrace,
+        World::Script(crate::clocks::a_lease_keeps_its_length_when_all_clocks_jump),
+        1,
+    );
 }
 
 /// Needs an auditor to read one list without a lock and then lock others, while another transaction
