@@ -49,7 +49,8 @@ fill() {
     for space in kv raw; do
         succeeds post "/v1/$space/put" "$(jq -nc --arg name "$1" '{items: [range(20) | {key: "doc/\($name)/\(.)", value: "v\(.)"}]}')"
         succeeds put "/v1/$space/keys/doc/$1/long?ttl=$DECADES" "$(printf '%01000d' 7)"
-        succeeds put "/v1/$space/keys/doc/$1/new" first -H 'If-None-Match: *'
+        put "/v1/$space/keys/doc/$1/new" first -H 'If-None-Match: *'
+        expect_status 201
         put "/v1/$space/keys/doc/$1/new" second -H 'If-None-Match: *'
         expect_status 412
         troupe kv del --space "$space" "doc/$1/0"
