@@ -10,9 +10,10 @@
 //! | 3. finish the installation of snapshots | their files are still there |
 //! | 4. translate the rows | translated rows stay as they are |
 //! | 5. replace the log's entries with the staged ones | the staging log is still whole |
-//! | 6. set the current version, and remove the staging log | a new attempt removes it |
+//! | 6. mark the node as a member, set the current version, remove the staging log | a new attempt does the rest |
 mod translate;
 
+use crate::boot::files;
 use crate::cli::MigrateArgs;
 use crate::error::CliError;
 use crate::offline::stopped::{RAFT_LOG, SNAPSHOTS, no_store, open_engine, open_log};
@@ -75,6 +76,7 @@ fn migrate(folder: &Path, after_write: AfterWrite<'_>) -> Result<bool, CliError>
     migration.install_snapshots(Pass::Write)?;
     migration.translate_rows(Pass::Write)?;
     migration.translate_log(&open_log(&folder.join(STAGING))?, &log)?;
+    migration.mark_as_member(&ident)?;
     migration.write(vec![ident_row(&ident)], Durability::Synced)?;
     migration.remove_staging().map(|()| true)
 }
@@ -102,6 +104,15 @@ impl Migration<'_> {
         let synced =
             path.ancestors().take(3).try_for_each(|it| std::fs::File::open(it)?.sync_all());
         synced.map_err(|source| CliError::io(format!("cannot sync {}", path.display()), source))
+    }
+
+    /// Without the mark, a node counts as new, and waits for a PD that needs it for a quorum.
+    fn mark_as_member(&self, ident: &StoreIdent) -> Result<(), CliError> {
+        let path = self.folder.join("identity");
+        let written = files::replace(&path, format!("{} member", ident.identity).as_bytes());
+        written
+            .map_err(|source| CliError::io(format!("cannot write {}", path.display()), source))?;
+        (self.after_write)()
     }
 
     fn remove_staging(&self) -> Result<(), CliError> {
