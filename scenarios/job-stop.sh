@@ -2,7 +2,7 @@
 # title: A paused or deleted job writes nothing more, even if its node hangs and wakes later
 # nodes: 3
 # regions: 1
-# timeout: 240s
+# timeout: 300s
 # parallel: yes
 source "$(dirname "$0")/lib.sh"
 files=$(control '.nodes[0].data')/files
@@ -41,9 +41,9 @@ stays_at "$(exported kv prefix=copy/)" exported kv prefix=copy/
 
 step "a restore's transaction waits for a lock, its node hangs, and the job is deleted"
 use_node 2
-post /v1/txns '{"mode":"pessimistic"}'
+post /v1/txns '{"mode":"pessimistic","ttl":"5m"}'
 expect_status 201
-txn=/v1/txns/$(jq -r .id <<<"$BODY")
+txn=/v1/txns/$(jq -er .txn <<<"$BODY")
 post "$txn/ops" '{"ops":[{"put":{"key":"late/1","value":"held"}}]}'
 expect_status 200
 BASE=$(url 1) troupe restore log --name late --prefix k/ --new-prefix late/ --detach
