@@ -37,6 +37,8 @@ stop() {
     for node in "${@:2}"; do wait_until 30 "node $node is gone" is_gone "${PIDS[node]}"; done
 }
 writes() { put "/v1/kv/keys/$1" kept && expect_status 200; }
+places() { printf '%s\n' "${PLACES[@]}" | sort; }
+remembers() { [ "$(jq -r '.[][0].grpc_address' "data-$1/nodes.json" | sort)" = "$(places)" ]; }
 # Each node writes, and reads all that was ever written. PD lists the present addresses.
 all_serve() {
     local node
@@ -47,9 +49,10 @@ all_serve() {
         wait_until 30 "node $node writes" writes "$ROUND"
         get '/v1/kv/scan?timeout=20s'
         expect_json '.items | length' "$ROUND"
+        wait_until 30 "node $node has saved the addresses" remembers "$node"
     done
     get '/v1/cluster?timeout=20s'
-    expect_json '[.nodes[].grpc] | sort | .[]' "$(printf '%s\n' "${PLACES[@]}" | sort)"
+    expect_json '[.nodes[].grpc] | sort | .[]' "$(places)"
 }
 # NAME=LAST_BYTE…: replaces all records. The name all.test stands for every address.
 records() {
