@@ -39,6 +39,7 @@ pub fn collect(
         ident: copy.ident.clone(),
         fingerprint,
         collected_at: now,
+        is_interrupted: progress.applying.is_some(),
         former_clusters: progress.former_clusters,
         fenced: progress.fenced,
         replicas,

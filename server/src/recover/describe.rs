@@ -114,7 +114,7 @@ fn warnings(plan: &Plan) -> Vec<String> {
     let is_pd_gone = is_emptied(KeyRange::system());
     let lines = [
         (
-            !plan.may_lose(&KeyRange::default()),
+            !plan.resumes && !plan.may_lose(&KeyRange::default()),
             "Every Region has a majority. Try starting the survivors instead.",
         ),
         (

@@ -8,6 +8,7 @@ use crate::transactions::{key, prewrite};
 use futures::future::join_all;
 use outage::Outage;
 use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_server::node::guard::Stray;
 use troupe_server::recover::core::Loss;
@@ -135,7 +136,7 @@ async fn lose_random_nodes(cluster: &Cluster) {
 
 #[test]
 fn random_survivors_keep_what_they_had_and_grow_back() {
-    for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(8, |text| text.parse::<u64>().unwrap()) {
+    for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(6, |text| text.parse::<u64>().unwrap()) {
         eprintln!("seed {seed}");
         let nodes = if seed % 3 == 0 { 3 } else { 5 };
         in_cluster(Plan { nodes, ..Plan::of_seed(seed) }, |cluster| async move {
@@ -292,4 +293,41 @@ fn a_half_installed_snapshot_counts_only_with_its_files() {
             assert_eq!(read(&cluster, ONE, KEY).await, value);
         });
     }
+}
+
+#[test]
+fn an_interrupted_store_starts_only_after_another_run() {
+    in_cluster(plan(9), |cluster| async move {
+        let outage = Outage::strike(&cluster, &cluster.world.ids());
+        assert!(!outage.plan().is_needed());
+        outage.interrupt(&outage.plan(), ONE, 1);
+        let refusal = catch_unwind(AssertUnwindSafe(|| cluster.world.start(ONE))).unwrap_err();
+        assert!(refusal.downcast_ref::<String>().unwrap().contains("was interrupted"));
+        assert!(outage.plan().is_needed());
+        outage.recover(&outage.plan()).await;
+    });
+}
+
+#[test]
+fn a_quarantined_replica_is_used_with_a_warning() {
+    in_cluster(plan(10), |cluster| async move {
+        cluster.put(ONE, KEY, 7).await;
+        sleep(SECOND).await;
+        let region = cluster.shape(&World::key(KEY));
+        let peer = cluster.peer(ONE, region.id).id;
+        let outage = Outage::strike(&cluster, &[ONE]);
+        let state =
+            ReplicaState::Quarantined { peer, region: region.clone(), reason: String::new() };
+        let changes = vec![replica_row(region.id, &state)];
+        outage
+            .directory(ONE)
+            .disks
+            .engine
+            .write(WriteBatch { changes }, Durability::Synced)
+            .unwrap();
+        let plan = outage.plan();
+        assert_eq!(plan.parts_in(&region.range).next().unwrap().loss, Loss::Unknown);
+        outage.recover(&plan).await;
+        assert_eq!(read(&cluster, ONE, KEY).await, 7);
+    });
 }

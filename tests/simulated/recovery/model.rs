@@ -207,6 +207,7 @@ impl History {
             },
             fingerprint: 0,
             collected_at: UnixMillis(0),
+            is_interrupted: false,
             former_clusters: BTreeSet::new(),
             fenced: BTreeSet::new(),
             replicas: replicas.collect(),

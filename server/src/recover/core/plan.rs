@@ -34,6 +34,8 @@ pub struct Plan {
     pub survivors: Vec<(StoreIdent, u64)>,
     /// The members that did not report.
     pub lost: BTreeSet<StoreId>,
+    /// Whether a survivor is halfway through an earlier plan.
+    pub resumes: bool,
     /// The Regions that stay as they are.
     pub intact: BTreeSet<RegionId>,
     /// These replace all other Regions. In key order.
@@ -59,7 +61,7 @@ impl Plan {
     /// Returns whether there is anything to recover from.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        !self.lost.is_empty() || self.may_lose(&KeyRange::default())
+        self.resumes || !self.lost.is_empty() || self.may_lose(&KeyRange::default())
     }
 
     /// Returns whether acknowledged writes in `range` may be lost.
@@ -111,6 +113,7 @@ pub fn plan(mut reports: Vec<Report>) -> Result<Plan, RecoverError> {
         former_clusters: reports.iter().flat_map(lineage).collect(),
         survivors: reports.iter().map(|it| (it.ident.clone(), it.fingerprint)).collect(),
         lost: members.iter().copied().filter(is_lost).collect(),
+        resumes: reports.iter().any(|report| report.is_interrupted),
         intact: BTreeSet::new(),
         parts: Vec::new(),
         system_log: system_log(reports),

@@ -18,6 +18,8 @@ pub struct Report {
     /// Changes whenever a replica or a log does.
     pub fingerprint: u64,
     pub collected_at: UnixMillis,
+    /// It has begun to apply a plan, and cannot start until it finishes one.
+    pub is_interrupted: bool,
     /// The ids that the cluster had before earlier recoveries.
     pub former_clusters: BTreeSet<ClusterId>,
     /// The Stores that those recoveries left out.
