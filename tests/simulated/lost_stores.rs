@@ -1,9 +1,11 @@
 //! Disks that are lost for good: replacing one, giving up its ranges, and what a removed replica leaves.
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
-use crate::ranges::{RIGHT, boundary, under_raw_load};
+use crate::ranges::{RIGHT, boundary};
 use crate::transactions::{key, prewrite};
 use troupe_actors::client::kv_service::{Loss, ServiceError};
 use troupe_storage::raft_log::RaftLog;
+use troupe_tests::sim::checkers::linear;
+use troupe_tests::sim::clients::Clients;
 use troupe_tests::sim::filters::{Held, Verdict};
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
@@ -34,13 +36,15 @@ impl Cluster {
         self.world.start(new);
     }
 
-    /// Destroys the disk of `node`, and takes an administrator's steps.
-    async fn replace_disk(&self, node: NodeId) {
-        let store = StoreId(node.get());
+    /// Destroys the disk of `node`, and drains its Store.
+    async fn lose_disk(&self, node: NodeId) {
         self.world.forget_node(node);
-        self.insist(PdRequest::DrainStore { store }).await;
+        self.insist(PdRequest::DrainStore { store: StoreId(node.get()) }).await;
+    }
+
+    async fn replace_disk(&self, node: NodeId) {
         self.add_empty_node().await;
-        self.insist(PdRequest::RemoveStore { store }).await;
+        self.insist(PdRequest::RemoveStore { store: StoreId(node.get()) }).await;
     }
 
     /// Leaves the Region of `key` with one replica, on [`LOST`]. Returns its range.
@@ -81,6 +85,7 @@ fn the_disks_of_two_leaders_of_pd_are_replaced_while_regions_sleep() {
         cluster.put(FIRST, KEY, 7).await;
         for node in [1, 2].map(NodeId) {
             cluster.lead(SYSTEM_REGION, node).await;
+            cluster.lose_disk(node).await;
             cluster.replace_disk(node).await;
             cluster.converge().await;
         }
@@ -91,7 +96,15 @@ fn the_disks_of_two_leaders_of_pd_are_replaced_while_regions_sleep() {
 
 #[test]
 fn a_disk_is_replaced_under_load() {
-    under_raw_load(plan(7_002), |cluster| async move { cluster.replace_disk(LOST).await });
+    in_cluster(plan(7_002), |cluster| async move {
+        cluster.lose_disk(LOST).await;
+        let clients = Clients::start(&cluster.world, 1);
+        cluster.replace_disk(LOST).await;
+        clients.stop();
+        cluster.converge().await;
+        assert_eq!(linear::check(&clients.records()), None);
+        assert!(clients.counts().0 > 10, "too few operations succeeded: {:?}", clients.counts());
+    });
 }
 
 #[test]

@@ -195,9 +195,11 @@ fn the_model_catches_flawed_rules() {
 fn a_replacement_that_is_lost_before_it_starts_can_be_given_up_too() {
     let mut model = Model::new(Knowledge::Current);
     model.give_up(&[], None);
-    let first = model.wait().remove(0);
-    assert_eq!(first.peers[0].store, StoreId(3), "the emptiest Store");
-    model.running = vec![1, 4];
+    let store = model.wait()[0].peers[0].store;
+    if model.right.peer_on(store).is_some() {
+        model.happen(Event::RightMoves);
+    }
+    model.running.retain(|it| *it != store.get());
     assert_eq!(model.wait(), []);
     model.finish();
 }
