@@ -116,11 +116,24 @@ grep -q '^locked: ' stderr || fail "no transaction was cut off"
 troupe data export --data old-3
 [[ $BODY == *doc/early/* && $BODY != *doc/late/* ]] || fail "node 3 does not lag"
 
-step "all data is there, repeated payments have no effect, and no transfer is lost or half done"
+step "the payments' idempotency records are like those that this build writes"
+records() { troupe data export --data "$1" --keyspace 16777214 --prefix "idempotency/$2"; }
+(BASE=$TROUPE_URL && succeeds put /v1/kv/keys/doc/early/long "$(printf '%01000d' 7)" && pay early)
+kill_node 1
+records ../cluster/node-1/data short-early
+fresh=$(jq -sc '.[0].value // error' <<<"$BODY")
+records old-1 short-early
+BODY=$(head -n 1 <<<"$BODY") && expect ".value == $fresh"
+records old-1 ''
+formats=$(jq -r '.value.b64[:4] // empty' <<<"$BODY" | base64 -d | od -An -v -tu1 -w3 | awk '{ printf $1 }')
+[ "$formats" = 2222 ] || fail "the four records have the formats $formats"
+
+step "all data is there, and no transfer is lost or half done"
 start 1 2 3
 fails_with "stop it first" migrate --data old-1
 use_node 3
-for name in early late; do wait_until 30 "the $name payments are answered" pay "$name"; done
+# The records expire after a day, so only a new recording's payments can be repeated.
+for name in ${RECORD_FROM:+early late}; do wait_until 30 "the $name payments are answered" pay "$name"; done
 is_as_described() { describe | diff described -; }
 wait_until 30 "the data is as recorded" is_as_described
 wait_until 60 "the accounts add up" python3 "$HERE/transactions.py" check-bank bank "$BASE"
