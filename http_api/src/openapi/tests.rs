@@ -80,11 +80,13 @@ fn field_names_are_consistent() {
     }
 }
 
+/// Collects the names of all fields that are not deprecated.
 fn properties(schema: &Value, names: &mut BTreeSet<String>) {
     match schema {
         Value::Object(fields) => {
             let own = fields.get("properties").and_then(Value::as_object);
-            names.extend(own.into_iter().flat_map(|own| own.keys().cloned()));
+            let current = own.into_iter().flatten().filter(|(_, it)| it["deprecated"] != true);
+            names.extend(current.map(|(name, _)| name.clone()));
             fields.values().for_each(|field| properties(field, names));
         }
         Value::Array(items) => items.iter().for_each(|item| properties(item, names)),
@@ -124,6 +126,7 @@ fn a_one_of_is_merged_into_one_object() {
         "items",
         "key",
         "missing",
+        "more",
         "next_cursor",
         "next_start",
         "read_ts",

@@ -58,7 +58,7 @@ async fn a_scan_step_resumes_from_its_cursor() {
         request("POST", "/v1/txn").set_payload(json!({"then": [{"scan": step}]}).to_string())
     };
     let first = send!(app, scan(json!({"limit": 1}))).json()["results"][0].clone();
-    assert_eq!((&first["items"][0]["key"], first.get("more")), (&json!("a"), None));
+    assert_eq!((&first["items"][0]["key"], &first["more"]), (&json!("a"), &json!(true)));
     let cursor = &first["next_cursor"];
     let next = send!(app, scan(json!({"limit": 1, "cursor": cursor}))).json()["results"][0].clone();
     assert_eq!(next["items"][0]["key"], "n", "{next}");
