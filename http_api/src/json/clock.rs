@@ -18,12 +18,12 @@ pub struct ClocksOut {
     /// How far timestamps are ahead of the time; 0 unless that has been set back.
     pub timestamp_shift_ms: u64,
     /// This node, and those that it has compared clocks with in the last seconds.
-    pub items: Vec<ClockOut>,
+    pub items: Vec<WallClockOut>,
 }
 
 /// A node's wall clock.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct ClockOut {
+pub struct WallClockOut {
     pub node: u64,
     /// How far it is ahead of the cluster's time; negative if it is behind.
     pub offset_ms: i64,
@@ -39,7 +39,7 @@ impl ClocksOut {
         let mut offsets = vec![(node, status.as_ref().map_or(0, |it| it.own_offset_ms))];
         offsets.extend(status.iter().flat_map(|it| it.offsets_ms.iter().copied()));
         offsets.sort_unstable();
-        let item = |(node, offset_ms): (NodeId, i64)| ClockOut {
+        let item = |(node, offset_ms): (NodeId, i64)| WallClockOut {
             node: node.get(),
             offset_ms,
             wrong: offset_ms.unsigned_abs() > MAX_OFFSET_MS,
