@@ -54,14 +54,14 @@ wait_ready 60 4 7
 troupe feed --name own --to own --interval 300ms
 stop TERM 5
 start 5
-wait_ready 60 5
+writes b unseen
+wait_until 60 "the clone's own feed runs" grep -rq unseen data-5/files/own
+stop KILL 7
 
 step "the original runs beside it"
-for n in 1 2 3; do start "$n"; done
+for n in 1 2; do start "$n"; done
 use_node 1
 reads a original
 job_is changes '.state == "running"'
 use_node 5
-writes b unseen
-wait_until 60 "the clone's own feed runs" grep -rq unseen data-5/files/own
 reads a clone

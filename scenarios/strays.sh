@@ -20,6 +20,6 @@ is_refused a-node-was-rolled-back 3
 wait_until 60 "Store 3 counts as down" ctl store drain 3
 rm -r data-3
 start 3 --join "${HTTP[1]}"
-wait_until 90 "Store 3 is empty" ctl store remove 3
+wait_until 90 "Store 3 is empty" ctl store remove 3 --yes
 stop KILL 2
 reads a 3
