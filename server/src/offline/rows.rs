@@ -23,6 +23,7 @@ pub(super) struct Rows {
 }
 
 impl Rows {
+    /// Takes a snapshot of the Store, so call it after the replay.
     pub fn of(stopped: &Stopped) -> Result<Self, CliError> {
         let replicas = stopped.replicas()?;
         let mut held = Vec::from_iter(replicas.iter().filter_map(|it| it.1.range().cloned()));
@@ -30,6 +31,7 @@ impl Rows {
         Ok(Self { snapshot: stopped.disks.engine.snapshot(), held })
     }
 
+    /// Returns whether a replica on this Store has `key` in its range.
     pub fn holds(&self, key: &Key) -> bool {
         let after = self.held.partition_point(|range| range.start <= *key);
         self.held[..after].last().is_some_and(|range| range.contains(key))
