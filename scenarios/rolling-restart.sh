@@ -20,9 +20,13 @@ use_command_line() {
         sleep 0.3
     done
 }
+# COUNT: succeeds if all twelve clients have written since there were this many writes, or have ended.
+all_wrote_after() {
+    (($(tail -n "+$(($1 + 1))" "$TROUPE_SCRATCH/acknowledged" | sort -u | wc -l) == 12)) || is_gone "$clients"
+}
 keeps_serving() {
+    wait_until 60 "every client has written" all_wrote_after "$(acknowledged)"
     is_running "$clients" || fail "a request failed"
-    wait_for_writes 50
 }
 
 step "start clients that never repeat a request; most Regions stay idle and fall asleep"

@@ -40,10 +40,14 @@ class Client:
     def send(self, method: str, path: str, body: str | None = None) -> Any:
         node = self.connection()
         headers = {"Content-Type": "application/json"} if method == "POST" else {}
-        node.request(method, f"{path}?timeout=30s", body, headers)
-        reply = node.getresponse()
-        text = reply.read().decode()
-        assert reply.status == 200, f"{method} {path} at port {node.port}: {reply.status} {text}"
+        what, began = f"{method} {path} at port {node.port}", time.monotonic()
+        try:
+            node.request(method, f"{path}?timeout=30s", body, headers)
+            reply = node.getresponse()
+            text = reply.read().decode()
+        except OSError as error:
+            sys.exit(f"{time.strftime('%T')} {what}, after {time.monotonic() - began:.2f} s: {error}")
+        assert reply.status == 200, f"{what}: {reply.status} {text}"
         return json.loads(text)
 
 
