@@ -39,23 +39,19 @@ wait_until 60 "the restore has begun" has_rows copy/
 troupe job pause copy --timeout 60s
 stays_at "$(exported kv prefix=copy/)" exported kv prefix=copy/
 
-step "a restore's transaction waits for a lock, its node hangs, and the job is deleted"
+step "a restore's node hangs with its next batch ready, and the job is deleted"
+troupe backup create rows --prefix k/ --rate 8KiB
+troupe restore rows --name late --prefix k/ --new-prefix late/ --rate 2KiB --detach
 use_node 2
-post /v1/txns '{"mode":"pessimistic","ttl":"5m"}'
-expect_status 201
-txn=/v1/txns/$(jq -er .txn <<<"$BODY")
-post "$txn/ops" '{"ops":[{"put":{"key":"late/1","value":"held"}}]}'
-expect_status 200
-BASE=$(url 1) troupe restore log --name late --prefix k/ --new-prefix late/ --detach
-sleep 1
+wait_until 60 "the restore has begun" has_rows late/
 kill -STOP "$(node_pid 1)"
 is_deleted() { delete /v1/jobs/late && expect_status 404; }
 wait_until 90 "the job is deleted" is_deleted
-delete "$txn"
-wait_until 60 "a user writes to the range" troupe kv put late/1 mine
+wait_until 60 "a user writes to the range" troupe kv put late/2 mine
 expected=$(exported kv prefix=late/)
 
 step "the node wakes, and leaves the range alone"
+sleep 4 # until the next batch is due
 kill -CONT "$(node_pid 1)"
 wait_ready 60 1
 stays_at "$expected" exported kv prefix=late/

@@ -67,7 +67,7 @@ fn half_done(name: &str, error: ServiceError) -> ServiceError {
     }
     let detail =
         format!("job {name} may not have stopped yet; repeat the request: {}", error.detail);
-    ServiceError::new(Code::OutcomeUnknown, detail)
+    ServiceError::new(Code::TxnOutcomeUnknown, detail)
 }
 
 fn decode<T: DeserializeOwned>(row: &Bytes) -> Result<T> {

@@ -83,7 +83,7 @@ pub const OPERATIONS: &[Operation] = &[
         verb: Verb::Delete,
         name: "jobs_delete",
         summary: "Delete a job",
-        about: "Pauses the job, waits until it has stopped writing, and removes it and its barrier. The files and keys that it has written remain.",
+        about: "Pauses the job, waits until it has stopped writing, and removes it and its barrier. The files and keys that it has written remain. After an unknown outcome, the job may be paused; repeat the request.",
         curl: "curl -X DELETE localhost:20180/v1/jobs/monday",
         route: || web::to(remove),
         ..CHANGE
