@@ -30,20 +30,23 @@ impl Cluster {
         panic!("PD refuses {request:?}");
     }
 
-    async fn add_empty_node(&self) {
+    async fn replace_node(&self, old: NodeId) {
+        // In this order, the new node cannot get the old one's id.
         let new = self.world.add_node();
-        self.world.with_node(new, |node| node.join()).await;
+        self.world.forget_node(old);
+        let joining = self.world.with_node(new, |node| node.join());
+        tokio::time::timeout(60 * SECOND, joining).await.expect("the node joins");
         self.world.start(new);
     }
 
-    /// Destroys the disk of `node`, and drains its Store.
+    /// Stops `node` for good, and drains its Store.
     async fn lose_disk(&self, node: NodeId) {
-        self.world.forget_node(node);
+        self.world.crash(node, 0);
         self.insist(PdRequest::DrainStore { store: StoreId(node.get()) }).await;
     }
 
     async fn replace_disk(&self, node: NodeId) {
-        self.add_empty_node().await;
+        self.replace_node(node).await;
         self.insist(PdRequest::RemoveStore { store: StoreId(node.get()) }).await;
     }
 
@@ -155,8 +158,7 @@ fn lost_ranges_are_given_up_whatever_pd_knows_of_them() {
             world.until("garbage collection", 120 * SECOND, has_collected).await;
             assert_eq!(cluster.locks().await, 0);
 
-            world.forget_node(LOST);
-            cluster.add_empty_node().await;
+            cluster.replace_node(LOST).await;
             for name in ["tmp/raw", "tmp/txn"] {
                 cluster.insist(ScheduleRequest::RemoveRule(name.parse().unwrap()).into()).await;
             }

@@ -14,7 +14,7 @@ const RANGES: &[Column] = &[
     column("START", "/range/start", Cell::Plain),
     column("END", "/range/end", Cell::Plain),
     column("SPANS KEYSPACES", "/spans_keyspaces", Cell::Plain),
-    column("SIZE", "/approximate_bytes", Cell::Bytes),
+    column("ESTIMATED SIZE", "/approximate_bytes", Cell::Bytes),
 ];
 
 const IN_DOUBT: &[Column] = &[
