@@ -152,7 +152,8 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
 }
 
 /// Operations that may be partly applied, row by row or Region by Region.
-const NON_ATOMIC: [&str; 9] = [
+const NON_ATOMIC: [&str; 10] = [
+    "jobs_delete",
     "kv_import",
     "kv_delete_range",
     "raw_batch_put",
