@@ -12,6 +12,7 @@ import sys
 import time
 from collections import Counter, namedtuple
 from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -22,7 +23,7 @@ BLOCK = re.compile(
     r"|(?:(?<=\n\n)|(?<=-->\n))(?P<indented>(?:\n* {4}[^\n]*\n)+))",
     re.M | re.S,
 )
-MARKER = re.compile(r"(setup|fails|keeps running|not run)(?: `(.+?)`)?:\s+(.+)", re.S)
+MARKER = re.compile(r"(setup|fails|keeps running|not run|scenario)(?: `(.+?)`)?:\s+(.+)", re.S)
 
 # `kind` is "run" or the name of a marker, and `detail` is the marker's text.
 Command = namedtuple("Command", "line text kind detail")
@@ -130,6 +131,19 @@ def parser_problems(words, is_complete):
         yield result.stdout
 
 
+def scenario_problems(text: str, name: str):
+    """Yields the subcommands and flags of a command that the scenario `name` does not use."""
+    script = (ROOT / f"scenarios/{name}.sh").read_text()
+    for library in re.findall(r'^source ".*?/(\w+/lib.sh)"', script, re.M):
+        script += (ROOT / "scenarios" / library).read_text()
+    script, words = re.sub(r"^ *#.*", "", script, flags=re.M), shlex.split(text, comments=True)[1:]
+    subcommand = " ".join(takewhile(re.compile(r"[a-z][a-z-]*").fullmatch, words))
+    for part in subcommand, *(word for word in words if word.startswith("--")):
+        if not re.search(rf"(?<![\w-]){part}(?![\w-])", script):
+            yield f"the scenario {name} does not use `{part}`"
+    yield from problems(shlex.join(["troupe", *words]), is_complete=False)
+
+
 def run(commands, folder):
     """Runs the commands in one shell, against the demo unless the first one stops or replaces it."""
     if not commands[0].text.startswith(("make run", "stop_all")):
@@ -162,9 +176,14 @@ def test(path):
         commands = [*commands_in_blocks(document), *commands_in_sentences(document)]
         runnable = []
         for command in commands:
-            if command.kind not in ("not run", "mentioned"):
+            if command.kind == "scenario":
+                found = list(scenario_problems(command.text, command.detail))
+            elif command.kind in ("not run", "mentioned"):
+                found = list(problems(command.text, is_complete=command.kind == "not run"))
+            else:
                 runnable.append(command)
-            elif found := list(problems(command.text, is_complete=command.kind == "not run")):
+                continue
+            if found:
                 raise Failure(command.line, command.text, "\n".join(found))
         if runnable:
             run(runnable, Path(path).with_suffix(""))
