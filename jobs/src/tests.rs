@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::gc::GcBarrier;
-use troupe_types::{Code, Footprint, KeyRange, Timestamp};
+use troupe_types::{Code, Footprint, KeyRange, Timestamp, UnixMillis};
 
 fn put(ts: u64, key: &'static str) -> Change {
     let new = Some(RawValue { value: "confidential".into(), expires_at: None });
@@ -297,4 +297,16 @@ async fn most_winners(staging_folders: [&str; 2]) -> usize {
 async fn without_hard_links_a_file_still_has_one_writer() {
     assert_eq!(most_winners(["staging", "staging"]).await, 1);
     assert_eq!(most_winners(["mine", "yours"]).await, 2, "they must delete each other's files");
+}
+
+#[test]
+fn a_restore_judges_expiry_alike_before_its_node_has_heard_of_the_shift() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let (date, now) = (UnixMillis(50 * YEAR_MS), UnixMillis(51 * YEAR_MS));
+    for shift_ms in [0, YEAR_MS] {
+        for clock in [date, now] {
+            let written = Timestamp::compose(clock.get() - 1000, 0);
+            assert_eq!(crate::write::now_for(written, now, date, shift_ms), clock);
+        }
+    }
 }

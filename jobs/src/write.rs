@@ -16,6 +16,8 @@ use troupe_types::{Code, Footprint, Timestamp, UnixMillis, codec};
 
 const WRITE_BYTES: u64 = 512 << 10;
 const WRITE_KEYS: usize = 1024;
+/// PD keeps no smaller shift.
+const MIN_SHIFT_MS: u64 = 30_000;
 
 /// Returns the last change of each key in key order: those of raw keys, and the others.
 fn net_changes(changes: &[Change]) -> (Vec<&Change>, Vec<&Change>) {
@@ -36,16 +38,30 @@ fn chunks<'a>(changes: &'a [&'a Change]) -> impl Iterator<Item = &'a [&'a Change
     })
 }
 
+/// Returns the time by which a value that was written at `ts` expires. The oracle shows `now` at `date`.
+///
+/// An expiry is measured like the timestamp of its change, which may be from before this cluster's
+/// timestamps got ahead, or from another cluster.
+pub(crate) fn now_for(
+    ts: Timestamp,
+    now: UnixMillis,
+    date: UnixMillis,
+    shift_ms: u64,
+) -> UnixMillis {
+    // A node that has just started gets timestamps before it hears of the shift.
+    let ahead_ms = now.get().saturating_sub(date.get());
+    let shift_ms = if shift_ms == 0 && ahead_ms > MIN_SHIFT_MS { ahead_ms } else { shift_ms };
+    let is_unshifted = ts.physical_ms() + shift_ms / 2 < now.get();
+    if is_unshifted { UnixMillis(now.get().saturating_sub(shift_ms)) } else { now }
+}
+
 impl Jobs {
     fn txn_ops(&self, changes: &[&Change]) -> Vec<TxnOp> {
         let now = self.service().cluster_time();
-        let shift_ms = self.service().env().clock.shift().ms;
+        let clock = &self.service().env().clock;
+        let (date, shift_ms) = (clock.unix(), clock.shift().ms);
         let op = |change: &&Change| {
-            // An expiry is measured like the timestamp of its change, which may be from before this cluster's
-            // timestamps got ahead, or from another cluster.
-            let is_unshifted = change.id.ts.physical_ms() + shift_ms / 2 < now.get();
-            let now =
-                if is_unshifted { UnixMillis(now.get().saturating_sub(shift_ms)) } else { now };
+            let now = now_for(change.id.ts, now, date, shift_ms);
             match (change.id.key.clone(), change.new.clone().filter(|it| !it.is_expired(now))) {
                 (key, Some(RawValue { value, expires_at })) => {
                     TxnOp::Put { key, value, ttl_ms: expires_at.map(|at| at.get() - now.get()) }
