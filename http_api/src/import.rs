@@ -191,6 +191,8 @@ impl Import {
     pub async fn start(call: Call, space: Space, body: PacedBody) -> Result<Self, Problem> {
         let max = call.state.parts.config.limits.import_line.as_usize();
         let must_verify = call.query.switch("verify")?;
+        // Rows are stamped, or skipped as expired, long before they are written.
+        call.service().wait_for_clock(&call.options()).await?;
         if space == Space::Txn {
             // Refreshes the service's cluster time, which expiry is measured against.
             call.service().timestamp(&call.options()).await?;

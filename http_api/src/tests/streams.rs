@@ -1,11 +1,13 @@
 //! Import, export, and bodies that arrive slowly over a real socket.
-use super::fake::{app, gateway, parts, request, send};
+use super::fake::{app, gateway, parts, request, send, service};
 use crate::server::start;
+use crate::state::HttpState;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
+use troupe_actors::testing::FakeTransport;
 use troupe_config::{ByteSize, Config};
 use troupe_types::RegionError;
 use troupe_types::command::RawChecksum;
@@ -198,6 +200,18 @@ async fn an_import_does_not_revive_expired_rows() {
         let both = request("POST", &format!("/v1/{space}/import")).set_payload(both);
         assert_eq!(send!(app, both).code(), "BAD_PARAMETER");
     }
+}
+
+#[actix_web::test]
+async fn an_import_skips_no_row_by_an_unchecked_clock() {
+    let (mut parts, fake) = parts(Config::default());
+    parts.env = parts.env.clone().with_cluster_clock();
+    parts.service = service(&parts.config, &parts.env, &fake, (FakeTransport::default(), None));
+    let state = HttpState::new(parts).unwrap();
+    let app = app!(state);
+    let row = json!({ "key": "a", "value": "1", "expires_at_ms": 1 });
+    let import = request("POST", "/v1/raw/import?timeout=200ms").set_payload(format!("{row}\n"));
+    assert_eq!(send!(app, import).code(), "NOT_READY");
 }
 
 /// Regression: an export could not be imported if a TiKV client had written either.

@@ -30,6 +30,14 @@ impl KvService {
         self.oracle.cluster_time()
     }
 
+    /// Waits until a node that has just started has checked its clock.
+    ///
+    /// # Errors
+    /// `NOT_READY` if the clock was wrong, or is still unchecked at the deadline.
+    pub async fn wait_for_clock(&self, options: &CallOptions) -> Result<(), ServiceError> {
+        self.oracle.wait_for_clock(options).await
+    }
+
     /// Returns the row for `key` as of `at`, and the replica that served it. If `at` is `None`,
     /// reads the latest commit, and fetches a timestamp only to decide whether it has expired.
     ///
