@@ -95,7 +95,15 @@ fn timestamps_grow_and_keep_coming_when_pds_clock_steps_back_an_hour() {
             for round in 0_u64..6 {
                 let pd = cluster.wait_for_leader(SYSTEM_REGION).await;
                 match round % 3 {
-                    0 => cluster.world.with_node(pd, |node| node.clock.step_unix(-HOUR_MS)),
+                    0 => {
+                        // PD ignores a single clock.
+                        let before = cluster.unix(pd).get();
+                        for node in cluster.world.ids() {
+                            cluster.world.with_node(node, |node| node.clock.step_unix(-HOUR_MS));
+                        }
+                        let is_back = || cluster.unix(pd).get() + 60_000 < before;
+                        cluster.until("PD's time to go back", 30 * SECOND, is_back).await;
+                    }
                     1 => {
                         let next = cluster.others(pd)[0];
                         cluster.world.with_node(next, |node| node.clock.step_unix(-HOUR_MS));

@@ -58,18 +58,21 @@ fn timestamps_follow_the_clock_but_never_go_back() {
 /// expire until it caught up, and their keys were unreadable.
 #[test]
 fn timestamps_advance_while_the_wall_clock_is_behind() {
-    let mut pd = Bench::first(1, 1);
-    let before = take(&mut pd, 1);
-    pd.unix.0 -= 3_600_000;
-    let began = pd.now;
-    for _ in 0..200 {
-        pd.tick(true);
-        take(&mut pd, 1);
+    // Only the larger step makes a shift.
+    for step_ms in [25_000, 3_600_000] {
+        let mut pd = Bench::first(1, 1);
+        let before = take(&mut pd, 1);
+        pd.unix.0 -= step_ms;
+        let began = pd.now;
+        for _ in 0..200 {
+            pd.tick(true);
+            take(&mut pd, 1);
+        }
+        let passed = u64::try_from(pd.now.since(began).as_millis()).unwrap();
+        let grown = take(&mut pd, 1).physical_ms() - before.physical_ms();
+        assert!(passed > 1_000, "{passed} ms is too short to measure");
+        assert!((passed * 3 / 4..=passed).contains(&grown), "{grown} ms in {passed} ms");
     }
-    let passed = u64::try_from(pd.now.since(began).as_millis()).unwrap();
-    let grown = take(&mut pd, 1).physical_ms() - before.physical_ms();
-    assert!(passed > 1_000, "{passed} ms is too short to measure");
-    assert!((passed * 3 / 4..=passed).contains(&grown), "{grown} ms in {passed} ms");
 }
 
 #[test]
