@@ -23,7 +23,7 @@ pub(crate) fn shifted(call: &Call, name: &'static str, when: When) -> Result<Whe
     shift.physical_at(date).map(When::Wall).ok_or_else(|| {
         let detail = format!(
             "the cluster's clock was wrong before {}, so earlier dates are ambiguous; \
-             give `{name}` as a version, or an age such as `-5m`. {ADVICE}",
+             give `{name}` as a version. {ADVICE}",
             WallTime(shift.since)
         );
         Problem::bad_parameter(name, detail)
