@@ -29,6 +29,10 @@ pub const TOLERANCE: Offset = SECOND / 2;
 pub const READING_LIFE: Duration = Duration::from_secs(5);
 /// How long a larger correction must last.
 const JUMP_WAIT: Duration = Duration::from_secs(10);
+/// A virtual machine's monotonic clock stands still while its host sleeps. A single node takes a jump
+/// of up to this size for such a sleep, once it has lasted [`SLEEP_WAIT`].
+const MAX_SLEEP: Offset = 4 * DAY;
+const SLEEP_WAIT: Duration = Duration::from_secs(600);
 /// A correction that changes by more than this while it waits is a new one.
 const SAME_JUMP: Offset = 5 * SECOND;
 /// How long a guess waits for silent voters.
@@ -124,6 +128,7 @@ impl Timekeeper {
         self.time
     }
 
+    /// Returns how well the time has been checked.
     #[must_use]
     pub fn trust(&self) -> ClockTrust {
         self.trust
@@ -249,11 +254,13 @@ impl Timekeeper {
         }
     }
 
-    /// Without a witness, a jump must last as long as it is large: an hour's is followed after an hour.
+    /// Without a witness, a jump must last as long as it is large, unless the machine may have slept.
     fn wait_for(&self, target: Offset) -> Duration {
         let returns_to_record = self.is_before_record(self.time) && !self.is_before_record(target);
         if self.is_alone() && !returns_to_record {
-            JUMP_WAIT.max(Duration::from_micros(target.abs_diff(self.time)))
+            let wait = JUMP_WAIT.max(Duration::from_micros(target.abs_diff(self.time)));
+            let may_have_slept = (0..=MAX_SLEEP).contains(&target.saturating_sub(self.time));
+            if may_have_slept { wait.min(SLEEP_WAIT) } else { wait }
         } else {
             JUMP_WAIT
         }

@@ -141,6 +141,16 @@ fn a_single_node_follows_a_jump_that_lasts_as_long_as_it_is_large() {
 }
 
 #[test]
+fn a_single_node_catches_up_after_its_host_has_slept_for_a_night() {
+    let (mut model, night) = (Model::running(1), 16 * 3600 * SECOND);
+    model.walls[0] = night;
+    model.run(600);
+    model.expect(0, 0);
+    model.run(1);
+    model.expect(night, 0);
+}
+
+#[test]
 fn a_single_node_doubts_a_long_absence_for_an_hour() {
     let mut model = Model::start(&[0], -MONTH);
     model.run(3600);
