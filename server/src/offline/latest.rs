@@ -7,13 +7,15 @@ use super::rows::{Rows, key_name};
 use crate::error::CliError;
 use bytes::Bytes;
 use std::ops::ControlFlow;
+use troupe_pd_actor::core::rows::SHIFT;
 use troupe_storage::StorageError;
 use troupe_storage::engine::Cf;
 use troupe_storage::mvcc::keys::{Ordered, split, stored_key};
 use troupe_storage::mvcc::{Lock, Reader, Version, WriteRecord};
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::{LockKind, WriteKind};
-use troupe_types::{Key, KeyRange, Timestamp};
+use troupe_types::{Key, KeyRange, Timestamp, UnixMillis, codec};
 
 /// Passes each key in `range` to `emit`, even if it has expired: this machine's clock is not the
 /// cluster's. Returns the keys that are locked by transactions that had not committed.
@@ -31,6 +33,8 @@ pub(super) fn values(
         })?;
         return Ok(locked);
     }
+    let shift_ms = shift(rows).unwrap_or_default().ms;
+    let date = |UnixMillis(ms): UnixMillis| UnixMillis(ms.saturating_sub(shift_ms));
     let mut previous = Vec::new();
     rows.scan(Cf::Write, range, problems, &mut |row, _| {
         let encoded = split(row)?.0;
@@ -46,7 +50,8 @@ pub(super) fn values(
         }
         match reader.newest_change(&key, Timestamp::MAX)? {
             Some(Version { record, .. }) if record.kind == WriteKind::Put => {
-                let (value, expires_at) = (reader.value(&key, &record)?, record.expires_at);
+                let (value, expires_at) =
+                    (reader.value(&key, &record)?, record.expires_at.map(date));
                 emit(stored_key(encoded)?, RawValue { value, expires_at })
             }
             Some(_) | None => Ok(()),
@@ -62,7 +67,7 @@ pub(super) fn values(
             Some(true) if lock.kind == LockKind::Delete => return Ok(()),
             Some(true) => {
                 let value = reader.locked_value(&Ordered::from_encoded(row), &lock)?;
-                return emit(key, RawValue { value, expires_at: lock.expires_at });
+                return emit(key, RawValue { value, expires_at: lock.expires_at.map(date) });
             }
             Some(false) => "had not committed on this Store",
             None => {
@@ -80,6 +85,13 @@ pub(super) fn values(
         problems.add(format!("{unknown} locked keys may lack a committed write"));
     }
     Ok(locked)
+}
+
+/// Transactional values expire by timestamps, but an export holds dates. Only PD's replicas know the
+/// difference.
+fn shift(rows: &Rows) -> Option<TimestampShift> {
+    let stored = rows.snapshot.get(Cf::Default, SHIFT).ok()??;
+    codec::decode(&stored).ok()
 }
 
 fn changes_value(lock: &Lock) -> bool {

@@ -1,13 +1,15 @@
 //! Tests which value a locked key is exported with. `scenarios/offline.sh` covers real directories.
 use super::rows::Rows;
 use super::{Findings, latest};
+use troupe_pd_actor::core::rows::SHIFT;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::mvcc::keys::versioned;
 use troupe_storage::mvcc::{Lock, WriteRecord};
 use troupe_types::key::{encode_ordered, txn_key, txn_range};
+use troupe_types::pd::clock::TimestampShift;
 use troupe_types::txn::{LockKind, WriteKind};
-use troupe_types::{Key, Timestamp};
+use troupe_types::{Key, Timestamp, UnixMillis, codec};
 
 fn key(name: &str) -> Key {
     txn_key(0, name.as_bytes())
@@ -18,7 +20,7 @@ fn record(name: &str, kind: WriteKind, start: u64, commit: u64) -> Modify {
         kind,
         start_ts: Timestamp(start),
         short_value: Some("old".into()),
-        expires_at: None,
+        expires_at: Some(UnixMillis(900)),
         protects_rollback: false,
         last_change: None,
     };
@@ -33,7 +35,7 @@ fn lock(name: &str, kind: LockKind, primary: &str, secondaries: &[&str]) -> Modi
         start_ts: Timestamp(10),
         ttl_ms: 1,
         short_value: Some("new".into()),
-        expires_at: None,
+        expires_at: Some(UnixMillis(800)),
         for_update_ts: Timestamp::ZERO,
         txn_size: 2,
         min_commit_ts: Timestamp(11),
@@ -60,6 +62,25 @@ fn exported(rows: &[Modify]) -> String {
         Ok(())
     });
     [values, " locked".repeat(locked.unwrap().count), " unknown".repeat(problems.count)].concat()
+}
+
+#[test]
+fn expiry_is_exported_as_a_date_when_timestamps_are_ahead() {
+    let (engine, range) = (MemoryEngine::new(), txn_range(0, b"", b""));
+    let shift = TimestampShift { ms: 500, since: UnixMillis(1) };
+    let changes = vec![
+        Modify::Put(Cf::Default, SHIFT.into(), codec::encode(&shift).into()),
+        record("p", WriteKind::Put, 10, 12),
+        lock("a", LockKind::Put, "p", &[]),
+    ];
+    engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
+    let rows = Rows { snapshot: engine.snapshot(), held: vec![range.clone()] };
+    let mut dates = Vec::new();
+    let locked = latest::values(&rows, &range, &mut Findings::default(), &mut |_, row| {
+        dates.push(row.expires_at.unwrap().get());
+        Ok(())
+    });
+    assert_eq!((dates, locked.unwrap().count), (vec![400, 300], 0));
 }
 
 #[test]
