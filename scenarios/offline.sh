@@ -77,6 +77,11 @@ said "the keys from raw@0:.* are damaged"
 BODY=$(tail -n 1 stdout) && expect '.rows > 900 and .rows < 1001'
 same "$(grep -cvxFf raw.ndjson stdout)" 1
 
+step "a keyspace whose first block is damaged is still listed"
+copy && scratch "$(largest_table)" 10
+offline 0 inspect copy
+BODY=$(<stdout) && expect 'any(.keyspaces[]; . == "raw@0")'
+
 step "without a table file or the manifest, the other files are read"
 copy && rm "$(largest_table)"
 offline 74 verify copy

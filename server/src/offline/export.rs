@@ -1,6 +1,6 @@
 //! `troupe data export`: writes one keyspace in the format of `troupe kv export`.
 use super::rows::{Rows, key_name, keyspace_name};
-use super::{latest, open_replayed};
+use super::{Findings, latest, open_replayed};
 use crate::cli::{DataExportArgs, SpaceName};
 use crate::error::CliError;
 use crate::output::{Progress, output_error};
@@ -57,7 +57,9 @@ fn print_notes(rows: &Rows, range: &KeyRange, unconfirmed: u64) {
         );
     }
     let exported = keyspace_name(&range.start);
-    let mut others = Vec::from_iter(rows.keyspaces());
+    let mut damage = Findings::default();
+    let mut others = Vec::from_iter(rows.keyspaces(&mut damage));
+    damage.print("note");
     others.retain(|name| Some(name) != exported.as_ref());
     if !others.is_empty() {
         let others = others.join(", ");

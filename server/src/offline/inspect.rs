@@ -22,7 +22,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(super) fn run(folder: &Path, format: OutputFormat) -> Result<(), CliError> {
-    let (stopped, _, problems) = open_replayed(folder)?;
+    let (stopped, _, mut problems) = open_replayed(folder)?;
     let mut replicas = stopped.replicas()?;
     replicas.sort_by(|one, other| one.1.range().cmp(&other.1.range()));
     let mut items = Vec::new();
@@ -36,7 +36,7 @@ pub(super) fn run(folder: &Path, format: OutputFormat) -> Result<(), CliError> {
             ReplicaState::Tombstone { .. } => continue,
         });
     }
-    let (ident, keyspaces) = (&stopped.ident, Rows::of(&stopped)?.keyspaces());
+    let (ident, keyspaces) = (&stopped.ident, Rows::of(&stopped)?.keyspaces(&mut problems));
     let mut answer = json!({
         "cluster": ident.cluster, "node": ident.node, "store": ident.store, "keyspaces": keyspaces,
     });

@@ -85,30 +85,38 @@ impl Rows {
         Ok(())
     }
 
-    /// Lists the clients' keyspaces that have rows, as far as they are readable.
-    pub fn keyspaces(&self) -> BTreeSet<String> {
+    /// Lists the clients' keyspaces that have rows. Those after a damaged block are found backwards.
+    pub fn keyspaces(&self, problems: &mut Findings) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         for (cf, mode) in
             [(Cf::Default, RAW_PREFIX), (Cf::Write, TXN_PREFIX), (Cf::Lock, TXN_PREFIX)]
         {
-            let mut rest = KeyRange::prefix(&[mode]);
-            while let Some(prefix) = self.first_prefix(cf, &rest) {
-                rest.start = prefix_end(&prefix);
+            let (mut rest, mut reverse) = (KeyRange::prefix(&[mode]), false);
+            while !rest.is_empty() {
+                let mut first: Option<[u8; PREFIX_LEN]> = None;
+                let scanned = self.snapshot.scan(cf, &rest, reverse, &mut |row, _| {
+                    first = row.first_chunk().copied();
+                    ControlFlow::Break(())
+                });
+                if let Err(error) = scanned {
+                    if !std::mem::replace(&mut reverse, true) {
+                        continue;
+                    }
+                    problems
+                        .add(format!("some keyspaces may be unlisted: {}", with_causes(&error)));
+                    break;
+                }
+                let Some(prefix) = first else { break };
+                match reverse {
+                    false => rest.start = prefix_end(&prefix),
+                    true => rest.end = Key::copy_from_slice(&prefix),
+                }
                 let is_own =
                     mode == TXN_PREFIX && keyspace_of(&prefix) == Some(COORDINATOR_KEYSPACE);
                 found.extend(keyspace_name(&prefix).filter(|_| !is_own));
             }
         }
         found
-    }
-
-    fn first_prefix(&self, cf: Cf, rows: &KeyRange) -> Option<[u8; PREFIX_LEN]> {
-        let mut first = None;
-        let scanned = self.snapshot.scan(cf, rows, false, &mut |row, _| {
-            first = row.first_chunk().copied();
-            ControlFlow::Break(())
-        });
-        scanned.ok().and(first)
     }
 }
 
