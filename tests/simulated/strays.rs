@@ -85,7 +85,13 @@ fn raft_exposes_an_image_that_has_every_beat() {
         world.with_node(stray, |node| node.holds.release("lineage"));
         world.start(stray);
         cluster.put(leader, KEY, 2).await;
-        assert!(matches!(until_stopped(&cluster, stray).await, Stray::RolledBack { .. }));
+        let verdict = until_stopped(&cluster, stray).await;
+        assert!(matches!(verdict, Stray::RolledBack { .. }));
+        // Only the leader knows what is missing, so the stray must remember it.
+        world.crash(stray, 0);
+        world.crash(leader, 0);
+        world.start(stray);
+        assert_eq!(until_stopped(&cluster, stray).await, verdict);
     });
 }
 

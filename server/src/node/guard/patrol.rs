@@ -86,7 +86,9 @@ impl Guard {
             for store in stores.iter() {
                 // Only Raft notices an image that is younger than the last witnessed beat.
                 if store.router.missed_commits.load(Ordering::Relaxed) > MAX_MISSED_COMMITS {
-                    return Stray::RolledBack { store: store.id };
+                    let verdict = Stray::RolledBack { store: store.id };
+                    self.core().condemn(verdict.clone());
+                    return verdict;
                 }
                 self.core().give_up(store.given_up.lock().iter().copied());
             }

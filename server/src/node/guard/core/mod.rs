@@ -260,7 +260,8 @@ impl GuardCore {
         self.give_up(given_up);
     }
 
-    fn condemn(&mut self, verdict: Stray) {
+    /// Makes this node a stray, also after a restart. The first verdict stands.
+    pub fn condemn(&mut self, verdict: Stray) {
         self.verdict.get_or_insert(verdict);
     }
 }
