@@ -25,7 +25,8 @@ pub enum Stray {
     #[error(
         "the cluster at {caller} expects its node {node} at these addresses, but that node's data is not here. \
          Mount its disk, or run `troupe ctl store drain {store}` and start with an empty directory and \
-         --join {caller}. To run a separate cluster here, pass --new-cluster. {PAGE}#a-node-lost-its-disk"
+         --join {caller}. If this directory has served clients, keep it: their writes are nowhere else. To \
+         run it as a separate cluster, pass --new-cluster. {PAGE}#a-node-lost-its-disk"
     )]
     Wiped { node: NodeId, store: StoreId, caller: String },
     /// The survivors of a lost majority have gone on under a new cluster id.

@@ -97,6 +97,7 @@ fn only_an_unintended_cluster_at_both_addresses_gives_way() {
         }
         ask(&mut member, &mut new, Moment(0));
         assert_eq!((new.verdict().is_some(), member.verdict()), (stops, None));
+        assert!(new.verdict().is_none_or(|it| it.to_string().contains("keep it")));
     }
 }
 
