@@ -26,7 +26,6 @@ use translate::{OLD_FORMAT, OUTCOMES};
 use troupe_storage::engine::{
     Cf, Durability, ExportedFile, KvEngine, Modify, WriteBatch, verify_files,
 };
-use troupe_storage::error::SEE_DAMAGED;
 use troupe_storage::raft_log::engine::{EngineRaftLog, RaftLogOptions};
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{
@@ -223,7 +222,9 @@ impl Migration<'_> {
 }
 
 fn damaged(what: &str, why: &dyn std::fmt::Display) -> CliError {
-    CliError::Corrupt(format!("cannot migrate {what}: {why}. {SEE_DAMAGED}"))
+    CliError::Corrupt(format!(
+        "cannot migrate {what}: {why}. See docs/operating/accidents.md#a-directory-is-too-old"
+    ))
 }
 
 #[cfg(test)]
