@@ -181,7 +181,6 @@ for region in $(jq '.items[].id' <<<"$BODY"); do wait_until 30 "Region $region i
 TROUPE_BIN=$NEW
 for archive in "$RELEASES"/*.tar.gz; do
     version=$(basename "$archive" .tar.gz) && folder=$TROUPE_SCRATCH/release-$version
-    [[ $version != 0.1.0* ]] || continue # needs `troupe migrate`, which has its own tests
     step "open the data directory of $version, whose certificates may have expired"
     mkdir "$folder"
     tar -C "$folder" --no-same-owner -xzf "$archive"
