@@ -22,12 +22,6 @@ pub enum Feature {
     Restrictions,
     /// PD compares its clock with those of other nodes.
     ClockChecks,
-    /// Copied and rolled-back data directories are detected.
-    Incarnations,
-    /// Nodes tell each other their new addresses.
-    AddressChanges,
-    /// The writes of a deleted job are refused.
-    JobFencing,
 }
 
 impl Feature {
@@ -35,12 +29,7 @@ impl Feature {
     #[must_use]
     pub const fn since(self) -> ClusterVersion {
         match self {
-            Self::ClientHints
-            | Self::Restrictions
-            | Self::ClockChecks
-            | Self::Incarnations
-            | Self::AddressChanges
-            | Self::JobFencing => ClusterVersion(1),
+            Self::ClientHints | Self::Restrictions | Self::ClockChecks => ClusterVersion(1),
         }
     }
 }
