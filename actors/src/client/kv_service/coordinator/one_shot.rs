@@ -224,8 +224,9 @@ impl Coordinator {
                 Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
             }
             Ok(Execution::Fresh(stored)) => {
+                // Boxed, because it would make the whole task larger, which is copied when it is spawned.
                 let Finished { outcome: committed, cleanup } =
-                    self.commit(&txn, Timestamp::ZERO, options).await;
+                    Box::pin(self.commit(&txn, Timestamp::ZERO, options)).await;
                 if txn.may_lock_late {
                     // An unanswered take may have locked rows that its retry did not reach.
                     self.clean_up(Cleanup::unused_locks(&txn));
