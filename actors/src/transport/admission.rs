@@ -191,7 +191,7 @@ fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> 
 }
 
 fn binary_header(request: &http::Request<Body>, name: &'static str) -> Option<Bytes> {
-    request.headers().get(name)?;
-    let metadata = MetadataMap::from_headers(request.headers().clone());
-    metadata.get_bin(name)?.to_bytes().ok()
+    let mut header = http::HeaderMap::new();
+    header.insert(name, request.headers().get(name)?.clone());
+    MetadataMap::from_headers(header).get_bin(name)?.to_bytes().ok()
 }

@@ -252,7 +252,7 @@ fn ok<T: Serialize>(reply: &T) -> HandlerResult {
 
 /// Formats a timestamp as a header value.
 fn decimal(ts: Timestamp) -> HeaderValue {
-    HeaderValue::try_from(ts.to_string()).expect("invariant: decimal digits")
+    HeaderValue::from(ts.get())
 }
 
 fn served_by(builder: &mut HttpResponseBuilder, by: ServedBy) {

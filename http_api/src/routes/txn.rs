@@ -80,8 +80,9 @@ async fn run(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let asked = if outcome.succeeded { then.asked } else { otherwise.asked };
     let mut reply = HttpResponse::Ok();
     let moment = if wrote(&outcome) { &VERSION } else { &READ_TS };
-    reply.insert_header((moment.clone(), decimal(outcome.commit_ts)));
-    reply.insert_header((COMMIT_TS.clone(), decimal(outcome.commit_ts)));
+    let commit_ts = decimal(outcome.commit_ts);
+    reply.insert_header((moment.clone(), commit_ts.clone()));
+    reply.insert_header((COMMIT_TS.clone(), commit_ts));
     let style = RowStyle { enc, keys_only: false, now: call.service().cluster_time() };
     let shift = call.shift();
     let show = move |outcome| {
