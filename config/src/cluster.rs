@@ -1,9 +1,8 @@
 //! Settings for the whole cluster: which keys allow them, and how they combine with a node's own.
 use crate::error::ConfigError;
 use crate::file::{is_known, unknown_key};
-use crate::layers::{Layers, Loaded, Origin, info_of};
+use crate::layers::{Layers, Loaded, Origin};
 use crate::sections::Config;
-use crate::table::Kind;
 use std::collections::BTreeMap;
 
 /// What changing a key for the whole cluster does.
@@ -80,7 +79,7 @@ impl Layers {
     /// # Errors
     /// Fails if the node's own configuration is invalid.
     pub fn combine(&self, settings: &BTreeMap<String, String>) -> Result<Combined, ConfigError> {
-        let (settings, mut ignored) = (spell_out_months(settings), BTreeMap::new());
+        let mut ignored = BTreeMap::new();
         if let Ok(loaded) = self.with_settings(settings.iter()) {
             return Ok(Combined { loaded, ignored });
         }
@@ -123,18 +122,6 @@ impl Layers {
 pub fn check_key(key: &str) -> Result<(), ConfigError> {
     let unknown = || ConfigError::UnknownKeys(vec![unknown_key(Origin::Cluster.to_string(), key)]);
     is_known(key).then_some(()).ok_or_else(unknown)
-}
-
-/// A cluster may have stored a duration with the unit `M`, which is refused in new values. Ignoring
-/// it could shorten `gc.life-time`.
-fn spell_out_months(settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let mut settings = settings.clone();
-    for (key, text) in &mut settings {
-        if info_of(key).is_some_and(|info| info.kind == Kind::Duration) {
-            *text = text.replace('M', "months");
-        }
-    }
-    settings
 }
 
 #[cfg(test)]

@@ -301,7 +301,6 @@ fn every_layer_refuses_a_value_that_would_be_misread() {
         ("log.level", "info,troupe-actors=debug", "info, troupe_actors=debug"),
         ("log.level", "info,troupe_actors:debug", "info,troupe_actors"),
         ("log.level", "info,raft=verbose", "info,[{region}]=debug"),
-        ("gc.life-time", "10M", "10m"),
         ("http.keep-alive", "18446744073709551615s", "10y"),
         ("http.allowed-hosts", "*.example", "db.example"),
         ("jobs.directory", "s3://bucket", "/mnt/bucket"),
@@ -318,10 +317,12 @@ fn every_layer_refuses_a_value_that_would_be_misread() {
 }
 
 #[test]
-fn a_stored_setting_in_months_keeps_its_meaning() {
-    let stored = BTreeMap::from([("gc.life-time".to_owned(), "1M".to_owned())]);
-    let life_time = Layers::new().combine(&stored).unwrap().loaded.config.gc.life_time;
-    assert_eq!(life_time.as_secs() / 86_400, 30);
+fn every_layer_accepts_months_and_centuries() {
+    for (text, days) in [("1M", 30), ("1000y", 36_525)] {
+        assert_eq!(verdicts("jobs.hold", text), [true; 4], "{text}");
+        let hold = load(&format!("jobs.hold = '{text}'"), &[]).unwrap().config.jobs.hold;
+        assert_eq!(hold.as_secs() / 86_400, days);
+    }
 }
 
 #[test]

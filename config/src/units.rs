@@ -121,7 +121,7 @@ pub mod duration {
     use serde::de::Error as _;
     use std::time::Duration;
 
-    /// A hundred years. A longer setting could overflow a timer, and the node would not start.
+    /// A hundred years. A longer setting means "for ever", and is cut so that no timer overflows.
     const MAX_SETTING: Duration = Duration::from_secs(36_525 * 86_400);
 
     /// Formats a duration without spaces, such as `1m30s`.
@@ -168,12 +168,11 @@ pub mod duration {
     /// Deserialises a setting from a string.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let problem = match from_text(&text).map_err(D::Error::custom)? {
-            _ if text.contains('M') => "is ambiguous; write `m` for minutes, or `months`",
-            duration if duration > MAX_SETTING => "is too long; the limit is 100 years",
-            duration => return Ok(duration),
-        };
-        Err(D::Error::custom(format!("`{text}` {problem}")))
+        let duration = from_text(&text).map_err(D::Error::custom)?;
+        if u64::try_from(duration.as_millis()).is_err() {
+            return Err(D::Error::custom(format!("`{text}` is too long; write at most 100y")));
+        }
+        Ok(duration.min(MAX_SETTING))
     }
 }
 
