@@ -70,7 +70,20 @@ impl Layers {
     /// # Errors
     /// The first invalid setting, or all violated rules.
     pub fn check_settings(&self, settings: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-        self.overridable().with_settings(settings.iter()).map(drop)
+        self.check_changes(settings, |_| true)
+    }
+
+    /// Like [`Self::check_settings`], but only a key that `is_changed` must have flawless names.
+    ///
+    /// # Errors
+    /// The first invalid setting, or all violated rules.
+    pub fn check_changes(
+        &self,
+        settings: &BTreeMap<String, String>,
+        is_changed: impl Fn(&str) -> bool,
+    ) -> Result<(), ConfigError> {
+        let config = self.overridable().with_settings(settings.iter())?.config;
+        config.validate_with(|key| settings.contains_key(key) && is_changed(key))
     }
 
     /// Adds the cluster's `settings`. A node must run whatever they are, so it leaves out those that it
@@ -110,7 +123,7 @@ impl Layers {
         let mut layers = self.clone();
         settings.into_iter().try_for_each(|(key, text)| layers.cluster(key, text))?;
         let loaded = layers.load()?;
-        loaded.config.validate()?;
+        loaded.config.validate_for_start()?;
         Ok(loaded)
     }
 }

@@ -13,6 +13,10 @@ pub(crate) fn problem(filter: &str) -> Option<String> {
     ))
 }
 
+pub(crate) fn has_no_directive(filter: &str) -> bool {
+    !filter.split(',').map(str::trim).any(is_directive)
+}
+
 fn is_directive(part: &str) -> bool {
     match part.rsplit_once('=').filter(|_| !part.ends_with(']')) {
         Some((target, level)) => is_target(target) && is_level(level),

@@ -83,6 +83,24 @@ impl Config {
     /// # Errors
     /// Returns [`ConfigError::Invalid`] with every violation.
     pub fn validate(&self) -> Result<(), ConfigError> {
+        self.validate_with(|_| true)
+    }
+
+    /// Checks the rules without which a node cannot run, and returns what else [`Self::validate`]
+    /// would refuse. A node may have been running with such a value, so it must start again.
+    ///
+    /// # Errors
+    /// Returns [`ConfigError::Invalid`] with every violation of those rules.
+    pub fn validate_for_start(&self) -> Result<Vec<Finding>, ConfigError> {
+        let has_no_level = crate::log_filter::has_no_directive(&self.log.level);
+        self.validate_with(|key| key == "log.level" && has_no_level).map(|()| text::check(self))
+    }
+
+    /// Applies the rules for names and paths only to the keys for which `is_strict` holds.
+    pub(crate) fn validate_with(
+        &self,
+        is_strict: impl Fn(&str) -> bool,
+    ) -> Result<(), ConfigError> {
         let mut findings = Findings(Vec::new());
         node(&self.node, &mut findings);
         cluster(&self.cluster, &mut findings);
@@ -102,7 +120,7 @@ impl Config {
             "must be at least 10s",
         );
         http(&self.http, &mut findings);
-        text::check(self, &mut findings);
+        findings.0.extend(text::check(self).into_iter().filter(|it| is_strict(it.key)));
         if findings.0.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(findings.0)) }
     }
 }

@@ -29,11 +29,15 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     let mut boot = BootConfig::load(layers(args, std::env::vars())?, token)?;
     boot.is_intended = args.new_cluster;
     if args.check_config {
+        boot.config.validate()?;
         eprintln!("troupe: the configuration is valid");
         return Ok(ExitCode::SUCCESS);
     }
     crate::sys::create_private_files();
     logs::init(&boot.config.log)?;
+    for finding in boot.config.validate_for_start()? {
+        tracing::warn!(%finding, "a setting may not do what it seems to say");
+    }
     if boot.config.node.insecure {
         tracing::warn!("insecure: anyone who can reach this node can read and write all data");
     }

@@ -46,6 +46,22 @@ fn settings_that_depend_on_each_other_survive_an_unknown_one() {
 }
 
 #[test]
+fn a_doubtful_value_in_use_stops_neither_a_node_nor_other_changes() {
+    let mut layers = Layers::new();
+    let file = "node.data = ['~/data']\nnode.labels.rack = ''\nlog.level = 'info,h2'";
+    layers.file("f", file).unwrap();
+    let stored = settings(&[("http.allowed-hosts", "db,*.db"), ("schedule.balance", "false")]);
+    let config = layers.combine(&stored).unwrap().loaded.config;
+    assert_eq!(config.http.allowed_hosts, ["db", "*.db"]);
+    assert_eq!(config.validate_for_start().unwrap().len(), 4);
+    layers.check_changes(&stored, |key| key == "schedule.balance").unwrap();
+    assert!(layers.check_settings(&stored).is_err());
+
+    layers.flag("--log-level", "log.level", "warning").unwrap();
+    assert!(layers.combine(&stored).is_err());
+}
+
+#[test]
 fn dangerous_settings_are_refused() {
     let check = |key, text| Layers::new().check_settings(&settings(&[(key, text)]));
     for (key, text) in [

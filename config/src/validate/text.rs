@@ -1,19 +1,21 @@
 //! Rules for names and paths, where a mistake would otherwise be taken literally and go unnoticed.
 use super::Findings;
+use crate::error::Finding;
 use crate::log_filter;
 use crate::sections::Config;
 
-pub(super) fn check(config: &Config, findings: &mut Findings) {
+pub(super) fn check(config: &Config) -> Vec<Finding> {
+    let mut findings = Findings(Vec::new());
     if let Some(problem) = log_filter::problem(&config.log.level) {
         findings.require(false, "log.level", problem);
     }
     for path in &config.node.data {
-        directory("node.data", &path.to_string_lossy(), findings);
+        directory("node.data", &path.to_string_lossy(), &mut findings);
     }
     for (key, path) in
         [("node.certs", &config.node.certs), ("jobs.directory", &config.jobs.directory)]
     {
-        path.iter().for_each(|path| directory(key, path, findings));
+        path.iter().for_each(|path| directory(key, path, &mut findings));
     }
     for (name, value) in &config.node.labels {
         let problem = format!("`{name}={value}` needs a name and a value, as in zone=a");
@@ -28,6 +30,7 @@ pub(super) fn check(config: &Config, findings: &mut Findings) {
         let problem = format!("`{host}` is not a host name; list each name in full");
         findings.require(is_bare, "http.allowed-hosts", problem);
     }
+    findings.0
 }
 
 fn is_label(name: &str) -> bool {

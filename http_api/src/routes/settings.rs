@@ -167,7 +167,7 @@ fn check(
             None => troupe_config::check_key(key).map_err(bad)?,
         }
     }
-    layers.check_settings(&after).map_err(bad)
+    layers.check_changes(&after, |key| changes.contains_key(key)).map_err(bad)
 }
 
 async fn history(call: Call) -> HandlerResult {

@@ -42,7 +42,7 @@ impl BootConfig {
     /// Fails if the node's own configuration or its certificates are invalid.
     pub fn load(layers: Layers, token: Option<JoinToken>) -> Result<Self, ConfigError> {
         let own = layers.clone().load()?.config;
-        own.validate()?;
+        own.validate_for_start()?;
         check_not_downgraded(&own)?;
         // The file is only a cache, so a node can start without it.
         let text = std::fs::read(settings_file(&own)).unwrap_or_default();
