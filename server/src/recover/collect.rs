@@ -4,6 +4,7 @@ use super::core::{NodeFiles, PdSummary, Replica, Report, Transaction};
 use super::progress::Progress;
 use super::tail::{replay, replica_states};
 use crate::node::DataDirectory;
+use crate::node::guard::is_old_image;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -30,6 +31,11 @@ pub fn collect(
     let mut replicas = replayed_replicas(copy)?;
     if progress.applying.is_some() {
         replicas.iter_mut().for_each(|replica| replica.is_settled = false);
+    }
+    if is_old_image(&*copy.disks.log, copy.ident.cluster)? {
+        for replica in &mut replicas {
+            (replica.is_settled, replica.is_stuck) = (false, true);
+        }
     }
     add_transactions(engine, &mut replicas)?;
     let has_pd = replicas.iter().any(|replica| replica.region.id == SYSTEM_REGION);

@@ -331,3 +331,24 @@ fn a_quarantined_replica_is_used_with_a_warning() {
         assert_eq!(read(&cluster, ONE, KEY).await, 7);
     });
 }
+
+#[test]
+fn a_rolled_back_survivor_makes_no_majority() {
+    in_cluster(Plan { has_guards: true, ..plan(11) }, |cluster| async move {
+        let world = &cluster.world;
+        let image = world.image(TWO);
+        cluster.put(ONE, KEY, 7).await;
+        sleep(5 * SECOND).await;
+        world.roll_back(TWO, &image);
+        world.start(TWO);
+        cluster.until("the stray to stop", 10 * SECOND, || world.verdict(TWO).is_some()).await;
+        // An outage strikes running nodes.
+        world.crash(TWO, 0);
+        world.start(TWO);
+        let outage = Outage::strike(&cluster, &[ONE, TWO]);
+        let plan = outage.plan();
+        assert!(plan.intact.is_empty() && plan.may_lose(&KeyRange::single(&World::key(KEY))));
+        outage.recover(&plan).await;
+        assert_eq!(read(&cluster, TWO, KEY).await, 7);
+    });
+}

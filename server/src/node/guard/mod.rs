@@ -146,3 +146,8 @@ pub fn fence(log: &dyn RaftLog, former: ClusterId) -> Result<(), StorageError> {
     record.knowledge.is_intended = true;
     log.save_lineage(&codec::encode(&record))
 }
+
+/// Returns whether a stopped Store of `cluster` was found to be a copy, or rolled back.
+pub(crate) fn is_old_image(log: &dyn RaftLog, cluster: ClusterId) -> Result<bool, StorageError> {
+    Ok(read(log)?.is_old_image(cluster))
+}

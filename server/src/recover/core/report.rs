@@ -55,11 +55,11 @@ pub struct Replica {
     pub peer: PeerId,
     pub region: Region,
     pub applied: Position,
-    /// The end of its log. If the replica is stuck, this is `applied`.
+    /// The end of its log. If part of that cannot be applied, this is `applied`.
     pub last: Position,
     /// Its log holds no change of range or members that the stopped Store has yet to apply.
     pub is_settled: bool,
-    /// Part of its log cannot be applied.
+    /// It may lack entries that it acknowledged: they cannot be applied, or its disk was rolled back.
     pub is_stuck: bool,
     pub was_quarantined: bool,
     /// The highest timestamp in its locks and commit records.

@@ -266,6 +266,14 @@ impl GuardCore {
     }
 }
 
+impl Record {
+    /// Returns whether members of `cluster` have shown that the Store once had a later state.
+    pub fn is_old_image(&self, cluster: ClusterId) -> bool {
+        self.cluster == cluster
+            && matches!(self.verdict, Some(Stray::RolledBack { .. } | Stray::Copied { .. }))
+    }
+}
+
 impl Knowledge {
     fn see(&mut self, store: StoreId, mark: Mark) {
         if mark.beat > self.seen.get(&store).map_or(0, |seen| seen.beat) {
