@@ -8,7 +8,7 @@
 //!
 //! The Store deletes or resets the old logs when it starts, as after a merge or a snapshot.
 use super::RecoverError;
-use super::collect::{fingerprint, pd_state};
+use super::collect::{fingerprint, pd_state, quarantined_ranges};
 use super::core::{Part, Plan, pd_rows};
 use super::progress::Progress;
 use super::tail::{replay, replica_states};
@@ -44,7 +44,8 @@ pub fn apply(plan: &Plan, data: &DataDirectory) -> Result<(), RecoverError> {
         return Ok(());
     }
     let engine = &*data.disks.engine;
-    let begun = Progress { applying: Some(plan.cluster), ..Progress::load(engine)? };
+    let quarantined = quarantined_ranges(engine)?;
+    let begun = Progress { applying: Some(plan.cluster), quarantined, ..Progress::load(engine)? };
     engine.write(WriteBatch { changes: vec![begun.row()] }, Durability::Synced)?;
     replay(data, &plan.intact)?;
     plan.former_clusters.iter().try_for_each(|former| fence(&*data.disks.log, *former))?;
@@ -59,9 +60,9 @@ pub fn apply(plan: &Plan, data: &DataDirectory) -> Result<(), RecoverError> {
     }
     let ident = StoreIdent { cluster: plan.cluster, bootstrapped: true, ..data.ident.clone() };
     let done = Progress {
-        applying: None,
         former_clusters: plan.former_clusters.clone(),
         fenced: plan.fenced().collect(),
+        ..Progress::default()
     };
     changes.extend([ident_row_at(&ident, read_cluster_version(engine)?), done.row()]);
     Ok(engine.write(WriteBatch { changes }, Durability::Synced)?)

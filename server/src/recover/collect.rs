@@ -88,11 +88,23 @@ pub(super) fn pd_state(engine: &dyn KvEngine) -> Result<State, RecoverError> {
     Ok(State::load(&rows)?)
 }
 
+/// Returns the ranges that are in quarantine, or were before an interrupted recovery.
+pub(super) fn quarantined_ranges(
+    engine: &dyn KvEngine,
+) -> Result<BTreeSet<KeyRange>, StorageError> {
+    let mut ranges = Progress::load(engine)?.quarantined;
+    for state in replica_states(engine)?.into_values() {
+        if let ReplicaState::Quarantined { region, .. } = state {
+            ranges.insert(region.range);
+        }
+    }
+    Ok(ranges)
+}
+
 fn replayed_replicas(copy: &DataDirectory) -> Result<Vec<Replica>, StorageError> {
     let (engine, log) = (&*copy.disks.engine, &*copy.disks.log);
     let before = replica_states(engine)?;
-    let quarantined = before.values().filter(|it| matches!(it, ReplicaState::Quarantined { .. }));
-    let quarantined: Vec<&KeyRange> = quarantined.filter_map(ReplicaState::range).collect();
+    let quarantined = quarantined_ranges(engine)?;
     let ends = replay(copy, &BTreeSet::new())?;
     let mut replicas = Vec::new();
     for (id, state) in replica_states(engine)? {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use troupe_actors::replica::store::recovery::row;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, KvEngine, Modify};
-use troupe_types::{ClusterId, StoreId, codec};
+use troupe_types::{ClusterId, KeyRange, StoreId, codec};
 
 const KEY: &[u8] = b"recovery";
 
@@ -14,6 +14,8 @@ const KEY: &[u8] = b"recovery";
 pub(super) struct Progress {
     /// The plan that is being applied. Replicas may have applied entries that never committed.
     pub(super) applying: Option<ClusterId>,
+    /// The ranges that were in quarantine when that began. The replay releases them.
+    pub(super) quarantined: BTreeSet<KeyRange>,
     pub(super) former_clusters: BTreeSet<ClusterId>,
     pub(super) fenced: BTreeSet<StoreId>,
 }

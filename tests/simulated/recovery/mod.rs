@@ -327,6 +327,10 @@ fn a_quarantined_replica_is_used_with_a_warning() {
             .unwrap();
         let plan = outage.plan();
         assert_eq!(plan.parts_in(&region.range).next().unwrap().loss, Loss::Unknown);
+        // The second write releases the replica.
+        outage.interrupt(&plan, ONE, 2);
+        let plan = outage.plan();
+        assert_eq!(plan.parts_in(&region.range).next().unwrap().loss, Loss::Unknown);
         outage.recover(&plan).await;
         assert_eq!(read(&cluster, ONE, KEY).await, 7);
     });
