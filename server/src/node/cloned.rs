@@ -1,5 +1,6 @@
 //! The row that marks a data directory as part of a clone.
 use super::DataDirectory;
+use troupe_actors::replica::store::recovery::row;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, Modify, WriteBatch};
 use troupe_storage::region_state::{StoreIdent, ident_row_at, read_cluster_version};
@@ -11,14 +12,20 @@ const KEY: &[u8] = b"clone";
 impl DataDirectory {
     /// Returns the name that `troupe clone` gave this directory, unless it was recovered since.
     pub(crate) fn clone_name(&self) -> Result<Option<String>, StorageError> {
-        let Some(row) = self.disks.engine.get(Cf::Raft, KEY)? else { return Ok(None) };
-        let (cluster, name): (ClusterId, String) = codec::decode(&row)
-            .map_err(|source| StorageError::Corrupt { what: "clone", source })?;
-        Ok((cluster == self.ident.cluster).then_some(name))
+        Ok(self.clone_row()?.filter(|(id, _)| *id == self.ident.cluster).map(|(_, name)| name))
+    }
+
+    /// Returns the id that `troupe clone` gave this directory, even if it was recovered since.
+    pub(super) fn clone_id(&self) -> Result<Option<ClusterId>, StorageError> {
+        Ok(self.clone_row()?.map(|(id, _)| id))
+    }
+
+    fn clone_row(&self) -> Result<Option<(ClusterId, String)>, StorageError> {
+        row(&*self.disks.engine, KEY, "clone")
     }
 
     /// Moves a stopped directory to a new cluster, whose id follows from the old one and `name`.
-    pub(crate) fn make_clone(&self, name: &str) -> Result<ClusterId, StorageError> {
+    pub fn make_clone(&self, name: &str) -> Result<ClusterId, StorageError> {
         // JSON numbers hold 53 bits.
         let cluster =
             ClusterId((value_hash(&codec::encode(&(self.ident.cluster, name))) >> 12).max(1));

@@ -60,8 +60,8 @@ pub struct Node {
     pub gc: GcHandle,
     /// This node's PD actor, which serves only while it leads.
     pub pd: PdHandle,
-    /// The cluster's id, if `troupe clone` gave it to this node.
-    pub(crate) cloned: Option<ClusterId>,
+    /// The cluster id that `troupe clone` gave this node, if any. A recovery does not change it.
+    pub cloned: Option<ClusterId>,
     removed: Arc<OnceLock<StoreId>>,
     snapshots: Vec<ChildHandle>,
     /// The Stores hold only a weak reference.
@@ -90,7 +90,7 @@ impl Node {
         }));
         let names = parts.data.iter().find_map(|data| data.clone_name().transpose());
         let (clone_name, removed) = (names.transpose()?, Arc::new(OnceLock::new()));
-        let cloned = clone_name.as_ref().and(parts.data.first()).map(|data| data.ident.cluster);
+        let cloned = parts.data.iter().find_map(|data| data.clone_id().transpose()).transpose()?;
         let watched: Arc<dyn PdCaller> =
             Arc::new(RemovalWatch { pd: pd_client.clone(), removed: removed.clone() });
         let started = parts.data.iter().map(|data| start_store(parts, data, &watched));

@@ -356,3 +356,13 @@ fn a_rolled_back_survivor_makes_no_majority() {
         assert_eq!(read(&cluster, TWO, KEY).await, 7);
     });
 }
+
+#[test]
+fn a_clone_that_is_recovered_before_its_first_start_stays_a_clone() {
+    in_cluster(plan(12), |cluster| async move {
+        let outage = Outage::strike(&cluster, &[ONE]);
+        let clone = outage.directory(ONE).make_clone("staging").unwrap();
+        outage.recover(&outage.plan()).await;
+        assert_eq!(cluster.world.with_life(ONE, |life| life.cloned), Some(Some(clone)));
+    });
+}
