@@ -53,6 +53,7 @@ fails_with "Add --yes" recover --data "$(data_of 1)" </dev/null
 step "recover node 1; a second run does nothing"
 troupe recover --data "$(data_of 1)" --yes
 expect '.lost_stores == [2, 3] and (.ranges | length == 5 and all(.may_lose == "latest writes"))'
+expect '.warnings | any(startswith("Backups and feeds"))'
 troupe recover --data "$(data_of 1)" --yes
 grep -q "nothing to recover" "$TROUPE_SCRATCH/stderr"
 restart_node 1

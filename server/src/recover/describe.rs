@@ -137,6 +137,10 @@ fn warnings(plan: &Plan) -> Vec<String> {
             plan.skips_time,
             "The cluster's time is ahead of the survivors' clocks. It skips an hour, which shortens TTLs. Are the clocks right?",
         ),
+        (
+            txn || plan.may_lose(&KeyRange::raw_space()),
+            "Backups and feeds may hold writes that are lost here. Keep what they wrote, and start new ones.",
+        ),
         ((pd || txn) && !is_pd_gone, "Secondary indexes are built again."),
         (
             true,
