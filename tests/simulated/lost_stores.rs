@@ -7,12 +7,13 @@ use troupe_storage::raft_log::RaftLog;
 use troupe_tests::sim::checkers::linear;
 use troupe_tests::sim::clients::Clients;
 use troupe_tests::sim::filters::{Held, Verdict};
+use troupe_tests::sim::net::CallVerdict;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
-use troupe_types::request::{AdminCommand, Consistency, PeerChange};
+use troupe_types::request::{AdminCommand, Consistency, PeerChange, RegionBody};
 use troupe_types::{Key, KeyRange, NodeId, Peer, PeerId, PeerRole, SYSTEM_REGION, StoreId};
 
 const FIRST: NodeId = NodeId(1);
@@ -236,4 +237,22 @@ fn a_bare_vote_is_deleted_only_once_its_replica_can_never_return() {
             cluster.until("a later replica", 30 * SECOND, || cluster.holds(node, region)).await;
         });
     }
+}
+
+#[test]
+fn a_running_store_of_an_older_build_is_not_given_up() {
+    in_cluster(plan(7_009), |cluster| async move {
+        let (net, pd) = (&cluster.world.net, NodeId(2));
+        cluster.keep_one_replica("tmp/raw", &World::key(KEY)).await;
+        cluster.lead(SYSTEM_REGION, pd).await;
+        net.judge_calls(|request| match request.body {
+            RegionBody::Check(_) if request.store.get() == LOST.get() => CallVerdict::LoseAnswer,
+            _ => CallVerdict::Deliver,
+        });
+        net.cut((LOST, pd));
+        net.cut((pd, LOST));
+        sleep(35 * SECOND).await;
+        let refusal = cluster.find_loss().await.unwrap_err();
+        assert!(refusal.detail.contains("Store 3 is running"), "{refusal}");
+    });
 }

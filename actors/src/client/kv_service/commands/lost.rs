@@ -156,10 +156,15 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         let deadline = options.deadline.min(self.client.now().after(PROBE_TIMEOUT));
-        let options = CallOptions { deadline, ..options.clone() };
-        let probe = CheckRequest::Remains { ranges: Vec::new() };
-        match self.ask_stores(stores, &probe, &options).await.into_iter().flatten().next() {
-            Some((store, _)) => Err(refusal(format!(
+        let options = &CallOptions { deadline, ..options.clone() };
+        let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+        let probe = |store: StoreId| async move {
+            // Every release answers this request.
+            let request = RegionRequest { store, target, body: RegionBody::LockWaits };
+            self.client.send_to_store(request, false, options).await.ok().map(|_| store)
+        };
+        match join_all(stores.iter().copied().map(probe)).await.into_iter().flatten().next() {
+            Some(store) => Err(refusal(format!(
                 "Store {store} is running, although the Placement Driver does not hear from it; \
                  repair the network between them. {HELP}"
             ))),
