@@ -80,7 +80,8 @@ pub struct GuardCore {
     witnessed: BTreeSet<StoreId>,
     /// Where and when each node was last admitted.
     heard: BTreeMap<NodeId, (String, Moment)>,
-    verdict: Option<Stray>,
+    /// Oldest first. Each Store records the first that concerns it.
+    verdicts: Vec<Stray>,
 }
 
 impl GuardCore {
@@ -101,14 +102,14 @@ impl GuardCore {
             knowledge.given_up.extend(&record.knowledge.given_up);
             record.knowledge.seen.iter().for_each(|(store, mark)| knowledge.see(*store, *mark));
         }
-        let verdict = durable.values().find_map(|record| record.verdict.clone());
+        let verdicts = durable.values().filter_map(|record| record.verdict.clone()).collect();
         let (witnessed, heard) = Default::default();
-        Self { cluster, me, run, hold, durable, knowledge, witnessed, heard, verdict }
+        Self { cluster, me, run, hold, durable, knowledge, witnessed, heard, verdicts }
     }
 
     /// Returns why this node must stop, if it must.
     pub fn verdict(&self) -> Option<Stray> {
-        self.verdict.clone()
+        self.verdicts.first().cloned()
     }
 
     /// Returns what this node tells others about itself.
@@ -119,7 +120,7 @@ impl GuardCore {
     /// Accepts this node's cluster, whoever else expects a node at its addresses.
     pub fn intend_cluster(&mut self) {
         self.knowledge.is_intended = true;
-        self.verdict.take_if(|verdict| matches!(verdict, Stray::Wiped { .. }));
+        self.verdicts.retain(|verdict| !matches!(verdict, Stray::Wiped { .. }));
     }
 
     /// Refuses `stores` from now on.
@@ -135,10 +136,10 @@ impl GuardCore {
         let old = self.durable.get(&store)?;
         let mut lineage = old.lineage.clone();
         let is_due = is_last || self.witnessed.contains(&store) || lineage.last().run != self.run;
-        if is_due && self.verdict.is_none() {
+        if is_due && self.verdicts.is_empty() {
             lineage.advance(self.run);
         }
-        let verdict = self.verdict().filter(|verdict| verdict.concerns(store));
+        let verdict = self.verdicts.iter().find(|verdict| verdict.concerns(store)).cloned();
         let knowledge = self.knowledge.clone();
         Some(Record { cluster: self.cluster, lineage, verdict, knowledge }).filter(|new| new != old)
     }
@@ -156,7 +157,7 @@ impl GuardCore {
         (node, stores): (&NodeInfo, &[StoreId]),
         lineages: Option<&Lineages>,
     ) -> Result<(), String> {
-        if self.verdict.is_some() {
+        if !self.verdicts.is_empty() {
             return Err("the receiver is stopping".to_owned());
         }
         if node.id == self.me.id {
@@ -262,7 +263,9 @@ impl GuardCore {
 
     /// Makes this node a stray, also after a restart. The first verdict stands.
     pub fn condemn(&mut self, verdict: Stray) {
-        self.verdict.get_or_insert(verdict);
+        if !self.verdicts.contains(&verdict) {
+            self.verdicts.push(verdict);
+        }
     }
 }
 

@@ -113,3 +113,20 @@ fn lost_nodes_are_told_so() {
     assert!(!ask(&mut lost, &mut start(CLUSTER, info(2), save(&mut other), 2), Moment(0)));
     assert_eq!(lost.verdict(), Some(Stray::Removed { store: ONE }));
 }
+
+#[test]
+fn each_rolled_back_store_of_a_node_remembers_it() {
+    let [_, mut other] = pair();
+    let stores = [ONE, StoreId(3), StoreId(4)];
+    let records = stores.map(|store| (store, Record::default())).into();
+    let mut node = GuardCore::new((CLUSTER, info(1)), records, 1, HOLD);
+    let mut image = node.clone();
+    for store in [ONE, StoreId(3)] {
+        let record = node.next_record(store, false).unwrap();
+        node.on_saved(store, record);
+    }
+    assert!(ask(&mut node, &mut other, Moment(0)));
+    assert!(!ask(&mut image, &mut other, Moment(0)));
+    let is_old = |store| image.next_record(store, false).unwrap().is_old_image(CLUSTER);
+    assert_eq!(stores.map(is_old), [true, true, false]);
+}
