@@ -91,6 +91,7 @@ test: setup ## check formatting, then run clippy, all tests and all scenarios
 test-long: ## simulate more seeds; run it after a change to replication, storage or transactions
 	$(MAKE) sim SEEDS=120 RUNS=2
 	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1
+	RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated -- recovery::
 
 # Building the tests of the two binaries builds the binaries too.
 test-binaries:

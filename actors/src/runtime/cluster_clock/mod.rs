@@ -103,6 +103,7 @@ impl ClusterClock {
         (was_checked && moved.saturating_abs() > TOLERANCE).then_some(moved / 1000)
     }
 
+    /// Returns how far each wall clock is from the time.
     #[must_use]
     pub fn status(&self) -> ClockStatus {
         let keeper = self.keeper.lock();

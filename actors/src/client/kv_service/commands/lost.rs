@@ -1,6 +1,7 @@
 //! Finds the ranges that have no replica left, and gives them up. `pd_actor/src/core/stores/lost.rs`
 //! explains the rule. The gateway checks who may ask.
 use super::KvService;
+use crate::client::kv_service::region_client::Failure;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use crate::replica::store::core::one_call;
 use futures::future::join_all;
@@ -13,7 +14,9 @@ use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::raw_value::value_hash;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::LockInfo;
-use troupe_types::{Code, Key, KeyRange, RegionEpoch, SYSTEM_REGION, StoreId, Timestamp, codec};
+use troupe_types::{
+    Code, Key, KeyRange, RegionEpoch, RegionError, SYSTEM_REGION, StoreId, Timestamp, codec,
+};
 
 /// How long a Store that PD calls down has to prove otherwise.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -161,7 +164,10 @@ impl KvService {
         let probe = |store: StoreId| async move {
             // Every release answers this request.
             let request = RegionRequest { store, target, body: RegionBody::LockWaits };
-            self.client.send_to_store(request, false, options).await.ok().map(|_| store)
+            match self.client.send_to_store(request, false, options).await {
+                Err(Failure::Transport(_) | Failure::Region(RegionError::WrongRecipient)) => None,
+                Ok(_) | Err(Failure::Region(_)) => Some(store),
+            }
         };
         match join_all(stores.iter().copied().map(probe)).await.into_iter().flatten().next() {
             Some(store) => Err(refusal(format!(
