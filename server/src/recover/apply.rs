@@ -16,11 +16,13 @@ use crate::node::DataDirectory;
 use crate::node::guard::fence;
 use troupe_pd_actor::core::rows::State;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use troupe_storage::raft_log::{LogBatch, RegionLogWrite};
 use troupe_storage::region_state::{
     ApplyState, ReplicaState, StoreIdent, apply_key, ident_row_at, initial_rows, read_apply_state,
     read_cluster_version, read_replica_state, tombstone_rows,
 };
-use troupe_types::{KeyRange, PeerId, SYSTEM_REGION, codec};
+use troupe_types::support::Pledge;
+use troupe_types::{KeyRange, Peer, PeerId, SYSTEM_REGION, codec};
 
 /// Checks that `plan` was made for the Store as it is now, or has been begun on it. Changes nothing.
 pub fn check(plan: &Plan, data: &DataDirectory) -> Result<(), RecoverError> {
@@ -56,6 +58,7 @@ pub fn apply(plan: &Plan, data: &DataDirectory) -> Result<(), RecoverError> {
         changes.extend(initial_rows(&part.region, peer.id, true));
         if part.region.id == SYSTEM_REGION {
             changes.extend(system_rows(plan, part, engine)?);
+            free_vote(peer, data)?;
         }
     }
     let ident = StoreIdent { cluster: plan.cluster, bootstrapped: true, ..data.ident.clone() };
@@ -100,6 +103,16 @@ fn end_old_replicas(plan: &Plan, data: &DataDirectory) -> Result<Vec<Modify>, Re
         }
     }
     Ok(changes)
+}
+
+/// The system Region keeps its log, and so its pledge to a leader that can no longer release it. A
+/// pledge to oneself binds nothing.
+fn free_vote(peer: Peer, data: &DataDirectory) -> Result<(), RecoverError> {
+    let log = &*data.disks.log;
+    let Some(old) = log.state(SYSTEM_REGION)?.and_then(|it| it.pledge) else { return Ok(()) };
+    let pledge = Some(Pledge { leader: peer, ..old });
+    let write = RegionLogWrite { pledge, ..Default::default() };
+    Ok(log.append(LogBatch { regions: vec![(SYSTEM_REGION, write)] })?)
 }
 
 fn system_rows(
