@@ -51,7 +51,7 @@ code=0
 [ "$code" = 6 ] || fail "expected exit code 6, got $code"
 
 step "it agrees again after a restart, and no replica was ever blamed"
-post /v1/raw/put "${rows//xx/y}"
+post /v1/raw/put "$(sed s/xx/y/g <<<"$rows")"
 expect_status 200
 restart_node "$victim"
 for id in "${region[@]}"; do

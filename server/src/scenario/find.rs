@@ -46,7 +46,7 @@ pub(super) fn all(dir: Option<&Path>) -> Result<Vec<Scenario>, CliError> {
         path.extension().is_some_and(|end| end == "sh")
             && path.file_name() != Some("lib.sh".as_ref())
     });
-    paths.sort_unstable();
+    paths.sort_unstable_by(|a, b| a.file_stem().cmp(&b.file_stem()));
     paths.iter().map(|path| read(path)).collect()
 }
 
