@@ -75,6 +75,13 @@ has_index() { troupe index list && expect '.items | map(.state) == ["ready"]'; }
 wait_until 90 "the index is built again" has_index
 
 step "lose node 1, and recover the others as if on two machines"
+# Votes that are pledged to a surviving leader of PD are not freed by the loss of a Store.
+survivor_leads_pd() {
+    ctl stores
+    ctl region transfer-leader 1 --store "$(jq '[.items[].id] | max' <<<"$BODY")"
+    get /v1/cluster && expect '.pd_leader.node > 3'
+}
+wait_until 60 "a survivor leads PD" survivor_leads_pd
 for node in 1 2 3; do kill_node "$node"; done
 for node in 2 3; do troupe recover collect --data "$(data_of "$node")" --out "report-$node.json"; done
 troupe recover plan report-2.json report-3.json --out plan.json

@@ -67,10 +67,19 @@ async fn a_crash_and_a_quarantine_leave_recordings_that_replay() {
 async fn a_node_whose_peers_have_moved_finds_them_through_its_seeds() {
     let data = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (first, [http, grpc]) = start(data[0].path(), &[]).await;
-    let (second, _) = start(data[1].path(), &[&http]).await;
-    let path = data[1].path().join("nodes.json");
-    let nodes = until(|| std::fs::read_to_string(&path).ok().filter(|it| it.contains(&grpc))).await;
-    second.stop(Duration::from_secs(1)).await;
+    // Its tasks must end as they do with a process, or it would keep its address.
+    let (folder, seed, address) = (data[1].path().to_owned(), http.clone(), grpc.clone());
+    let first_run = async move || {
+        let (second, _) = start(&folder, &[&seed]).await;
+        let (path, power) = (folder.join("nodes.json"), second.node.env.power.clone());
+        let nodes =
+            until(|| std::fs::read_to_string(&path).ok().filter(|it| it.contains(&address))).await;
+        second.stop(Duration::from_secs(1)).await;
+        power.cut();
+        nodes
+    };
+    let thread = std::thread::spawn(move || actix_rt::System::new().block_on(first_run()));
+    let nodes = tokio::task::spawn_blocking(move || thread.join().unwrap()).await.unwrap();
 
     // This process still has the database locked, so the node restarts from a copy.
     let mut copy = std::process::Command::new("cp");
