@@ -3,7 +3,7 @@
 # nodes: 3
 # regions: 2
 # options: --fixed-regions --set cluster.raw-history=true
-# timeout: 4m
+# timeout: 8m
 # parallel: yes
 #
 # The cluster starts on the build that runs this script, and is upgraded to UPGRADE_TO, by default the

@@ -59,7 +59,7 @@ fn few_followers_wake_while_the_withdrawal_of_support_is_not_durable() {
 /// Regression: PD asked them for reports, and they stayed awake until the outage ended.
 #[test]
 fn leaders_without_a_majority_are_left_asleep() {
-    many_asleep(20, 5, |cluster| async move {
+    many_asleep(25, 5, |cluster| async move {
         let (world, dead) = (&cluster.world, [NodeId(4), NodeId(5)]);
         let is_dead = |peer: &&Peer| dead.contains(&NodeId(peer.store.get()));
         let shapes = world.shapes().into_values();
@@ -150,7 +150,7 @@ fn a_purge_of_the_log_wakes_only_a_few_replicas() {
 
 #[test]
 fn replicas_are_ticked_and_their_logs_are_cut_in_turns() {
-    let plan = Plan { nodes: 1, replicas: 1, regions: 800, sleep_after: 3600 * SECOND, ..plan(24) };
+    let plan = Plan { nodes: 1, replicas: 1, regions: 800, sleep_after: 3600 * SECOND, ..plan(27) };
     in_cluster(plan, |cluster| async move {
         let node = NodeId(1);
         cluster
