@@ -118,7 +118,8 @@ troupe data export --data old-3
 
 step "the payments' idempotency records are like those that this build writes"
 records() { troupe data export --data "$1" --keyspace 16777214 --prefix "idempotency/$2"; }
-(BASE=$TROUPE_URL && succeeds put /v1/kv/keys/doc/early/long "$(printf '%01000d' 7)" && pay early)
+BASE=$TROUPE_URL succeeds put /v1/kv/keys/doc/early/long "$(printf '%01000d' 7)"
+BASE=$TROUPE_URL pay early
 kill_node 1
 records ../cluster/node-1/data short-early
 fresh=$(jq -sc '.[0].value // error' <<<"$BODY")
