@@ -26,7 +26,7 @@ EXPECTED = Path(__file__).with_name("expected.json")
 TOLERANCE = 0.15
 TIME_LIMIT_SECONDS = 900
 # Timers and other background work only add instructions, so the cheapest round counts.
-ROUNDS = 5
+ROUNDS = 10
 KEYS = 10
 BATCHES, BATCH = 10, 32
 VALUE = b"v" * 256
