@@ -7,7 +7,9 @@ use troupe_pd_actor::core::Input;
 use troupe_pd_actor::{BootstrapPlan, PdOptions};
 use troupe_types::key::raw_key;
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
-use troupe_types::pd::{Orphan, PdReply, PdRequest, RegionInstruction, RegionReport, StoreStats};
+use troupe_types::pd::{
+    Orphan, PdReply, PdRequest, RegionInstruction, RegionReport, StoreState, StoreStats,
+};
 use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{
@@ -151,7 +153,16 @@ impl Cluster {
         let first = store.node.get_or_insert(id).get();
         let mut node = node(first);
         if id > StoreId(1) {
-            let identities = BTreeSet::from([first, id.get()]).into_iter().collect();
+            let mut identities = BTreeSet::from([first, id.get()]);
+            // A node presents all of its disks, or PD takes the new one for a disk that is not mounted.
+            if first != id.get()
+                && let Ok(PdReply::Cluster(view)) = self.pd.ask(PdRequest::Cluster)
+            {
+                let up = view.stores.iter().filter(|it| it.info.state == StoreState::Up);
+                let own = up.filter(|it| self.stores[&it.info.id].node == store.node);
+                identities.extend(own.map(|it| it.info.identity));
+            }
+            let identities = identities.into_iter().collect();
             let reply = self.pd.ask(PdRequest::Join { node: node.clone(), identities });
             let Ok(PdReply::Joined { node: given, .. }) = reply else {
                 panic!("unexpected {reply:?}")
