@@ -38,7 +38,6 @@ pub(super) enum Expect {
     Advertiser,
 }
 
-/// An open connection.
 #[derive(Clone)]
 pub(super) struct Dialed {
     pub(super) client: NodeClient<Channel>,

@@ -59,7 +59,6 @@ pub(super) async fn check_not_expected(
     verdict.map_or(Ok(()), |stray| Err(stray.into()))
 }
 
-/// A server's guard.
 pub(super) struct Guarded {
     guard: Arc<Guard>,
     ask: Ask,

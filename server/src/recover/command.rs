@@ -25,7 +25,6 @@ impl From<RecoverError> for CliError {
     }
 }
 
-/// Runs `troupe recover`.
 pub(crate) fn run(client: &ClientArgs, args: &RecoverArgs) -> Result<(), CliError> {
     match &args.command {
         None => match show_plan(client, collect_all(&args.data)?)? {
