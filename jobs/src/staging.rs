@@ -1,6 +1,6 @@
 //! Creates a file at most once on a file system without hard links, such as exFAT, SMB or many FUSE mounts.
 //!
-//! Those offer only a rename that replaces its target. So a writer stages its file under a unique name,
+//! On these file systems, a rename always replaces its target. A writer therefore stages its file under a unique name,
 //! deletes what its rivals have staged, checks that the target is absent, and renames. Of any two
 //! writers, the one that staged second either deletes the other's file, whose rename then fails, or sees
 //! the target. Both may fail and try again. A writer that hangs or dies blocks no one.
