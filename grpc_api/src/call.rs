@@ -1,8 +1,9 @@
 //! The sender of a gRPC request, and the calls that it makes. A stream carries many calls, and each
 //! is authenticated and counted on its own.
+use crate::admission::Usage;
 use crate::connection::{Connection, rate_limited};
 use crate::exchange::busy;
-use crate::gateway::Shared;
+use crate::shared::Shared;
 use crate::view::View;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,16 +21,6 @@ use troupe_config::TikvListener;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::Consistency;
 use troupe_types::{Code, TraceTags};
-
-/// Maximum number of open gRPC requests of a user with limits, including streams.
-const MAX_USER_EXCHANGES: usize = 1024;
-
-/// What a user with limits has open on this node. Each [`Client`] and unsent response holds a clone.
-#[derive(Default)]
-pub(crate) struct Usage {
-    /// Each [`Call`] holds a clone.
-    calls: Arc<()>,
-}
 
 pub(crate) struct Client {
     usage: Option<Arc<Usage>>,
@@ -62,23 +53,6 @@ fn parse_timeout(header: &http::HeaderValue) -> Option<Duration> {
     unit.checked_mul(count.parse().ok()?)
 }
 
-fn usage_of(shared: &Shared, user: &str) -> Result<Arc<Usage>, ServiceError> {
-    let mut users = shared.users.lock();
-    if !users.contains_key(user) {
-        users.retain(|_, usage| Arc::strong_count(usage) > 1);
-    }
-    let usage = users.entry(user.to_owned()).or_default();
-    if Arc::strong_count(usage) > MAX_USER_EXCHANGES {
-        return Err(ServiceError::new(
-            Code::RateLimited,
-            format!(
-                "user {user} has {MAX_USER_EXCHANGES} open requests, streams and unread responses"
-            ),
-        ));
-    }
-    Ok(usage.clone())
-}
-
 impl Client {
     pub(crate) fn admit(
         shared: &Arc<Shared>,
@@ -106,7 +80,7 @@ impl Client {
             if let Caller::User(account) = &caller
                 && account.is_limited()
             {
-                client.usage = Some(usage_of(shared, &account.name)?);
+                client.usage = Some(shared.admission.admit_user(&account.name)?);
             }
             if client.remote.state.get().is_none() {
                 Connection::open(shared, &client.remote, &client.credential, &caller)?;
@@ -194,11 +168,8 @@ impl Client {
 
     /// Limits the total of small responses, which always fit in the budget and can outlive their calls.
     pub(crate) fn check_memory(&self) -> Result<(), ServiceError> {
-        // `Shared::users` holds one clone.
-        if self.usage.as_ref().is_some_and(|it| Arc::strong_count(it) - 1 > MAX_USER_EXCHANGES) {
-            let detail =
-                format!("this user has over {MAX_USER_EXCHANGES} streams and unread responses");
-            return Err(ServiceError::new(Code::RateLimited, detail));
+        if let Some(usage) = &self.usage {
+            usage.check()?;
         }
         let (limits, memory) =
             (&self.shared.parts.config.limits, self.shared.parts.service.memory());

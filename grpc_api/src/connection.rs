@@ -1,7 +1,7 @@
 //! Counts a client's connection against the limits, and closes it if the client stops reading or
 //! loses its credentials.
-use crate::call::Usage;
-use crate::gateway::Shared;
+use crate::admission::Usage;
+use crate::shared::Shared;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -45,13 +45,7 @@ impl Connection {
         credential: &Credential,
         caller: &Caller,
     ) -> Result<Arc<Self>, ServiceError> {
-        let full = |_| {
-            ServiceError::new(
-                Code::ServerBusy,
-                "the node has too many connections (http.max-connections)",
-            )
-        };
-        let _place = shared.connections.clone().try_acquire_owned().map_err(full)?;
+        let _place = shared.admission.admit_connection()?;
         let _seat = match caller {
             Caller::User(account) => Some(Seat::take(account).map_err(rate_limited)?),
             Caller::Trusted | Caller::Anonymous => None,

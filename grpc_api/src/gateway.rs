@@ -1,41 +1,30 @@
 //! Moves each request to one of the gateway's threads, and passes it to its service.
-use crate::call::{Client, Usage};
-use crate::etcd::MetaStore;
+use crate::call::Client;
 use crate::exchange::{Exchange, Responder};
 use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
 use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
+use crate::shared::Shared;
 use crate::{etcd, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::client::kv_service::KvService;
-use troupe_actors::client::memory::MemoryLimit;
-use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::{Config, TikvApi, TikvListener};
-use troupe_types::{ClusterId, Moment, NodeId};
+use troupe_types::{ClusterId, NodeId};
 
 /// Maximum number of requests that wait for one thread.
 const QUEUE: usize = 4096;
 /// Maximum number of requests that a thread takes from its queue at once.
 const TURN: usize = 128;
-/// Maximum number of gRPC requests that are open, including streams.
-const MAX_EXCHANGES: usize = 16_384;
-/// Extra requests reserved for health checks, because clients take a failed one for a dead node.
-const MAX_EXTRA_CHECKS: usize = 1024;
-/// A list of Regions can take megabytes, and shares its connection to PD with timestamps.
-const MAX_PD_LISTS: usize = 2;
-/// Memory for all of etcd's watchers. They live too long to share the budget for requests.
-const MAX_WATCHER_BYTES: u64 = 16 << 20;
 const MAX_REFLECTION_BYTES: usize = 4 << 10;
 
 /// What the gateway needs from its node.
@@ -46,35 +35,6 @@ pub struct GatewayParts {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub has_tls: bool,
-}
-
-/// What all requests share.
-pub(crate) struct Shared {
-    pub(crate) parts: GatewayParts,
-    /// The API version of the gRPC port.
-    pub(crate) api: Arc<RwLock<TikvApi>>,
-    pub(crate) meta: MetaStore,
-    pub(crate) watchers: Arc<MemoryLimit>,
-    /// Separate, so that users cannot lock out the watchers of metadata.
-    pub(crate) user_watchers: Arc<MemoryLimit>,
-    pub(crate) connections: Arc<Semaphore>,
-    pub(crate) pd_lists: Semaphore,
-    pub(crate) large_timestamp_batches: Mutex<()>,
-    pub(crate) recent_stores: parking_lot::Mutex<(Moment, Vec<proto::metapb::Store>)>,
-    pub(crate) recent_scatters: parking_lot::Mutex<(Moment, Vec<troupe_types::KeyRange>)>,
-    pub(crate) lanes: parking_lot::Mutex<tikv::LanesByUser>,
-    pub(crate) budgets: parking_lot::Mutex<pd::resource_groups::Budgets>,
-    /// Starts at a random value, because it also identifies traces.
-    pub(crate) next_request_id: AtomicU64,
-    pub(crate) users: parking_lot::Mutex<BTreeMap<String, Arc<Usage>>>,
-    exchanges: Arc<Semaphore>,
-    extra_checks: Arc<Semaphore>,
-}
-
-impl Shared {
-    pub(crate) fn env(&self) -> &Env {
-        self.parts.service.env()
-    }
 }
 
 struct Incoming {
@@ -99,24 +59,7 @@ impl Gateway {
     /// Starts `threads` threads. With 0, the gateway runs on the caller's arbiter.
     #[must_use]
     pub fn start(parts: GatewayParts, threads: usize) -> Arc<Self> {
-        let shared = Arc::new(Shared {
-            api: RwLock::new(parts.config.cluster.tikv_api).into(),
-            meta: MetaStore::default(),
-            watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
-            user_watchers: MemoryLimit::strict(4 * MAX_WATCHER_BYTES, "etcd watchers"),
-            connections: Semaphore::new(parts.config.http.max_connections).into(),
-            pd_lists: Semaphore::new(MAX_PD_LISTS),
-            large_timestamp_batches: Mutex::default(),
-            recent_stores: Default::default(),
-            lanes: Default::default(),
-            recent_scatters: Default::default(),
-            budgets: Default::default(),
-            next_request_id: parts.service.env().rngs.rng("grpc").between(1, u64::MAX / 2).into(),
-            users: Default::default(),
-            exchanges: Semaphore::new(MAX_EXCHANGES).into(),
-            extra_checks: Semaphore::new(MAX_EXTRA_CHECKS).into(),
-            parts,
-        });
+        let shared = Arc::new(Shared::new(parts));
         let start = |_| {
             let ((sender, jobs), shared) = (mpsc::channel(QUEUE), shared.clone());
             if threads == 0 {
@@ -227,10 +170,11 @@ impl Incoming {
     /// Admits a gRPC request, or responds with the reason why not.
     fn open(self, shared: &Arc<Shared>) -> Option<Exchange> {
         let Self { request, remote, responder } = self;
-        let take = |places: &Arc<Semaphore>| places.clone().try_acquire_owned().ok();
         let is_check = || request.uri().path() == "/grpc.health.v1.Health/Check";
-        let permit = take(&shared.exchanges)
-            .or_else(|| is_check().then(|| take(&shared.extra_checks))?)?;
+        let admission = &shared.admission;
+        let permit = admission
+            .admit_exchange()
+            .or_else(|| is_check().then(|| admission.admit_extra_check())?)?;
         match Client::admit(shared, &request, remote) {
             Ok(client) => Some(Exchange::new(client, request.into_body(), responder, permit)),
             Err(status) => {
@@ -252,7 +196,7 @@ async fn serve(shared: Arc<Shared>, incoming: Box<Incoming>) {
 
 /// Serves PD's HTTP paths and reflection.
 async fn serve_without_exchange(shared: &Arc<Shared>, incoming: Incoming) {
-    let Ok(_permit) = shared.exchanges.try_acquire() else { return };
+    let Some(_permit) = shared.admission.admit_exchange() else { return };
     let (is_grpc, Incoming { request, remote, responder }) = (incoming.is_grpc(), incoming);
     let response = match Client::admit(shared, &request, remote) {
         client if !is_grpc => pd::serve_http(client, request).await,

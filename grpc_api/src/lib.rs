@@ -11,8 +11,11 @@
 //! | `gateway` | threads, and the choice of service |
 //! | `exchange`, `framing` | one gRPC request: its messages in both directions |
 //! | `connection`, `call` | who the client is, and its limits |
+//! | `admission` | how many connections and requests may be open |
+//! | `shared` | the way from a request to the state of each service |
 //! | `view` | keys and Regions as clients see them |
 //! | `tikv`, `pd`, `etcd` | the services |
+mod admission;
 mod call;
 mod connection;
 mod etcd;
@@ -20,6 +23,7 @@ mod exchange;
 mod framing;
 mod gateway;
 mod pd;
+mod shared;
 mod tikv;
 mod view;
 

@@ -23,7 +23,7 @@ mod wake;
 mod watch;
 
 pub(crate) use draft::Draft;
-pub(crate) use store::MetaStore;
+pub(crate) use store::EtcdState;
 pub(crate) use watch::{watch_one, watch_one_of};
 
 use crate::call::Call;

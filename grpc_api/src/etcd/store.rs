@@ -7,7 +7,6 @@ use super::round::Turn;
 use super::state::State;
 use super::wake::{Announcements, Checked};
 use crate::call::{Call, Client};
-use crate::pd::EnabledKeyspaces;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proto::troupe::meta::Change;
 use parking_lot::RwLock;
@@ -15,17 +14,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
+use troupe_actors::client::memory::MemoryLimit;
 
-/// What a node knows of every etcd.
-#[derive(Default)]
-pub(crate) struct MetaStore {
+/// Memory for all of etcd's watchers. They live too long to share the budget for requests.
+const MAX_WATCHER_BYTES: u64 = 16 << 20;
+
+/// What a node keeps for every etcd.
+pub(crate) struct EtcdState {
     /// By the keyspace of the port.
     copies: parking_lot::Mutex<BTreeMap<u32, Arc<MetaCopy>>>,
     pub(super) announcements: Announcements,
-    pub(crate) enabled_keyspaces: EnabledKeyspaces,
+    pub(super) watchers: Arc<MemoryLimit>,
+    /// Separate, so that users cannot lock out the watchers of metadata.
+    pub(super) user_watchers: Arc<MemoryLimit>,
 }
 
-impl MetaStore {
+impl EtcdState {
+    pub(crate) fn new() -> Self {
+        Self {
+            copies: parking_lot::Mutex::default(),
+            announcements: Announcements::default(),
+            watchers: MemoryLimit::strict(MAX_WATCHER_BYTES, "etcd watchers"),
+            user_watchers: MemoryLimit::strict(4 * MAX_WATCHER_BYTES, "etcd watchers"),
+        }
+    }
+
     pub(super) fn copy(&self, keyspace: u32) -> Arc<MetaCopy> {
         let empty = || Arc::new(MetaCopy { keyspace, ..Default::default() });
         self.copies.lock().entry(keyspace).or_insert_with(empty).clone()
@@ -81,7 +94,7 @@ impl Call {
         keyspace: u32,
         mut work: impl FnMut(&mut Draft<'_>) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let (copy, mut result) = (self.shared().meta.copy(keyspace), None);
+        let (copy, mut result) = (self.shared().etcd.copy(keyspace), None);
         Box::pin(self.transact(&copy, &mut |draft| work(draft).map(|it| result = Some(it))))
             .await?;
         Ok(result.expect("invariant: the work has run"))

@@ -81,7 +81,7 @@ impl UserWatch {
         if range.is_empty() {
             return Err(ServiceError::new(Code::BadRange, "the range is empty"));
         }
-        let (call, place) = (client.begin(None)?, client.shared.user_watchers.share());
+        let (call, place) = (client.begin(None)?, client.shared.etcd.user_watchers.share());
         if let Caller::User(account) = &call.options.caller {
             account.charge_memory(&place);
         }

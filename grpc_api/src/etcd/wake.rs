@@ -9,7 +9,7 @@
 //! a second, which finds expired leases, and the changes of a node that died before it sent notices.
 use super::store::MetaCopy;
 use crate::call::Client;
-use crate::gateway::Shared;
+use crate::shared::Shared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ pub(super) type Checked = Mutex<(Moment, u64)>;
 /// Tells the other nodes of a change, without waiting for them.
 pub(super) fn announce(shared: &Arc<Shared>) {
     for node in shared.parts.service.nodes().iter().filter(|it| it.id != shared.parts.node) {
-        let is_idle = shared.meta.announcements.lock().insert(node.id, true).is_none();
+        let is_idle = shared.etcd.announcements.lock().insert(node.id, true).is_none();
         if is_idle {
             shared.env().spawner.spawn_local(Box::pin(send_notices(shared.clone(), node.id)));
         }
@@ -39,7 +39,7 @@ pub(super) fn announce(shared: &Arc<Shared>) {
 
 async fn send_notices(shared: Arc<Shared>, node: NodeId) {
     let take_next = || {
-        let mut all = shared.meta.announcements.lock();
+        let mut all = shared.etcd.announcements.lock();
         let is_due = all.remove(&node) == Some(true);
         all.extend(is_due.then_some((node, false)));
         is_due
@@ -64,7 +64,7 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(client: &Rc<Client>, keyspace: u32) -> Self {
-        let copy = client.shared.meta.copy(keyspace);
+        let copy = client.shared.etcd.copy(keyspace);
         let notices = client.shared.env().observer.etcd_notices.subscribe();
         Self { client: client.clone(), revision: copy.revision.subscribe(), copy, notices }
     }

@@ -44,7 +44,7 @@ impl Watcher {
         mut request: WatchCreateRequest,
     ) -> Result<Self, Status> {
         client.check_admin()?;
-        let memory = client.shared.watchers.share();
+        let memory = client.shared.etcd.watchers.share();
         let filters = request.filters.capacity() * size_of::<i32>();
         memory.grow((size_of::<Self>() + request.encoded_len() + filters) as u64).map_err(busy)?;
         let (revision, compacted) = client

@@ -120,12 +120,12 @@ pub(super) async fn get(call: &Call, which: Which<'_>) -> Result<KeyspaceMeta> {
 pub(crate) async fn check_keyspace(call: &Call, id: u32) -> std::result::Result<(), ServiceError> {
     let is_recent = |at: &Moment| call.shared().env().now().since(*at) < MAX_AGE;
     let is_enabled = [DEFAULT_ID, call.view().keyspace].contains(&id)
-        || call.shared().meta.enabled_keyspaces.read().get(&id).is_some_and(is_recent);
+        || call.shared().pd.enabled_keyspaces.read().get(&id).is_some_and(is_recent);
     if is_enabled { Ok(()) } else { Box::pin(check_in_etcd(call, id)).await }
 }
 
 async fn check_in_etcd(call: &Call, id: u32) -> std::result::Result<(), ServiceError> {
-    let (enabled, env) = (&call.shared().meta.enabled_keyspaces, call.shared().env());
+    let (enabled, env) = (&call.shared().pd.enabled_keyspaces, call.shared().env());
     // Other requests go on meanwhile.
     let was_enabled = enabled.write().get_mut(&id).map(|at| *at = env.now()).is_some();
     let limit = if was_enabled { MAX_RECHECK.min(call.time_left() / 2) } else { call.time_left() };

@@ -124,7 +124,7 @@ pub(super) async fn store(
     request: GetStoreRequest,
 ) -> Result<GetStoreResponse, Status> {
     // A new client asks for each Store in turn, and PD can only list them all.
-    let (recent, now) = (&call.shared().recent_stores, call.shared().env().now());
+    let (recent, now) = (&call.shared().pd.recent_stores, call.shared().env().now());
     let find = |(at, all): &(Moment, Vec<metapb::Store>)| {
         all.iter().find(|it| it.id == request.store_id && now.since(*at) < STORES_MAX_AGE).cloned()
     };
@@ -156,7 +156,7 @@ pub(super) async fn allocate_ids(
 
 pub(super) async fn timestamps(call: &Call, request: TsoRequest) -> Result<TsoResponse, Status> {
     if request.count > MAX_TIMESTAMPS {
-        let _turn = call.shared().large_timestamp_batches.lock().await;
+        let _turn = call.shared().pd.large_timestamp_batches.lock().await;
         call.shared().env().spawner.sleep(LARGE_BATCH_INTERVAL).await;
     }
     match call.pd(PdRequest::Timestamps { count: request.count }).await? {

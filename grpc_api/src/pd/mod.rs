@@ -3,6 +3,7 @@
 //! | file | subject |
 //! |---|---|
 //! | this one | the table of methods |
+//! | `state` | what the node keeps between requests |
 //! | `members` | nodes, Stores, ids and timestamps |
 //! | `regions`, `splits` | routes; splits and scattering |
 //! | `gc` | safe points and barriers |
@@ -30,12 +31,14 @@ pub(crate) mod resource_groups;
 mod rest;
 mod rule_groups;
 mod splits;
+mod state;
 
-pub(crate) use keyspaces::{EnabledKeyspaces, check_keyspace};
+pub(crate) use keyspaces::check_keyspace;
 pub(crate) use members::{cluster, members};
 pub(crate) use regions::scan_regions;
 pub(crate) use rest::serve_http;
 pub(crate) use splits::split;
+pub(crate) use state::PdState;
 
 use crate::call::Call;
 use crate::exchange::Exchange;

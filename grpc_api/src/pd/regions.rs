@@ -184,8 +184,11 @@ pub(super) async fn query(
 }
 
 async fn page(call: &Call, start: &Bytes, end: &Bytes, limit: usize) -> Result<Vec<RegionRoute>> {
-    let turn =
-        call.shared().env().within(call.options.deadline, call.shared().pd_lists.acquire()).await;
+    let turn = call
+        .shared()
+        .env()
+        .within(call.options.deadline, call.shared().pd.region_lists.acquire())
+        .await;
     let _turn = turn.ok_or_else(|| {
         ServiceError::new(Code::ServerBusy, "too many clients are listing Regions")
     })?;

@@ -139,7 +139,7 @@ async fn list(
 ) -> Result<ListResourceGroupsResponse> {
     call.client.check_admin()?;
     let by_name = call.with_meta(|draft| draft.resource_groups(request.keyspace_id)).await?;
-    let budgets = call.shared().budgets.lock();
+    let budgets = call.shared().pd.budgets.lock();
     let budgets = budgets.get(&(call.view().keyspace, prefix(request.keyspace_id)));
     let groups = by_name.into_iter().map(|(name, group)| {
         let used = budgets.and_then(|all| all.get(&name)).map(|it| it.used).unwrap_or_default();
@@ -206,7 +206,7 @@ async fn acquire(call: &Call, request: TokenBucketsRequest) -> Result<TokenBucke
         return Err(Status::invalid_argument("the groups of a request must be in one keyspace"));
     }
     let groups = call.with_meta(|draft| draft.resource_groups(keyspace_id)).await?;
-    let (mut budgets, now) = (call.shared().budgets.lock(), call.shared().env().now());
+    let (mut budgets, now) = (call.shared().pd.budgets.lock(), call.shared().env().now());
     let budgets = budgets.entry((call.view().keyspace, prefix(keyspace_id))).or_default();
     budgets.retain(|name, _| groups.contains_key(name));
     let period =

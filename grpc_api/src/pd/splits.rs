@@ -103,7 +103,7 @@ pub(super) async fn split_and_scatter(
 /// request also covers the adjacent ranges of those before it.
 fn with_recent_neighbours(call: &Call, span: troupe_types::KeyRange) -> troupe_types::KeyRange {
     let (now, (last, recent)) =
-        (call.shared().env().now(), &mut *call.shared().recent_scatters.lock());
+        (call.shared().env().now(), &mut *call.shared().pd.recent_scatters.lock());
     if now.since(std::mem::replace(last, now)) > SCATTER_SERIES_GAP
         || recent.len() >= MAX_SCATTER_SERIES
     {

@@ -3,6 +3,7 @@
 //! | file | subject |
 //! |---|---|
 //! | this one | the table of methods |
+//! | `state` | what the node keeps between requests |
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
 //! | `puts` | combines puts that arrive together |
 //! | `health` | tells clients how slow this node is |
@@ -21,11 +22,12 @@ mod puts;
 mod raw;
 mod read;
 mod record;
+mod state;
 mod store;
 mod write;
 
-pub(crate) use coprocessor::lanes::LanesByUser;
 pub(crate) use puts::serve_unary as serve_puts;
+pub(crate) use state::TikvState;
 
 use crate::call::Call;
 use crate::exchange::Exchange;

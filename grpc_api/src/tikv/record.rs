@@ -17,7 +17,7 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn begin(call: &mut Call, method: &'static str) -> Self {
         let (shared, env) = (call.shared(), call.shared().env());
-        let (id, began) = (shared.next_request_id.fetch_add(1, Relaxed), env.now());
+        let (id, began) = (shared.tikv.next_request_id.fetch_add(1, Relaxed), env.now());
         let sample = u64::from(shared.parts.config.actors.trace_sample);
         let is_traced =
             sample > 0 && (id.is_multiple_of(sample) || env.observer.requests.wants_trace(began));

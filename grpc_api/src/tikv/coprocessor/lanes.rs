@@ -44,7 +44,7 @@ impl Lanes {
     pub(super) fn of(call: &Call) -> Arc<Self> {
         let user =
             if let Caller::User(account) = &call.options.caller { &account.name } else { "" };
-        let mut all = call.shared().lanes.lock();
+        let mut all = call.shared().tikv.lanes.lock();
         all.retain(|name, lanes| name == user || Arc::strong_count(lanes) > 1);
         let new = || Self {
             short: Lane::new(SHORT_REQUESTS, Semaphore::MAX_PERMITS),
