@@ -50,7 +50,7 @@ pub(crate) fn follow(
 ) -> Option<Arc<Account>> {
     let Ok(Caller::User(account)) = caller(state, credential) else { return None };
     if let Some(connection) = connection.upgrade() {
-        connection.follow(&account);
+        connection.billing.follow(&account);
     }
     Some(account)
 }
@@ -65,7 +65,7 @@ pub(super) fn throttle(
     let connection = connection.as_ref();
     if matches!(credential, Credential::NotRequired) {
         // A proxy may have used this connection for a request with a token.
-        connection.map_or(Ok(()), |connection| connection.admit(None))?;
+        connection.map_or(Ok(()), |connection| connection.billing.admit(None))?;
         return Ok(None);
     }
     let address = connection.and_then(|connection| connection.client());
@@ -74,7 +74,7 @@ pub(super) fn throttle(
         Ok(Caller::Trusted) => None,
         Ok(Caller::Anonymous) | Err(_) => {
             if let Some(connection) = connection {
-                connection.leave_seat();
+                connection.billing.leave_seat();
             }
             if address.is_none_or(|address| state.strangers.admit(address)) {
                 return Ok(None);
@@ -99,7 +99,7 @@ pub(super) fn throttle(
         audit::sign_in(state, request, (id, credential));
     }
     match (connection, &account) {
-        (Some(connection), _) => connection.admit(account.as_ref())?,
+        (Some(connection), _) => connection.billing.admit(account.as_ref())?,
         (None, Some(account)) => account.admit(state.parts.env.now())?,
         (None, None) => {}
     }
@@ -112,7 +112,7 @@ pub(super) fn check_protocol(
     state: &HttpState,
     credential: &Credential,
 ) -> Result<(), Problem> {
-    let is_limited = || Connection::of(request).is_some_and(|it| it.is_limited());
+    let is_limited = || Connection::of(request).is_some_and(|it| it.billing.is_limited());
     if request.version() != Version::HTTP_2 || !is_limited() {
         return Ok(());
     }

@@ -4,8 +4,9 @@
 //! `limits.body-min-rate` bytes per second. Only time spent waiting for the client counts, so it is
 //! not penalised when a slow cluster stalls a streamed body. The same rules apply to responses.
 use crate::error::Problem;
+use crate::gate::billing::MAX_VERSION_LINES;
 use crate::gate::call::{context_of, state_of};
-use crate::gate::connection::{BodyWait, Connection, MAX_VERSION_LINES};
+use crate::gate::connection::{BodyWait, Connection};
 use crate::gate::waiting::{EVICTION_GRACE, Wait};
 use crate::routes::ResourceOps;
 use crate::state::HttpState;
@@ -188,7 +189,7 @@ impl PacedBody {
     }
 
     fn check_version_lines(&self) -> Result<(), Problem> {
-        if !self.connection.as_deref().is_some_and(Connection::has_too_many_version_lines) {
+        if !self.connection.as_deref().is_some_and(|it| it.billing.has_too_many_version_lines()) {
             return Ok(());
         }
         let detail = format!(

@@ -10,6 +10,7 @@
 //! | `audit` | the events of the audit log |
 //! | [`admission`] | requests and bytes in flight |
 //! | [`connection`] | connection timeouts |
+//! | `billing` | charging a connection's requests and bytes to its user |
 //! | `listener` | closing the port without losing a request |
 //! | `places` | connection slots and eviction |
 //! | `socket` | serving pipelined requests one at a time |
@@ -23,6 +24,7 @@ pub mod admission;
 pub(crate) mod answer;
 pub(crate) mod audit;
 pub(crate) mod auth;
+mod billing;
 pub mod body;
 pub mod call;
 pub mod connection;
@@ -129,7 +131,7 @@ pub async fn gate<B: MessageBody + 'static>(
                 Box::pin(auth::hold(&state, id, turn.as_ref())).await;
             }
             let is_dismissed =
-                is_throttled && !turn.as_ref().is_some_and(RequestGuard::survives_throttling);
+                is_throttled && !turn.as_ref().is_some_and(|it| it.billing().survives_throttling());
             if is_last || is_dismissed || may_abandon_body(request.request()) {
                 reply.head_mut().set_connection_type(ConnectionType::Close);
             }
@@ -186,7 +188,8 @@ fn has_read_body(response: &ServiceResponse) -> bool {
 /// Returns whether the node may stop reading a body that this request has left unread. actix itself closes
 /// the connection after an unread body, unless that is chunked.
 fn may_abandon_body(request: &HttpRequest) -> bool {
-    request.chunked().unwrap_or(false) && Connection::of(request).is_some_and(|it| it.is_limited())
+    request.chunked().unwrap_or(false)
+        && Connection::of(request).is_some_and(|it| it.billing.is_limited())
 }
 
 /// Counts a request that does not reach its handler, and returns the response.

@@ -118,9 +118,9 @@ impl Socket {
         // What is held back is charged later, to the request that it belongs to.
         let passed = buf.filled().len() - start;
         if passed > 0 && self.held_back.starts_with(VERSION) && self.connection.waits_for_body() {
-            self.connection.charge_version_line(passed);
+            self.connection.billing.charge_version_line(passed, self.connection.is_idle());
         } else {
-            self.connection.charge_input(passed);
+            self.connection.billing.charge_input(passed, self.connection.is_idle());
         }
         self.input_bytes += passed;
         if self.held_back.is_empty() {
@@ -186,7 +186,7 @@ impl AsyncRead for Socket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.connection.has_discarded_enough() {
+        if this.connection.billing.has_discarded_enough() {
             let timer = this.last_chance.get_or_insert_with(|| Box::pin(sleep(LAST_CHANCE)));
             return timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -212,7 +212,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         (self.is_flushed, self.has_responded) = (false, true);
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        self.connection.charge(written);
+        self.connection.billing.charge(written);
         self.wakes = 0;
         if self.pause.take().is_some() {
             // Its timer may have been all that would wake the reader.
@@ -225,7 +225,7 @@ impl AsyncWrite for Socket {
         self.is_flushed = true;
         if !self.held_back.is_empty()
             && self.connection.needs_input()
-            && !self.connection.has_discarded_enough()
+            && !self.connection.billing.has_discarded_enough()
             && self.poll_pause(cx).is_ready()
         {
             self.connection.reader.wake();

@@ -66,7 +66,7 @@ fn payload(body: RequestBody, stream: Arc<Connection>) -> BoxedPayloadStream {
     Box::pin(futures::stream::poll_fn(move |cx| {
         let counted = |data: Bytes| {
             // The user may be given limits while the request runs.
-            stream.charge(data.len());
+            stream.billing.charge(data.len());
             // A slice would keep the connection's whole buffer alive.
             Bytes::copy_from_slice(&data)
         };
@@ -129,7 +129,7 @@ async fn send_body(
         };
         let data = chunk.as_deref().unwrap_or_default().to_vec();
         left = left.checked_sub(data.len() as u64)?;
-        guard.stream.charge(data.len());
+        guard.stream.billing.charge(data.len());
         let is_last = chunk.is_none() || left == 0;
         let unsent = Unsent { data, _guard: guard.clone() };
         stream.send_data(Bytes::from_owner(unsent), is_last).ok()?;

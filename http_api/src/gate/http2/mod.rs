@@ -170,7 +170,7 @@ impl Session<'_> {
         // The first poll takes the request through the gate, which finds out who has sent it.
         let mut response = maybe_done((self.call)(request));
         let _ = response.poll_unpin(cx);
-        match guard.stream.is_limited() {
+        match guard.stream.billing.is_limited() {
             true => self.dismiss(&guard),
             false => self.traffic.limit_input(None),
         }

@@ -139,10 +139,10 @@ async fn a_body_is_read_without_pauses() {
 #[actix_web::test]
 async fn input_is_charged_only_when_it_is_passed_on() {
     let (_client, mut socket) = connect(&format!("{REQUEST}{REQUEST}{:1000}", "")).await;
-    socket.connection.leave_seat();
-    socket.connection.charge_input((128 << 10) - 100);
+    socket.connection.billing.leave_seat();
+    socket.connection.billing.charge_input((128 << 10) - 100, socket.connection.is_idle());
     assert_eq!(socket.read(&mut [0; 4096]).await.unwrap() / REQUEST.len(), 1);
-    assert!(!socket.connection.has_discarded_enough());
+    assert!(!socket.connection.billing.has_discarded_enough());
 }
 
 /// Regression: the second such request of a user with limits found its time already up.
@@ -151,10 +151,10 @@ async fn a_large_first_read_does_not_count_against_later_requests() {
     let (_client, mut socket) = connect("").await;
     tokio::time::pause();
     for _ in 0..2 {
-        socket.connection.leave_seat();
-        socket.connection.charge_input(1 << 20);
+        socket.connection.billing.leave_seat();
+        socket.connection.billing.charge_input(1 << 20, socket.connection.is_idle());
         assert!(socket.read(&mut [0]).now_or_never().is_none());
-        socket.connection.admit(None).unwrap();
+        socket.connection.billing.admit(None).unwrap();
         assert!(socket.read(&mut [0]).now_or_never().is_none());
         sleep(2 * LAST_CHANCE).await;
     }
