@@ -194,13 +194,15 @@ impl PdActor {
     }
 
     fn compare_clocks(&mut self, cx: &mut Cx<'_, Self>) {
-        for call in self.clocks.ask(&self.parts) {
-            cx.spawn(call, |actor, node, cx| {
-                actor.clocks.finished(node);
-                actor.correct_time(cx);
-            });
+        if !self.clocks.skips_round(&self.parts) {
+            for call in self.clocks.ask(&self.parts) {
+                cx.spawn(call, |actor, node, cx| {
+                    actor.clocks.finished(node);
+                    actor.correct_time(cx);
+                });
+            }
+            self.correct_time(cx);
         }
-        self.correct_time(cx);
         cx.wake_after(ClockChecks::interval(&self.parts), CLOCKS);
     }
 

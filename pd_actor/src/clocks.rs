@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_actors::runtime::cluster_clock::core::{READING_LIFE, Voters};
-use troupe_actors::runtime::cluster_clock::{ADVICE, MAX_OFFSET_MS};
+use troupe_actors::runtime::cluster_clock::{ADVICE, ClockStatus, MAX_OFFSET_MS};
+use troupe_types::pd::clock::ClockTrust;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::version::Feature;
 use troupe_types::{Moment, NodeId};
@@ -17,12 +18,18 @@ const MAX_VOTERS: usize = 7;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Requests may be waiting for the first check.
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
+/// While all clocks agree, they are compared this often within `pd.store-silent-after`, but no more than
+/// once per [`INTERVAL`]. Otherwise no round is skipped, because a correction needs fresh readings.
+const ROUNDS_PER_SILENCE: u32 = 30;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The requests in flight, and what has been logged.
 #[derive(Default)]
 pub(crate) struct ClockChecks {
     asked: BTreeSet<NodeId>,
+    /// Number of rounds skipped since the last requests.
+    skipped: u64,
     /// Set while this node's wall clock is wrong.
     warned_at: Option<Moment>,
     shift_ms: u64,
@@ -32,6 +39,14 @@ impl ClockChecks {
     /// Returns the pause between two rounds of requests.
     pub(crate) fn interval(parts: &PdParts) -> Duration {
         if parts.env.is_clock_checked() { INTERVAL } else { FIRST_INTERVAL }
+    }
+
+    /// Returns whether this round can do without requests.
+    pub(crate) fn skips_round(&mut self, parts: &PdParts) -> bool {
+        let skips = self.skipped < max_skipped(parts.options.silent_after)
+            && parts.env.clock.cluster().is_some_and(|it| all_agree(&it.status(), &voters(parts)));
+        self.skipped = if skips { self.skipped + 1 } else { 0 };
+        skips
     }
 
     /// Asks the voters for their clocks. Pass the result of each future to [`Self::finished`].
@@ -84,6 +99,20 @@ impl ClockChecks {
     }
 }
 
+fn max_skipped(silent_after: Duration) -> u64 {
+    let pause = (silent_after / ROUNDS_PER_SILENCE).clamp(INTERVAL, MAX_PAUSE);
+    pause.as_secs() / INTERVAL.as_secs() - 1
+}
+
+/// The status has a fresh reading of this node's wall clock, so a machine that has slept asks at once.
+fn all_agree(status: &ClockStatus, voters: &Voters) -> bool {
+    let is_near = |ms: i64| ms.unsigned_abs() < MAX_OFFSET_MS / 2;
+    status.trust == ClockTrust::Confirmed
+        && is_near(status.own_offset_ms)
+        && status.offsets_ms.len() == voters.others.len()
+        && status.offsets_ms.iter().all(|(_, ms)| is_near(*ms))
+}
+
 fn voters(parts: &PdParts) -> Voters {
     let (directory, mut voters) = (parts.directory.load(), Voters::default());
     // A node that has yet to get PD's list may be missing from its own directory.
@@ -107,3 +136,6 @@ fn span(ms: u64) -> String {
     let (unit, name) = units.into_iter().find(|(unit, _)| ms >= 2 * unit).unwrap_or((1, "ms"));
     format!("{} {name}", ms.saturating_add(unit / 2) / unit)
 }
+
+#[cfg(test)]
+mod tests;
