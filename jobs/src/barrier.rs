@@ -2,8 +2,8 @@
 use crate::job::Job;
 use crate::{Jobs, Result};
 use std::time::Duration;
+use troupe_actors::client::background::gc::core::life_time;
 use troupe_actors::client::kv_service::CallOptions;
-use troupe_actors::jobs::gc::core::life_time;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::LockInfo;

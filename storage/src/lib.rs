@@ -6,6 +6,7 @@
 //! | [`engine`] | [`engine::KvEngine`]: applied data, one RocksDB per Store |
 //! | [`raft_log`] | [`raft_log::RaftLog`]: entries and hard state of all Regions, one raft-engine per Store |
 //! | [`apply`] | pure: Raft entry + state → write batch + replies |
+//! | [`range_change`] | pure: step of a split or merge + descriptor → descriptors |
 //! | [`read`] | pure: read command + snapshot → reply |
 //! | [`mvcc`] | rows of the transactional space: locks, commit records, values, readers |
 //! | [`changes`], `undo` | pure: reads the history of keys; how the history of raw keys is stored |
@@ -35,6 +36,7 @@ pub mod gc;
 pub mod mutants;
 pub mod mvcc;
 pub mod raft_log;
+pub mod range_change;
 pub mod read;
 pub mod region_state;
 pub mod space;

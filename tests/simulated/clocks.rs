@@ -1,4 +1,4 @@
-//! Wrong wall clocks in whole clusters. The rules have their model in `runtime/cluster_clock/tests.rs`.
+//! Wrong wall clocks in whole clusters. The rules have their model in `runtime/src/cluster_clock/tests.rs`.
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_tests::sim::world::World;

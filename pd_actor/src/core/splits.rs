@@ -11,7 +11,7 @@ use super::rows::{put, split_key};
 use super::schedule::{Draft, Finding, first_finding};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
-use troupe_actors::replica::ranges::change;
+use troupe_storage::range_change as change;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::schedule::{Origin, Scheduler};
 use troupe_types::pd::{OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use troupe_actors::client::access::SharedAccess;
-use troupe_actors::jobs::gc::GcHandle;
+use troupe_actors::client::background::gc::GcHandle;
 use troupe_actors::node::PdCaller;
 use troupe_actors::replica::consistency::CheckStats;
 use troupe_actors::replica::store::inbox::LocalStores;

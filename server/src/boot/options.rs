@@ -1,9 +1,9 @@
 //! Translates the configuration into each component's options.
 use crate::node::{NewCluster, NodeOptions};
 use std::time::Duration;
+use troupe_actors::client::background::gc::{GcOptions, SWEEP_ROWS};
 use troupe_actors::client::kv_service::RowLimits;
 use troupe_actors::client::txn_session::SessionOptions;
-use troupe_actors::jobs::gc::{GcOptions, SWEEP_ROWS};
 use troupe_actors::replica::region_peer::core::CoreOptions;
 use troupe_actors::replica::snapshot::SnapshotOptions;
 use troupe_actors::replica::split_check::SplitOptions;

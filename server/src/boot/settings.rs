@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::jobs::settings::{self, WatcherParts};
+use troupe_actors::client::background::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::tls::{Tls, TlsError, authority};
 use troupe_config::{Combined, Config, ConfigError, Finding, Layers, Origin, TikvApi};

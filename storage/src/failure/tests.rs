@@ -142,7 +142,7 @@ fn storage_panics_are_recognised_by_their_location() {
     for file in [
         &format!("{registry}/raft-0.7.0/src/raft.rs"),
         "storage/src/apply.rs",
-        "actors/src/replica/region_peer/core.rs",
+        "actors/replica/src/region_peer/core.rs",
     ] {
         assert!(!is_storage_path(file), "{file}");
     }

@@ -6,7 +6,7 @@
 //!
 //! The first test pauses and isolates a leader for two to five lease periods, writes elsewhere, and
 //! reads as soon as it resumes. The second reads continuously with clock drift near the allowed
-//! limit. `actors/src/replica/router/tests.rs` pauses a reader between its two lease checks.
+//! limit. `actors/replica/src/router/tests.rs` pauses a reader between its two lease checks.
 use crate::cluster::{Cluster, KEY, LEASE, SECOND, in_cluster, millis, plan, sleep};
 use std::rc::Rc;
 use tokio::time::Instant;

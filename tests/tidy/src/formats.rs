@@ -15,7 +15,7 @@ const CRATES: [&str; 7] = [
     "types/src/",
     "storage/src/",
     "coprocessor/src/",
-    "actors/src/",
+    "actors/",
     "pd_actor/src/",
     "jobs/src/",
     "server/src/node/guard/",
@@ -23,12 +23,12 @@ const CRATES: [&str; 7] = [
 
 /// These types are encoded only in recordings, which only the build that wrote them replays.
 const RECORDED: [&str; 6] = [
-    "actors/src/replica/ranges/",
-    "actors/src/replica/region_peer/",
-    "actors/src/replica/snapshot/messages.rs",
-    "actors/src/replica/support/core/view.rs",
-    "actors/src/runtime/cell/",
-    "actors/src/runtime/observe/recording.rs",
+    "actors/replica/src/ranges/",
+    "actors/replica/src/region_peer/",
+    "actors/replica/src/snapshot/messages.rs",
+    "actors/replica/src/support/core/view.rs",
+    "actors/runtime/src/cell/",
+    "actors/runtime/src/observe/recording.rs",
 ];
 
 /// Returns the lines that describe the formats in `sources`.
@@ -38,7 +38,7 @@ pub fn describe(sources: &[Source]) -> BTreeSet<String> {
     let mut lines: BTreeSet<String> = codes.collect();
     let mut aliases = Vec::new();
     for source in sources {
-        if source.path == "actors/proto/node.proto" {
+        if source.path == "actors/transport/proto/node.proto" {
             lines.extend(protobuf(&source.text));
         } else if let Some(name) = frozen_crate(source) {
             let code = blank_comments_and_strings(&source.text);

@@ -3,7 +3,7 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 17] = [
+const LAYERS: [&str; 21] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
@@ -11,6 +11,10 @@ const LAYERS: [&str; 17] = [
     "troupe-config",
     "troupe-storage",
     "troupe-coprocessor",
+    "troupe-runtime",
+    "troupe-transport",
+    "troupe-replica",
+    "troupe-client",
     "troupe-actors",
     "troupe-pd-actor",
     "troupe-jobs",
@@ -22,6 +26,9 @@ const LAYERS: [&str; 17] = [
     "troupe-real",
     "troupe-simulated",
 ];
+
+/// Crates that share a layer: neither may depend on the other, even for its tests.
+const SIDE_BY_SIDE: [&str; 2] = ["troupe-replica", "troupe-client"];
 
 /// Crates that must not depend on an async runtime or the actor library.
 const RUNTIME_FREE: [&str; 5] =
@@ -41,9 +48,11 @@ pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
     for (package, dependency) in dependencies(metadata) {
         let from = LAYERS.iter().position(|name| *name == package);
         let to = LAYERS.iter().position(|name| *name == dependency);
+        let is_beside =
+            [&package, &dependency].iter().all(|it| SIDE_BY_SIDE.contains(&it.as_str()));
         match (from, to) {
             (None, _) => findings.push(finding(&package, "this crate has no layer".to_owned())),
-            (Some(from), Some(to)) if to >= from => {
+            (Some(from), Some(to)) if to >= from || is_beside => {
                 findings.push(finding(&package, format!("may not depend on {dependency}")));
             }
             (Some(_), Some(_) | None) => {}

@@ -78,10 +78,11 @@ pub fn is_core(source: &Source) -> bool {
     let by_crate = ["types/src/", "coprocessor/src/", "coprocessor/tidb/src/"]
         .iter()
         .any(|it| source.path.starts_with(it));
-    let by_path = ["storage/src/apply", "storage/src/read"].iter().any(|path| {
-        let rest = source.path.strip_prefix(path);
-        rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
-    });
+    let by_path =
+        ["storage/src/apply", "storage/src/range_change", "storage/src/read"].iter().any(|path| {
+            let rest = source.path.strip_prefix(path);
+            rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+        });
     source.has_extension("rs") && (named || by_crate || by_path) && !is_test_code(source)
 }
 
@@ -172,7 +173,7 @@ fn is_public_item(code: &str) -> bool {
 /// Reports `do_send` outside the cell, because it ignores the mailbox limit.
 #[must_use]
 pub fn bare_do_send(source: &Source) -> Vec<Finding> {
-    if !source.has_extension("rs") || source.path == "actors/src/runtime/cell/mailbox.rs" {
+    if !source.has_extension("rs") || source.path == "actors/runtime/src/cell/mailbox.rs" {
         return Vec::new();
     }
     code_with(source, ".do_send(", "send through the cell's mailbox: `do_send` ignores its limit")
@@ -181,7 +182,7 @@ pub fn bare_do_send(source: &Source) -> Vec<Finding> {
 /// Reports actix actors other than the cell, which must wrap all actors.
 #[must_use]
 pub fn second_actor_shell(source: &Source) -> Vec<Finding> {
-    if !source.has_extension("rs") || source.path.starts_with("actors/src/runtime/cell/") {
+    if !source.has_extension("rs") || source.path.starts_with("actors/runtime/src/cell/") {
         return Vec::new();
     }
     let problem = "implement `ActorBehavior` and let the cell be the actix actor";

@@ -69,17 +69,17 @@ fn a_file_without_a_purpose_is_found() {
 fn do_send_is_only_for_the_cell() {
     let text = "//! `.do_send(` in prose.\nlet s = \".do_send(\";\naddr.do_send(m);";
     assert_eq!(
-        lines(&rules::bare_do_send(&Source::new("actors/src/replica/store/actor.rs", text))),
+        lines(&rules::bare_do_send(&Source::new("actors/replica/src/store/actor.rs", text))),
         [3]
     );
-    assert_eq!(rules::bare_do_send(&Source::new("actors/src/runtime/cell/mailbox.rs", text)), []);
+    assert_eq!(rules::bare_do_send(&Source::new("actors/runtime/src/cell/mailbox.rs", text)), []);
 }
 
 #[test]
 fn a_second_actix_actor_is_found() {
     let text = "//! Doc.\nimpl actix::Actor for Peer {}\nimpl<A> Actor for Box<A> {}\nimpl Reactor for B {}";
     assert_eq!(lines(&rules::second_actor_shell(&Source::new("a.rs", text))), [3, 2]);
-    assert_eq!(rules::second_actor_shell(&Source::new("actors/src/runtime/cell/mod.rs", text)), []);
+    assert_eq!(rules::second_actor_shell(&Source::new("actors/runtime/src/cell/mod.rs", text)), []);
 }
 
 #[test]

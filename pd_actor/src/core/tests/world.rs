@@ -1,7 +1,7 @@
 //! A bootstrapped cluster of fake Regions that split and merge by the replicas' own rules.
 use super::operators::{Group, send, views};
 use super::*;
-use troupe_actors::replica::ranges::change;
+use troupe_storage::range_change as change;
 use troupe_types::key::raw_key;
 use troupe_types::pd::{OperatorRequest, OperatorState, OperatorView, RangeEvent, RegionRoute};
 use troupe_types::range_change::{RangeChange, SplitCause};

@@ -1,0 +1,134 @@
+//! Commands that read the history of either key space.
+use super::KvService;
+use crate::kv_service::{
+    CallOptions, ChangePage, ChangeReader, ScanOptions, ServiceError, Watch, WatchOptions,
+};
+use troupe_types::access::{Level, Need};
+use troupe_types::changes::{Change, ChangeId, HistoryQuery};
+use troupe_types::raw_value::RawValue;
+use troupe_types::txn::LockInfo;
+use troupe_types::{Code, KeyRange, Timestamp};
+
+/// A job that has fallen far behind scans its ranges once for this many bytes of ids.
+const JOB_LISTING_BYTES: u64 = 64 << 20;
+
+impl KvService {
+    /// Returns whether the cluster was created with `cluster.raw-history`.
+    #[must_use]
+    pub fn keeps_raw_history(&self) -> bool {
+        self.client.local.keeps_raw_history()
+    }
+
+    /// Checks that the cluster keeps the history of `range`.
+    ///
+    /// # Errors
+    /// `NOT_SUPPORTED`.
+    pub fn check_has_history(&self, range: &KeyRange) -> Result<(), ServiceError> {
+        if !range.is_raw() || self.keeps_raw_history() {
+            return Ok(());
+        }
+        let detail = "this cluster keeps no history of raw keys; use the kv space, or create a cluster with cluster.raw-history = true";
+        Err(ServiceError::new(Code::NotSupported, detail))
+    }
+
+    fn admit_history(&self, range: &KeyRange, options: &CallOptions) -> Result<(), ServiceError> {
+        options.caller.check(Need::Range(Level::Read, range))?;
+        self.check_has_history(range)
+    }
+
+    /// Returns a new timestamp, after which changes are cheap to find.
+    pub async fn start_of_changes(&self, options: &CallOptions) -> Result<Timestamp, ServiceError> {
+        self.history.start_journals(options).await;
+        self.timestamp(options).await
+    }
+
+    /// Resolves `lock` as garbage collection would: its transaction is rolled back unless it has committed.
+    pub async fn break_lock(
+        &self,
+        lock: &LockInfo,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        options.caller.check(Need::Key(Level::Admin, &lock.key))?;
+        self.resolver.resolve_old(vec![lock.clone()], options).await.map(drop)
+    }
+
+    /// Opens a watch.
+    ///
+    /// # Errors
+    /// `BAD_PARAMETER` if it starts in the future.
+    pub async fn watch(
+        &self,
+        watch: WatchOptions,
+        options: &CallOptions,
+    ) -> Result<Watch, ServiceError> {
+        self.admit_history(&watch.range, options)?;
+        let now = self.start_of_changes(options).await?;
+        if watch.from.as_ref().is_some_and(|from| from.newest_before() > now) {
+            return Err(ServiceError::new(
+                Code::BadParameter,
+                "a watch cannot start in the future",
+            ));
+        }
+        Ok(Watch::new(self, watch, now))
+    }
+
+    /// Returns a reader of the changes in `ranges` from a position on, for the node's own work.
+    #[must_use]
+    pub fn changes(&self, ranges: Vec<KeyRange>, from: ChangeId, with_old: bool) -> ChangeReader {
+        let memory = crate::memory::MemoryLimit::new(JOB_LISTING_BYTES, "jobs").share();
+        ChangeReader::new(&self.history, ranges, (from, with_old), (memory, JOB_LISTING_BYTES))
+    }
+
+    /// Returns the first rows of `range` at `ts` as changes, of up to about `max_bytes`. There may be none.
+    ///
+    /// A row of the transactional space has its own version, and a raw row has `ts`. If the cluster keeps no
+    /// history of raw keys, it returns their current values.
+    pub async fn rows_at(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        max_bytes: u64,
+        options: &CallOptions,
+    ) -> Result<ChangePage, ServiceError> {
+        let scan = ScanOptions { limit: u32::MAX, max_bytes, reverse: false, keys_only: false };
+        let put = |ts, key, value, expires_at| Change {
+            id: ChangeId { ts, key },
+            new: Some(RawValue { value, expires_at }),
+            old: None,
+        };
+        if !range.is_raw() {
+            let page = self.txn_scan(range.clone(), scan, Some(ts), options).await?;
+            let rows = page
+                .rows
+                .into_iter()
+                .map(|row| put(row.commit_ts, row.key, row.value, row.expires_at));
+            return Ok(ChangePage { changes: rows.collect(), rest: page.rest });
+        }
+        if !self.keeps_raw_history() {
+            let page = self.raw_scan(range.clone(), scan, options).await?;
+            let rows = page.rows.into_iter().map(|row| put(ts, row.key, row.value, row.expires_at));
+            return Ok(ChangePage { changes: rows.collect(), rest: page.rest });
+        }
+        self.admit_history(range, options)?;
+        self.history.page(range, HistoryQuery::RawRows, ts, options).await
+    }
+
+    /// Returns the first keys of `range` that were written after `from` and have another value at `to`, which
+    /// PD must have issued. There may be none.
+    ///
+    /// # Errors
+    /// `SNAPSHOT_GONE` if `from` is below the safe point.
+    pub async fn diff(
+        &self,
+        range: &KeyRange,
+        (from, to): (Timestamp, Timestamp),
+        options: &CallOptions,
+    ) -> Result<ChangePage, ServiceError> {
+        self.admit_history(range, options)?;
+        let options = &self.traced("diff", &options.at_leaders());
+        self.history
+            .page(range, HistoryQuery::Diff { from }, to, options)
+            .await
+            .map_err(|error| options.caller.censor(error))
+    }
+}

@@ -1,0 +1,239 @@
+//! Scans of this node's replica, for a caller that processes each batch on the thread that reads it.
+//!
+//! ```text
+//! caller's thread    open_scan ─┐             ┌─► unblock_local_scan ─┐
+//! worker                        └─► advance … ┘ (a lock)              └─► advance … (the end)
+//! ```
+//! One snapshot serves the scan until it meets a lock. The node resolves the lock, and the scan
+//! continues at that key with a new snapshot. The timestamp stays the same, so the earlier rows stay valid.
+use super::read::for_client;
+use super::{KvService, moved};
+use crate::routing::Borrowed;
+use crate::transactions::resolver::ReadContext;
+use crate::{CallOptions, ServiceError};
+use std::collections::BTreeSet;
+use troupe_storage::failure::malformed_or_fatal;
+use troupe_storage::mvcc::ranges::{Obstacle, RangeReader, ScannedRow, Source};
+use troupe_transport::node::{Freshness, LentSnapshot};
+use troupe_types::access::{Level, Need};
+use troupe_types::txn::error::ConflictReason;
+use troupe_types::txn::{LockInfo, ReadView, TxnError};
+use troupe_types::{Code, KeyRange, Timestamp};
+
+/// A scan whose direction is still open. Its caller may only learn that on the worker.
+pub struct OpenScan {
+    ranges: Vec<KeyRange>,
+    access: Access,
+}
+
+/// A scan's snapshot, and what it takes to get another.
+struct Access {
+    /// The smallest range that covers all of the scan's.
+    span: KeyRange,
+    context: ReadContext,
+    rejects_newer: bool,
+    /// The transactions whose locks have stopped the scan.
+    met: BTreeSet<Timestamp>,
+    /// Missing if there are no ranges, and while a lock is resolved.
+    snapshot: Option<(LentSnapshot, Freshness)>,
+}
+
+impl OpenScan {
+    /// Returns the timestamp of the snapshot, which is never [`Timestamp::MAX`].
+    #[must_use]
+    pub fn ts(&self) -> Timestamp {
+        self.access.context.ts()
+    }
+
+    /// Positions the scan before its first row, or after its last if `reverse` is set.
+    #[must_use]
+    pub fn start(self, reverse: bool, keys_only: bool) -> LocalScan {
+        let reader = RangeReader::new(self.ranges, reverse, keys_only);
+        LocalScan { access: self.access, reader, consumed: 0, obstacle: None }
+    }
+}
+
+/// A scan in progress, with its current batch of rows.
+pub struct LocalScan {
+    access: Access,
+    reader: RangeReader,
+    consumed: usize,
+    /// What comes after the batch.
+    obstacle: Option<Obstacle>,
+}
+
+impl LocalScan {
+    /// Returns the rows of the batch that have not been consumed.
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = ScannedRow<'_>> {
+        self.reader.rows(self.consumed)
+    }
+
+    /// Removes the first `count` of [`Self::rows`], and returns them.
+    pub fn consume(&mut self, count: usize) -> impl Iterator<Item = ScannedRow<'_>> {
+        let (first, count) = (self.consumed, count.min(self.rows().len()));
+        self.consumed += count;
+        self.reader.rows(first).take(count)
+    }
+
+    /// Returns the key of the last row that has been consumed from the batch.
+    #[must_use]
+    pub fn position(&self) -> Option<&[u8]> {
+        Some(self.reader.rows(self.consumed.checked_sub(1)?).next()?.key)
+    }
+
+    /// Returns the size of the batch's keys and values.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.reader.bytes()
+    }
+
+    /// Returns whether the scan needs [`KvService::unblock_local_scan`] to continue.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.rows().len() == 0 && self.obstacle.is_some()
+    }
+
+    /// Returns whether all rows of all ranges have been consumed.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.rows().len() == 0 && self.reader.is_at_end()
+    }
+
+    /// Replaces the batch with the next one of up to `max_rows`, and returns the number of versions
+    /// that it has visited. Blocks on the disk.
+    pub fn advance(&mut self, max_rows: usize) -> Result<u64, ServiceError> {
+        let Access { snapshot: Some((snapshot, _)), context, rejects_newer, .. } = &self.access
+        else {
+            return Ok(0);
+        };
+        let source = Source {
+            snapshot: &*snapshot.data,
+            view: &context.view(),
+            unwritten_locks: &snapshot.unwritten_locks,
+            rejects_newer: *rejects_newer,
+        };
+        let read = self.reader.advance(source, max_rows);
+        (self.consumed, self.obstacle) = (0, self.reader.take_obstacle());
+        // This comes first, because a value that has been collected looks like corruption.
+        snapshot.lender.check()?;
+        read.map_err(|it| ServiceError::new(Code::Corruption, malformed_or_fatal(it).to_string()))?;
+        let ends = self.reader.rows(0).next().zip(self.reader.rows(0).next_back());
+        let ends = ends.map(|(first, last)| [first.key, last.key]);
+        snapshot.lender.record(ends, self.reader.bytes() as u64);
+        Ok(self.reader.versions())
+    }
+}
+
+fn span_of(ranges: &[KeyRange]) -> Option<KeyRange> {
+    let start = ranges.iter().map(|it| &it.start).min()?;
+    let end = ranges.iter().map(|it| &it.end).max_by_key(|end| (end.is_empty(), *end))?;
+    Some(KeyRange::new(start.clone(), end.clone()))
+}
+
+fn conflict(obstacle: Obstacle, start_ts: Timestamp) -> ServiceError {
+    let (key, conflict_start_ts, conflict_commit_ts) = match obstacle {
+        Obstacle::Lock(lock) => (lock.key, lock.start_ts, Timestamp::ZERO),
+        Obstacle::Newer { key, start_ts, commit_ts } => (key, start_ts, commit_ts),
+    };
+    ServiceError::from(TxnError::WriteConflict {
+        start_ts,
+        conflict_start_ts,
+        conflict_commit_ts,
+        // The caller may lack permission to see the real one.
+        primary: key.clone(),
+        key,
+        reason: ConflictReason::ReadChanged,
+    })
+}
+
+impl KvService {
+    /// Prepares a scan of transactional `ranges`. With `rejects_newer`, it fails with a write
+    /// conflict at the first key that is being written, or has changed since the view's timestamp.
+    ///
+    /// # Errors
+    /// `REGION_NOT_FOUND` unless one replica on this node has all of the ranges.
+    pub async fn open_scan(
+        &self,
+        ranges: Vec<KeyRange>,
+        view: &ReadView,
+        rejects_newer: bool,
+        options: &CallOptions,
+    ) -> Result<OpenScan, ServiceError> {
+        ranges.iter().try_for_each(|it| options.caller.check(Need::Range(Level::Read, it)))?;
+        let options = &self.traced("open_scan", options);
+        self.check_issued(view.ts, options).await?;
+        let ts = match view.ts {
+            Timestamp::MAX => self.timestamp(options).await?,
+            ts => ts,
+        };
+        let mut access = Access {
+            span: span_of(&ranges).unwrap_or_default(),
+            context: self.external_context(view, ts),
+            rejects_newer,
+            met: BTreeSet::new(),
+            snapshot: None,
+        };
+        access.context.keys_only = true;
+        if !ranges.is_empty() {
+            self.take_snapshot(&mut access, options).await?;
+        }
+        Ok(OpenScan { ranges, access })
+    }
+
+    async fn take_snapshot(
+        &self,
+        access: &mut Access,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        loop {
+            let (span, view) = (&access.span, &access.context.view());
+            match self.client.borrow_snapshot(span, view, access.rejects_newer, options).await? {
+                Borrowed::Snapshot(snapshot, freshness) => {
+                    access.snapshot = Some((snapshot, freshness));
+                    return Ok(());
+                }
+                Borrowed::Blocked(lock) => Box::pin(self.get_past(*lock, access, options)).await?,
+                Borrowed::Moved => return Err(moved()),
+            }
+        }
+    }
+
+    /// Lets a scan that [is blocked](LocalScan::is_blocked) continue.
+    ///
+    /// # Errors
+    /// The lock, if it still blocks the scan after a short wait, or a write conflict.
+    pub async fn unblock_local_scan(
+        &self,
+        mut scan: LocalScan,
+        options: &CallOptions,
+    ) -> Result<LocalScan, ServiceError> {
+        let (access, options) = (&mut scan.access, &options.at_leaders());
+        let lock = match scan.obstacle.take() {
+            None => return Ok(scan),
+            Some(Obstacle::Lock(lock)) if !access.rejects_newer => lock,
+            Some(obstacle) => return Err(conflict(obstacle, access.context.ts())),
+        };
+        // A replica that lags may show a lock that is long gone.
+        if access.snapshot.take().is_some_and(|(_, it)| it != Freshness::Resolved) {
+            self.get_past(*lock, access, options).await?;
+        }
+        self.take_snapshot(access, options).await?;
+        Ok(scan)
+    }
+
+    /// Resolves `lock`, learns that the scan may bypass it, or waits until it no longer blocks its key.
+    async fn get_past(
+        &self,
+        lock: LockInfo,
+        Access { span, context, met, .. }: &mut Access,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let key = [lock.key.clone()];
+        context.forget_waits();
+        let mut result = self.unblock_scan(lock, span, met, context, options).await;
+        if result.is_ok() && context.waits() > 0 {
+            result = self.reader.read_rows(&key, context, options).await.map(drop);
+        }
+        result.map_err(|error| for_client(error, options))
+    }
+}

@@ -1,0 +1,138 @@
+//! Commands for secondary indexes. They change only the catalog; the index builder does the rest.
+use super::KvService;
+use crate::kv_service::{CallOptions, IndexBuilder, ServiceError};
+use std::collections::BTreeMap;
+use troupe_coprocessor::index::parse_field;
+use troupe_types::access::{ClusterLevel, Level, Need};
+use troupe_types::key::txn_key;
+use troupe_types::pd::PdRequest;
+use troupe_types::pd::indexes::{
+    Catalog, CatalogChange, Index, IndexDefinition, IndexState, MAX_DEFINITION_BYTES,
+};
+use troupe_types::{Code, Key};
+
+const MAX_NAME_BYTES: usize = 64;
+const MAX_FIELDS: usize = 4;
+
+impl KvService {
+    /// Returns the indexes whose prefix the caller may read, including those that are being dropped.
+    pub async fn indexes(&self, options: &CallOptions) -> Result<Vec<Index>, ServiceError> {
+        Ok(self.visible_catalog(options).await?.indexes)
+    }
+
+    /// Returns the index called `name`, or fails with `INDEX_NOT_FOUND`.
+    pub async fn index(&self, name: &str, options: &CallOptions) -> Result<Index, ServiceError> {
+        check_name(name)?;
+        find(&self.visible_catalog(options).await?, name)
+    }
+
+    /// Starts building an index on the documents with the stored `prefix`, unless it exists.
+    ///
+    /// # Errors
+    /// `INDEX_EXISTS` if another index has the name; `BAD_PARAMETER`, `TOO_LARGE`.
+    pub async fn create_index(
+        &self,
+        name: String,
+        prefix: Key,
+        fields: &[String],
+        options: &CallOptions,
+    ) -> Result<Index, ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        let change = CatalogChange::Create(define(name.clone(), prefix, fields)?);
+        find(&self.fetch_catalog(PdRequest::ChangeCatalog(Box::new(change)), options).await?, &name)
+    }
+
+    /// Starts dropping an index. Its name is free at once.
+    pub async fn drop_index(
+        &self,
+        name: &str,
+        options: &CallOptions,
+    ) -> Result<Index, ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        let index = self.index(name, options).await?;
+        let change = CatalogChange::Drop { id: index.id };
+        self.fetch_catalog(PdRequest::ChangeCatalog(Box::new(change)), options).await?;
+        Ok(Index { state: IndexState::Retiring, ..index })
+    }
+
+    pub(crate) fn index_builder(&self) -> IndexBuilder {
+        let Self { client, oracle, reader, catalog, coordinator, .. } = self.clone();
+        IndexBuilder {
+            resolver: self.resolver.clone(),
+            client,
+            oracle,
+            reader,
+            catalog,
+            coordinator,
+            seen: BTreeMap::new(),
+            retry_at: BTreeMap::new(),
+        }
+    }
+
+    /// Renews this node's copy of the catalog, so that commits need not.
+    pub(crate) async fn renew_catalog(&self) -> Result<(), ServiceError> {
+        self.fetch_catalog(PdRequest::Catalog, &self.client.background_options()).await.map(drop)
+    }
+
+    async fn visible_catalog(&self, options: &CallOptions) -> Result<Catalog, ServiceError> {
+        options.caller.check(Need::AnyKey(Level::Read))?;
+        let mut catalog = self.fetch_catalog(PdRequest::Catalog, options).await?;
+        catalog
+            .indexes
+            .retain(|it| options.caller.allows(Need::Range(Level::Read, &it.documents())));
+        Ok(catalog)
+    }
+
+    async fn fetch_catalog(
+        &self,
+        request: PdRequest,
+        options: &CallOptions,
+    ) -> Result<Catalog, ServiceError> {
+        let now = self.oracle.timestamp(options).await?;
+        Ok(self.catalog.fetch(request, now, options).await?.catalog.clone())
+    }
+}
+
+fn find(catalog: &Catalog, name: &str) -> Result<Index, ServiceError> {
+    let missing =
+        || ServiceError::new(Code::IndexNotFound, format!("there is no index called {name}"));
+    catalog.named(name).cloned().ok_or_else(missing)
+}
+
+fn check_name(name: &str) -> Result<(), ServiceError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "an index name must have 1 to {MAX_NAME_BYTES} letters, digits, hyphens or underscores"
+    )))
+}
+
+fn define(name: String, prefix: Key, fields: &[String]) -> Result<IndexDefinition, ServiceError> {
+    check_name(&name)?;
+    assert!(prefix.starts_with(&txn_key(0, b"")), "only the documents of users can be indexed");
+    if !(1..=MAX_FIELDS).contains(&fields.len()) {
+        return Err(invalid(format!("an index must have 1 to {MAX_FIELDS} fields")));
+    }
+    if name.len() + prefix.len() + fields.iter().map(String::len).sum::<usize>()
+        > MAX_DEFINITION_BYTES
+    {
+        let detail = format!(
+            "the name, prefix and fields of an index may have at most {MAX_DEFINITION_BYTES} bytes together"
+        );
+        return Err(ServiceError::new(Code::TooLarge, detail));
+    }
+    let path = |text: &String| {
+        parse_field(text).ok_or_else(|| {
+            invalid(format!(
+                "cannot index `{text}`; name a field, such as `json.city` or `json.user.age`"
+            ))
+        })
+    };
+    Ok(IndexDefinition { name, prefix, fields: fields.iter().map(path).collect::<Result<_, _>>()? })
+}
+
+fn invalid(detail: String) -> ServiceError {
+    ServiceError::new(Code::BadParameter, detail)
+}

@@ -1,0 +1,74 @@
+//! Merges single-timestamp requests: those that arrive while a batch is in flight form the next.
+//!
+//! A dedicated task sends the batches. If one of the callers sent them, all the others would stall
+//! whenever its thread was busy.
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+use troupe_runtime::env::Spawner;
+use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};
+use troupe_types::{Moment, Timestamp};
+
+/// Maximum number of queued callers.
+const MAX_WAITING: usize = 1 << 16;
+
+/// A caller waiting for a timestamp.
+struct Waiter {
+    deadline: Moment,
+    reply: oneshot::Sender<PdResult>,
+}
+
+/// A handle to the request queue. Cheap to clone; the task exits when the last clone is dropped.
+#[derive(Clone)]
+pub struct Merger(mpsc::Sender<Waiter>);
+
+impl Merger {
+    /// Starts the task on the caller's arbiter. `ask` sends a request to the PD leader.
+    pub fn start(
+        spawner: &dyn Spawner,
+        ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult> + 'static,
+    ) -> Self {
+        let (waiters, queue) = mpsc::channel(MAX_WAITING);
+        spawner.spawn_local(Box::pin(serve(queue, ask)));
+        Self(waiters)
+    }
+
+    /// Requests a timestamp allocated after this call. The channel closes without a reply if the
+    /// queue is full or the node is shutting down.
+    pub fn ask(&self, deadline: Moment) -> oneshot::Receiver<PdResult> {
+        let (reply, answer) = oneshot::channel();
+        // On failure the sender is dropped, which notifies the caller.
+        let _ = self.0.try_send(Waiter { deadline, reply });
+        answer
+    }
+}
+
+async fn serve(
+    mut queue: mpsc::Receiver<Waiter>,
+    ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult>,
+) {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, MAX_TIMESTAMPS as usize).await > 0 {
+        batch.retain(|waiter| !waiter.reply.is_closed());
+        let Some(deadline) = batch.iter().map(|waiter| waiter.deadline).max() else { continue };
+        let count = u32::try_from(batch.len()).unwrap_or(MAX_TIMESTAMPS);
+        let answer = ask(PdRequest::Timestamps { count }, deadline).await;
+        for (before, waiter) in (0..).zip(batch.drain(..)) {
+            // The caller may have stopped waiting.
+            let _ = waiter.reply.send(share(answer.clone(), before));
+        }
+    }
+}
+
+/// Extracts the timestamp for the caller at index `before` from a merged response.
+fn share(answer: PdResult, before: u32) -> PdResult {
+    match answer? {
+        PdReply::Timestamps { last, count } if before < count => {
+            let behind = u64::from(count - before - 1);
+            Ok(PdReply::Timestamps { last: Timestamp(last.get() - behind), count: 1 })
+        }
+        other => {
+            let why = format!("unexpected response from the Placement Driver: {other:?}");
+            Err(PdError::Unavailable { why })
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Takes indexes from one state to the next. Progress is kept in PD, so any node can take over.
+use super::catalog::{CatalogCache, LEASE_MS, after};
+use crate::routing::{RegionClient, RequestOutcome, remaining_range};
+use crate::transactions::coordinator::{Coordinator, Finished, Transaction, settings_for_entries};
+use crate::transactions::oracle::Oracle;
+use crate::transactions::reader::SnapshotReader;
+use crate::transactions::resolver::{LockFilter, LockResolver};
+use crate::{CallOptions, ScanOptions, ServiceError};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_coprocessor::index::entry_key;
+use troupe_types::pd::PdRequest;
+use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
+use troupe_types::request::{RegionBody, RegionReply};
+use troupe_types::txn::{LockKind, ReadView, TxnError, TxnRow};
+use troupe_types::{Class, Code, Key, KeyRange, Moment, Timestamp};
+
+const PAGE_ROWS: u32 = 1024;
+const PAGE_BYTES: u64 = 1 << 20;
+/// After this long, a step records its progress and the next index gets a turn.
+const STEP_TIME: Duration = Duration::from_secs(1);
+
+pub(crate) struct IndexBuilder {
+    pub(crate) client: Arc<RegionClient>,
+    pub(crate) oracle: Arc<Oracle>,
+    pub(crate) reader: Arc<SnapshotReader>,
+    pub(crate) resolver: Arc<LockResolver>,
+    pub(crate) catalog: Arc<CatalogCache>,
+    pub(crate) coordinator: Arc<Coordinator>,
+    /// For each index, a state and a timestamp that was taken after seeing it.
+    pub(crate) seen: BTreeMap<u64, (IndexState, Timestamp)>,
+    /// When to retry each index after a failed step. The backoff keeps it from delaying other indexes.
+    pub(crate) retry_at: BTreeMap<u64, Moment>,
+}
+
+impl IndexBuilder {
+    pub(crate) fn has_work(&self) -> bool {
+        self.catalog.latest().catalog.indexes.iter().any(needs_work)
+    }
+
+    /// Takes one step for each index that is being built or dropped.
+    pub(crate) async fn run_round(&mut self) {
+        let indexes = &self.catalog.latest().catalog.indexes;
+        self.seen
+            .retain(|id, (state, _)| indexes.iter().any(|it| it.id == *id && it.state == *state));
+        self.retry_at.retain(|_, until| self.client.now() < *until);
+        for index in indexes.iter().filter(|index| needs_work(index)) {
+            if self.retry_at.contains_key(&index.id) && !matches!(index.state, IndexState::Retiring)
+            {
+                continue;
+            }
+            let began = self.client.now();
+            match self.step(index).await {
+                Err(error) if error.code.class() != Class::Conflict => {
+                    tracing::warn!(%error, index = index.definition.name, "cannot build or drop an index; will retry");
+                    let now = self.client.now();
+                    self.retry_at.insert(index.id, now.after(now.since(began) + STEP_TIME));
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn step(&mut self, index: &Index) -> Result<(), ServiceError> {
+        let to = match &index.state {
+            IndexState::Ready { .. } => return Ok(()),
+            IndexState::Filling { next, rows } => Some(
+                match self.walk(index, KeyRange::new(next.clone(), index.documents().end)).await? {
+                    (Some(next), more) => IndexState::Filling { next, rows: rows + more },
+                    (None, _) => IndexState::Ready { since: self.timestamp().await? },
+                },
+            ),
+            IndexState::Clearing { next } => {
+                let (next, _) =
+                    self.walk(index, KeyRange::new(next.clone(), index.entries().end)).await?;
+                next.map(|next| IndexState::Clearing { next })
+            }
+            _ if !self.older_copies_have_expired(index).await? => return Ok(()),
+            IndexState::DeleteOnly => Some(IndexState::WriteOnly),
+            IndexState::WriteOnly => {
+                Some(IndexState::Filling { next: index.documents().start, rows: 0 })
+            }
+            IndexState::Retiring => Some(IndexState::Abandoned),
+            IndexState::Abandoned => Some(IndexState::Clearing { next: index.entries().start }),
+        };
+        let at = self.timestamp().await?;
+        let change = CatalogChange::Advance { id: index.id, from: index.state.clone(), to, at };
+        let request = PdRequest::ChangeCatalog(Box::new(change));
+        self.catalog.fetch(request, at, &self.client.background_options()).await.map(drop)
+    }
+
+    async fn timestamp(&self) -> Result<Timestamp, ServiceError> {
+        self.oracle.timestamp(&self.client.background_options()).await
+    }
+
+    /// Rule 5.
+    async fn older_copies_have_expired(&mut self, index: &Index) -> Result<bool, ServiceError> {
+        let now = self.timestamp().await?;
+        let (_, since) = self.seen.entry(index.id).or_insert_with(|| (index.state.clone(), now));
+        Ok(now > after(*since, LEASE_MS))
+    }
+
+    /// Fills or clears the start of `range`. Returns where the rest starts, and the number of rows before it.
+    async fn walk(
+        &self,
+        index: &Index,
+        range: KeyRange,
+    ) -> Result<(Option<Key>, u64), ServiceError> {
+        let until = self.client.now().after(STEP_TIME);
+        let (mut left, mut rows, mut limit) = (range.clone(), 0, PAGE_ROWS);
+        while left == range || self.client.now() < until {
+            match self.run_page(index, left.clone(), limit).await {
+                Ok((Some(rest), more)) => (left, rows) = (rest, rows + more),
+                Ok((None, more)) => return Ok((None, rows + more)),
+                // A smaller page is less likely to meet a writer.
+                Err(error) if error.code.class() == Class::Conflict && limit > 1 => limit /= 4,
+                Err(error) if left == range => return Err(error),
+                Err(_) => break,
+            }
+        }
+        Ok((Some(left.start), rows))
+    }
+
+    async fn run_page(
+        &self,
+        index: &Index,
+        range: KeyRange,
+        limit: u32,
+    ) -> Result<(Option<KeyRange>, u64), ServiceError> {
+        let options = &self.client.background_options();
+        let part = self.settled_part(&range, options).await?;
+        let mut txn = self.coordinator.begin(settings_for_entries(), options).await?;
+        let scan = ScanOptions { limit, max_bytes: PAGE_BYTES, reverse: false, keys_only: false };
+        let page = self.reader.scan(part.clone(), scan, Some(txn.start_ts), options).await?;
+        let count = page.rows.len() as u64;
+        if index.state.is_dropped() {
+            page.rows.into_iter().for_each(|entry| txn.buffer.delete(entry.key));
+        } else {
+            self.put_missing_entries(&mut txn, index.clone(), page.rows, options).await?;
+        }
+        let Finished { outcome, cleanup } =
+            self.coordinator.commit(&txn, Timestamp::ZERO, options).await;
+        self.coordinator.clean_up(cleanup);
+        outcome.map(|_| (remaining_range(&range, &part, page.rest, false), count))
+    }
+
+    /// Rule 10. Returns a first part of `range` in which no old prewrite is waiting to commit.
+    async fn settled_part(
+        &self,
+        range: &KeyRange,
+        options: &CallOptions,
+    ) -> Result<KeyRange, ServiceError> {
+        let route =
+            self.client.route_or_wait(&range.start, options, &mut Default::default()).await?;
+        let part = range.intersect(&route.region.range).unwrap_or_else(|| range.clone());
+        let old =
+            Timestamp::compose(self.timestamp().await?.physical_ms().saturating_sub(LEASE_MS), 0);
+        self.stop_commits_until(&part, old, options).await?;
+        let filter = LockFilter { max_ts: Some(old), except: None };
+        let (mut locks, rest) =
+            self.resolver.list_locks(part.clone(), filter, PAGE_ROWS, options).await?;
+        locks.retain(|lock| lock.kind != LockKind::Pessimistic);
+        match self.resolver.unblock_write(&locks, options).await? {
+            Some(alive) => Err(TxnError::Locked(alive.clone().into()).into()),
+            None => Ok(KeyRange::new(part.start, rest.map_or(part.end, |rest| rest.start))),
+        }
+    }
+
+    /// Makes the leader of `part` choose only commit timestamps after `ts`, as a read would.
+    async fn stop_commits_until(
+        &self,
+        part: &KeyRange,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let (ranges, view) = (vec![part.clone()], ReadView::at(ts).into());
+        let (body, causes) =
+            (RegionBody::SnapshotReadIndex { ranges, view }, &mut Default::default());
+        match self.client.send_to_leader(&part.start, &body, options, causes).await? {
+            RequestOutcome::Reply(RegionReply::ReadIndex(_), _) => Ok(()),
+            RequestOutcome::Reply(RegionReply::ReadBlocked(lock), _) => {
+                Err(TxnError::Locked(lock).into())
+            }
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => {
+                Err(ServiceError::new(Code::RegionNotFound, "the Region has split"))
+            }
+        }
+    }
+
+    /// Rule 6. A document whose entry changes often has one already, so it cannot starve the build.
+    async fn put_missing_entries(
+        &self,
+        txn: &mut Transaction,
+        index: Index,
+        documents: Vec<TxnRow>,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        txn.fills = Some(index.id);
+        let entry = move |row: TxnRow| (entry_key(&index, &row.key, &row.value), row.expires_at);
+        let entries = move || documents.into_iter().map(entry).unzip();
+        let (keys, expiries): (Vec<_>, Vec<_>) =
+            self.coordinator.parser.run(&self.client.env, options.deadline, entries).await?;
+        let existing =
+            self.reader.read_rows(&keys, &self.reader.context(txn.start_ts), options).await?;
+        for ((key, expires_at), existing) in keys.into_iter().zip(expiries).zip(existing) {
+            if existing.is_none() {
+                txn.buffer.put(key, Bytes::new(), expires_at);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn needs_work(index: &Index) -> bool {
+    !matches!(index.state, IndexState::Ready { .. })
+}

@@ -1,0 +1,97 @@
+//! This node's copy of the catalog, which is valid for a span of timestamps (rule 1).
+use crate::routing::RegionClient;
+use crate::{CallOptions, ServiceError};
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+use troupe_types::pd::indexes::{Catalog, Index, IndexState};
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::{Code, Timestamp};
+
+/// All nodes must agree on this.
+pub(crate) const LEASE_MS: u64 = 4000;
+
+pub(super) fn after(ts: Timestamp, ms: u64) -> Timestamp {
+    Timestamp::compose(ts.physical_ms() + ms, 0)
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CatalogCopy {
+    pub(crate) catalog: Catalog,
+    /// The last timestamp at which a transaction or query may rely on this copy.
+    pub(crate) valid_until: Timestamp,
+}
+
+impl CatalogCopy {
+    /// Returns the indexes that a query at `ts` may use (rule 7).
+    pub(crate) fn readable_at(&self, ts: Timestamp) -> impl Iterator<Item = &Index> {
+        self.catalog.indexes.iter().filter(move |index| {
+            matches!(index.state, IndexState::Ready { since } if (since..=self.valid_until).contains(&ts))
+        })
+    }
+}
+
+pub(crate) struct CatalogCache {
+    client: Arc<RegionClient>,
+    latest: ArcSwap<CatalogCopy>,
+    /// When the oracle's clock jumps, all commits need a new copy at once. Only one fetches it.
+    fetching: Mutex<()>,
+}
+
+impl CatalogCache {
+    pub(crate) fn new(client: &Arc<RegionClient>) -> Arc<Self> {
+        Arc::new(Self {
+            client: client.clone(),
+            latest: ArcSwap::default(),
+            fetching: Mutex::default(),
+        })
+    }
+
+    /// Returns the latest copy, which may have expired.
+    pub(crate) fn latest(&self) -> Arc<CatalogCopy> {
+        self.latest.load_full()
+    }
+
+    /// Returns a copy with at least half of its lease left at `ts`, which the oracle must have issued.
+    pub(crate) async fn valid_at(
+        &self,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Arc<CatalogCopy>, ServiceError> {
+        let cached =
+            || Some(self.latest()).filter(|copy| after(ts, LEASE_MS / 2) <= copy.valid_until);
+        if let Some(copy) = cached() {
+            return Ok(copy);
+        }
+        let Some(_turn) = self.client.env.within(options.deadline, self.fetching.lock()).await
+        else {
+            return Err(ServiceError::new(
+                Code::PdUnavailable,
+                "the Placement Driver did not send the list of indexes in time",
+            ));
+        };
+        match cached() {
+            Some(copy) => Ok(copy),
+            None => self.fetch(PdRequest::Catalog, ts, options).await,
+        }
+    }
+
+    /// Sends `request`, and keeps the catalog in the reply. Its lease counts from `ts`, which the oracle must have issued.
+    pub(crate) async fn fetch(
+        &self,
+        request: PdRequest,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Arc<CatalogCopy>, ServiceError> {
+        let copy = match self.client.call_pd(request, options.deadline).await? {
+            PdReply::Catalog(catalog) => {
+                Arc::new(CatalogCopy { catalog, valid_until: after(ts, LEASE_MS) })
+            }
+            other => return Err(ServiceError::unexpected(&other)),
+        };
+        self.latest.rcu(|known| {
+            Arc::clone(if known.valid_until > copy.valid_until { known } else { &copy })
+        });
+        Ok(copy)
+    }
+}

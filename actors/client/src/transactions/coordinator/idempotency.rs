@@ -1,0 +1,214 @@
+//! Transactions that commit at most once, however often they are sent.
+//!
+//! A transaction with an idempotency key also inserts a record under that key, as its primary. One
+//! idempotency key cannot have two outcomes, because both transactions would write the record. The
+//! later transaction sees the earlier one's record, runs into its lock, or fails its prewrite with a
+//! write conflict. The record is part of the transaction, so it exists if and only if the
+//! transaction committed. A client that retries gets the stored response, even if the original
+//! response and the node that sent it were both lost.
+//!
+//! The record holds the entire response, because taken rows no longer exist anywhere else. A large
+//! response is split across additional rows in the same transaction.
+//!
+//! A permanent rejection ([`is_permanent`]) is recorded like any other outcome before it is returned. An
+//! earlier attempt may still be running, and stops when it finds the record. Otherwise it could
+//! commit after the client was told that the request had no effect.
+use super::Coordinator;
+use super::transaction::Transaction;
+use crate::routing::{Causes, Read};
+use crate::transactions::resolver::{lock_backoff, resolve_command};
+use crate::{CallOptions, ServiceError};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
+use troupe_types::txn::session::{Idempotency, SessionError, TxnOpResult};
+use troupe_types::txn::{TxnError, TxnRow, TxnValue};
+use troupe_types::{Code, Key, ReadCommand, ReadReply, Timestamp, UnixMillis, codec};
+
+/// How long a record is kept.
+pub(super) const RECORD_MS: u64 = 24 * 60 * 60 * 1000;
+/// Maximum size of each part of a stored response.
+const PART_BYTES: usize = 1 << 20;
+/// A recorded request stops taking rows once they reach this size.
+pub(super) const RECORD_TAKE_BYTES: u64 = 3 << 20;
+/// Maximum size of a recorded request's plain reads, which are stored for as long as the record.
+const RECORD_READ_BYTES: u64 = 256 << 10;
+
+/// A request's outcome: whether its conditions held and what its steps returned, or why it was
+/// permanently rejected.
+pub(super) type StoredOutcome = Result<(bool, Vec<TxnOpResult>), SessionError>;
+
+/// The stored outcome of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    fingerprint: u64,
+    /// Number of additional rows that hold the rest of `stored`.
+    more: u32,
+    /// The first part of an encoded [`StoredOutcome`].
+    stored: Bytes,
+}
+
+/// Returns whether `code` is a permanent rejection caused by the stored data. Other errors may be
+/// transient, and the client retries them with the same key.
+pub(super) fn is_permanent(code: Code) -> bool {
+    matches!(
+        code,
+        Code::AlreadyExists
+            | Code::AssertionFailed
+            | Code::NotAnInteger
+            | Code::TooLarge
+            | Code::LeaseNotFound
+    )
+}
+
+/// Returns the key of the record for an idempotency key.
+pub(super) fn record_key(idempotency: &Idempotency) -> Key {
+    txn_key(COORDINATOR_KEYSPACE, format!("idempotency/{}", idempotency.key).as_bytes())
+}
+
+/// Returns the key of an additional part of the record. Parts are numbered from 0.
+fn part_key(idempotency: &Idempotency, number: u32) -> Key {
+    txn_key(
+        COORDINATOR_KEYSPACE,
+        format!("idempotency_part/{}/{number}", idempotency.key).as_bytes(),
+    )
+}
+
+impl Coordinator {
+    /// Returns the outcome and commit timestamp of an earlier request with the same key, if any.
+    ///
+    /// # Errors
+    /// `IDEMPOTENCY_MISMATCH`, `IDEMPOTENT_IN_PROGRESS`.
+    pub(super) async fn stored_outcome(
+        &self,
+        idempotency: &Idempotency,
+        start_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Option<(StoredOutcome, Timestamp)>, ServiceError> {
+        let Some(row) = self.record_row(&record_key(idempotency), start_ts, options).await? else {
+            return Ok(None);
+        };
+        let damaged = |why: String| ServiceError::new(Code::Corruption, why);
+        let record: Record =
+            codec::decode(&row.value).map_err(|error| damaged(error.to_string()))?;
+        if record.fingerprint != idempotency.fingerprint {
+            let detail = "this Idempotency-Key was used before; if this is a retry, the first request may have \
+                          taken effect: send exactly the same bytes, or read before you repeat it";
+            return Err(ServiceError::new(Code::IdempotencyMismatch, detail));
+        }
+        let mut stored = Vec::from(record.stored);
+        let parts: Vec<Key> = (0..record.more).map(|i| part_key(idempotency, i)).collect();
+        for part in self.reader.read_rows(&parts, &self.reader.context(start_ts), options).await? {
+            let missing = || damaged("a part of an idempotency record is missing".to_owned());
+            stored.extend_from_slice(&part.ok_or_else(missing)?.value);
+        }
+        let stored = codec::decode(&stored).map_err(|error| damaged(error.to_string()))?;
+        Ok(Some((stored, row.commit_ts)))
+    }
+
+    /// Reads the record, or fails if a live transaction is about to write it. Never pushes that
+    /// transaction: bypassing its lock would make the record appear absent.
+    async fn record_row(
+        &self,
+        key: &Key,
+        at: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Option<TxnRow>, ServiceError> {
+        let context = self.reader.context(at);
+        let mut causes = Causes::default();
+        for waits in 0_u32.. {
+            let command = ReadCommand::TxnGet {
+                keys: vec![key.clone()],
+                view: context.view(),
+                keys_only: false,
+                max_bytes: u64::MAX,
+            };
+            let lock = match self.client.read(key, &command, options, &mut causes).await? {
+                Read::Reply(ReadReply::TxnValues(mut values), _) => match values.pop() {
+                    Some(TxnValue::Locked(lock)) => lock,
+                    Some(TxnValue::Row(row)) => return Ok(row),
+                    None => return Ok(None),
+                },
+                Read::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
+                Read::Blocked(lock) => lock,
+                Read::Moved => continue,
+            };
+            let holder = self.resolver.lock_outcome(&lock, Timestamp::ZERO, options).await?;
+            if resolve_command(&lock, holder).is_some() {
+                self.resolver.resolve_lock(&lock, holder, options).await?;
+                self.client.back_off(lock_backoff(waits), options.deadline).await;
+            } else {
+                let locked = ServiceError::from(TxnError::Locked(lock));
+                return Err(still_running(locked));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Converts a lock error caused by an earlier attempt of the request to `IDEMPOTENT_IN_PROGRESS`.
+pub(super) fn still_running(error: ServiceError) -> ServiceError {
+    let detail = "a request with the same Idempotency-Key is still running".to_owned();
+    ServiceError { code: Code::IdempotentInProgress, detail, ..error }
+}
+
+/// Checks that the response to a request that may write is small enough to store.
+///
+/// # Errors
+/// `TOO_LARGE` if its steps have read too much.
+pub(super) fn check_reads(results: &[TxnOpResult]) -> Result<(), ServiceError> {
+    // Count the size on disk, not in memory.
+    let row_bytes = |row: &TxnRow| (row.key.len() + row.value.len()) as u64;
+    let read = |result: &TxnOpResult| match result {
+        TxnOpResult::Value(Some(row)) => row.value.len() as u64,
+        TxnOpResult::Rows { rows, .. } => rows.iter().map(row_bytes).sum(),
+        TxnOpResult::Done | TxnOpResult::Value(None) | TxnOpResult::Taken { .. } => 0,
+    };
+    let bytes: u64 = results.iter().map(read).sum();
+    if bytes <= RECORD_READ_BYTES {
+        return Ok(());
+    }
+    let detail = format!(
+        "the request reads {bytes} bytes; a write request with an Idempotency-Key may read at most \
+         {RECORD_READ_BYTES} because its response is kept for 24 hours; read large rows in a separate request"
+    );
+    Err(ServiceError::new(Code::TooLarge, detail))
+}
+
+/// Adds the record of the request's outcome to the writes of `txn`.
+pub(super) fn store_record(
+    txn: &mut Transaction,
+    idempotency: &Idempotency,
+    stored: &StoredOutcome,
+) {
+    let stored = Bytes::from(codec::encode(stored));
+    let (first, rest) = stored.split_at(stored.len().min(PART_BYTES));
+    let mut more = 0;
+    for part in rest.chunks(PART_BYTES) {
+        let value = stored.slice_ref(part);
+        let expires_at = Some(record_expiry(txn));
+        txn.buffer.put(part_key(idempotency, more), value, expires_at);
+        more += 1;
+    }
+    let (fingerprint, stored) = (idempotency.fingerprint, stored.slice_ref(first));
+    let record = Record { fingerprint, more, stored };
+    put_record(txn, record_key(idempotency), codec::encode(&record).into());
+}
+
+fn record_expiry(txn: &Transaction) -> UnixMillis {
+    UnixMillis(txn.start_ts.physical_ms() + RECORD_MS)
+}
+
+/// Adds a coordinator record to the writes of `txn`. The record must not already exist.
+pub(super) fn put_record(txn: &mut Transaction, key: Key, value: Bytes) {
+    let expires_at = Some(record_expiry(txn));
+    if txn.locked.contains_key(&key) {
+        txn.buffer.put(key.clone(), value, expires_at);
+    } else {
+        let inserted = txn.buffer.insert(key.clone(), value, expires_at);
+        assert!(inserted.is_ok(), "client steps never write to the coordinator's keyspace");
+    }
+    // Make the record the primary: it is the key that must not be written twice, and every lock of
+    // the transaction then points to it.
+    txn.primary.get_or_insert(key);
+}

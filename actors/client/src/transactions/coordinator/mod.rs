@@ -1,0 +1,98 @@
+//! The coordinator, which runs transactions across any number of Regions.
+//!
+//! ```text
+//! one_shot ─┬─► steps ─► commit ─► prewrite ─► commit of the primary ─► reply
+//! session ──┘     │         └─► cleanup of the other keys, in the background
+//!                 └─► pessimistic, take
+//! ```
+//! | file | subject |
+//! |---|---|
+//! | [`core`] | pure logic: write buffer, read set, conditions, commit plans |
+//! | `transaction` | a transaction's state between its steps |
+//! | `steps` | runs the steps |
+//! | `pessimistic`, `heartbeat` | acquires locks before the prewrite, and keeps them alive |
+//! | `take`, `reclaim` | takes the first unlocked rows of a range; frees the rows of dead workers |
+//! | `bindings` | binds written keys to leases |
+//! | `indexing` | adds the entries of secondary indexes |
+//! | `commit`, `prewrite` | the commit protocols |
+//! | `serializable` | read validation |
+//! | `cleanup` | commits or rolls back the remaining locks after the response |
+//! | `one_shot`, `retry_queue` | one-shot transactions and their retries |
+//! | `idempotency` | transactions that commit at most once |
+//! | `session`, `session_record` | interactive transactions, driven by `crate::txn_session` |
+mod bindings;
+mod cleanup;
+mod commit;
+pub(crate) mod core;
+mod heartbeat;
+mod idempotency;
+mod indexing;
+mod one_shot;
+mod pessimistic;
+mod prewrite;
+mod reclaim;
+pub(crate) mod retry_queue;
+mod serializable;
+mod session;
+mod session_record;
+mod steps;
+mod take;
+mod transaction;
+
+pub(crate) use bindings::{
+    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
+};
+pub(crate) use cleanup::Cleanup;
+pub(crate) use commit::{Committed, Finished, outcome_unknown};
+pub(crate) use heartbeat::HEARTBEAT_INTERVAL;
+pub(crate) use indexing::settings_for_entries;
+pub(crate) use session_record::{already_committed, session_key};
+pub(crate) use transaction::Transaction;
+
+use self::cleanup::CleanupLimits;
+use self::reclaim::Reclaimer;
+use self::retry_queue::RetryQueues;
+use crate::offload::Offload;
+use crate::queries::indexes::CatalogCache;
+use crate::routing::RegionClient;
+use crate::transactions::oracle::Oracle;
+use crate::transactions::reader::SnapshotReader;
+use crate::transactions::resolver::LockResolver;
+use std::sync::Arc;
+use troupe_runtime::env::Priority;
+
+/// Runs a [`Transaction`]'s steps and commits it. Holds no state that must survive a crash.
+pub(crate) struct Coordinator {
+    client: Arc<RegionClient>,
+    oracle: Arc<Oracle>,
+    resolver: Arc<LockResolver>,
+    reader: Arc<SnapshotReader>,
+    catalog: Arc<CatalogCache>,
+    /// Finds the indexed fields of large documents.
+    pub(crate) parser: Offload,
+    reclaimer: Arc<Reclaimer>,
+    cleanup_limits: CleanupLimits,
+    pub(crate) retry_queues: Arc<RetryQueues>,
+}
+
+impl Coordinator {
+    pub(crate) fn new(
+        client: &Arc<RegionClient>,
+        oracle: &Arc<Oracle>,
+        resolver: &Arc<LockResolver>,
+        reader: &Arc<SnapshotReader>,
+        catalog: &Arc<CatalogCache>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            client: client.clone(),
+            oracle: oracle.clone(),
+            resolver: resolver.clone(),
+            reader: reader.clone(),
+            catalog: catalog.clone(),
+            parser: Offload::new(Priority::Normal, "index", 2),
+            reclaimer: Reclaimer::new(client, resolver),
+            cleanup_limits: CleanupLimits::default(),
+            retry_queues: Arc::default(),
+        })
+    }
+}

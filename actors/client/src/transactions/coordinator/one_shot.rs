@@ -1,0 +1,356 @@
+//! One-shot transactions, which run in a single request and retry with a new snapshot on conflict.
+use super::Coordinator;
+use super::cleanup::Cleanup;
+use super::commit::{Committed, Finished, outcome_unknown};
+use super::core::eval;
+use super::idempotency::{
+    RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, record_key, still_running,
+    store_record,
+};
+use super::retry_queue::HeldTurn;
+use super::steps::{check_keys, not_an_integer};
+use super::transaction::Transaction;
+use crate::routing::Causes;
+use crate::transactions::resolver::lock_backoff;
+use crate::{CallOptions, ServiceError};
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use troupe_types::txn::TxnError;
+use troupe_types::txn::session::{
+    CommittedBy, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode, TxnOp,
+    TxnOpResult,
+};
+use troupe_types::{Code, Key, Moment, Timestamp};
+
+/// Caps the backoff of the transaction that holds the turn at 4 ms (1 ms, doubled this many times).
+/// It competes with only one transaction from each other node.
+const MAX_DOUBLINGS: u32 = 2;
+/// After this long, the turn passes to the next waiter.
+const MAX_TURN_DURATION: Duration = Duration::from_millis(500);
+
+/// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
+type Outcome = Result<OneShotOutcome, SessionError>;
+
+/// The inputs of one attempt.
+struct Attempt<'a> {
+    request: &'a OneShot,
+    /// If set, this attempt only records the rejection.
+    rejection: Option<&'a SessionError>,
+    number: u32,
+    caller: &'a Weak<()>,
+    turn: &'a HeldTurn,
+}
+
+/// The result of an attempt before its commit.
+enum Execution {
+    /// The outcome takes effect when this attempt commits.
+    Fresh(StoredOutcome),
+    /// Another copy of the request already committed this outcome, at this timestamp.
+    Replayed(StoredOutcome, Timestamp),
+}
+
+impl Coordinator {
+    /// Runs `request` in its own task, so that it finishes even if the client disconnects. After a
+    /// disconnect, it no longer waits for locks or retries.
+    pub(crate) async fn run_one_shot(
+        self: &Arc<Self>,
+        mut request: OneShot,
+        options: &CallOptions,
+    ) -> Result<OneShotOutcome, ServiceError> {
+        check_keys(&request.conditions, request.then.iter().chain(&request.otherwise))?;
+        if request.is_read_only() {
+            // A read-only request is safe to repeat, so its response need not be stored.
+            request.idempotency = None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        // Dropped with this future, which tells the transaction that its client is gone.
+        let caller_guard = Arc::new(());
+        let caller = Arc::downgrade(&caller_guard);
+        let (this, options) = (self.clone(), options.clone());
+        let attempts = async move { this.run_attempts(request, caller, &options, sender).await };
+        self.client.spawn(attempts);
+        receiver.await.unwrap_or_else(|_| {
+            let detail = "the task running the transaction crashed";
+            Err(outcome_unknown(ServiceError::new(Code::Internal, detail)))
+        })
+    }
+
+    async fn run_attempts(
+        self: &Arc<Self>,
+        request: OneShot,
+        caller: Weak<()>,
+        options: &CallOptions,
+        sender: oneshot::Sender<Result<OneShotOutcome, ServiceError>>,
+    ) {
+        let began = self.client.now();
+        let (mut conflict, mut rejection) = (None, None);
+        let turn = HeldTurn::default();
+        for number in 1_u32.. {
+            let attempt = Attempt {
+                request: &request,
+                rejection: rejection.as_ref(),
+                number,
+                caller: &caller,
+                turn: &turn,
+            };
+            let Finished { outcome, cleanup } =
+                self.with_turn_limit(&turn, pin!(self.run_attempt(attempt, options))).await;
+            match or_conflict(outcome, conflict.take()) {
+                // Record the rejection before returning it. If time runs out first, the client gets
+                // the error from the attempt to record it.
+                Err(error) if request.idempotency.is_some() && is_permanent(error.code) => {
+                    rejection = Some(SessionError {
+                        code: error.code,
+                        detail: error.detail,
+                        txn: error.txn,
+                    });
+                }
+                Err(error)
+                    if self.may_retry(&error, &request, began)
+                        && self.client.now() < options.deadline
+                        && caller.strong_count() > 0 =>
+                {
+                    conflict = Some(error);
+                }
+                ended => {
+                    let rejected = |error| ServiceError::from_session(error, &Causes::default());
+                    self.clean_up(cleanup);
+                    // The caller may be gone.
+                    let _ = sender.send(ended.and_then(|outcome| outcome.map_err(rejected)));
+                    return;
+                }
+            }
+            // This attempt's locks would block the next. Any left at the deadline are released in the
+            // background, which is safe because the next attempt has a different `start_ts`.
+            if let Err(error) =
+                self.with_turn_limit(&turn, Box::pin(self.try_clean_up(&cleanup, options))).await
+            {
+                tracing::debug!(%error, "failed to release an attempt's locks; retrying in the background");
+                self.clean_up(cleanup);
+            }
+            // A request that does not wait for locks does not wait for a turn either.
+            let waits = request.settings.lock_wait_ms != Some(0);
+            let key = conflict.as_ref().and_then(conflict_key).filter(|_| waits);
+            self.wait_for_turn(key, number, &turn, options).await;
+            if conflict.is_some() && caller.strong_count() == 0 {
+                return;
+            }
+        }
+    }
+
+    /// Waits before the next attempt: for a turn on the conflicting key, or briefly for other nodes.
+    async fn wait_for_turn(
+        &self,
+        key: Option<&Key>,
+        attempt: u32,
+        turn: &HeldTurn,
+        options: &CallOptions,
+    ) {
+        let (Some(key), Ok(_waiting)) = (key, options.wait_for_lock()) else {
+            return self.client.back_off(lock_backoff(attempt), options.deadline).await;
+        };
+        if turn.is_at(key) {
+            let delay = lock_backoff(attempt.min(MAX_DOUBLINGS));
+            return self.client.back_off(delay, options.deadline).await;
+        }
+        turn.release();
+        let queued = self.retry_queues.wait(key.clone());
+        if let Some(granted) = self.client.env.within(options.deadline, queued).await {
+            turn.set(granted, self.client.now());
+        }
+    }
+
+    /// Returns whether `error` is a conflict that a new snapshot may avoid, or a pending outcome.
+    fn may_retry(&self, error: &ServiceError, request: &OneShot, began: Moment) -> bool {
+        match error.code {
+            Code::WriteConflict | Code::TxnRolledBack | Code::CommitTsExpired | Code::Deadlock => {
+                true
+            }
+            // An earlier copy of the request has committed or is about to. Wait for its outcome.
+            Code::IdempotentInProgress => true,
+            // Yielding to an older transaction must not shorten the total lock wait.
+            Code::LockWaitTimeout => {
+                let wait = request.settings.lock_wait_ms.unwrap_or(DEFAULT_LOCK_WAIT_MS);
+                self.client.now().since(began) < Duration::from_millis(wait)
+            }
+            _ => false,
+        }
+    }
+
+    /// Runs `work`, releasing the turn if it is held for too long. Pinning `work` here would store it twice.
+    async fn with_turn_limit<T>(
+        &self,
+        turn: &HeldTurn,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if let Some(since) = turn.since() {
+            let left = MAX_TURN_DURATION.saturating_sub(self.client.now().since(since));
+            if let Some(done) = self.client.env.timeout(left, &mut work).await {
+                return done;
+            }
+            turn.release();
+        }
+        work.await
+    }
+
+    async fn run_attempt(
+        self: &Arc<Self>,
+        attempt: Attempt<'_>,
+        options: &CallOptions,
+    ) -> Finished<Outcome> {
+        let request = attempt.request;
+        let began = self.client.now();
+        let start_ts = match self.oracle.timestamp(options).await {
+            Ok(start_ts) => start_ts,
+            Err(error) => return Finished { outcome: Err(error), cleanup: Cleanup::Nothing },
+        };
+        let mut txn = Transaction::new(request.settings, start_ts, began);
+        (txn.caller, txn.turn) = (Some(attempt.caller.clone()), attempt.turn.clone());
+        txn.request_bytes = request.approximate_bytes();
+        let response = |(succeeded, results), commit_ts, by: Option<CommittedBy>| OneShotOutcome {
+            succeeded,
+            commit_ts,
+            attempts: attempt.number,
+            results,
+            repeated: by.is_none(),
+            committed_by: by.unwrap_or_default(),
+        };
+        match self.run_request(&mut txn, &attempt, options).await {
+            Err(error) => Finished { outcome: Err(error), cleanup: Cleanup::all_locks(&txn) },
+            Ok(Execution::Replayed(stored, commit_ts)) => {
+                let outcome = Ok(stored.map(|done| response(done, commit_ts, None)));
+                Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
+            }
+            Ok(Execution::Fresh(stored)) => {
+                // Boxed, because it would make the whole task larger, which is copied when it is spawned.
+                let Finished { outcome: committed, cleanup } =
+                    Box::pin(self.commit(&txn, Timestamp::ZERO, options)).await;
+                if txn.may_lock_late {
+                    // An unanswered take may have locked rows that its retry did not reach.
+                    self.clean_up(Cleanup::unused_locks(&txn));
+                }
+                let outcome = committed.map(|Committed { commit_ts, by }| {
+                    stored.map(|done| response(done, commit_ts, Some(by)))
+                });
+                Finished { outcome: reclassify_record_conflict(outcome, request), cleanup }
+            }
+        }
+    }
+
+    /// Evaluates the conditions and runs the steps, without committing.
+    async fn run_request(
+        &self,
+        txn: &mut Transaction,
+        attempt: &Attempt<'_>,
+        options: &CallOptions,
+    ) -> Result<Execution, ServiceError> {
+        txn.reserve_memory(options)?;
+        let request = attempt.request;
+        if let Some(idempotency) = &request.idempotency {
+            let key = record_key(idempotency);
+            txn.primary = Some(key.clone());
+            txn.take_bytes = RECORD_TAKE_BYTES;
+            // A take locks the primary, so the record must be locked before it is read.
+            if txn.is_pessimistic() || request.takes_rows() {
+                let locked = self.lock(txn, vec![key], 0, options).await;
+                locked.map_err(|error| match error.code {
+                    Code::LockWaitTimeout => still_running(error),
+                    _ => error,
+                })?;
+            }
+            if let Some((stored, commit_ts)) =
+                self.stored_outcome(idempotency, txn.for_update_ts, options).await?
+            {
+                return Ok(Execution::Replayed(stored, commit_ts));
+            }
+        }
+        let stored = match attempt.rejection {
+            Some(rejection) => Err(rejection.clone()),
+            None => Ok(self.run_branches(txn, request, options).await?),
+        };
+        if let Some(idempotency) = &request.idempotency {
+            if let Ok((_, results)) = &stored {
+                check_reads(results)?;
+            }
+            store_record(txn, idempotency, &stored);
+        }
+        Ok(Execution::Fresh(stored))
+    }
+
+    async fn run_branches(
+        &self,
+        txn: &mut Transaction,
+        request: &OneShot,
+        options: &CallOptions,
+    ) -> Result<(bool, Vec<TxnOpResult>), ServiceError> {
+        let is_optimistic = request.settings.mode == TxnMode::Optimistic;
+        // Prefetch both branches in one round of reads, but lock only the branch that runs.
+        let both: Vec<TxnOp> = if is_optimistic {
+            request.then.iter().chain(&request.otherwise).cloned().collect()
+        } else {
+            Vec::new()
+        };
+        let mut prefetched = self.prefetch(txn, &both, &request.conditions, options).await?;
+        let mut succeeded = true;
+        for compare in &request.conditions {
+            let row = txn.row(&compare.key, &prefetched);
+            txn.buffer.guard(compare.key.clone());
+            // A lock does not stop the value from expiring, so the commit must check it again.
+            if row.as_ref().is_some_and(|row| row.expires_at.is_some()) {
+                txn.reads.record_point(compare.key.clone(), row.as_ref());
+                txn.has_expiring_condition = true;
+            }
+            succeeded &= eval::holds(&compare.condition, row.as_ref())
+                .map_err(|error| not_an_integer(error, &compare.key))?;
+        }
+        let ops = if succeeded { &request.then } else { &request.otherwise };
+        if !is_optimistic {
+            prefetched.extend(self.prefetch(txn, ops, &[], options).await?);
+        }
+        Ok((succeeded, self.run_steps(txn, ops, &prefetched, options).await?))
+    }
+}
+
+/// Reclassifies conflicts on the idempotency record, which come from another copy of the request.
+fn reclassify_record_conflict(
+    outcome: Result<Outcome, ServiceError>,
+    request: &OneShot,
+) -> Result<Outcome, ServiceError> {
+    let Some(record) = request.idempotency.as_ref().map(record_key) else { return outcome };
+    outcome.map_err(|error| match error.txn.as_deref() {
+        Some(TxnError::Locked(lock)) if lock.key == record || lock.primary == record => {
+            still_running(error)
+        }
+        // Written between our read and our prewrite. The next attempt will find it.
+        Some(TxnError::AlreadyExists { key, .. }) if *key == record => {
+            ServiceError { code: Code::WriteConflict, ..error }
+        }
+        _ => error,
+    })
+}
+
+/// Returns the key of a write conflict.
+fn conflict_key(conflict: &ServiceError) -> Option<&Key> {
+    match conflict.txn.as_deref() {
+        Some(TxnError::WriteConflict { key, .. }) => Some(key),
+        _ => None,
+    }
+}
+
+/// If the deadline interrupted a retry, returns the conflict that caused the retry. The interrupted
+/// attempt had no effect, and the conflict is the more useful error.
+fn or_conflict(
+    outcome: Result<Outcome, ServiceError>,
+    conflict: Option<ServiceError>,
+) -> Result<Outcome, ServiceError> {
+    match (outcome, conflict) {
+        (Err(error), Some(conflict))
+            if matches!(error.code, Code::DeadlineExceeded | Code::PdUnavailable) =>
+        {
+            Err(conflict)
+        }
+        (outcome, _) => outcome,
+    }
+}

@@ -1,0 +1,184 @@
+//! The record of an interactive transaction.
+//!
+//! A transaction that writes also stores a record as its primary, under a key derived from its id.
+//! Any node can therefore find the outcome from the id alone, even if the owner is gone or its reply
+//! was lost, and a repeated commit takes effect only once.
+use super::Coordinator;
+use super::idempotency::RECORD_MS;
+use crate::transactions::resolver::TxnOutcome;
+use crate::{CallOptions, ServiceError};
+use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
+use troupe_types::txn::session::{SessionPhase, SessionReply, SessionRequest, SessionState, TxnId};
+use troupe_types::txn::{CheckTxnStatus, LockInfo, LockKind, TxnError, TxnStatus};
+use troupe_types::{Code, Key, Timestamp, UnixMillis};
+
+const SESSION: &str = "session/";
+
+/// Returns the key of an interactive transaction's record.
+pub(crate) fn session_key(id: &TxnId) -> Key {
+    let TxnId { store, start_ts, nonce } = id;
+    txn_key(COORDINATOR_KEYSPACE, format!("{SESSION}{store}-{start_ts}-{nonce:016x}").as_bytes())
+}
+
+/// Returns whether `key` is the key of a session record.
+pub(super) fn is_session_key(key: &Key) -> bool {
+    key.starts_with(&txn_key(COORDINATOR_KEYSPACE, SESSION.as_bytes()))
+}
+
+/// Builds the error for a request that arrives after `id` has committed.
+pub(crate) fn already_committed(id: &TxnId, commit_ts: Timestamp) -> TxnError {
+    TxnError::Committed { start_ts: id.start_ts, commit_ts, key: session_key(id) }
+}
+
+/// A transaction's state according to its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RecordState {
+    Committed(Timestamp),
+    /// Permanently rolled back.
+    RolledBack,
+    /// Holds locks but has not started to commit.
+    Open,
+    Committing,
+    /// There is no record: it has not been written yet, or is no longer kept.
+    Unknown,
+}
+
+impl Coordinator {
+    /// Serves `request` from the transaction's record alone. If the caller is the owner itself and
+    /// does not know the transaction, `since` is the time at which the owner started.
+    ///
+    /// Before reporting that a transaction did not commit, this ensures that it never will, because
+    /// its coordinator's requests may still be in flight. A status query leaves the transaction alone
+    /// unless it comes from the owner: a transaction unknown to its live owner cannot continue.
+    ///
+    /// # Errors
+    /// `TXN_EXPIRED` if it did not commit, `TXN_COMMITTED` if it did, `TXN_NOT_FOUND` if its live
+    /// owner should know it but does not, `TXN_OUTCOME_UNKNOWN` if its record is no longer kept, or
+    /// any error from reading the record.
+    pub(crate) async fn reply_from_record(
+        &self,
+        id: &TxnId,
+        request: &SessionRequest,
+        since: Option<UnixMillis>,
+        options: &CallOptions,
+    ) -> Result<SessionReply, ServiceError> {
+        let is_status_query = matches!(request, SessionRequest::Status { .. });
+        let aborts_txn = !is_status_query || since.is_some();
+        let phase = match self.record_state(id, aborts_txn, options).await? {
+            RecordState::Committed(commit_ts) => SessionPhase::Committed { commit_ts, by: None },
+            RecordState::RolledBack => {
+                if since.is_some_and(|since| id.start_ts.physical_ms() > since.get()) {
+                    let detail = "the transaction is unknown to the node named in its id";
+                    return Err(ServiceError::new(Code::TxnNotFound, detail));
+                }
+                SessionPhase::RolledBack
+            }
+            RecordState::Open => SessionPhase::Open,
+            RecordState::Committing => SessionPhase::Committing,
+            RecordState::Unknown => SessionPhase::Unknown,
+        };
+        let is_commit = matches!(request, SessionRequest::Commit { .. });
+        let is_rollback = matches!(request, SessionRequest::Rollback { .. });
+        let fits = match phase {
+            SessionPhase::Committed { .. } => is_status_query || is_commit,
+            SessionPhase::RolledBack => is_status_query || is_rollback,
+            SessionPhase::Open | SessionPhase::Committing | SessionPhase::Unknown => {
+                is_status_query
+            }
+        };
+        if fits {
+            return Ok(SessionReply::State(SessionState {
+                id: *id,
+                settings: None,
+                phase,
+                keys: 0,
+                expires_in_ms: 0,
+                began_at: UnixMillis(id.start_ts.physical_ms()),
+            }));
+        }
+        Err(match phase {
+            SessionPhase::Committed { commit_ts, .. } => {
+                ServiceError::from(already_committed(id, commit_ts))
+            }
+            SessionPhase::RolledBack => {
+                let detail = "the node that held the transaction restarted or is gone; begin again";
+                ServiceError::new(Code::TxnExpired, detail)
+            }
+            SessionPhase::Open | SessionPhase::Committing | SessionPhase::Unknown => {
+                let detail = "the transaction began more than 24 hours ago; its outcome is no longer recorded";
+                ServiceError::new(Code::TxnOutcomeUnknown, detail)
+            }
+        })
+    }
+
+    /// Returns the state of transaction `id` according to its record. With `force`, also forces an
+    /// outcome: if the transaction has not committed, it never will.
+    ///
+    /// # Errors
+    /// Fails if the record's Region is unavailable or the id's timestamp is in the future.
+    pub(super) async fn record_state(
+        &self,
+        id: &TxnId,
+        force: bool,
+        options: &CallOptions,
+    ) -> Result<RecordState, ServiceError> {
+        let now = self.oracle.timestamp(options).await?;
+        if id.start_ts > now {
+            let detail = "the timestamp in the transaction id is in the future";
+            return Err(ServiceError::new(Code::TxnNotFound, detail));
+        }
+        // A missing record proves nothing once it may have been garbage-collected.
+        let is_forgotten = now.physical_ms() >= id.start_ts.physical_ms() + RECORD_MS;
+        let check = CheckTxnStatus {
+            primary: session_key(id),
+            start_ts: id.start_ts,
+            caller_start_ts: Timestamp::ZERO,
+            current_ts: now,
+            rollback_if_not_exist: force && !is_forgotten,
+            force_sync_commit: false,
+            resolving_pessimistic_lock: false,
+            verify_is_primary: false,
+        };
+        match self.resolver.check_status(&check, options).await? {
+            Ok(TxnStatus::Committed { commit_ts }) => Ok(RecordState::Committed(commit_ts)),
+            Ok(TxnStatus::RolledBack { .. }) => Ok(RecordState::RolledBack),
+            Ok(TxnStatus::Alive { lock, .. }) if force => {
+                self.force_record_state(*lock, options).await
+            }
+            Ok(TxnStatus::Alive { lock, .. }) => self.live_lock_state(&lock, options).await,
+            Err(TxnError::TxnNotFound { .. }) => Ok(RecordState::Unknown),
+            Err(error) => Err(ServiceError::from(error)),
+        }
+    }
+
+    async fn force_record_state(
+        &self,
+        lock: LockInfo,
+        options: &CallOptions,
+    ) -> Result<RecordState, ServiceError> {
+        let commit_ts = self.resolver.force_outcome(&lock.key, lock.start_ts, options).await?;
+        // The lock of an async commit is still there, and other nodes would report it as committing.
+        self.resolver.resolve_primary(&lock, commit_ts, options).await;
+        Ok(match commit_ts {
+            Timestamp::ZERO => RecordState::RolledBack,
+            commit_ts => RecordState::Committed(commit_ts),
+        })
+    }
+
+    async fn live_lock_state(
+        &self,
+        lock: &LockInfo,
+        options: &CallOptions,
+    ) -> Result<RecordState, ServiceError> {
+        Ok(match self.resolver.lock_outcome(lock, Timestamp::ZERO, options).await? {
+            TxnOutcome::Committed(commit_ts) => RecordState::Committed(commit_ts),
+            TxnOutcome::RolledBack => RecordState::RolledBack,
+            // The owner may reacquire the lock.
+            TxnOutcome::LocksVoid => RecordState::Unknown,
+            TxnOutcome::Pushed | TxnOutcome::Alive if lock.kind == LockKind::Pessimistic => {
+                RecordState::Open
+            }
+            TxnOutcome::Pushed | TxnOutcome::Alive => RecordState::Committing,
+        })
+    }
+}

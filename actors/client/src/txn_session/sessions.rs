@@ -1,0 +1,364 @@
+//! Begins a node's interactive transactions and routes requests to them.
+use super::actor::{Spec, TxnActor, session_error};
+use super::core::SessionCore;
+use super::ended::EndedLog;
+use super::{SessionCall, SessionsMessage, TxnMessage};
+use crate::kv_service::{KvService, ServiceError};
+use crate::memory::MemoryLimit;
+use crate::transactions::coordinator::{Transaction, session_key};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use troupe_runtime::cell::slot::MailboxSlot;
+use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
+use troupe_runtime::env::Rng;
+use troupe_runtime::registry::ActorId;
+use troupe_runtime::supervision::{ChildHandle, ChildSpec, StartFailure, Verdict, supervise};
+use troupe_runtime::trace;
+use troupe_transport::node::SessionService;
+use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
+use troupe_types::txn::session::{
+    SessionError, SessionReply, SessionRequest, SessionResult, SessionState, TxnId, TxnSettings,
+};
+use troupe_types::{
+    Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis, to_millis,
+};
+
+/// Number of finished transactions whose outcomes are kept in memory.
+const MAX_REMEMBERED_OUTCOMES: usize = 4096;
+
+/// Limits on a node's interactive transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionOptions {
+    /// Maximum number of open transactions.
+    pub open: usize,
+    /// At that limit, a transaction idle for this long is evicted in favour of a new one.
+    pub idle: Duration,
+    /// Maximum size of each transaction's writes, and of its read set if serializable.
+    pub bytes: usize,
+    /// Maximum memory held by all open transactions together.
+    pub open_bytes: usize,
+}
+
+/// Dependencies and limits of [`TxnSessions`].
+#[derive(Clone)]
+pub struct SessionsParts {
+    pub service: KvService,
+    /// A local Store, which identifies this node in transaction ids.
+    pub store: StoreId,
+    pub options: SessionOptions,
+}
+
+/// Serves the interactive transactions of this node.
+pub struct Sessions {
+    slot: MailboxSlot<TxnSessions>,
+    env: troupe_runtime::env::Env,
+    /// The limit that pending steps are charged to.
+    steps: Arc<MemoryLimit>,
+    _child: ChildHandle,
+}
+
+/// Starts the [`TxnSessions`] actor under `parent`, on the caller's arbiter.
+#[must_use]
+pub fn start(parts: SessionsParts, parent: ActorId) -> Arc<Sessions> {
+    let slot = MailboxSlot::empty();
+    let (env, steps) = (parts.service.env().clone(), parts.service.memory().clone());
+    let memory = MemoryLimit::strict(parts.options.open_bytes as u64, "limits.txn-open-bytes");
+    let child = supervise(&env, parent, SessionsSpec { parts, memory, slot: slot.clone() });
+    Arc::new(Sessions { slot, env, steps, _child: child })
+}
+
+impl SessionService for Sessions {
+    fn serve(
+        &self,
+        request: SessionRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<SessionResult, RegionError>> {
+        let (slot, env, memory) = (self.slot.clone(), self.env.clone(), self.steps.share());
+        let current = trace::current();
+        async move {
+            let region = SYSTEM_REGION;
+            let starting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
+            let (reply, answer) = ReplyTo::channel();
+            let request = Box::new(request);
+            let mut call = SessionCall { request, deadline, reply, memory, waiting: None };
+            let counted = call.memory.resize(call.request.approximate_bytes() as u64);
+            match counted.and_then(|()| call.memory.wait_for_lock()) {
+                Ok(waiting) => call.waiting = Some(waiting),
+                Err(detail) => {
+                    return Ok(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
+                }
+            }
+            let Some(mailbox) = slot.wait(&env).await else { return Err(starting) };
+            let sent =
+                trace::with(current, || mailbox.tell_by(SessionsMessage::Call(call), deadline));
+            match sent {
+                Ok(()) => {}
+                Err((Refused::Full { .. }, _)) => {
+                    let what = BusyReason::Mailbox;
+                    return Err(RegionError::ServerIsBusy { what, backoff_ms: 10 });
+                }
+                Err((Refused::Down { .. }, _)) => return Err(starting),
+            }
+            match env.timeout(deadline.since(env.now()) + GRACE, answer).await {
+                Some(Ok(answer)) => Ok(answer),
+                Some(Err(_)) => {
+                    Err(RegionError::OutcomeUnknown { why: UnknownReason::ActorCrashed })
+                }
+                None => Err(RegionError::OutcomeUnknown { why: UnknownReason::Deadline }),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// How long past the deadline a transaction may take to report a request's outcome.
+const GRACE: Duration = Duration::from_millis(100);
+
+struct Open {
+    slot: MailboxSlot<TxnActor>,
+    handle: ChildHandle,
+    /// The time of the last client request or eviction attempt.
+    asked: Moment,
+}
+
+/// The actor that manages all interactive transactions on a node.
+pub struct TxnSessions {
+    parts: SessionsParts,
+    memory: Arc<MemoryLimit>,
+    /// When this incarnation started. An unknown transaction with a later start never existed.
+    since: Moment,
+    nonces: Box<dyn Rng>,
+    open: BTreeMap<TxnId, Open>,
+    /// Number of transactions waiting for their start timestamp.
+    beginning: usize,
+    ended: EndedLog,
+}
+
+impl TxnSessions {
+    fn begin(
+        &mut self,
+        (settings, idle): (TxnSettings, Duration),
+        (reply, deadline): (ReplyTo<SessionResult>, Moment),
+        cx: &mut Cx<'_, Self>,
+    ) {
+        let most = self.parts.options.open;
+        if self.open.len() + self.beginning < most {
+            return self.begin_now((settings, idle), (reply, deadline), cx);
+        }
+        let Some(gives_way) = self.evict_idlest(deadline, cx.now()) else {
+            let detail = format!("{most} transactions are open on this node (limits.txn-open)");
+            return reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
+        };
+        cx.spawn(gives_way, move |actor, gave_way, cx| match gave_way {
+            Ok(true) => actor.begin_now((settings, idle), (reply, deadline), cx),
+            // That transaction is busy or has finished. Try to evict another.
+            Ok(false) | Err(_) => actor.begin((settings, idle), (reply, deadline), cx),
+        });
+    }
+
+    /// Tries to evict the transaction that appears to have been idle longest, if that is long enough.
+    fn evict_idlest(&mut self, deadline: Moment, now: Moment) -> Option<oneshot::Receiver<bool>> {
+        let idle = self.parts.options.idle;
+        let longest = self.open.values_mut().min_by_key(|open| open.asked)?;
+        if now.since(longest.asked) < idle {
+            return None;
+        }
+        longest.asked = now;
+        let (reply, answer) = ReplyTo::channel();
+        // If the actor is gone, the reply channel closes.
+        let _ = longest.slot.tell_by(TxnMessage::GiveWay { idle, reply }, deadline);
+        Some(answer)
+    }
+
+    fn begin_now(
+        &mut self,
+        (settings, idle): (TxnSettings, Duration),
+        (reply, deadline): (ReplyTo<SessionResult>, Moment),
+        cx: &mut Cx<'_, Self>,
+    ) {
+        self.beginning += 1;
+        let service = self.parts.service.clone();
+        let o = service.client.internal_options(deadline, trace::current().tags);
+        let work = async move { service.coordinator.begin(settings, &o).await };
+        cx.spawn(work, move |actor, begun, cx| actor.begun(begun, idle, reply, cx));
+    }
+
+    fn begun(
+        &mut self,
+        begun: Result<Transaction, ServiceError>,
+        idle: Duration,
+        reply: ReplyTo<SessionResult>,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        self.beginning -= 1;
+        let mut txn = match begun {
+            Ok(txn) => txn,
+            Err(error) => return reply.send(Err(session_error(error))),
+        };
+        let store = self.parts.store;
+        let id = TxnId { store, start_ts: txn.start_ts, nonce: self.nonces.next_u64() };
+        txn.primary = Some(session_key(&id));
+        txn.size_limit = self.parts.options.bytes;
+        txn.share = Some(self.memory.share());
+        let clocks = (cx.now(), cx.env().clock.unix());
+        let core = SessionCore::new((id, txn.settings), idle, clocks);
+        let state = core.state(cx.now());
+        let slot = MailboxSlot::empty();
+        let spec = Spec {
+            core: Some(core),
+            txn: Some(txn),
+            id,
+            service: self.parts.service.clone(),
+            sessions: cx.mailbox().port(),
+            slot: slot.clone(),
+            begun: Some((reply, state)),
+        };
+        let handle = supervise(cx.env(), cx.id(), spec);
+        self.open.insert(id, Open { slot, handle, asked: cx.now() });
+    }
+
+    fn pass_on(&mut self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
+        if let Some(ended) = self.ended.get(&id) {
+            return call.reply.send(ended.answer(&call.request));
+        }
+        let deadline = call.deadline;
+        let Some(open) = self.open.get_mut(&id) else { return self.ask_record(id, call, cx) };
+        if !matches!(*call.request, SessionRequest::Status { .. }) {
+            open.asked = cx.now();
+        }
+        let sent = open.slot.tell_by(TxnMessage::Call(call), deadline);
+        let Err((refused, TxnMessage::Call(call))) = sent else { return };
+        match refused {
+            Refused::Full { .. } => {
+                let detail = refused.to_string();
+                call.reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
+            }
+            // The transaction's actor has crashed; `Over` will follow.
+            Refused::Down { .. } => self.ask_record(id, call, cx),
+        }
+    }
+
+    /// Falls back to the record for an unknown transaction, which either finished long ago or was
+    /// lost when the node or its actor crashed.
+    fn ask_record(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
+        let SessionCall { request, deadline, reply, .. } = call;
+        let service = self.parts.service.clone();
+        // The clock was unchecked when this actor started.
+        let clock = &service.env().clock;
+        let age_ms = to_millis(clock.now().since(self.since));
+        let since = UnixMillis((clock.unix().get() + clock.shift().ms).saturating_sub(age_ms));
+        let o = service.client.internal_options(deadline, trace::current().tags);
+        let work = async move {
+            let answer =
+                service.coordinator.reply_from_record(&id, &request, Some(since), &o).await;
+            reply.send(answer.map_err(session_error));
+        };
+        cx.spawn(work, |_, (), _| {});
+    }
+
+    /// Queries the state of every open transaction and replies once all have responded.
+    fn list(&self, deadline: Moment, reply: ReplyTo<SessionResult>, cx: &mut Cx<'_, Self>) {
+        let asked: Vec<_> = self
+            .open
+            .iter()
+            .filter_map(|(id, open)| {
+                let (reply, answer) = ReplyTo::channel();
+                let request = Box::new(SessionRequest::Status { id: *id });
+                let memory = self.parts.service.memory().share();
+                let call = SessionCall { request, deadline, reply, memory, waiting: None };
+                open.slot.tell_by(TxnMessage::Call(call), deadline).ok()?;
+                Some(answer)
+            })
+            .collect();
+        let work = async move {
+            let answers = futures::future::join_all(asked).await;
+            let states: Vec<SessionState> = answers
+                .into_iter()
+                .filter_map(|answer| match answer {
+                    Ok(Ok(SessionReply::State(state))) => Some(state),
+                    _ => None,
+                })
+                .collect();
+            reply.send(Ok(SessionReply::Open(states)));
+        };
+        cx.spawn(work, |_, (), _| {});
+    }
+}
+
+/// Stops all transactions. Requests reach them only through this actor, so a survivor would keep its
+/// locks alive for a client that can no longer reach it.
+impl Drop for TxnSessions {
+    fn drop(&mut self) {
+        self.open.values().for_each(|open| open.handle.stop());
+    }
+}
+
+impl ActorBehavior for TxnSessions {
+    const KIND: &'static str = "txn_sessions";
+    type Message = SessionsMessage;
+
+    fn on(&mut self, message: SessionsMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            SessionsMessage::Call(call) => match (call.request.id(), &*call.request) {
+                (Some(id), _) => self.pass_on(id, call, cx),
+                (None, SessionRequest::Begin { settings, idle_ms }) => {
+                    let how = (*settings, Duration::from_millis(*idle_ms));
+                    self.begin(how, (call.reply, call.deadline), cx);
+                }
+                (None, _) => self.list(call.deadline, call.reply, cx),
+            },
+            SessionsMessage::Over { id, ended } => {
+                if let (Some(_), Some(ended)) = (self.open.remove(&id), ended) {
+                    self.ended.push(*ended);
+                }
+            }
+        }
+    }
+}
+
+struct SessionsSpec {
+    parts: SessionsParts,
+    /// Survives a crash of the actor, as in-flight commits do.
+    memory: Arc<MemoryLimit>,
+    slot: MailboxSlot<TxnSessions>,
+}
+
+impl ChildSpec for SessionsSpec {
+    type Actor = TxnSessions;
+
+    fn name(&self) -> String {
+        TxnSessions::KIND.to_owned()
+    }
+
+    fn policy(&self) -> troupe_runtime::supervision::Policy {
+        troupe_runtime::supervision::Policy::default()
+    }
+
+    fn build(&mut self, generation: Generation) -> Result<TxnSessions, StartFailure> {
+        let env = self.parts.service.env();
+        Ok(TxnSessions {
+            since: env.now(),
+            // A nonce proves who owns a transaction, so it must not repeat after a restart.
+            nonces: env.rngs.rng(&format!("{}#{generation}", TxnSessions::KIND)),
+            parts: self.parts.clone(),
+            memory: self.memory.clone(),
+            open: BTreeMap::new(),
+            beginning: 0,
+            ended: EndedLog::new(MAX_REMEMBERED_OUTCOMES),
+        })
+    }
+
+    fn install(&mut self, mailbox: &Mailbox<TxnSessions>) {
+        self.slot.install(mailbox);
+    }
+
+    fn fence(&mut self) {
+        self.slot.clear();
+    }
+
+    fn ended(&mut self, _: &Verdict) {}
+}

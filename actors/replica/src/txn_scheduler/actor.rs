@@ -1,0 +1,353 @@
+//! The actor that drives [`super::core::SchedulerCore`]. See `mod.rs` for an overview, `messages.rs`
+//! for its messages and `execute.rs` for command execution.
+use super::core::{Input, Output, SchedulerCore, SchedulerOptions};
+use super::execute::{Execute, Executor, Job};
+use super::flights::Flights;
+use super::messages::{SchedulerMessage, Waiter};
+use super::{ConcurrencyManager, SchedulerHandle};
+use crate::deadlock::DetectorCaller;
+use crate::router::Router;
+use crate::store::TxnSafePoint;
+use crate::store::space::DiskSpace;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_runtime::cell::slot::MailboxSlot;
+use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
+use troupe_runtime::env::{Env, Worker};
+use troupe_runtime::registry::ActorId;
+use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
+use troupe_runtime::trace;
+use troupe_storage::engine::KvEngine;
+use troupe_transport::node::PdCaller;
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::request::RegionReply;
+use troupe_types::txn::deadlock::{DetectReply, DetectRequest, LockWait, WaitChange, WaitReport};
+use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term, to_millis};
+
+const WAKE: u64 = 1;
+const DOUBTS: u64 = 2;
+/// Interval between checks of in-doubt commands.
+pub(super) const DOUBT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for a PD request.
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a report to the deadlock detector. Waits are re-sent periodically anyway.
+const DETECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of commands per worker job.
+const JOB_COMMANDS: usize = 16;
+
+/// The scheduler's dependencies and settings.
+#[derive(Clone)]
+pub struct SchedulerParts {
+    pub env: Env,
+    pub store: StoreId,
+    pub router: Arc<Router>,
+    pub engine: Arc<dyn KvEngine>,
+    pub pd: Arc<dyn PdCaller>,
+    pub detector: Arc<dyn DetectorCaller>,
+    pub concurrency: Arc<ConcurrencyManager>,
+    pub space: Arc<DiskSpace>,
+    /// Determines which versions the Store serves.
+    pub safe_point: TxnSafePoint,
+    /// Runs a pure command.
+    pub execute: Execute,
+    /// Executes commands.
+    pub worker: Arc<dyn Worker>,
+    /// Number of threads in `worker`.
+    pub threads: usize,
+    pub options: SchedulerOptions,
+    /// How often the scheduler may crash before the process exits.
+    pub policy: Policy,
+}
+
+/// Starts a Store's scheduler under `parent`, on the caller's arbiter.
+#[must_use]
+pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
+    let slot = MailboxSlot::empty();
+    let flights = Arc::new(Flights::default());
+    let handle = SchedulerHandle { port: slot.port(), flights: flights.clone() };
+    let env = parts.env.clone();
+    let executor = Arc::new(Executor {
+        store: parts.store,
+        env: env.clone(),
+        router: parts.router.clone(),
+        engine: parts.engine.clone(),
+        concurrency: parts.concurrency.clone(),
+        flights,
+        space: parts.space.clone(),
+        safe_point: parts.safe_point.clone(),
+        execute: parts.execute,
+        scheduler: slot.port(),
+    });
+    // The scheduler runs as long as its Store, so no stop handle is needed.
+    let _ = supervise(&env, parent, Spec { parts, executor, slot });
+    handle
+}
+
+/// The actor that orders and dispatches a Store's transaction commands.
+pub struct TxnScheduler {
+    core: SchedulerCore<Waiter>,
+    parts: SchedulerParts,
+    executor: Arc<Executor>,
+    out: Vec<Output<Waiter>>,
+    /// Commands to execute at the end of this batch.
+    jobs: Vec<Job>,
+    /// Changes to report to the deadlock detector at the end of this batch.
+    wait_changes: Vec<WaitChange>,
+    /// The earliest scheduled wake-up.
+    wake_at: Option<Moment>,
+    doubt_check_scheduled: bool,
+    /// Sequence number of the last report to the deadlock detector.
+    reports_sent: u64,
+}
+
+impl TxnScheduler {
+    fn step(&mut self, input: Input<Waiter>, cx: &mut Cx<'_, Self>) {
+        let mut out = std::mem::take(&mut self.out);
+        self.core.step(cx.now(), input, &mut out);
+        for output in out.drain(..) {
+            self.perform(output, cx);
+        }
+        self.out = out;
+        self.plan_wake(cx);
+    }
+
+    fn perform(&mut self, output: Output<Waiter>, cx: &mut Cx<'_, Self>) {
+        match output {
+            Output::Run { id, task, memory } => {
+                let flight = self.executor.flights.begin();
+                self.jobs.push(Job { id, task, memory, flight });
+            }
+            Output::Answer(waiter, answer) => waiter.reply.send(answer),
+            Output::Report(change) => self.wait_changes.push(change),
+            Output::AskTimestamp => self.ask_timestamp(cx),
+            Output::CheckLeads(regions) => {
+                let mut lost = regions;
+                lost.retain(|region| !self.leads(*region));
+                for region in lost {
+                    let delegate = self.parts.router.get(region).and_then(|p| p.view.delegate());
+                    let leader = delegate.and_then(|delegate| delegate.leader);
+                    self.step(Input::LeadLost { region, leader }, cx);
+                }
+            }
+        }
+    }
+
+    fn plan_wake(&mut self, cx: &mut Cx<'_, Self>) {
+        let Some(next) = self.core.next_wake() else { return };
+        if self.wake_at.is_none_or(|at| next < at) {
+            self.wake_at = Some(next);
+            // Add a margin so the timer never fires early.
+            cx.wake_after(next.since(cx.now()) + Duration::from_millis(1), WAKE);
+        }
+    }
+
+    fn leads(&self, region: RegionId) -> bool {
+        let delegate = self.parts.router.get(region).and_then(|peer| peer.view.delegate());
+        delegate.is_some_and(|delegate| delegate.may_serve)
+    }
+
+    /// Reports all of this batch's wait changes in one request.
+    fn report_waits(&mut self, cx: &mut Cx<'_, Self>) {
+        if self.wait_changes.is_empty() {
+            return;
+        }
+        self.reports_sent += 1;
+        let changes = std::mem::take(&mut self.wait_changes);
+        let report = WaitReport { changes, store: self.parts.store, number: self.reports_sent };
+        let deadline = cx.now().after(DETECT_TIMEOUT);
+        let asked = self.parts.detector.detect(DetectRequest::Report(report), deadline);
+        let scheduler = self.executor.scheduler.clone();
+        cx.env().spawner.spawn_local(Box::pin(async move {
+            if let Some(DetectReply::Deadlocks(cycles)) = asked.await {
+                for cycle in cycles {
+                    scheduler.cast(SchedulerMessage::Core(Input::Deadlock(cycle)));
+                }
+            }
+        }));
+    }
+
+    fn ask_timestamp(&self, cx: &mut Cx<'_, Self>) {
+        let deadline = cx.now().after(PD_TIMEOUT);
+        let asked = self.parts.pd.call(PdRequest::Timestamps { count: 1 }, deadline);
+        cx.spawn(asked, |scheduler, answer, cx| {
+            let is_raised = match answer {
+                Ok(PdReply::Timestamps { last, .. }) => {
+                    scheduler.parts.concurrency.raise(last);
+                    true
+                }
+                Ok(other) => {
+                    tracing::error!(?other, "unexpected response to a timestamp request");
+                    false
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot get a timestamp from PD");
+                    false
+                }
+            };
+            scheduler.step(Input::TimestampAnswered { is_raised }, cx);
+        });
+    }
+
+    fn check_doubts(&mut self, cx: &mut Cx<'_, Self>) {
+        self.doubt_check_scheduled = false;
+        let router = self.parts.router.clone();
+        let over = self
+            .executor
+            .flights
+            .settle_doubts(&self.parts.concurrency, |region, term| is_over(&router, region, term));
+        for id in over {
+            self.step(Input::NoEffect(id), cx);
+        }
+        if self.executor.flights.has_doubts() {
+            self.doubt_check_scheduled = true;
+            cx.wake_after(DOUBT_CHECK_INTERVAL, DOUBTS);
+        }
+    }
+
+    fn waits(&self, now: Moment) -> Vec<LockWait> {
+        let store = self.parts.store;
+        let millis = |since| to_millis(now.since(since));
+        let all = self.core.waits().iter();
+        all.map(|(waiting, edge)| LockWait { store, edge, waited_ms: millis(waiting.since) })
+            .collect()
+    }
+}
+
+/// Returns whether the local replica of `region` has permanently stopped serving in `term`.
+fn is_over(router: &Router, region: RegionId, term: Term) -> bool {
+    let delegate = router.get(region).and_then(|peer| peer.view.delegate());
+    delegate.is_none_or(|delegate| delegate.term > term || !delegate.may_serve)
+}
+
+impl ActorBehavior for TxnScheduler {
+    const KIND: &'static str = "txn_scheduler";
+    type Message = SchedulerMessage;
+
+    fn on(&mut self, message: SchedulerMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            SchedulerMessage::Core(Input::Submit(mut task)) => {
+                if !task.waiter.reply.is_abandoned() {
+                    task.waiter.current = trace::current();
+                    self.step(Input::Submit(task), cx);
+                }
+            }
+            SchedulerMessage::Core(input) => self.step(input, cx),
+            SchedulerMessage::Premature { id, region, tenure } => {
+                self.step(Input::NoEffect(id), cx);
+                self.step(Input::NotSynced { region, tenure }, cx);
+            }
+            SchedulerMessage::InDoubt(_) if self.doubt_check_scheduled => {}
+            SchedulerMessage::InDoubt(_) => self.check_doubts(cx),
+            SchedulerMessage::RememberedLocksQuery { region, range, max_ts, limit, reply } => {
+                reply.send(self.core.remembered().in_range(region, &range, (max_ts, limit)));
+            }
+            SchedulerMessage::LockWaitsQuery { reply } => reply.send(self.waits(cx.now())),
+            SchedulerMessage::WaitTagQuery { waiter, key, reply } => {
+                let tag = self.core.waits().tag(waiter, &key).unwrap_or_default();
+                reply.send(Ok(RegionReply::WaitTag(tag)));
+            }
+        }
+    }
+
+    /// Picks up replicas that became leader before this incarnation started.
+    fn started(&mut self, cx: &mut Cx<'_, Self>) {
+        for (_, handle) in self.parts.router.list() {
+            let delegate = handle.view.delegate();
+            if let Some(delegate) = delegate.filter(|delegate| delegate.may_serve) {
+                let region = Box::new(Region::clone(&delegate.region));
+                self.step(Input::Led { region, term: delegate.term }, cx);
+            }
+        }
+    }
+
+    fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.report_waits(cx);
+        let mut jobs = std::mem::take(&mut self.jobs);
+        let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);
+        while !jobs.is_empty() {
+            let rest = jobs.split_off(share.min(jobs.len()));
+            let executor = self.executor.clone();
+            self.parts.worker.run(Box::new(move || executor.run(jobs)));
+            jobs = rest;
+        }
+    }
+
+    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        if token == DOUBTS {
+            self.check_doubts(cx);
+            return;
+        }
+        self.wake_at = None;
+        self.step(Input::Wake, cx);
+    }
+}
+
+struct Spec {
+    parts: SchedulerParts,
+    executor: Arc<Executor>,
+    slot: MailboxSlot<TxnScheduler>,
+}
+
+impl ChildSpec for Spec {
+    type Actor = TxnScheduler;
+
+    fn name(&self) -> String {
+        format!("store-{}/txn-scheduler", self.parts.store)
+    }
+
+    fn policy(&self) -> Policy {
+        self.parts.policy
+    }
+
+    /// Waits until no command is in flight or in doubt, because the new incarnation holds no latches
+    /// for them. Like any latch wait, this lasts until the proposals' outcomes are known.
+    fn settled(&mut self) -> Pin<Box<dyn Future<Output = ()>>> {
+        let (executor, env) = (self.executor.clone(), self.parts.env.clone());
+        Box::pin(async move {
+            let Executor { flights, router, concurrency, .. } = &*executor;
+            flights.until_drained().await;
+            while flights.has_doubts() {
+                flights.settle_doubts(concurrency, |region, term| is_over(router, region, term));
+                env.spawner.sleep(DOUBT_CHECK_INTERVAL).await;
+            }
+        })
+    }
+
+    fn build(&mut self, generation: Generation) -> Result<TxnScheduler, StartFailure> {
+        // Use a fresh id range, so late reports from earlier incarnations match no command.
+        let first_id = generation.get() << 40;
+        Ok(TxnScheduler {
+            core: SchedulerCore::new(self.parts.options, first_id),
+            parts: self.parts.clone(),
+            executor: self.executor.clone(),
+            out: Vec::new(),
+            jobs: Vec::new(),
+            wait_changes: Vec::new(),
+            wake_at: None,
+            doubt_check_scheduled: false,
+            // Start above the numbers used by earlier incarnations, even across node restarts.
+            reports_sent: self.parts.env.clock.unix().get() << 20,
+        })
+    }
+
+    fn install(&mut self, mailbox: &Mailbox<TxnScheduler>) {
+        self.slot.install(mailbox);
+    }
+
+    fn fence(&mut self) {
+        self.slot.clear();
+    }
+
+    fn ended(&mut self, verdict: &Verdict) {
+        self.slot.clear();
+        // The Store cannot serve transactions without a scheduler. Exit so that others take over.
+        if let Verdict::Quarantined { reason } = verdict {
+            let store = self.parts.store;
+            troupe_storage::failure::abort_process(&format!(
+                "the transaction scheduler of Store {store} keeps crashing: {reason}"
+            ));
+        }
+    }
+}

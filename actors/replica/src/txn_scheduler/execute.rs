@@ -1,0 +1,534 @@
+//! Executes commands on the worker: checks leadership, takes a snapshot, runs the pure command, and
+//! either proposes the resulting changes or reports back to the scheduler.
+//!
+//! The snapshot is taken after the command acquired its latches, on a replica known to lead in term
+//! *T* and to have applied an entry from *T*. It therefore contains everything committed in earlier
+//! terms, and every change to the same keys in *T*, because commands hold their latches until they
+//! are applied. The proposal is valid only in *T*, so no other leader's entry can intervene. A
+//! command that changes nothing proposes nothing, so its result must be confirmed another way: by a
+//! lease that covers the snapshot, or by a subsequent ReadIndex in *T*.
+//!
+//! The same goes for the Region's version. The engine can be ahead of the replica's view, so the
+//! snapshot may already include a split. A proposal then has no effect, because it names the old
+//! version; there is no lease; and after a ReadIndex the view shows the new version.
+use super::concurrency::ConcurrencyManager;
+use super::core::max_ts::may_choose_commit_ts;
+use super::core::waiting::locked;
+use super::core::{CommandId, Effects, Input, LockRelease, MemoryView, Task, Tenure};
+use super::flights::{Flight, Flights, InDoubtCommand};
+use super::messages::SchedulerMessage::{self, Core, InDoubt, Premature};
+use super::messages::Waiter;
+use crate::region_peer::PeerMessage;
+use crate::region_peer::core::Delegate;
+use crate::router::{PeerHandle, Router};
+use crate::store::serve::refused_by;
+use crate::store::space::{DiskSpace, Room};
+use crate::store::{SafePointRefusal, TxnSafePoint};
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use troupe_runtime::cell::{Port, ReplyTo};
+use troupe_runtime::env::Env;
+use troupe_runtime::supervision::life::panic_message;
+use troupe_runtime::trace::{self, OpenSpan, SpanKind};
+use troupe_storage::engine::{KvEngine, KvSnapshot};
+use troupe_storage::error::StorageError;
+use troupe_storage::failure;
+use troupe_storage::txn::{Executed, TxnContext};
+use troupe_types::error::{NotReadyReason, UnknownReason};
+use troupe_types::request::{RegionReply, RegionResult};
+use troupe_types::txn::command::LockedKey;
+use troupe_types::txn::{
+    LockInfo, LockKind, Mutation, MutationOp, Prewrite, TxnCommand, TxnError, TxnReply,
+};
+use troupe_types::{Key, RegionError, StoreId, Timestamp, TraceTags, WriteCommand};
+
+/// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
+pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
+
+/// Executes commands. Everything it refers to lives as long as the Store.
+pub struct Executor {
+    pub store: StoreId,
+    pub env: Env,
+    pub router: Arc<Router>,
+    pub engine: Arc<dyn KvEngine>,
+    pub concurrency: Arc<ConcurrencyManager>,
+    pub flights: Arc<Flights>,
+    pub space: Arc<DiskSpace>,
+    /// Commands below this timestamp are rejected.
+    pub safe_point: TxnSafePoint,
+    pub execute: Execute,
+    pub scheduler: Port<SchedulerMessage>,
+}
+
+/// A command to execute.
+pub struct Job {
+    pub id: CommandId,
+    pub task: Task<Waiter>,
+    pub memory: MemoryView,
+    /// Marks the command as in flight until dropped.
+    pub flight: Flight,
+}
+
+/// A command's published locks, withdrawn on drop.
+struct Publication {
+    concurrency: Arc<ConcurrencyManager>,
+    keys: Vec<Key>,
+}
+
+impl Publication {
+    /// Leaves the locks published. The caller becomes responsible for withdrawing them.
+    fn keep(mut self) -> Vec<Key> {
+        std::mem::take(&mut self.keys)
+    }
+}
+
+impl Drop for Publication {
+    fn drop(&mut self) {
+        if !self.keys.is_empty() {
+            self.concurrency.withdraw(&self.keys);
+        }
+    }
+}
+
+/// The replica, tenure and snapshot that a command executes on.
+struct LeaderSnapshot {
+    handle: PeerHandle,
+    tenure: Tenure,
+    snapshot: Arc<dyn KvSnapshot>,
+    /// Whether reads from the snapshot are known to be linearizable.
+    is_confirmed: bool,
+}
+
+/// The result of executing a command.
+struct Attempt {
+    leader: LeaderSnapshot,
+    executed: Executed,
+    publication: Publication,
+}
+
+/// Why a command was not executed.
+enum Refusal {
+    Region(RegionError),
+    Txn(TxnError),
+    NotSynced(Tenure),
+}
+
+impl From<RegionError> for Refusal {
+    fn from(error: RegionError) -> Self {
+        Self::Region(error)
+    }
+}
+
+impl Executor {
+    /// Executes `jobs` sequentially.
+    pub fn run(self: &Arc<Self>, jobs: Vec<Job>) {
+        for job in jobs {
+            let current = job.task.waiter.current.clone();
+            trace::with(current, || self.run_one(job));
+        }
+    }
+
+    fn run_one(self: &Arc<Self>, job: Job) {
+        let Task { command, target, waiter, .. } = &job.task;
+        if command.lock_request().is_some() && waiter.reply.is_abandoned() {
+            // The caller is gone, perhaps after a long wait, and would never release the locks.
+            return self.scheduler.cast(Core(Input::NoEffect(job.id)));
+        }
+        let region = target.region;
+        let _scope = failure::RegionScope::enter(region);
+        let span = self.span(&waiter.current.tags);
+        let attempt = catch_unwind(AssertUnwindSafe(|| self.attempt(&job)));
+        drop(span);
+        match attempt {
+            Ok(Ok(attempt)) => self.conclude(job, attempt),
+            Ok(Err(Refusal::Region(error))) => {
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
+            }
+            Ok(Err(Refusal::Txn(error))) => {
+                let answer = Ok(RegionReply::Txn(Box::new(Err(error))));
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), answer);
+            }
+            Ok(Err(Refusal::NotSynced(tenure))) => {
+                let error = RegionError::MaxTimestampNotSynced { region };
+                self.end(job.task.waiter, Premature { id: job.id, region, tenure }, Err(error));
+            }
+            Err(panic) => {
+                // Nothing was proposed, so only this command fails. Do not log its keys.
+                let name = job.task.command.name();
+                let panic = failure::redact(&panic_message(panic.as_ref()));
+                tracing::error!(%region, command = name, %panic, "a command panicked");
+                let error = RegionError::Malformed { what: format!("{name} panicked") };
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
+            }
+        }
+    }
+
+    /// Opens a span for the reads and checks of a command, if it is traced.
+    fn span(&self, tags: &TraceTags) -> Option<OpenSpan> {
+        let mut open = OpenSpan::begin(&self.env, tags, SpanKind::EngineRead, "execute", "engine")?;
+        open.span.to.name = format!("store-{}/engine", self.store).into();
+        Some(open)
+    }
+
+    /// Reports to the scheduler before replying, so the report precedes the caller's next command.
+    fn end(&self, waiter: Waiter, report: SchedulerMessage, answer: RegionResult) {
+        let Waiter { reply, current } = waiter;
+        trace::with(current, || self.scheduler.cast(report));
+        reply.send(answer);
+    }
+
+    fn attempt(&self, job: &Job) -> Result<Attempt, Refusal> {
+        let Task { command, target, .. } = &job.task;
+        let handle = self.router.get(target.region);
+        let handle = handle
+            .ok_or(RegionError::RegionNotFound { region: target.region, store: self.store })?;
+        let tenure = self.admit(&handle, &job.task)?;
+        let term = tenure.term;
+        if chooses_commit_ts(command) && !may_choose_commit_ts(job.memory.synced, tenure) {
+            return Err(Refusal::NotSynced(tenure));
+        }
+        self.concurrency.raise(command.read_ts());
+        let publication = self.publish_provisional(command);
+        // This must come after publishing; see `concurrency.rs`.
+        let max_ts = self.concurrency.max_ts();
+        let leader = self.snapshot(handle, tenure)?;
+        let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
+        let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
+        let context = TxnContext {
+            snapshot: &*leader.snapshot,
+            memory,
+            max_ts,
+            may_remember: job.memory.may_remember && job.memory.closed != Some(term),
+            gc_safe_point: self.safe_point.gc(),
+        };
+        let mut executed =
+            (self.execute)(command, &context).map_err(failure::malformed_or_fatal)?;
+        // Check after reading the engine, since GC may have removed versions in the meantime.
+        self.check_safe_point(job)?;
+        if !knows_gc && relies_on_absence(command, &executed) {
+            let (region, why) = (target.region, NotReadyReason::SafePointUnknown);
+            return Err(RegionError::NotReady { region, why }.into());
+        }
+        self.check_absence(command, &executed)?;
+        if let (Some(Ok(_)), Some(conflict)) = (&executed.result, job.task.conflict_after_wait()) {
+            return Err(Refusal::Txn(conflict));
+        }
+        let locks = std::mem::take(&mut executed.published);
+        let publication = self.publish_final(publication, locks);
+        Ok(Attempt { leader, executed, publication })
+    }
+
+    /// Checks leadership, epoch and key range, and returns the leader's tenure.
+    fn admit(&self, handle: &PeerHandle, task: &Task<Waiter>) -> Result<Tenure, RegionError> {
+        let delegate = self.serving(handle, task.target.epoch.version)?;
+        if !task.command.is_inside(&delegate.region.range) {
+            return Err(RegionError::KeyNotInRegion { region: handle.region });
+        }
+        Ok(Tenure::of(&delegate.region, delegate.term))
+    }
+
+    /// Checks that the replica still serves in `tenure`.
+    fn check_tenure(&self, handle: &PeerHandle, tenure: Tenure) -> Result<(), RegionError> {
+        let delegate = self.serving(handle, tenure.version)?;
+        if delegate.term == tenure.term { Ok(()) } else { Err(RegionError::StaleCommand) }
+    }
+
+    /// Returns the replica's delegate, provided that it serves as leader at `version`.
+    fn serving(&self, handle: &PeerHandle, version: u64) -> Result<Arc<Delegate>, RegionError> {
+        let region = handle.region;
+        let not_ready = |why| RegionError::NotReady { region, why };
+        let delegate = handle.view.delegate().ok_or(not_ready(NotReadyReason::Restarting))?;
+        if delegate.halted {
+            return Err(RegionError::RegionHalted { region, store: self.store });
+        }
+        if delegate.leader.is_none_or(|leader| leader.id != handle.peer.id) {
+            // The leader may be dead, and the replica far back in the queue of those to wake.
+            let _ = handle.mailbox.tell(PeerMessage::LeaderSought);
+            return Err(RegionError::NotLeader { region, leader: delegate.leader });
+        }
+        if !delegate.may_serve {
+            let is_frozen = delegate.region.is_frozen();
+            let why = if is_frozen { NotReadyReason::Merging } else { NotReadyReason::NewTerm };
+            return Err(not_ready(why));
+        }
+        if delegate.region.epoch.version != version {
+            return Err(RegionError::epoch_not_match(&delegate.region));
+        }
+        Ok(delegate)
+    }
+
+    /// Rejects a commit that finds no lock below the safe point: GC may have removed its record.
+    fn check_absence(&self, command: &TxnCommand, executed: &Executed) -> Result<(), Refusal> {
+        let safe_point = self.safe_point.get();
+        match (command, &executed.result) {
+            (TxnCommand::Commit { start_ts, .. }, Some(Err(TxnError::LockNotFound { .. })))
+                if *start_ts < safe_point =>
+            {
+                Err(Refusal::Txn(TxnError::SnapshotGone { ts: *start_ts, safe_point }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_safe_point(&self, job: &Job) -> Result<(), Refusal> {
+        let Some(ts) = job.task.command.snapshot_ts() else { return Ok(()) };
+        let region = job.task.target.region;
+        self.safe_point.admit(ts, self.env.now()).map_err(|refusal| match refusal {
+            SafePointRefusal::Gone(error) => Refusal::Txn(error),
+            SafePointRefusal::Unknown => {
+                let why = NotReadyReason::SafePointUnknown;
+                Refusal::Region(RegionError::NotReady { region, why })
+            }
+        })
+    }
+
+    fn publish_provisional(&self, command: &TxnCommand) -> Publication {
+        let mut keys = Vec::new();
+        if let TxnCommand::Prewrite(prewrite) = command
+            && chooses_commit_ts(command)
+        {
+            keys = prewrite.mutations.iter().map(|mutation| mutation.key.clone()).collect();
+            self.concurrency.publish(provisional(prewrite));
+        }
+        Publication { concurrency: self.concurrency.clone(), keys }
+    }
+
+    fn publish_final(&self, publication: Publication, locks: Vec<LockInfo>) -> Publication {
+        let provisional = publication.keep();
+        let keys = locks.iter().map(|lock| lock.key.clone()).collect();
+        if !provisional.is_empty() || !locks.is_empty() {
+            self.concurrency.replace(&provisional, locks);
+        }
+        Publication { concurrency: self.concurrency.clone(), keys }
+    }
+
+    fn snapshot(&self, handle: PeerHandle, tenure: Tenure) -> Result<LeaderSnapshot, RegionError> {
+        let by_lease = handle.view.lease_snapshot(&*self.engine, &*self.env.clock);
+        let is_confirmed = by_lease.is_some();
+        let snapshot = by_lease.unwrap_or_else(|| self.engine.snapshot());
+        // The lease may belong to a later tenure.
+        self.check_tenure(&handle, tenure)?;
+        Ok(LeaderSnapshot { handle, tenure, snapshot, is_confirmed })
+    }
+
+    fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
+        let Job { id, task, flight, .. } = job;
+        let Attempt { leader, mut executed, publication } = attempt;
+        let result = match (executed.result.take(), executed.waits_for.take()) {
+            (Some(result), _) => result,
+            (None, Some(lock)) if task.command.lock_wait().is_some() => {
+                drop(publication);
+                self.scheduler.cast(Core(Input::Blocked(id, task, lock)));
+                return;
+            }
+            (None, Some(lock)) => {
+                return self.end(task.waiter, Core(Input::NoEffect(id)), locked(lock));
+            }
+            (None, None) => unreachable!("a command either finishes or waits"),
+        };
+        let effects = effects_of(&task, leader.tenure, &result, &mut executed);
+        let answer = Ok(RegionReply::Txn(Box::new(result)));
+        let completion = PendingCompletion {
+            executor: self.clone(),
+            id,
+            waiter: task.waiter,
+            effects,
+            publication,
+            _flight: flight,
+        };
+        if executed.changes.is_empty() {
+            completion.without_changes(leader, answer, task.deadline);
+            return;
+        }
+        let uses_reserve = task.hints.may_use_reserve && self.space.room() != Room::Exhausted;
+        let stores_values = task.command.stores_values() && !uses_reserve;
+        if self.space.refuses(stores_values) {
+            leader.handle.leave_full_disk();
+            completion.without_effect(RegionError::DiskFull { store: self.store });
+            return;
+        }
+        let command = WriteCommand::Txn { changes: executed.changes, stores_values };
+        let (epoch, term) = (task.target.epoch, Some(leader.tenure.term));
+        let waiter = ReplyTo::calling(move |outcome| completion.on_outcome(outcome, answer));
+        let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
+        if let Err((refused, proposal)) = leader.handle.mailbox.tell_by(proposal, task.deadline) {
+            proposal.reject(refused_by(refused, task.target.region));
+        }
+    }
+}
+
+/// An executed command that still has to report to the scheduler and reply to its caller.
+struct PendingCompletion {
+    executor: Arc<Executor>,
+    id: CommandId,
+    waiter: Waiter,
+    effects: Box<Effects>,
+    publication: Publication,
+    _flight: Flight,
+}
+
+impl PendingCompletion {
+    /// Completes the command. Its changes are in the engine, so its published locks are withdrawn.
+    fn with_effect(self, answer: RegionResult) {
+        drop(self.publication);
+        self.executor.end(self.waiter, Core(Input::Done(self.id, self.effects)), answer);
+    }
+
+    fn without_effect(self, error: RegionError) {
+        drop(self.publication);
+        self.executor.end(self.waiter, Core(Input::NoEffect(self.id)), Err(error));
+    }
+
+    fn on_outcome(self, outcome: Option<RegionResult>, answer: RegionResult) {
+        match outcome {
+            Some(Ok(_)) => self.with_effect(answer),
+            Some(Err(RegionError::OutcomeUnknown { why })) => self.in_doubt(why),
+            Some(Err(error)) => self.without_effect(error),
+            None => self.in_doubt(UnknownReason::ActorCrashed),
+        }
+    }
+
+    fn in_doubt(self, why: UnknownReason) {
+        let (region, term) = (self.effects.region, self.effects.tenure.term);
+        let published = self.publication.keep();
+        self.executor.flights.doubt(InDoubtCommand { id: self.id, region, term, published });
+        let answer = Err(RegionError::OutcomeUnknown { why });
+        self.executor.end(self.waiter, InDoubt(self.id), answer);
+    }
+
+    fn without_changes(
+        self,
+        leader: LeaderSnapshot,
+        answer: RegionResult,
+        deadline: troupe_types::Moment,
+    ) {
+        let LeaderSnapshot { handle, tenure, snapshot, is_confirmed } = leader;
+        drop(snapshot);
+        if is_confirmed {
+            self.with_effect(answer);
+            return;
+        }
+        let region = self.effects.region;
+        let replica = handle.clone();
+        let waiter = ReplyTo::calling(move |permit| match permit {
+            Some(Ok(_)) => match self.executor.check_tenure(&replica, tenure) {
+                Ok(()) => self.with_effect(answer),
+                Err(error) => self.without_effect(error),
+            },
+            Some(Err(error)) => self.without_effect(error),
+            None => {
+                let why = NotReadyReason::Restarting;
+                self.without_effect(RegionError::NotReady { region, why });
+            }
+        });
+        let query = PeerMessage::ReadIndexQuery { deadline, waiter };
+        if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
+            query.reject(refused_by(refused, region));
+        }
+    }
+}
+
+/// Returns whether `command` derives its commit timestamp from this Store's `max_ts`.
+fn chooses_commit_ts(command: &TxnCommand) -> bool {
+    matches!(command, TxnCommand::Prewrite(p) if p.async_commit.is_some() || p.try_one_pc)
+}
+
+/// Returns locks that block every reader at or above `start_ts`, until `min_commit_ts` is known.
+fn provisional(prewrite: &Prewrite) -> Vec<LockInfo> {
+    let kind = |op: &MutationOp| match op {
+        MutationOp::Put { .. } | MutationOp::Insert { .. } => LockKind::Put,
+        MutationOp::Delete => LockKind::Delete,
+        MutationOp::Lock | MutationOp::SharedLock | MutationOp::CheckNotExists => LockKind::Lock,
+    };
+    let changing = prewrite.mutations.iter().filter(|m| m.op != MutationOp::CheckNotExists);
+    let lock = |mutation: &Mutation| LockInfo {
+        key: mutation.key.clone(),
+        primary: prewrite.primary.clone(),
+        start_ts: prewrite.start_ts,
+        kind: kind(&mutation.op),
+        ttl_ms: prewrite.lock_ttl_ms,
+        txn_size: prewrite.txn_size,
+        for_update_ts: prewrite.for_update_ts,
+        min_commit_ts: Timestamp::ZERO,
+        use_async_commit: prewrite.async_commit.is_some(),
+        secondaries: Vec::new(),
+    };
+    changing.map(lock).collect()
+}
+
+fn effects_of(
+    task: &Task<Waiter>,
+    tenure: Tenure,
+    result: &Result<TxnReply, TxnError>,
+    executed: &mut Executed,
+) -> Box<Effects> {
+    Box::new(Effects {
+        region: task.target.region,
+        tenure,
+        start_ts: task.command.start_ts().unwrap_or_default(),
+        remembered: std::mem::take(&mut executed.remembered),
+        forgotten: std::mem::take(&mut executed.forgotten),
+        released: std::mem::take(&mut executed.released),
+        locked: locks_taken(&task.command, result),
+        given_up: given_up(&task.command, result),
+    })
+}
+
+/// Returns the exclusive locks acquired by a pessimistic lock command. After a shared lock, the next
+/// waiter is woken as if the key were free.
+pub(super) fn locks_taken(
+    command: &TxnCommand,
+    result: &Result<TxnReply, TxnError>,
+) -> Vec<LockInfo> {
+    let (
+        TxnCommand::PessimisticLock(lock) | TxnCommand::LockFirst { lock, .. },
+        Ok(TxnReply::Locked(keys)),
+    ) = (command, result)
+    else {
+        return Vec::new();
+    };
+    let taken: Vec<_> = lock.keys.iter().zip(keys).filter(|(_, got)| !got.skipped).collect();
+    let first = taken.first().map(|((key, _), _)| key);
+    let primary = Some(&lock.primary).filter(|primary| !primary.is_empty()).or(first);
+    let info = |key: &Key, got: &LockedKey| LockInfo {
+        key: key.clone(),
+        primary: primary.cloned().unwrap_or_default(),
+        start_ts: lock.start_ts,
+        kind: LockKind::Pessimistic,
+        ttl_ms: lock.lock_ttl_ms,
+        txn_size: 0,
+        for_update_ts: got.for_update_ts(lock.for_update_ts),
+        min_commit_ts: lock.min_commit_ts,
+        use_async_commit: false,
+        secondaries: Vec::new(),
+    };
+    taken.into_iter().map(|((key, _), got)| info(key, got)).collect()
+}
+
+/// Returns the pessimistic locks that a rollback gave up, whether or not they existed.
+fn given_up(command: &TxnCommand, result: &Result<TxnReply, TxnError>) -> LockRelease {
+    match (command, result) {
+        (TxnCommand::PessimisticRollback { keys, for_update_ts, .. }, Ok(_)) => {
+            LockRelease { keys: keys.clone(), for_update_ts: *for_update_ts }
+        }
+        (TxnCommand::Rollback { keys, .. }, Ok(_)) => {
+            LockRelease { keys: keys.clone(), for_update_ts: Timestamp::MAX }
+        }
+        _ => LockRelease::default(),
+    }
+}
+
+/// Returns whether the command may have drawn conclusions from a missing record, which GC may have
+/// removed. A rollback would then overwrite that record on replicas that still have it.
+fn relies_on_absence(command: &TxnCommand, executed: &Executed) -> bool {
+    let may_roll_back = matches!(
+        command,
+        TxnCommand::Rollback { .. }
+            | TxnCommand::Cleanup { .. }
+            | TxnCommand::CheckTxnStatus(_)
+            | TxnCommand::CheckSecondaryLocks { .. }
+            | TxnCommand::ResolveKeys { commit_ts: Timestamp::ZERO, .. }
+    );
+    may_roll_back || matches!(executed.result, Some(Err(TxnError::LockNotFound { .. })))
+}

@@ -1,0 +1,214 @@
+//! The production environment: system clocks, seeded generators and OS threads.
+use crate::env::{
+    CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Priority, Rng, Rngs, Spawner, Task,
+    Worker, spread,
+};
+use crate::registry::Registry;
+use crate::trace::TraceRing;
+use actix_rt::{Arbiter, ArbiterHandle};
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::join_all;
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use rustix::time::{ClockId, clock_gettime};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use troupe_types::{Moment, UnixMillis};
+
+/// The operating system's clocks.
+///
+/// Unlike [`std::time::Instant`], the monotonic clock includes time spent suspended. The other nodes
+/// keep running, so a leader that resumes must see that its leases and timestamp window have
+/// expired. No clock can account for a virtual machine being paused without the guest's knowledge.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemClock;
+
+/// Added to the monotonic clock so that subtracting a few seconds never goes below zero.
+const OFFSET: Duration = Duration::from_secs(3600);
+
+impl Clock for SystemClock {
+    fn now(&self) -> Moment {
+        let since_boot = clock_gettime(ClockId::Boottime);
+        let since_boot = Duration::try_from(since_boot).unwrap_or_default();
+        Moment(0).after(OFFSET).after(since_boot)
+    }
+
+    fn unix(&self) -> UnixMillis {
+        UnixMillis(self.unix_micros() / 1000)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "all other code reads the time through this")]
+    fn unix_micros(&self) -> u64 {
+        crate::trace::micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+}
+
+/// ChaCha8 generators with one seed per process and one stream per purpose.
+pub struct SeededRngs {
+    seed: u64,
+}
+
+impl SeededRngs {
+    /// Creates generators whose output is determined by `seed`.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { seed }
+    }
+
+    /// Creates generators seeded by the operating system.
+    #[must_use]
+    pub fn from_system() -> Self {
+        use std::hash::{BuildHasher, Hasher};
+        Self::new(std::collections::hash_map::RandomState::new().build_hasher().finish())
+    }
+}
+
+struct ChaCha(ChaCha8Rng);
+
+impl Rng for ChaCha {
+    fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+}
+
+impl Rngs for SeededRngs {
+    fn rng(&self, purpose: &str) -> Box<dyn Rng> {
+        let stream = u64::from(crc32c::crc32c(purpose.as_bytes()));
+        Box::new(ChaCha(ChaCha8Rng::seed_from_u64(self.seed ^ (stream << 32) ^ stream)))
+    }
+}
+
+/// A [`Spawner`] backed by OS threads and the arbiter's tokio runtime.
+#[derive(Debug, Default)]
+pub struct ThreadSpawner {
+    /// The actor threads besides the one that starts the node.
+    others: Vec<ArbiterHandle>,
+}
+
+impl ThreadSpawner {
+    /// Creates a spawner with `threads` actor threads, of which the caller's is the first.
+    #[must_use]
+    pub fn new(threads: usize) -> Self {
+        Self { others: (1..threads).map(|_| Arbiter::new().handle()).collect() }
+    }
+}
+
+impl Drop for ThreadSpawner {
+    fn drop(&mut self) {
+        for arbiter in &self.others {
+            arbiter.stop();
+        }
+    }
+}
+
+/// On Linux, these calls affect only the calling thread. If they fail, it keeps its priority.
+#[allow(unsafe_code, reason = "rustix has no wrapper for sched_setscheduler")]
+fn set_priority(priority: Priority) {
+    match priority {
+        Priority::Normal => {}
+        Priority::Low => drop(rustix::process::nice(10)),
+        // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
+        Priority::Idle => unsafe {
+            libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed());
+        },
+    }
+}
+
+struct Threads {
+    jobs: Sender<Job>,
+}
+
+impl Threads {
+    fn start(name: &str, threads: usize, priority: Priority) -> Arc<Self> {
+        let (jobs, queue) = channel::<Job>();
+        let queue = Arc::new(std::sync::Mutex::new(queue));
+        for i in 0..threads.max(1) {
+            let queue = queue.clone();
+            let built = std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || {
+                set_priority(priority);
+                work(&queue);
+            });
+            built.expect("invariant: the OS can spawn a thread");
+        }
+        Arc::new(Self { jobs })
+    }
+}
+
+impl Worker for Threads {
+    fn run(&self, job: Job) {
+        // The threads live as long as the sender, so this can only fail during process exit.
+        let _ = self.jobs.send(job);
+    }
+}
+
+impl Spawner for ThreadSpawner {
+    fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
+        Threads::start(name, threads, Priority::Normal)
+    }
+
+    fn worker_at(&self, priority: Priority, name: &str, threads: usize) -> Arc<dyn Worker> {
+        Threads::start(name, threads, priority)
+    }
+
+    fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
+        actix_rt::spawn(future);
+    }
+
+    fn spawn_on(&self, key: u64, task: Task) {
+        match self.others.get(spread(key, self.others.len() + 1)) {
+            Some(arbiter) => drop(arbiter.spawn_fn(move || drop(actix_rt::spawn(task())))),
+            None => self.spawn_local(task()),
+        }
+    }
+
+    fn ping_threads(&self) -> Pin<Box<dyn Future<Output = ()>>> {
+        let ping = |arbiter: &ArbiterHandle| {
+            let (sender, dropped) = oneshot::channel::<()>();
+            arbiter.spawn_fn(move || drop(sender));
+            dropped
+        };
+        Box::pin(join_all(self.others.iter().map(ping)).map(drop))
+    }
+
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+}
+
+fn work(queue: &std::sync::Mutex<Receiver<Job>>) {
+    loop {
+        let next = queue.lock().map(|jobs| jobs.recv());
+        match next {
+            Ok(Ok(job)) => {
+                // Keep the thread alive if a job panics. The caller sees its reply channel close.
+                let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+            }
+            Ok(Err(_)) | Err(_) => return,
+        }
+    }
+}
+
+/// Creates the production environment.
+#[must_use]
+pub fn real_env(cells: CellOptions, trace_spans: usize) -> Env {
+    let rngs = SeededRngs::from_system();
+    let traces = TraceRing::new(trace_spans, rngs.rng("traces").next_u64());
+    Env::from(EnvParts {
+        clock: Arc::new(SystemClock),
+        rngs: Arc::new(rngs),
+        spawner: Arc::new(ThreadSpawner::default()),
+        registry: Arc::new(Registry::new()),
+        traces: Arc::new(traces),
+        observer: Arc::default(),
+        faults: Arc::new(NoFaults),
+        cells,
+        power: Power::default(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

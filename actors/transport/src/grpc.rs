@@ -1,0 +1,331 @@
+//! The production [`Transport`], built on gRPC.
+use super::channels::Channels;
+use super::dial::{Expect, dial};
+use super::greeting::Greeted;
+use super::link::actor::{LinkParts, LinkSpec, PeerLink};
+use super::link::calls::{Calls, PendingCall};
+use super::link::core::{Input, QueuedCall};
+use super::link::messages::LinkMessage;
+use super::link::stream::request_bytes;
+use super::port::{OutgoingSnapshot, Transport, TransportError};
+use super::send_snapshot::{self, SnapshotSender};
+use super::stream_pd::TimestampStreams;
+use super::wire::{self, proto};
+use bytes::Bytes;
+use dashmap::DashMap;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use troupe_runtime::cell::slot::MailboxSlot;
+use troupe_runtime::observe::{Query, Report};
+use troupe_runtime::registry::ActorId;
+use troupe_runtime::supervision::{ChildHandle, supervise};
+use troupe_runtime::trace;
+use troupe_types::codec;
+use troupe_types::pd::{PdRequest, PdResult};
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
+use troupe_types::{Moment, NodeId, StoreId, TraceTags};
+
+/// The transport's handle to a link actor.
+#[derive(Clone)]
+struct LinkHandle {
+    calls: Arc<Calls>,
+    slot: MailboxSlot<PeerLink>,
+}
+
+/// A forwarded request. Notifies the remote node if the caller drops it while it is in flight.
+struct Forwarded<'a> {
+    link: &'a LinkHandle,
+    call: PendingCall,
+}
+
+impl Drop for Forwarded<'_> {
+    fn drop(&mut self) {
+        if self.call.abandon()
+            && let Some(mailbox) = self.link.slot.get()
+        {
+            // Best effort: the request has a deadline.
+            let _ = mailbox.tell(LinkMessage::Core(Input::Abandon(self.call.id)));
+        }
+    }
+}
+
+/// Sends messages, requests and snapshots to other nodes. Created by [`GrpcTransport::start`].
+pub struct GrpcTransport {
+    parts: LinkParts,
+    links: DashMap<NodeId, LinkHandle>,
+    /// Queue of the task that starts links on the arbiter.
+    opener: mpsc::UnboundedSender<LinkSpec>,
+    channels: Arc<Channels>,
+    /// Connections that carry only small requests.
+    support: Arc<Channels>,
+    ungreeted: Arc<Channels>,
+    timestamps: TimestampStreams,
+    snapshots: SnapshotSender,
+}
+
+impl GrpcTransport {
+    /// Starts the transport. Must be called on an arbiter, which will run the links: one actor per
+    /// remote node, created on demand as a child of `parent`.
+    #[must_use]
+    pub fn start(parts: LinkParts, parent: ActorId) -> Arc<Self> {
+        let (opener, mut wanted) = mpsc::unbounded_channel::<LinkSpec>();
+        let env = parts.env.clone();
+        parts.env.spawner.spawn_local(Box::pin(async move {
+            let mut links: Vec<ChildHandle> = Vec::new();
+            while let Some(spec) = wanted.recv().await {
+                links.push(supervise(&env, parent, spec));
+            }
+            links.iter().for_each(ChildHandle::stop);
+        }));
+        let channels = Arc::new(Channels::new(&parts));
+        Arc::new(Self {
+            timestamps: TimestampStreams::new(&parts, channels.clone()),
+            // Snapshots use separate connections: a receiver waiting for its disk stops reading,
+            // which blocks the whole connection.
+            snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(&parts))),
+            channels,
+            support: Arc::new(Channels::new(&parts)),
+            ungreeted: Arc::new(Channels::without_greeting(&parts)),
+            links: DashMap::new(),
+            opener,
+            parts,
+        })
+    }
+
+    /// Returns the network counters, which may be shared with the server.
+    #[must_use]
+    pub fn counters(&self) -> &Arc<super::NetCounters> {
+        &self.parts.counters
+    }
+
+    /// Greets whichever member is at `address`, so that each has the other in its directory. Returns
+    /// `None` if that is an older build, or has not proved who it is.
+    pub fn greet(
+        &self,
+        address: &str,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<Greeted>, TransportError>> {
+        let (parts, address) = (self.parts.clone(), address.to_owned());
+        self.run(deadline, async move { Ok(dial(&parts, &address, Expect::Member).await?.greeted) })
+    }
+
+    /// Asks the doorkeeper of whichever node is at `address`. An older build refuses.
+    pub fn question(
+        &self,
+        address: &str,
+        question: Bytes,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        // Only a greeted connection is sure not to have followed a stale record of a name.
+        let channels =
+            if self.support.is_connected(address) { &self.support } else { &self.ungreeted };
+        let (channels, address) = (channels.clone(), address.to_owned());
+        let call = self.parts.identity.request(proto::DoorkeeperNote { content: question });
+        self.run(deadline, async move {
+            let mut client = channels.client(&address).await?;
+            let answer =
+                client.question(call).await.map_err(|status| channels.failed(&address, &status))?;
+            Ok(answer.into_inner().content)
+        })
+    }
+
+    fn link_to(&self, store: StoreId) -> Option<LinkHandle> {
+        let node = *self.parts.directory.load().stores.get(&store)?;
+        if let Some(link) = self.links.get(&node) {
+            return Some(link.clone());
+        }
+        let entry = self.links.entry(node).or_insert_with(|| {
+            let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
+            let spec = LinkSpec {
+                node,
+                parts: self.parts.clone(),
+                calls: link.calls.clone(),
+                slot: link.slot.clone(),
+            };
+            // Fails only if the arbiter, and therefore the node, has stopped.
+            let _ = self.opener.send(spec);
+            link
+        });
+        Some(entry.clone())
+    }
+
+    fn left(&self, deadline: Moment) -> Duration {
+        deadline.since(self.parts.env.now())
+    }
+
+    /// Runs `work` on the network runtime, cancelling it at `deadline`.
+    fn run<T: Send + 'static>(
+        &self,
+        deadline: Moment,
+        work: impl Future<Output = Result<T, TransportError>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, TransportError>> {
+        let left = self.left(deadline);
+        let task = self.parts.runtime.handle().spawn(async move {
+            tokio::time::timeout(left, work).await.unwrap_or_else(|_| {
+                Err(TransportError::Broken { why: "the request timed out".to_owned() })
+            })
+        });
+        async move {
+            task.await.unwrap_or_else(|failed| {
+                Err(TransportError::Broken { why: format!("the network task failed: {failed}") })
+            })
+        }
+        .boxed()
+    }
+}
+
+impl Transport for GrpcTransport {
+    fn send_raft(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
+        let counters = &self.parts.counters;
+        let mailbox = self.link_to(to).and_then(|link| link.slot.get());
+        let Some(mailbox) = mailbox else {
+            super::counters::add(&counters.raft_messages_dropped, messages.len());
+            return;
+        };
+        let count = messages.len();
+        let raft = LinkMessage::Core(Input::Raft { to, messages, tags: TraceTags::NONE });
+        if trace::with_tags(tags, || mailbox.tell(raft).is_err()) {
+            super::counters::add(&counters.raft_messages_dropped, count);
+        }
+    }
+
+    fn send_snapshot(
+        &self,
+        to: StoreId,
+        snapshot: OutgoingSnapshot,
+    ) -> BoxFuture<'static, Result<(), TransportError>> {
+        let directory = self.parts.directory.load();
+        let Some(node) = directory.node_of(to) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let work = self.snapshots.send(node.grpc_address.clone(), to, snapshot);
+        self.run(self.parts.env.now().after(send_snapshot::TRANSFER_TIMEOUT), work)
+    }
+
+    fn call_region(
+        &self,
+        request: RegionRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
+        let Some(link) = self.link_to(request.store) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let env = self.parts.env.clone();
+        let tags = trace::current().tags;
+        async move {
+            let unreachable = |why: &str| TransportError::Unreachable { why: why.to_owned() };
+            let Some(mailbox) = link.slot.wait(&env).await else {
+                return Err(unreachable("the link to the node is down"));
+            };
+            let mut forwarded = Forwarded { link: &link, call: link.calls.open() };
+            let (id, bytes) = (forwarded.call.id, request_bytes(&request));
+            let call = QueuedCall { id, deadline, bytes, request, tags: TraceTags::NONE };
+            let forward = LinkMessage::Core(Input::Call(call));
+            let tell = || mailbox.tell_by(forward, deadline).map_err(|(refused, _)| refused);
+            if let Err(refused) = trace::with_tags(tags, tell) {
+                return Err(unreachable(&refused.to_string()));
+            }
+            drop(mailbox);
+            let time_is_up = env.spawner.sleep(deadline.since(env.now()));
+            tokio::select! {
+                biased;
+                answer = &mut forwarded.call.answer => {
+                    answer.unwrap_or_else(|_| Err(forwarded.call.give_up("the link to the node stopped")))
+                }
+                () = time_is_up => Err(forwarded.call.give_up("the request timed out")),
+            }
+        }
+        .boxed()
+    }
+
+    fn call_pd(
+        &self,
+        address: &str,
+        request: PdRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
+        let call = proto::PdCall {
+            cluster: self.parts.identity.cluster().get(),
+            timeout_us: troupe_runtime::trace::micros(self.left(deadline)),
+            request: wire::to_bytes(&request),
+        };
+        if matches!(request, PdRequest::Timestamps { .. }) {
+            return self.run(deadline, self.timestamps.call(address.to_owned(), call));
+        }
+        let (channels, address) = (self.channels.clone(), address.to_owned());
+        let call = self.parts.identity.request(call);
+        self.run(deadline, async move {
+            let mut client = channels.client(&address).await?;
+            match client.pd(call).await {
+                Ok(answer) => decode_answer(&answer.into_inner().answer),
+                Err(status) => Err(channels.failed(&address, &status)),
+            }
+        })
+    }
+
+    fn ask_support(
+        &self,
+        to: StoreId,
+        request: SupportRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>> {
+        let directory = self.parts.directory.load();
+        let Some(node) = directory.node_of(to) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let (channels, address) = (self.support.clone(), node.grpc_address.clone());
+        let (cluster, request) = (self.parts.identity.cluster().get(), wire::to_bytes(&request));
+        let call = self.parts.identity.request(proto::SupportCall {
+            cluster,
+            to_store: to.get(),
+            request,
+        });
+        self.run(deadline, async move {
+            let mut client = channels.client(&address).await?;
+            match client.support(call).await {
+                Ok(answer) => decode_answer(&answer.into_inner().answer),
+                Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+                Err(status) => Err(channels.failed(&address, &status)),
+            }
+        })
+    }
+
+    fn inspect(
+        &self,
+        node: NodeId,
+        query: Query,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Report, TransportError>> {
+        let directory = self.parts.directory.load();
+        let Some(info) = directory.nodes.get(&node) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let (channels, address) = (self.channels.clone(), info.grpc_address.clone());
+        let cluster = self.parts.identity.cluster().get();
+        let call = self
+            .parts
+            .identity
+            .request(proto::InspectCall { cluster, request: wire::to_bytes(&query) });
+        self.run(deadline, async move {
+            let mut client = channels.client(&address).await?;
+            match client.inspect(call).await {
+                Ok(answer) => decode_answer(&answer.into_inner().answer),
+                Err(status) => Err(channels.failed(&address, &status)),
+            }
+        })
+    }
+}
+
+/// Decodes a response. A decoding failure is `Broken`, because the request did reach the receiver.
+pub(super) fn decode_answer<T: serde::de::DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, TransportError> {
+    codec::decode(bytes)
+        .map_err(|error| TransportError::Broken { why: format!("malformed response: {error}") })
+}
