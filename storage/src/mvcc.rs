@@ -24,9 +24,11 @@
 //! | [`scan`] | paginated scans |
 //! | [`batch`] | rows for queries |
 //! | [`ranges`] | rows for TiDB's requests |
+//! | [`duplicates`] | keys that an import has written twice |
 //! | `values` | the long values of a scan |
 //! | [`locks`], [`history`], [`expired`] | queries for cleanup and debugging |
 pub mod batch;
+pub mod duplicates;
 pub mod expired;
 pub mod history;
 pub mod keys;

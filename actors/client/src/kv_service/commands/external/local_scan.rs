@@ -45,6 +45,13 @@ impl OpenScan {
         self.access.context.ts()
     }
 
+    /// Returns the snapshot itself, for a caller that reads all versions and ignores locks. A scan
+    /// without ranges has none.
+    #[must_use]
+    pub fn into_snapshot(self) -> Option<LentSnapshot> {
+        self.access.snapshot.map(|(snapshot, _)| snapshot)
+    }
+
     /// Positions the scan before its first row, or after its last if `reverse` is set.
     #[must_use]
     pub fn start(self, reverse: bool, keys_only: bool) -> LocalScan {
