@@ -75,4 +75,10 @@ impl Config {
     pub fn section(name: &str) -> Option<SectionInfo> {
         Self::SECTIONS.into_iter().find(|section| section.name == name)
     }
+
+    /// Returns the folder that holds local backups and feeds.
+    #[must_use]
+    pub fn jobs_directory(&self) -> std::path::PathBuf {
+        self.jobs.directory.as_ref().map_or_else(|| self.node.data[0].join("files"), Into::into)
+    }
 }

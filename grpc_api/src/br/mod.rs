@@ -1,0 +1,61 @@
+//! TiDB's `BACKUP` and `RESTORE`, by the protocol and in the files of its tool BR.
+//!
+//! ```text
+//! backup     rows of a Region ─► files ─► table ─► cipher ─► storage
+//! Download   storage ─► cipher ─► a staged file of `import`
+//! Ingest     staged files ─► table ─► rewrite ─► join ─► rows
+//! ```
+//! | module | subject |
+//! |---|---|
+//! | `backup`, `download` | the methods |
+//! | `storage`, `cipher` | the locations that a caller may name; encryption |
+//! | `table`, `record` | RocksDB's format of a file, and TiKV's of its entries |
+//! | `files` | rows become files, with TiKV's checksums and properties |
+//! | `rewrite`, `join` | files become rows, with new keys |
+mod backup;
+mod cipher;
+mod download;
+mod files;
+mod join;
+mod record;
+mod rewrite;
+mod storage;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use backup::backup;
+pub(crate) use download::{Download, download, rows, set_speed_limit};
+
+use crate::proto::kvrpcpb::ApiVersion;
+use crate::view::View;
+use std::time::Duration;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_config::TikvApi;
+use troupe_types::Code;
+
+type Result<T> = std::result::Result<T, ServiceError>;
+
+/// What the node keeps between requests.
+#[derive(Default)]
+pub(crate) struct BrState {
+    backups: backup::Backups,
+    downloads: download::Downloads,
+}
+
+fn invalid(detail: impl Into<String>) -> ServiceError {
+    ServiceError::new(Code::BadParameter, detail)
+}
+
+fn raw_unsupported() -> ServiceError {
+    invalid("SST files of raw keys are not supported; use `troupe backup`")
+}
+
+fn api_version(view: View) -> i32 {
+    if view.api == TikvApi::V2 { ApiVersion::V2 } else { ApiVersion::V1 }.into()
+}
+
+/// Returns how long `bytes` take at a rate, where 0 means no limit.
+fn transfer_time(bytes: u64, per_second: u64) -> Duration {
+    Duration::from_micros((bytes * 1_000_000).checked_div(per_second).unwrap_or(0))
+}
