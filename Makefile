@@ -7,9 +7,7 @@ SHELL := /bin/bash
 .NOTPARALLEL:
 MAKEFLAGS += --no-builtin-rules
 
-# Build output lives outside the checkout, so RocksDB is compiled once and shared by every clone,
-# command and CI run that uses this home directory.
-export CARGO_TARGET_DIR ?= $(HOME)/.cache/troupe/target
+export CARGO_TARGET_DIR ?= $(CURDIR)/target
 
 SEEDS ?= 200
 FIRST ?= 1
@@ -30,40 +28,30 @@ SCENARIO_JOBS ?= 4
 ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
-TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
+RELEASE_DIR := $(CARGO_TARGET_DIR)/release
+TROUPE_BENCH := $(RELEASE_DIR)/troupe-bench
 PGO_DIR := $(CARGO_TARGET_DIR)/pgo
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,$(if $(WATCH),watchers_see_every_change_under_random_faults,a_cluster_keeps_its_promises_under_random_faults))
-# An incremental build inlines less, which slows the server and changes the instruction counts.
-INLINED := --config build.incremental=false
-# Always select all crates, so that dependencies get the same features in every command.
-BUILD = cargo build --locked --workspace $(INLINED) --bin troupe
-BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
+
+# Cargo.toml explains the profiles. With all crates selected, dependencies get the same features in every command.
+BUILD := cargo build --locked --workspace --bin troupe
+RELEASE := cargo build --locked --release --package troupe-server
+RELEASE_WITH_BENCH := $(RELEASE) --package troupe-bench
+UNIT := cargo test --locked --workspace --lib --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-simulated/mutants
-# Optimising the unit tests would take far longer than running them. Panics still name their line without debug information.
-CRATES := types config storage coprocessor tidb actors pd-actor jobs http-api grpc-api server tests real bench
-UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0) --config profile.dev.codegen-units=256 --config profile.dev.debug=false
-# clap checks the definition of a command line only if it has debug assertions.
-CLAP_CHECKS := --config profile.dev.package.clap_builder.debug-assertions=true
-UNIT := cargo test --locked $(UNOPTIMISED) $(CLAP_CHECKS)
-# Tests spend little time in these crates, and optimising for size halves their build.
-SMALL := $(foreach crate,config jobs http-api server,--config 'profile.dev.package.troupe-$(crate).opt-level="s"')
-# The clients of the real crashes and of the one short benchmark need no optimising, nor do the gRPC gateway and TiDB's coprocessor.
-CLIENTS := $(foreach crate,real bench grpc-api tidb,--config profile.dev.package.troupe-$(crate).opt-level=0)
-# Line tables slow the compiler down, and panics name their line without them. The `debug` scenario needs those of `actors`, `http_api` and `server`.
-NO_LINES := $(foreach crate,types config storage coprocessor tidb pd-actor jobs grpc-api tests simulated real bench,--config profile.dev.package.troupe-$(crate).debug=false)
-TEST_BUILD := $(SMALL) $(CLIENTS) $(NO_LINES) $(INLINED)
-INTEGRATION := cargo test --locked --workspace $(MUTANTS) $(TEST_BUILD)
+INTEGRATION := cargo test --locked --workspace --profile dev --config .cargo/integration.toml $(MUTANTS)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
-# Runs the unit tests of the crates in $(1) unoptimised, but with the libraries that INTEGRATION has built.
-unit_of = cargo test --locked $(NO_RUN) $(TEST_BUILD) $(SAME_FEATURES) --lib $(foreach crate,$(1),--package troupe-$(crate) \
-	$(foreach setting,opt-level=0 codegen-units=256 debug=false,--config profile.dev.package.troupe-$(crate).$(setting)))
-UNIT_TESTS := --workspace --lib --bin troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
-SIMULATED_TESTS := --test simulated --test sim_random
 
-.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
+# What `test` leaves to `test-long`: floods, large data, searches for planted bugs, and most random seeds.
+LONG_SCENARIOS := costly-requests floods grow-and-shrink scale-out
+SHORT_SCENARIOS := $(filter-out lib $(LONG_SCENARIOS),$(sort $(basename $(notdir $(wildcard scenarios/*.sh)))))
+SEARCHES := mutants:: leases::planted::
+FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2 TIKV_SEEDS=2
+
+.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
@@ -77,24 +65,28 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	exec "$(TROUPE)" demo $(ARGS)
 
 dist: $(if $(PGO),pgo) ## build an archive and a Debian package, with manual pages and licences: make dist [DIST=folder PGO=1]
-	@.ci/build $(BUILD)
-	server/dist/build "$(if $(PGO),$(PGO_DIR)/troupe,$(TROUPE))" "$(DIST)"
+	$(RELEASE)
+	server/dist/build "$(if $(PGO),$(PGO_DIR),$(RELEASE_DIR))/troupe" "$(DIST)"
 
 pgo: ## build with profile-guided optimisation, trained on the benchmarks (two more builds; needs llvm-tools)
-	@.ci/build $(BUILD_WITH_BENCH)
-	server/dist/pgo "$(CARGO_TARGET_DIR)/debug" "$(PGO_DIR)"
+	$(RELEASE_WITH_BENCH)
+	server/dist/pgo "$(RELEASE_DIR)" "$(PGO_DIR)"
 
-test: setup ## check formatting, then run clippy, all tests and all scenarios
+test: ## check formatting, and run the linters, tests and scenarios
+	@.ci/setup --tests
 	@.ci/beside test-binaries test-sources
 	@.ci/beside test-foreground test-background
 
-test-long: ## simulate more seeds; run it after a change to replication, storage or transactions
+test-long: test-binaries ## run floods, large data and many seeds; do so after a change to replication, storage or transactions
+	"$(TROUPE)" scenario run $(LONG_SCENARIOS) openapi
+	RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated
 	$(MAKE) sim SEEDS=120 RUNS=2
+	$(MAKE) sim SEEDS=50 RUNS=2 IDLE=1
 	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1
-	RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated -- recovery::
 
 # Building the tests of the two binaries builds the binaries too.
 test-binaries:
+	@.ci/setup --tests
 	$(INTEGRATION) --test command_line --no-run
 
 # This needs no lock on the target directory, so it can use the core that the first crates leave idle.
@@ -104,10 +96,11 @@ test-sources: fmt-check lint-scripts
 # The scenarios use the binaries that `test` has built. They come first, because cargo would have to
 # wait for the builds in the background.
 test-foreground:
-	"$(TROUPE)" scenario run all --jobs $(SCENARIO_JOBS)
+	FUZZ_SECONDS=10 "$(TROUPE)" scenario run $(SHORT_SCENARIOS) --jobs $(SCENARIO_JOBS)
 	TROUPE_BIN="$(TROUPE)" tests/clients/run rust
+	TROUPE_BIN="$(TROUPE)" tests/ui/run --short
 	tests/instructions/count.py "$(TROUPE)"
-	$(MAKE) test-unit
+	$(UNIT)
 	$(INTEGRATION) --doc
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
@@ -117,50 +110,36 @@ test-background:
 	@.ci/beside test-builds test-simulated
 
 test-builds: lint
-	$(MAKE) test-unit NO_RUN=--no-run
+	$(UNIT) --no-run
 
-# Runs the same tests as `unit`. With one cargo call per layer, each crate links against the libraries that INTEGRATION built.
-# `storage`, `coprocessor` and `actors` are tested without mutants. Add new crates here and to CRATES.
-test-unit:
-	$(call unit_of,golden)
-	$(call unit_of,types)
-	$(call unit_of,config tidy)
-	$(call unit_of,storage coprocessor tidb actors)
-	$(call unit_of,pd-actor jobs) $(MUTANTS)
-	$(call unit_of,http-api grpc-api) $(MUTANTS)
-	$(call unit_of,server bench) --bin troupe-bench $(CLAP_CHECKS) $(MUTANTS)
-	$(call unit_of,tests) $(MUTANTS)
-	$(call unit_of,real) $(MUTANTS)
-
-# Together, because a few long tests at the end of `simulated` would leave a core idle.
 test-simulated:
-	echo $(SIMULATED_TESTS) | xargs -n 2 -P 0 chrt --idle 0 $(INTEGRATION)
+	$(FEW_SEEDS) chrt --idle 0 $(INTEGRATION) --test simulated --test sim_random -- $(SEARCHES:%=--skip %)
 
-test-clients: ## run TiKV's clients against three nodes (needs go, java and mvn): make test-clients [ARGS=go]
-	$(BUILD)
+test-install: ## install the last commit from its git URL and as a Debian package, and use each (a release build)
+	tests/install/run
+
+test-clients: test-binaries ## run TiKV's clients against three nodes (needs go, java and mvn): make test-clients [ARGS=go]
 	TROUPE_BIN="$(TROUPE)" tests/clients/run $(ARGS)
 
 test-tidb: ## run SQL on your TiDB, or without one, test its requests with other clients: make test-tidb [TIDB_SERVER=path | TIKV_PD=host:port]
 ifdef TIDB_SERVER
-	$(BUILD)
+	$(MAKE) test-binaries
 	TIDB_SERVER="$$(realpath -e "$$(command -v $(TIDB_SERVER) || echo $(TIDB_SERVER))")" "$(TROUPE)" scenario run tests/clients/clusters/tidb-server.sh
 else
-	$(MAKE) test-clients ARGS="go java" CLUSTERS=tidb ROWS=1000000 ELECTION=5m
+	$(RELEASE)
+	TROUPE_BIN="$(RELEASE_DIR)/troupe" CLUSTERS=tidb ROWS=1000000 ELECTION=5m tests/clients/run go java
 endif
 
+# It has its own target directory, because cargo would take two checkouts of one version for the same crates.
 OLD := $(CARGO_TARGET_DIR)/upgrade
-# Cargo would take two checkouts of one version for the same crates. With other settings, they share only their dependencies.
-APART := $(CRATES:%=--config profile.dev.package.troupe-%.codegen-units=16) $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=1)
 
-test-upgrade: ## upgrade a cluster from an earlier commit to this one, under load: make test-upgrade [FROM=v0.2.0]
-	rm -rf "$(OLD)" && mkdir -p "$(OLD)"
-	git archive "$(FROM)" | tar -x --touch -C "$(OLD)"
-	cd "$(OLD)" && $(BUILD) $(APART) && cp "$(TROUPE)" troupe
-	$(BUILD)
-	! cmp -s "$(TROUPE)" "$(OLD)/troupe"
-	UPGRADE_TO="$(TROUPE)" "$(OLD)/troupe" scenario --dir scenarios run upgrade
+test-upgrade: test-binaries ## upgrade a cluster from an earlier commit to this one, under load: make test-upgrade [FROM=v0.2.0]
+	rm -rf "$(OLD)/source" && mkdir -p "$(OLD)/source"
+	git archive "$(FROM)" | tar -x --touch -C "$(OLD)/source"
+	cd "$(OLD)/source" && CARGO_TARGET_DIR="$(OLD)" $(BUILD)
+	UPGRADE_TO="$(TROUPE)" "$(OLD)/debug/troupe" scenario --dir scenarios run upgrade
 
-instructions: setup test-binaries ## count the instructions for each kind of request, and compare with the expected counts
+instructions: test-binaries ## count the instructions for each kind of request, and compare with the expected counts
 	tests/instructions/count.py "$(TROUPE)"
 
 check: ## quickly check that everything compiles
@@ -182,33 +161,24 @@ lint-scripts: ## lint the shell, Python, Go and JavaScript files
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
 	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
-	$(UNIT) --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) $(SAME_FEATURES) --lib -- $(ARGS)
+	cargo test --locked --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) $(SAME_FEATURES) --lib -- $(ARGS)
 else
-	$(UNIT) $(UNIT_TESTS) -- $(ARGS)
-	$(UNIT) --workspace --doc -- $(ARGS)
+	$(UNIT) -- $(ARGS)
+	cargo test --locked --workspace --doc -- $(ARGS)
 endif
 
 integration: ## run the integration tests, the simulator and the mutants: make integration [ARGS=zone]
 	$(INTEGRATION) --test '*' -- $(ARGS)
 
-# The driver is installed next to the build output. No browser is downloaded.
-UI_TESTS := $(CARGO_TARGET_DIR)/ui-tests
 IMAGES ?= docs/images
 
-test-ui: ## test the dashboard in Chromium against live clusters, and take its pictures (needs chromium and npm)
-	$(BUILD)
-	mkdir -p "$(UI_TESTS)" "$(IMAGES)"
-	cp tests/ui/* "$(UI_TESTS)"
-	npm install --prefix "$(UI_TESTS)" --silent --no-audit --no-fund
-	TROUPE_BIN="$(TROUPE)" TROUPE_ROOT="$(CURDIR)" TROUPE_IMAGES="$(abspath $(IMAGES))" \
-		node --test-reporter=spec "$(UI_TESTS)/dashboard.test.js"
+test-ui: test-binaries ## test all of the dashboard in Chromium against live clusters, and take its pictures
+	TROUPE_BIN="$(TROUPE)" TROUPE_IMAGES="$(abspath $(IMAGES))" tests/ui/run
 
-scenarios: ## run every scenario, each against a fresh cluster
-	$(BUILD_WITH_BENCH)
+scenarios: test-binaries ## run every scenario, each against a fresh cluster
 	"$(TROUPE)" scenario run all --jobs $(SCENARIO_JOBS)
 
-scenario: ## run one scenario: make scenario NAME=cas-race
-	$(BUILD_WITH_BENCH)
+scenario: test-binaries ## run one scenario: make scenario NAME=cas-race
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
@@ -231,7 +201,7 @@ BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
 BENCH := "$(TROUPE_BENCH)" run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
 
 bench: ## benchmark against etcd (45 minutes; needs etcd-server), and write a report with charts
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --rate 4000 $(ARGS)
 	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out "$(BENCH_DIR)/report"
@@ -240,49 +210,49 @@ bench: ## benchmark against etcd (45 minutes; needs etcd-server), and write a re
 TXN_LOADS := transfer,transfer-if,one-phase,near-two-phase,async,two-phase,kv-put,kv-get
 
 bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and write a report with charts
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --workloads $(TXN_LOADS) --clients 1,64 --value-bytes 256 $(ARGS)
 	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out "$(BENCH_DIR)/report-txn"
 
 bench-quick: ## benchmark for a minute or two and print the results (ARGS="--targets troupe" needs no etcd)
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --quick $(ARGS)
 
 bench-split: ## measure a load before, while and after its Region splits into eight (a minute)
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	"$(TROUPE_BENCH)" split --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-tails: ## measure latency during compactions, leader changes and splits, against etcd (four minutes)
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	"$(TROUPE_BENCH)" tails --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-growth: ## measure how costs grow with clients, values, keys, Regions, nodes and cores: [ARGS=clients=1,64]
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	tests/bench/growth.sh "$(TROUPE_BENCH)" "$(BENCH_DIR)" $(ARGS)
 
 bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (three minutes)
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	"$(TROUPE_BENCH)" idle --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-query: ## aggregate a million JSON documents, against scans, SQLite and DuckDB (two minutes)
-	$(BUILD_WITH_BENCH)
+	$(RELEASE_WITH_BENCH)
 	"$(TROUPE_BENCH)" query --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-watch: ## measure what 10,000 watches cost (two minutes)
-	$(BUILD)
-	tests/bench/changes.py "$(TROUPE)" "$(BENCH_DIR)" watch $(ARGS)
+	$(RELEASE)
+	tests/bench/changes.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" watch $(ARGS)
 
 bench-backup: ## back up and restore 10 GB beside two clients, and compare with copying files: [ARGS=1] for 1 GB
-	$(BUILD)
-	tests/bench/changes.py "$(TROUPE)" "$(BENCH_DIR)" backup $(ARGS)
+	$(RELEASE)
+	tests/bench/changes.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" backup $(ARGS)
 
 bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
-	$(BUILD) --features troupe-actors/untraced
-	cp "$(TROUPE)" "$(TROUPE)-untraced"
-	$(BUILD_WITH_BENCH)
-	"$(TROUPE_BENCH)" trace --untraced "$(TROUPE)-untraced" --dir "$(BENCH_DIR)" $(ARGS)
+	$(RELEASE) --features troupe-actors/untraced
+	cp "$(RELEASE_DIR)/troupe" "$(RELEASE_DIR)/troupe-untraced"
+	$(RELEASE_WITH_BENCH)
+	"$(TROUPE_BENCH)" trace --untraced "$(RELEASE_DIR)/troupe-untraced" --dir "$(BENCH_DIR)" $(ARGS)
 
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
 	$(BUILD) --bin nemesis
@@ -293,14 +263,15 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each
-	$(INTEGRATION) --test simulated -- --nocapture mutants:: leases::planted::
+	$(INTEGRATION) --test simulated -- --nocapture $(SEARCHES)
 
 fuzz: ## send damaged input to both listeners and to the gateway for TiKV's clients: make fuzz CASES=100000
-	PROPTEST_CASES="$(CASES)" $(UNIT) $(UNIT_TESTS) -- fuzz_the_
+	PROPTEST_CASES="$(CASES)" $(UNIT) -- fuzz_the_
 	PROPTEST_CASES="$(CASES)" $(INTEGRATION) --test simulated -- fuzz_the_
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
-	UPDATE_GOLDEN=1 cargo test --locked --workspace
+	UPDATE_GOLDEN=1 $(UNIT)
+	UPDATE_GOLDEN=1 $(FEW_SEEDS) $(INTEGRATION) --test tidy --test command_line --test simulated -- $(SEARCHES:%=--skip %)
 
 doctor: ## check this machine: ports, file limits, clock, disk sync latency
 	$(BUILD)

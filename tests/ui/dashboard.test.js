@@ -2,56 +2,14 @@
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import path from "node:path";
-import { after, afterEach, before, describe, test } from "node:test";
+import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
-import { chromium } from "playwright-core";
+import { LISTS, columns, excuse, flaws, heading, newWindow, open, picture, show } from "./browser.js";
 import { Cluster, PREFIXES, until } from "./cluster.js";
 
 const ROOT = process.env.TROUPE_ROOT;
-const IMAGES = process.env.TROUPE_IMAGES;
 const REGIONS = Number(process.env.UI_REGIONS ?? 10_000);
-const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "query", "settings", "logs"];
-
-let browser;
-let complaints = [];
-before(async () => (browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--ignore-certificate-errors"] })));
-after(() => browser.close());
-afterEach(async () => {
-  await Promise.all(browser.contexts().map((context) => context.close()));
-  const seen = complaints;
-  complaints = [];
-  assert.deepEqual(seen, [], "the console has errors or CSP reports");
-});
-
-async function newWindow({ width = 1440, colorScheme = "light" } = {}) {
-  const context = await browser.newContext({ viewport: { width, height: 700 }, colorScheme, ignoreHTTPSErrors: true });
-  context.on("console", (message) => ["error", "warning"].includes(message.type()) && complaints.push(message.text()));
-  context.on("weberror", (error) => complaints.push(error.error().stack));
-  return context;
-}
-
-async function show(page, cluster, route) {
-  await page.goto(`${cluster.url}/ui/#/${route}`);
-  const section = route.match(/^[a-z]+/)[0].replace(/^(trace|region)$/, "$1s");
-  await page.waitForSelector(`nav a[aria-current][href="#/${section}"]`);
-  await page.waitForSelector("main .card");
-  await page.waitForSelector("[aria-busy]", { state: "detached" });
-  return page;
-}
-
-const open = async (cluster, route, options) => show(await (await newWindow(options)).newPage(), cluster, route);
-const heading = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
-const picture = (page, name) =>
-  page.screenshot({ path: path.join(IMAGES, `${name}.png`), fullPage: true, clip: { x: 0, y: 0, width: 2000, height: 1080 } });
-
-/** Returns the cells in these columns of the page's first table that has them all, one line per row. */
-const columns = (page, ...names) =>
-  page.$$eval("table", (tables, names) => {
-    const places = ({ rows }) => names.map((name) => [...rows[0].cells].findIndex((cell) => cell.textContent === name));
-    const table = tables.find((table) => !places(table).includes(-1));
-    return [...(table?.tBodies[0].rows ?? [])].map(({ cells }) => places(table).map((i) => cells[i].textContent.trim()).join(" | "));
-  }, names);
 
 /** Waits until these columns show the rows that `expected` makes from the API's response at `path`. */
 async function assertShows(page, names, cluster, path, expected) {
@@ -63,21 +21,6 @@ async function assertShows(page, names, cluster, path, expected) {
     return wanted.length > 0 && String(shown) === String(wanted);
   }).catch(() => assert.deepEqual(shown, wanted.length ? wanted : ["at least one row"]));
 }
-
-/** Returns what is wrong with a page's layout and labels. */
-const flaws = (page) =>
-  page.evaluate(() => {
-    const all = (selector) => [...document.querySelectorAll(selector)];
-    const hasName = (it) => it.ariaLabel || it.title || it.textContent.trim() || it.labels?.length;
-    return [
-      document.documentElement.scrollWidth > innerWidth && "the page scrolls sideways",
-      ...all("[role=alert]").map((it) => it.textContent),
-      ...all(".top nav, .card").filter((it) => it.scrollWidth > it.clientWidth).map((it) => `clipped: ${it.textContent.slice(0, 40)}`),
-      ...all("a, button, input, select, textarea").filter((it) => !hasName(it)).map((it) => `no name: ${it.outerHTML}`),
-      ...all("svg:not(svg svg, [aria-hidden], [aria-label])").map((it) => `no label: ${it.outerHTML.slice(0, 80)}`),
-      document.querySelector("main").textContent.match(/.{0,30}(undefined|NaN|Infinity|\[object).{0,30}/)?.[0],
-    ].filter(Boolean);
-  });
 
 async function assertPaintsQuickly(cluster) {
   const page = await open(cluster, "overview");
@@ -121,28 +64,7 @@ describe("a shop on three nodes", () => {
   before(() => cluster.start("--set", "http.slow-request=50ms", "--set", "schedule.hot-requests=30", "--set", "schedule.cooldown=10m"));
   after(() => cluster.stop());
 
-  test("a newcomer writes a key and opens its trace", async () => {
-    const page = await (await newWindow()).newPage();
-    await page.goto(cluster.url);
-    await heading(page, "All 3 Stores are up");
-    await page.keyboard.type("gd");
-    await page.getByText("There is no data yet").waitFor();
-    await page.getByRole("button", { name: "Send" }).click();
-    await page.getByRole("cell", { name: "world" }).waitFor();
-    await page.getByRole("link", { name: "Open its trace" }).click();
-    await heading(page, /^This request/);
-    await page.getByRole("group", { name: /^Messages in the order/ }).press("ArrowDown");
-    await page.getByRole("heading", { level: 2, name: "kv_key_put" }).waitFor({ state: "detached" });
-  });
-
   test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
-
-  test("keys and values cannot inject markup", async () => {
-    const text = "<img src=x onerror=alert(1)>";
-    await cluster.request("PUT", `/v1/raw/keys/${encodeURIComponent(text)}`, text);
-    const page = await open(cluster, "data?space=raw");
-    assert.equal(await page.getByRole("cell", { name: text, exact: true }).count(), 2);
-  });
 
   test("a query shows exact numbers, a plot and its cost", async () => {
     const totals = [["Oslo", "0.1"], ["Oslo", "1200.20000000000000000001"], ["Lima", "830.5"], ["Pune", "-75"]];
@@ -345,7 +267,7 @@ describe("a cluster with TLS", () => {
     assert.deepEqual(await page.context().cookies(), []);
     cluster.auth("token", "revoke", JSON.parse(cluster.auth("token", "list", "-o", "json")).items[0].id);
     await heading(page, "Sign in");
-    complaints = complaints.filter((text) => !text.includes("status of 401"));
+    excuse("status of 401");
   });
 });
 
