@@ -21,17 +21,15 @@ pub(super) struct TopN {
     partition: Vec<u8>,
     pub(super) types: Vec<FieldType>,
     limit: usize,
-    /// The top is the worst row, which is evicted first.
+    /// The top is the worst row, which is evicted first. Ties are left to the heap, as in TiKV,
+    /// because TiDB's tests expect the order that results.
     kept: BinaryHeap<Candidate>,
-    arrivals: u64,
     bytes: usize,
 }
 
 struct Candidate {
     /// Each with whether it sorts in descending order.
     keys: Vec<(Value, bool)>,
-    /// Breaks ties.
-    arrival: u64,
     row: Vec<Value>,
 }
 
@@ -48,7 +46,7 @@ impl Ord for Candidate {
             let order = a.compare(b, Collation::Binary);
             if *is_descending { order.reverse() } else { order }
         });
-        orders.find(|it| it.is_ne()).unwrap_or(self.arrival.cmp(&other.arrival))
+        orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
     }
 }
 
@@ -94,7 +92,6 @@ impl TopN {
             types: input.to_vec(),
             limit: from.limit as usize,
             kept: BinaryHeap::new(),
-            arrivals: 0,
             bytes: 0,
         })
     }
@@ -118,7 +115,6 @@ impl TopN {
             .map(|row| (row, self.candidate(&keys, row)))
             .filter(|(_, candidate)| worst.is_none_or(|worst| candidate < worst))
             .unzip();
-        self.arrivals += batch.rows() as u64;
         batch.keep(&rows, session)?;
         let columns = batch.all_columns(session)?;
         session.commit_batch();
@@ -140,7 +136,7 @@ impl TopN {
     fn candidate(&self, keys: &KeyColumns, row: usize) -> Candidate {
         let keys = keys.0.iter().map(|(it, collation)| it.value(row).into_sort_key(*collation));
         let keys = keys.zip(self.descending.iter().copied()).collect();
-        Candidate { keys, arrival: self.arrivals + row as u64, row: Vec::new() }
+        Candidate { keys, row: Vec::new() }
     }
 
     fn offer(&mut self, candidate: Candidate, session: &mut Session) -> Result<()> {

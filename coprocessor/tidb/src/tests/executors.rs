@@ -63,6 +63,15 @@ fn a_limit_or_top_n_applies_to_each_partition() {
 }
 
 #[test]
+fn top_n_orders_ties_as_tikv_does() {
+    let order_by = vec![encoded(tipb::ByItem { expr: encoded(hundreds()), desc: false })];
+    let top_n = Some(tipb::TopN { order_by, limit: 22, ..Default::default() });
+    let request = dag(code::BIGINT, [tipb::Executor { top_n, ..executor(ExecType::TypeTopN) }]);
+    let response = run_on(request, &ints([1, 100, 2, 100, 3].repeat(8))).unwrap();
+    assert_eq!(values_in(&response).concat(), "3122321333122312213111");
+}
+
+#[test]
 fn a_group_spans_batches() {
     for of in [ExecType::TypeAggregation, ExecType::TypeStreamAgg] {
         let sum = aggregation(ExprType::Sum, code::DECIMAL, &[column()], &[hundreds()]);
