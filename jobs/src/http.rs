@@ -54,7 +54,8 @@ pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error
 }
 
 /// Describes why the location `name` cannot be used.
-pub(crate) fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceError {
+#[must_use]
+pub fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceError {
     let cause = root_cause(error).to_string();
     // `object_store` gives the status only as text.
     let is_too_large = cause.contains("status code: 413") || cause.contains(">EntityTooLarge<");
@@ -67,7 +68,7 @@ pub(crate) fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceE
 
 /// Lets `object_store` use this project's HTTP client.
 #[derive(Debug)]
-pub(crate) struct Connector;
+pub struct Connector;
 
 #[derive(Debug)]
 struct Service(Client);

@@ -45,6 +45,7 @@ mod write;
 
 pub use archive::BackupInfo;
 pub use create::NewJob;
+pub use http::{Connector, unavailable};
 pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
 pub use outside::{Endpoint, Outside, RealOutside};
 pub use run::is_transient;
