@@ -5,6 +5,7 @@
 //! 'R' region[8]    ReplicaState      lifecycle (buffered if the Raft log can restore it)
 //! 'A' region[8]    ApplyState        applied index, in the same batch as the data (buffered)
 //! 'E' region[8]    bool              whether raw values may have a TTL; true if the row is missing
+//! 'D' KeyRange     up to the engine  dropped rows whose disk space has yet to be freed
 //! ```
 use crate::engine::{Cf, KvEngine, KvSnapshot, Modify};
 use crate::error::StorageError;
@@ -165,6 +166,15 @@ pub fn replica_row(region: RegionId, state: &ReplicaState) -> Modify {
 #[must_use]
 pub fn may_expire_row(region: RegionId, may_expire: bool) -> Modify {
     Modify::Put(Cf::Raft, may_expire_key(region), codec::encode(&may_expire).into())
+}
+
+/// The start of the keys that [`dropped_row`] writes.
+pub(crate) const DROPPED_PREFIX: &[u8] = b"D";
+
+/// Returns the change that asks the engine to free the space of `rows`, which the same batch deletes.
+#[must_use]
+pub fn dropped_row(rows: &KeyRange) -> Modify {
+    Modify::Put(Cf::Raft, [DROPPED_PREFIX, &codec::encode(rows)].concat().into(), Bytes::new())
 }
 
 /// Returns the changes that create replica `peer` of a new Region.

@@ -30,6 +30,10 @@ pub(crate) mod contract;
 #[cfg(test)]
 pub(crate) mod counting;
 
+/// The [statistic](KvEngine::health) that counts the dropped ranges which [`KvEngine::collect_garbage`]
+/// has yet to free.
+pub const DROPPED_RANGES: &str = "dropped_ranges_waiting";
+
 /// A column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cf {
@@ -353,6 +357,11 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Any error except [`StorageError::DiskFull`] is fatal for the Store.
     fn reclaim_space(&self) -> Result<bool, StorageError> {
         Ok(false)
+    }
+
+    /// Returns how far compactions are behind. At 100, the engine slows all writes.
+    fn debt_percent(&self) -> Result<u64, StorageError> {
+        Ok(0)
     }
 
     /// Returns named statistics for the metrics page and checks for background errors. Polled

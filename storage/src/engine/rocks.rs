@@ -43,6 +43,8 @@ use troupe_types::{KeyRange, Timestamp};
 
 mod collect;
 mod cursor;
+mod debt;
+mod dropped;
 mod files;
 mod options;
 mod reclaim;
@@ -330,6 +332,7 @@ impl KvEngine for RocksEngine {
 
     fn collect_garbage(&self) -> Result<Collected, StorageError> {
         let _call = StorageCall::enter();
+        self.free_dropped()?;
         self.collect()
     }
 
@@ -351,6 +354,10 @@ impl KvEngine for RocksEngine {
         self.reclaim()
     }
 
+    fn debt_percent(&self) -> Result<u64, StorageError> {
+        self.debt()
+    }
+
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
         let errors = self.property(properties::BACKGROUND_ERRORS)?;
         if errors > self.survived_errors.load(Ordering::Relaxed) {
@@ -358,6 +365,8 @@ impl KvEngine for RocksEngine {
         }
         Ok(vec![
             ("background_errors", errors),
+            ("debt_percent", self.debt()?),
+            (super::DROPPED_RANGES, self.dropped_ranges()?),
             ("write_stopped", self.property(properties::IS_WRITE_STOPPED)?),
             (
                 "delayed_write_bytes_per_second",

@@ -128,7 +128,7 @@ impl RocksEngine {
     }
 
     /// Compacts the files that overlap `first..=last`, level by level.
-    fn compact_to_last_level(&self, cf: Cf, first: &[u8], last: &[u8]) {
+    pub(super) fn compact_to_last_level(&self, cf: Cf, first: &[u8], last: &[u8]) {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         // A file in the last level has tombstones if it was moved there, or if a snapshot was open.

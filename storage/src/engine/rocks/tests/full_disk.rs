@@ -12,6 +12,8 @@ use troupe_types::key::{encode_ordered, txn_key};
 use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp};
 
+mod dropped;
+
 const MODULE: &str = "engine::rocks::tests::full_disk";
 /// Mounts a small private file system at `$0`, then runs the remaining arguments as a command.
 const IN_SMALL_DISK: &str = "mount -t tmpfs -o size=48m none \"$0\" && exec \"$@\"";
