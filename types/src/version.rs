@@ -22,6 +22,8 @@ pub enum Feature {
     Restrictions,
     /// PD compares its clock with those of other nodes.
     ClockChecks,
+    /// Data is ingested, dropped, backed up and restored in bulk.
+    BulkData,
 }
 
 impl Feature {
@@ -30,13 +32,14 @@ impl Feature {
     pub const fn since(self) -> ClusterVersion {
         match self {
             Self::ClientHints | Self::Restrictions | Self::ClockChecks => ClusterVersion(1),
+            Self::BulkData => ClusterVersion(2),
         }
     }
 }
 
 impl ClusterVersion {
     /// The highest version that this build supports.
-    pub const LATEST: Self = Self(1);
+    pub const LATEST: Self = Self(2);
 
     /// Returns the version of a cluster with exactly these `members`, or 0 if there are none.
     pub fn of<'a>(members: impl IntoIterator<Item = &'a NodeInfo>) -> Self {
