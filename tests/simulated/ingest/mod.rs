@@ -1,0 +1,2 @@
+//! Ingestion of sorted files.
+mod protocol;

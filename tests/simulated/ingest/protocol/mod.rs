@@ -1,0 +1,17 @@
+//! Exhaustive models of the rules in ADR 33. Each must fail if one of its rules is left out.
+mod leader;
+mod replica;
+
+use std::collections::BTreeSet;
+
+/// Visits every reachable state, and returns the first violation that `next` reports.
+fn explore<S: Clone + Ord>(
+    start: S,
+    next: impl Fn(&S) -> Result<Vec<S>, &'static str>,
+) -> Result<(), &'static str> {
+    let (mut seen, mut open) = (BTreeSet::from([start.clone()]), vec![start]);
+    while let Some(state) = open.pop() {
+        open.extend(next(&state)?.into_iter().filter(|it| seen.insert(it.clone())));
+    }
+    Ok(())
+}
