@@ -11,7 +11,8 @@
 //! key length u32 big endian | value length u32 big endian | key | value
 //! ```
 use super::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Visit, WriteBatch, files,
+    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, StagedFile, Visit,
+    WriteBatch, files,
 };
 use crate::error::StorageError;
 use crate::gc;
@@ -248,6 +249,20 @@ impl KvEngine for MemoryEngine {
             changes.extend(rows.into_iter().map(|(key, value)| Modify::Put(cf, key, value)));
         }
         self.write(WriteBatch { changes }, Durability::Synced)
+    }
+
+    fn ingest_file(&self, file: &StagedFile, _: Option<KeyRange>) -> Result<(), StorageError> {
+        let (batch, mut state) = (file.plain_rows()?, self.state());
+        let rows: Vec<_> = batch.changes.iter().map(Modify::row).collect();
+        let overlaps =
+            |change: &Modify| change.row().is_none() || rows.binary_search(&change.row()).is_ok();
+        // As in RocksDB, the file overtakes the buffered writes unless they overlap it.
+        if state.tail.iter().flat_map(|buffered| &buffered.changes).any(overlaps) {
+            state.sync();
+        }
+        state.now.apply(&batch);
+        state.durable.apply(&batch);
+        Ok(())
     }
 
     fn set_gc_safe_point(&self, safe_point: Timestamp) {

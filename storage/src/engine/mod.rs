@@ -13,16 +13,19 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use troupe_types::command::TxnCf;
 use troupe_types::raft_message::SnapshotFile;
 use troupe_types::{KeyRange, Timestamp};
 
 mod files;
 pub mod memory;
 pub mod rocks;
+mod sorted;
 mod survey;
 
 pub(crate) use files::copy_content;
 pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
+pub use sorted::{AddRow, FileRows, StagedFile};
 pub use survey::{RangeSize, Survey};
 
 #[cfg(test)]
@@ -75,6 +78,16 @@ impl Cf {
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|cf| cf.name() == name)
+    }
+}
+
+impl From<TxnCf> for Cf {
+    fn from(cf: TxnCf) -> Self {
+        match cf {
+            TxnCf::Default => Self::Default,
+            TxnCf::Lock => Self::Lock,
+            TxnCf::Write => Self::Write,
+        }
     }
 }
 
@@ -298,6 +311,35 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Returns [`StorageError::Inconsistent`] if a file is unusable. On [`StorageError::DiskFull`],
     /// retry later. Any other error is fatal for the Store.
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError>;
+
+    /// Returns the content of a file that holds `rows`, of which there must be at least one.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written. The engine is unaffected.
+    fn build_file(&self, _cf: Cf, rows: &FileRows<'_>) -> Result<Bytes, StorageError> {
+        sorted::build_plain(rows)
+    }
+
+    /// Does the slow part of ingesting a file, which changes no row. Blocks while the disk is full.
+    ///
+    /// # Errors
+    /// Any error is fatal for the Store.
+    fn stage_file(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {
+        Ok(StagedFile { cf, content, path: None })
+    }
+
+    /// Applies the rows of `file` atomically. They may survive a crash that earlier buffered writes
+    /// do not. `garbage` is a range of commit records in which they leave something to collect.
+    ///
+    /// # Errors
+    /// Any error is fatal for the Store.
+    fn ingest_file(
+        &self,
+        file: &StagedFile,
+        _garbage: Option<KeyRange>,
+    ) -> Result<(), StorageError> {
+        self.write(file.plain_rows()?, Durability::Buffered)
+    }
 
     /// Deletes the [`Cf::DATA`] rows of `range` and applies `changes` in one atomic, durable write.
     /// `changes` must not touch `range`, and the caller must prevent other writes to it. Files that

@@ -21,8 +21,8 @@
 //! space every five seconds and resumes automatically. Until then, writes block and flushes return
 //! [`StorageError::DiskFull`].
 use super::{
-    Cf, Collected, Cursor, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Survey, Visit,
-    WriteBatch,
+    Cf, Collected, Cursor, Durability, ExportedFile, FileRows, KvEngine, KvSnapshot, Modify,
+    StagedFile, Survey, Visit, WriteBatch,
 };
 use crate::error::StorageError;
 use crate::failure::StorageCall;
@@ -46,6 +46,7 @@ mod cursor;
 mod debt;
 mod dropped;
 mod files;
+mod ingest;
 mod options;
 mod reclaim;
 mod shadow;
@@ -108,6 +109,7 @@ impl RocksEngine {
             records_lock: Mutex::default(),
             listings: AtomicU64::new(0),
         };
+        engine.remove_staged()?;
         engine.adapt_stalls()?;
         engine.expect_garbage()?;
         Ok(engine)
@@ -318,6 +320,27 @@ impl KvEngine for RocksEngine {
         let _call = StorageCall::enter();
         files::replace(self, range, files)?;
         self.garbage.queue_scan(KeyRange::new(range.start.clone(), end_of(range).to_vec()));
+        Ok(())
+    }
+
+    fn build_file(&self, cf: Cf, rows: &FileRows<'_>) -> Result<Bytes, StorageError> {
+        self.build_sst(cf, rows)
+    }
+
+    fn stage_file(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {
+        self.stage_sst(cf, content)
+    }
+
+    fn ingest_file(
+        &self,
+        file: &StagedFile,
+        garbage: Option<KeyRange>,
+    ) -> Result<(), StorageError> {
+        let _call = StorageCall::enter();
+        self.ingest_sst(file)?;
+        if let Some(records) = garbage {
+            self.garbage.queue_scan(records);
+        }
         Ok(())
     }
 
