@@ -23,6 +23,10 @@ use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE, TxnCf
 use troupe_types::raw_value::{RawValue, value_hash};
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis, WriteCommand, WriteReply};
 
+mod drop_range;
+
+pub use drop_range::has_rows;
+
 /// Returns the state before the batch. Called at most once.
 pub type Base<'a> = &'a dyn Fn() -> Arc<dyn KvSnapshot>;
 
@@ -102,6 +106,7 @@ impl<'a> ApplyBatch<'a> {
                 }
                 Ok(WriteReply::Done)
             }
+            WriteCommand::DropRange { range } => self.drop_range(range),
             WriteCommand::Stamped { ts, command } => self.apply_stamped(*ts, command),
             WriteCommand::System { expect, rows } => self.system(expect, rows),
             WriteCommand::Txn { changes, .. } => {

@@ -11,6 +11,7 @@ mod batching;
 mod changes;
 mod consistency;
 mod containment;
+mod drops;
 mod indexes;
 mod joining;
 mod known_bugs;
@@ -19,6 +20,7 @@ mod left_behind;
 mod lost_stores;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod pacing;
 mod placement;
 mod queries;
 #[cfg(feature = "mutants")]

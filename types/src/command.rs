@@ -134,6 +134,12 @@ pub enum WriteCommand {
         #[serde(deserialize_with = "crate::codec::not_nested")]
         command: Box<WriteCommand>,
     },
+    /// Removes the range's keys with all their versions, unless a change to one is prewritten. Needs
+    /// [`crate::version::Feature::BulkData`].
+    DropRange {
+        /// Must lie inside the Region.
+        range: KeyRange,
+    },
 }
 
 /// A column family of transactional rows.
@@ -179,7 +185,9 @@ impl WriteCommand {
                 key.len() + expect.value_bytes() + change(c) + OVERHEAD
             }
             Self::Stamped { command, .. } => command.approximate_bytes() + OVERHEAD,
-            Self::RawDeleteRange { range } => range.start.len() + range.end.len() + OVERHEAD,
+            Self::RawDeleteRange { range } | Self::DropRange { range } => {
+                range.start.len() + range.end.len() + OVERHEAD
+            }
             Self::System { expect, rows } => {
                 expect.iter().chain(rows).map(row).sum::<usize>() + OVERHEAD
             }
@@ -202,7 +210,7 @@ impl WriteCommand {
                 command.stores_values() || matches!(**command, Self::RawDeleteRange { .. })
             }
             Self::Txn { stores_values, .. } => *stores_values,
-            Self::RawDeleteRange { .. } | Self::System { .. } => false,
+            Self::RawDeleteRange { .. } | Self::DropRange { .. } | Self::System { .. } => false,
         }
     }
 
@@ -221,7 +229,9 @@ impl WriteCommand {
             Self::RawWrite { changes } => changes.iter().all(|(key, _)| range.contains(key)),
             Self::RawCompareAndSwap { key, .. } => range.contains(key),
             Self::Stamped { command, .. } => command.is_inside(range),
-            Self::RawDeleteRange { range: part } => range.covers(part),
+            Self::RawDeleteRange { range: part } | Self::DropRange { range: part } => {
+                range.covers(part)
+            }
             Self::System { expect, rows } => {
                 expect.iter().chain(rows).all(|(key, _)| range.contains(key))
             }
@@ -244,7 +254,8 @@ pub enum WriteReply {
         /// The previous value.
         found: Found,
     },
-    /// An expectation of [`WriteCommand::System`] did not hold; nothing was changed.
+    /// An expectation of [`WriteCommand::System`] did not hold, or [`WriteCommand::DropRange`] met a
+    /// lock. Nothing was changed.
     Rejected,
 }
 

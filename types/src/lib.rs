@@ -27,6 +27,7 @@
 //! | [`version`] | the cluster version, and the features that wait for it |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod access;
+pub mod bulk;
 pub mod changes;
 pub mod check;
 pub mod codec;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod access;
 pub mod clock;
+pub mod drops;
 pub mod indexes;
 mod ranges;
 pub mod rules;
@@ -401,6 +402,8 @@ pub enum PdRequest {
     ChangeCatalog(Box<indexes::CatalogChange>),
     /// Returns [`PdReply::Clock`]. Every node answers for itself, whether or not it leads PD.
     Clock,
+    /// Returns [`PdReply::Drops`]. Needs [`crate::version::Feature::BulkData`].
+    Drops(Box<drops::DropRequest>),
 }
 
 impl PdRequest {
@@ -410,6 +413,7 @@ impl PdRequest {
         match self {
             Self::Schedule(request) => request.is_change(),
             Self::Access(request) => request.is_change(),
+            Self::Drops(request) => matches!(**request, drops::DropRequest::Begin { .. }),
             Self::AddOperator { .. }
             | Self::DrainStore { .. }
             | Self::UndrainStore { .. }
@@ -530,6 +534,7 @@ pub enum PdReply {
     Access(access::AccessReply),
     Catalog(indexes::Catalog),
     Clock(clock::ClockReading),
+    Drops(drops::DropReply),
 }
 
 /// An error from PD.

@@ -127,6 +127,8 @@ pub enum RegionBody {
     /// Fetches the [tag](ClientHints::tag) of a request that is waiting for a lock on the Store.
     /// Returns [`RegionReply::WaitTag`]. An older node refuses it, which only costs the tag.
     WaitTag { waiter: Timestamp, key: Key },
+    /// Prepares a drop or a bulk write.
+    Bulk(Box<crate::bulk::BulkQuery>),
 }
 
 /// A change to a Raft group.
@@ -241,6 +243,8 @@ pub enum RegionReply {
     StoreChanges(Box<StoreChanges>),
     /// Empty if no such request is waiting.
     WaitTag(bytes::Bytes),
+    HasRows(bool),
+    Pace(crate::bulk::Pace),
 }
 
 /// The result of a [`RegionRequest`].

@@ -243,6 +243,7 @@ impl Fake {
             | RegionBody::LastLocks { .. }
             | RegionBody::Resolved(_)
             | RegionBody::StoreLocks { .. }
+            | RegionBody::Bulk(_)
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),
         }

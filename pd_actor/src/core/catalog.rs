@@ -1,16 +1,16 @@
 //! Stores the catalog of secondary indexes. The index builder decides when they change state.
 use super::rows::{CATALOG, put};
 use super::serving::{Serving, refuse};
-use troupe_types::Code;
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexDefinition, IndexState, MAX_INDEXES};
 use troupe_types::pd::{PdError, PdReply, PdResult};
+use troupe_types::{Code, KeyRange, UnixMillis};
 
 impl Serving {
-    pub(super) fn on_change_catalog(&mut self, change: CatalogChange) -> PdResult {
+    pub(super) fn on_change_catalog(&mut self, change: CatalogChange, now: UnixMillis) -> PdResult {
         self.cluster()?;
         let catalog = &mut self.state.catalog;
         match change {
-            CatalogChange::Create(definition) => self.create_index(definition)?,
+            CatalogChange::Create(definition) => self.create_index(definition, now)?,
             CatalogChange::Drop { id } => {
                 let index = catalog.indexes.iter_mut().find(|it| it.id == id);
                 if let Some(index) = index.filter(|it| !it.state.is_dropped()) {
@@ -34,7 +34,12 @@ impl Serving {
         Ok(PdReply::Catalog(self.state.catalog.clone()))
     }
 
-    fn create_index(&mut self, definition: IndexDefinition) -> Result<(), PdError> {
+    fn create_index(
+        &mut self,
+        definition: IndexDefinition,
+        now: UnixMillis,
+    ) -> Result<(), PdError> {
+        let documents = KeyRange::prefix(&definition.prefix);
         match self.state.catalog.named(&definition.name) {
             Some(index) if index.definition == definition => Ok(()),
             Some(_) => refuse(
@@ -50,6 +55,9 @@ impl Serving {
                     "a cluster may have at most {MAX_INDEXES} indexes, including those being dropped"
                 ),
             ),
+            None if self.running_drops(now).any(|it| it.intersect(&documents).is_some()) => {
+                refuse(Code::ServerBusy, "keys with this prefix are being dropped; try again later")
+            }
             None => {
                 let index =
                     Index { id: self.take_ids(1), definition, state: IndexState::DeleteOnly };

@@ -10,6 +10,7 @@
 //! | [`bootstrap`] | the initial rows and data Regions |
 //! | [`ids`], [`tso`] | unique ids and timestamps |
 //! | [`gc`] | safe points of the transactional space, and barriers |
+//! | `drops` | ranges whose history was dropped |
 //! | [`heartbeats`] | Store and Region reports, and the instructions sent in reply |
 //! | [`stores`] | what Stores have reported, their scores and their weights |
 //! | [`routes`], [`tally`] | which Region holds a key, and the sums for each Store |
@@ -39,6 +40,7 @@ pub mod bootstrap;
 pub mod boundaries;
 mod catalog;
 mod clone;
+mod drops;
 pub mod gc;
 pub mod heartbeats;
 pub mod heat;

@@ -24,6 +24,7 @@
 //! s/settings          Settings
 //! s/change/<number>   SettingChange
 //! s/catalog           Catalog: the secondary indexes
+//! s/drop/<id>         DropMark
 //! s/access            Access: users, roles, tokens and revoked keys
 //! s/authority         Authority, with its private key
 //! s/join-tokens       every JoinToken, by the hash of its secret
@@ -40,13 +41,14 @@ use troupe_types::access::{Access, Digest};
 use troupe_types::codec::{self, CodecError};
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::clock::TimestampShift;
+use troupe_types::pd::drops::DropMark;
 use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::rules::{PlacementRule, Restrictions, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
 use troupe_types::pd::settings::{SettingChange, Settings};
 use troupe_types::pd::{KeepTogether, NodeInfo, RangeEvent, StoreInfo};
 use troupe_types::txn::gc::GcState;
-use troupe_types::{ClusterId, Key, KeyRange, NodeId, Region, RegionId, StoreId};
+use troupe_types::{ClusterId, Key, KeyRange, NodeId, Region, RegionId, StoreId, Timestamp};
 
 /// Key of the [`Claim`].
 pub const LEADER: &[u8] = b"s/leader";
@@ -81,6 +83,7 @@ const TOGETHER: &[u8] = b"s/together/";
 const EVENT: &[u8] = b"s/event/";
 const RULE: &[u8] = b"s/rule/";
 const RESTRICT: &[u8] = b"s/restrict/";
+const DROP: &[u8] = b"s/drop/";
 const TUNING: &[u8] = b"s/tuning/";
 const SWITCH: &[u8] = b"s/switch/";
 const SCATTER: &[u8] = b"s/scatter/";
@@ -213,6 +216,10 @@ pub fn change_key(number: u64) -> Key {
     id_key(CHANGE, number)
 }
 
+pub(super) fn drop_key(id: Timestamp) -> Key {
+    id_key(DROP, id.get())
+}
+
 fn id_key(prefix: &[u8], id: u64) -> Key {
     [prefix, &id.to_be_bytes()].concat().into()
 }
@@ -279,6 +286,8 @@ pub struct State {
     /// By number.
     pub setting_changes: BTreeMap<u64, SettingChange>,
     pub catalog: Catalog,
+    /// By id.
+    pub drops: BTreeMap<Timestamp, DropMark>,
     pub access: Arc<Access>,
     pub authority: Option<Authority>,
     pub join_tokens: BTreeMap<Digest, JoinToken>,
@@ -310,6 +319,9 @@ impl State {
             self.gc = codec::decode(value)?;
         } else if key == CATALOG {
             self.catalog = codec::decode(value)?;
+        } else if key.starts_with(DROP) {
+            let mark: DropMark = codec::decode(value)?;
+            self.drops.insert(mark.id, mark);
         } else if key.starts_with(NODE) {
             let node: NodeInfo = codec::decode(value)?;
             self.nodes.insert(node.id, node);

@@ -243,7 +243,10 @@ impl Serving {
                 self.on_access_request(*request, turn).map(PdReply::Access)
             }
             PdRequest::Catalog => Ok(PdReply::Catalog(self.state.catalog.clone())),
-            PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change),
+            PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change, turn.unix),
+            PdRequest::Drops(request) => {
+                Ok(PdReply::Drops(self.on_drop_request(*request, turn.unix)))
+            }
             PdRequest::DrainStore { store } => self.on_drain_store(store),
             PdRequest::UndrainStore { store } => self.on_undrain_store(store),
             PdRequest::RemoveStore { store } => self.on_remove_store(store, turn.now),

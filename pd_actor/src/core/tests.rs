@@ -5,6 +5,7 @@ mod bootstrap;
 mod boundaries;
 mod catalog;
 mod disks;
+mod drops;
 mod gc;
 mod leadership;
 mod lost;

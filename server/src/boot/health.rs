@@ -246,6 +246,14 @@ pub(super) fn figures(
                 ("troupe_collections_total", "Garbage collection runs.", counter),
                 store.garbage.runs.load(Ordering::Relaxed),
             ),
+            (
+                (
+                    "troupe_bulk_share",
+                    "Milliseconds of bulk writes allowed per second; 16000 if unlimited.",
+                    gauge,
+                ),
+                store.governor.lock().pace().share().0.into(),
+            ),
             (("troupe_replicas", "Replicas that accept messages.", gauge), replicas),
             (("troupe_leaders", "Leaders that sleep or have a valid lease.", gauge), leaders),
             (

@@ -65,6 +65,8 @@ pub struct Disk {
     pub slow_ms: AtomicU64,
     /// One in this many views finds nothing in the cache; 0 means that all do.
     pub cold_views: AtomicU64,
+    /// The engine's [debt](KvEngine::debt_percent).
+    pub debt: AtomicU64,
     views: AtomicU64,
     /// The Regions that the next purge of the log names as pinning old files.
     pub pinning: Mutex<Vec<(RegionId, LogIndex)>>,
@@ -95,6 +97,7 @@ impl Disk {
             log: Arc::new(MemoryRaftLog::new()),
             slow_ms: AtomicU64::new(0),
             cold_views: AtomicU64::new(0),
+            debt: AtomicU64::new(0),
             views: AtomicU64::new(0),
             pinning: Mutex::default(),
             events,
@@ -340,6 +343,10 @@ impl KvEngine for Mounted {
         Mounted::write(self, "snapshot installation", || {
             self.disk.engine.replace_range(range, files)
         })
+    }
+
+    fn debt_percent(&self) -> Result<u64, StorageError> {
+        Ok(self.disk.debt.load(Ordering::Relaxed))
     }
 
     fn set_gc_safe_point(&self, safe_point: Timestamp) {

@@ -441,6 +441,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
         RegionBody::StoreLocks { .. } => "store-locks",
+        RegionBody::Bulk(_) => "bulk",
         RegionBody::History(_) => "history",
         RegionBody::PollChanges(_) => "poll-changes",
         RegionBody::Resolved(_) => "resolved",

@@ -87,10 +87,17 @@ impl Hub {
         let began = self.history.client.now();
         let Ok(ts) = self.oracle.timestamp(&self.options()).await else { return MAX_PAUSE };
         let (window, watched) = self.subscribers.lock().begin_round(ChangeId::after(ts));
-        let listing = match self.poll(&watched, &window).await {
+        let mut listing = match self.poll(&watched, &window).await {
             Some((listing, uncertain)) => self.settle(&uncertain, listing).await,
             None => self.settle(&watched, Listing::new(window.clone(), POLL_BYTES)).await,
         };
+        let dropped =
+            self.history.dropped_after(&watched, window.start.resolved(), &self.options()).await;
+        let Ok(dropped) = dropped else { return MAX_PAUSE };
+        if !dropped.is_empty() {
+            self.subscribers.lock().detach_overlapping(&dropped);
+            listing.retain(|id| !dropped.contains(&id.key));
+        }
         let has_more = listing.window().end < window.end;
         self.deliver(listing).await;
         if has_more {

@@ -7,11 +7,13 @@
 //! | file | subject |
 //! |---|---|
 //! | `history.rs` | the requests to Regions and Stores |
+//! | `drops.rs` | whether a drop has erased some of the history |
 //! | `reader.rs` | one reader's position and progress |
 //! | `hub.rs` | the rounds that serve all watches |
 //! | `watch.rs` | one watch: initial rows, catching up, following the hub |
 //! | `core/` | pure: which watches want a key, and their queues |
 mod core;
+mod drops;
 mod history;
 mod hub;
 mod reader;

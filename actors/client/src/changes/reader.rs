@@ -61,7 +61,7 @@ impl ChangeReader {
     /// none even if the position has not reached `upto`.
     ///
     /// # Errors
-    /// `SNAPSHOT_GONE` if the position is below the safe point.
+    /// `SNAPSHOT_GONE` if the position is below the safe point, or before a drop in its ranges.
     pub async fn read(
         &mut self,
         upto: Timestamp,
@@ -92,6 +92,7 @@ impl ChangeReader {
                 return Ok(Vec::new());
             }
         }
+        self.history.check_not_dropped(&self.ranges, self.position.resolved(), options).await?;
         // Only now, because a listing may wait for a long time.
         self.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
         let mut changes =

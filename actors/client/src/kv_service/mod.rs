@@ -7,6 +7,7 @@ pub use crate::leases::{Lease, LeaseList, LeaseRounds, Revoked};
 pub(crate) use crate::queries::indexes::IndexBuilder;
 pub use crate::queries::modules::ModuleInfo;
 pub use crate::queries::query::{Query, QueryStats, ScanCost};
+pub use crate::routing::BulkTurn;
 pub use crate::types::{
     CallOptions, ResolvedLocks, ScanOptions, ScanPage, ServedBy, ServiceParts, StoppedBy, Swapped,
     TxnScanPage, Walked, WriteOutcome,

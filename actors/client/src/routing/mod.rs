@@ -19,7 +19,9 @@
 //! | `read` | reads from a leader or a follower |
 //! | `stale` | reads from the nearest replica, below its resolved timestamp |
 //! | `snapshot` | borrows a snapshot from this node's replica |
+//! | `bulk` | turns for bulk writes |
 //! | `paging` | reads of many keys or large values, within the memory limit |
+mod bulk;
 pub(crate) mod core;
 mod paging;
 mod pd;
@@ -33,6 +35,7 @@ mod txn;
 pub(crate) use self::core::causes::Causes;
 pub(crate) use self::core::retry::{RetryAction, RetryBackoff};
 pub(crate) use self::core::rounds::{Group, MAX_CONCURRENT_COMMANDS, Quota};
+pub use bulk::BulkTurn;
 pub(crate) use paging::{ScanPart, keep_memory};
 pub(crate) use read::{Read, remaining_range};
 pub(crate) use send::{Failure, RequestOutcome};
@@ -40,6 +43,7 @@ pub(crate) use snapshot::Borrowed;
 pub(crate) use txn::CommandOutcome;
 
 use self::core::cache::RegionCache;
+use self::core::pacer::Pacer;
 use crate::access::Caller;
 use crate::memory::MemoryLimit;
 use crate::{CallOptions, ServiceParts};
@@ -72,6 +76,7 @@ pub(crate) struct RegionClient {
     jitter: Mutex<Box<dyn Rng>>,
     /// How long recent reads from other nodes' replicas took.
     distances: Mutex<BTreeMap<StoreId, Duration>>,
+    pacer: Arc<Mutex<Pacer>>,
 }
 
 impl RegionClient {
@@ -91,6 +96,7 @@ impl RegionClient {
             cache,
             jitter,
             distances,
+            pacer: Arc::default(),
         })
     }
 

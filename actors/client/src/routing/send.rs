@@ -7,6 +7,7 @@ use crate::{CallOptions, ServedBy, ServiceError};
 use std::time::Duration;
 use troupe_runtime::trace;
 use troupe_transport::TransportError;
+use troupe_types::bulk::BulkQuery;
 use troupe_types::error::UnknownReason;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::version::Feature;
@@ -300,6 +301,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::History(_)
         | RegionBody::PollChanges(_)
         | RegionBody::WaitTag { .. }
+        | RegionBody::Bulk(_)
         | RegionBody::LockWaits => false,
     }
 }
@@ -312,6 +314,10 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         }
         RegionBody::Write(command) => command.is_inside(range),
         RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => command.is_inside(range),
+        RegionBody::Bulk(query) => match &**query {
+            BulkQuery::HasRows(part) => range.covers(part),
+            BulkQuery::TiedLocks { .. } | BulkQuery::Pace => true,
+        },
         RegionBody::History(read) => range.covers(&read.range),
         RegionBody::LastLocks { range: part, .. } => range.covers(part),
         RegionBody::SnapshotReadIndex { ranges, .. } => {

@@ -52,6 +52,7 @@ impl RawWrites {
             !matches!(
                 command,
                 WriteCommand::System { .. }
+                    | WriteCommand::DropRange { .. }
                     | WriteCommand::Txn { .. }
                     | WriteCommand::Stamped { .. }
             )

@@ -108,8 +108,8 @@ impl Meter {
                 self.sample(|| span([key].into_iter()));
                 1
             }
-            WriteCommand::RawDeleteRange { .. } => {
-                self.deleted_ranges.fetch_add(1, Relaxed);
+            WriteCommand::RawDeleteRange { .. } | WriteCommand::DropRange { .. } => {
+                self.count_deleted_range();
                 0
             }
             WriteCommand::Stamped { command, .. } => return self.write(command),
@@ -122,6 +122,11 @@ impl Meter {
         self.writes.fetch_add(1, Relaxed);
         self.written_rows.fetch_add(rows as u64, Relaxed);
         self.written_bytes.fetch_add(command.approximate_bytes() as u64, Relaxed);
+    }
+
+    /// Has the Region's size measured again.
+    pub(crate) fn count_deleted_range(&self) {
+        self.deleted_ranges.fetch_add(1, Relaxed);
     }
 
     /// Counts a request to write `key` that a gateway has combined with others. Its bytes are already counted.

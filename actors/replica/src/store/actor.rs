@@ -289,6 +289,8 @@ impl Store {
     }
 
     fn check_health(&self) {
+        let (now, observer) = (self.parts.env.now(), &self.parts.env.observer);
+        self.parts.governor.lock().tick(now, [observer.reads.counts(), observer.writes.counts()]);
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         self.space_checker.run(essential("the disk space check", move || {
             space.measure(chores::or_fatal(engine.adapt_to_disk()));

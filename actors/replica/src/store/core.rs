@@ -1,4 +1,6 @@
 //! A Store's pure decision logic.
+pub mod governor;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;

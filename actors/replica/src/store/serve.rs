@@ -31,6 +31,7 @@ use troupe_types::{
     Term, Timestamp, WriteCommand,
 };
 
+mod bulk;
 mod changes;
 mod check;
 mod last_locks;
@@ -126,6 +127,9 @@ impl LocalStores {
             RegionBody::Read { command, consistency } => {
                 store.read(target, command, consistency, deadline).boxed()
             }
+            RegionBody::Write(WriteCommand::DropRange { range }) => {
+                store.drop_range(target, range, deadline).boxed()
+            }
             RegionBody::Write(command) => store.write(target, command, deadline).boxed(),
             RegionBody::Admin(command) => store.admin(target, command, deadline).boxed(),
             RegionBody::Status => Box::pin(async move {
@@ -162,6 +166,7 @@ impl LocalStores {
             RegionBody::PollChanges(poll) => store.poll_changes(target, *poll, deadline).boxed(),
             RegionBody::LockWaits => store.lock_waits(target, deadline).boxed(),
             RegionBody::ReportAll => ready(store.report_all()).boxed(),
+            RegionBody::Bulk(query) => store.answer_bulk(target, *query, deadline).boxed(),
             RegionBody::MiddleKey => store.middle_key(target, deadline).boxed(),
         }
     }

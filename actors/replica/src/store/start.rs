@@ -1,6 +1,7 @@
 //! Starts a Store: finds its replicas, then starts its actors in order.
 use super::collector::CollectOptions;
 use super::core::ChoreTimes;
+use super::core::governor::Governor;
 use super::inbox::WeakStores;
 use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
@@ -165,6 +166,7 @@ pub struct StoreParts {
     pub(super) apply_shared: Arc<ApplyShared>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
+    pub(super) governor: Arc<parking_lot::Mutex<Governor>>,
     pub(super) stats: Arc<ArcSwap<StoreStats>>,
     pub(super) support: Port<SupportMessage>,
     pub(super) support_view: SharedSupport,
@@ -231,6 +233,8 @@ pub struct StoreHandle {
     pub reads: Arc<AtomicU64>,
     pub apply_shared: Arc<ApplyShared>,
     pub garbage: Arc<GcStats>,
+    /// Sets the pace of bulk writes.
+    pub governor: Arc<parking_lot::Mutex<Governor>>,
     /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
     /// The statistics in the latest heartbeat to PD.
@@ -332,6 +336,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         snapshots_in_use: setup.snapshots_in_use.clone(),
     };
     let reads = Arc::new(AtomicU64::new(0));
+    let governor = Arc::new(parking_lot::Mutex::new(Governor::new(env.now())));
     let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
     let stats = Arc::<ArcSwap<StoreStats>>::default();
     let safe_point = TxnSafePoint::unknown(options.safe_point_trust);
@@ -429,6 +434,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         apply_shared: apply_shared.clone(),
         reads: reads.clone(),
         health: health.clone(),
+        governor: governor.clone(),
         stats: stats.clone(),
         support,
         support_view: support_view.clone(),
@@ -483,6 +489,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         apply_shared,
         garbage,
         health,
+        governor,
         stats,
     }
 }

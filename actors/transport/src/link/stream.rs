@@ -277,6 +277,7 @@ pub(crate) fn request_bytes(request: &RegionRequest) -> usize {
         RegionBody::Session(request) => request.approximate_bytes(),
         RegionBody::Check(request) => troupe_types::codec::encoded_bytes(request),
         RegionBody::History(read) => troupe_types::codec::encoded_bytes(read),
+        RegionBody::Bulk(query) => troupe_types::codec::encoded_bytes(query),
         RegionBody::WaitTag { key, .. } => key.len(),
         RegionBody::PollChanges(poll) => troupe_types::codec::encoded_bytes(poll),
         RegionBody::LastLocks { range, .. } => range_bytes(range),

@@ -78,6 +78,7 @@ impl Fake {
             | PdRequest::AuditReplicas { .. }
             | PdRequest::CopyRoutes { .. }
             | PdRequest::Clock
+            | PdRequest::Drops(_)
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),

@@ -117,8 +117,20 @@ impl KvService {
     /// PD must have issued. There may be none.
     ///
     /// # Errors
-    /// `SNAPSHOT_GONE` if `from` is below the safe point.
+    /// `SNAPSHOT_GONE` if `from` is below the safe point, or some of the range has been dropped since.
     pub async fn diff(
+        &self,
+        range: &KeyRange,
+        (from, to): (Timestamp, Timestamp),
+        options: &CallOptions,
+    ) -> Result<ChangePage, ServiceError> {
+        let page = self.diff_ignoring_drops(range, (from, to), options).await?;
+        self.history.check_not_dropped(std::slice::from_ref(range), from, options).await?;
+        Ok(page)
+    }
+
+    /// Like [`Self::diff`], as if dropped rows had never existed.
+    pub async fn diff_ignoring_drops(
         &self,
         range: &KeyRange,
         (from, to): (Timestamp, Timestamp),

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
 //! | `txn` | timestamps, snapshot reads, queries, transactions |
+//! | `drop_range` | removes a range with its history |
+//! | `pacing` | turns for bulk writes |
 //! | `external` | for clients that route requests and coordinate transactions themselves |
 //! | `permissions` | what the steps of a transaction require, and whose it is |
 //! | `sizes` | the limits on keys and values |
@@ -24,6 +26,7 @@
 mod admin;
 mod changes;
 mod check;
+mod drop_range;
 mod external;
 mod gc;
 mod indexes;
@@ -31,6 +34,7 @@ mod leases;
 mod locks;
 mod lost;
 mod modules;
+mod pacing;
 mod permissions;
 mod raw_cas;
 mod raw_get;

@@ -18,11 +18,12 @@ const MAX_CONCURRENT_REGIONS: usize = 8;
 const CHECKSUM_ROWS: u32 = 50_000;
 
 /// The result of a range command in one Region.
-struct RangePart {
-    region: Option<RegionId>,
-    sum: RawChecksum,
+#[derive(Default)]
+pub(super) struct RangePart {
+    pub(super) region: Option<RegionId>,
+    pub(super) sum: RawChecksum,
     /// The range left unprocessed because the Region changed or a page ended.
-    rest: Option<KeyRange>,
+    pub(super) rest: Option<KeyRange>,
 }
 
 impl RangePart {
@@ -61,6 +62,7 @@ impl KvService {
         let work = |part: KeyRange| -> BoxFuture<'_, Result<RangePart, ServiceError>> {
             Box::pin(self.delete_part(part, options))
         };
+        let range = range.intersect(&KeyRange::raw_space());
         let failed =
             self.for_each_region(range, options, &work, |part| regions.extend(part.region)).await;
         WriteOutcome { written: regions.len() as u64, failed, served_by: None }
@@ -82,6 +84,7 @@ impl KvService {
         let work = |part: KeyRange| -> BoxFuture<'_, Result<RangePart, ServiceError>> {
             Box::pin(self.checksum_part(part, options))
         };
+        let range = range.intersect(&KeyRange::raw_space());
         let failed =
             self.for_each_region(range, options, &work, |part| total.merge(&part.sum)).await;
         failed.into_iter().next().map_or(Ok(total), |(_, error)| Err(error))
@@ -207,16 +210,16 @@ impl KvService {
     /// results to `collect`. A part whose Region has changed is split up again. Returns the first key
     /// of each failed part, in key order. The other parts still run to completion, so that no
     /// deletion outlives the response to the client.
-    async fn for_each_region<'a>(
+    pub(super) async fn for_each_region<'a>(
         &self,
-        range: KeyRange,
+        range: Option<KeyRange>,
         options: &CallOptions,
         work: &(dyn Fn(KeyRange) -> BoxFuture<'a, Result<RangePart, ServiceError>> + Send + Sync),
         mut collect: impl FnMut(&RangePart) + Send,
     ) -> Vec<(Key, ServiceError)> {
         let mut causes = Causes::default();
         let mut failed = Vec::new();
-        let mut pending = VecDeque::from_iter(range.intersect(&KeyRange::raw_space()));
+        let mut pending = VecDeque::from_iter(range);
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < MAX_CONCURRENT_REGIONS

@@ -5,8 +5,10 @@
 //! | [`cache`] | the Region and leader for each key |
 //! | [`retry`] | whether and how to retry after an error |
 //! | [`causes`] | a request's error history and final error code |
+//! | [`pacer`] | when the next bulk write may begin |
 //! | [`rounds`] | multi-key reads: which Regions to query next, and for how many bytes |
 pub mod cache;
 pub mod causes;
+pub mod pacer;
 pub mod retry;
 pub mod rounds;

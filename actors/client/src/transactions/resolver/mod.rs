@@ -15,12 +15,14 @@
 //! | `status` | determines or forces the outcome of a transaction |
 //! | `resolve` | unblocks a read or a write, and removes the locks of finished transactions |
 //! | `range` | lists and resolves all locks in a range |
+//! | `tied` | finishes the transactions that reach into a range before it is dropped |
 //! | `read_context` | what a read has learned about locks |
 pub(crate) mod core;
 mod range;
 mod read_context;
 mod resolve;
 mod status;
+mod tied;
 
 pub(crate) use self::core::outcome::{TxnOutcome, committed_at, is_expired, resolve_command};
 pub(crate) use range::{LockFilter, group_by_txn};

@@ -5,7 +5,7 @@ use crate::store::{StoreMessage, chores};
 use std::sync::atomic::Ordering::Relaxed;
 use troupe_runtime::cell::Cx;
 use troupe_runtime::env::essential;
-use troupe_storage::engine::Collected;
+use troupe_storage::engine::{Collected, DROPPED_RANGES};
 use troupe_types::Moment;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::GcState;
@@ -39,6 +39,15 @@ impl Store {
     }
 
     pub(super) fn collect(&mut self, now: Moment) {
+        if self
+            .parts
+            .health
+            .load()
+            .iter()
+            .any(|(name, count)| *name == DROPPED_RANGES && *count > 0)
+        {
+            self.collector.request();
+        }
         if !self.collector.begin(now) {
             return;
         }

@@ -230,7 +230,7 @@ impl StoreHandle {
             || regions.into_iter().any(|id| self.router.get(id).is_some_and(|it| it.is_leader()))
     }
 
-    async fn run_on<T: Send + 'static>(
+    pub(super) async fn run_on<T: Send + 'static>(
         &self,
         pool: &dyn Worker,
         region: RegionId,

@@ -1,0 +1,62 @@
+//! Finds out whether a drop has erased history that a reader needs.
+//!
+//! PD records a drop before any row vanishes, so a reader asks *after* it has read.
+use super::History;
+use crate::{CallOptions, ServiceError};
+use troupe_types::pd::drops::{DropReply, DropRequest, droppable};
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::version::Feature;
+use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
+
+impl History {
+    pub(crate) async fn ask_drops(
+        &self,
+        request: DropRequest,
+        options: &CallOptions,
+    ) -> Result<DropReply, ServiceError> {
+        match self.client.call_pd(PdRequest::Drops(Box::new(request)), options.deadline).await {
+            Ok(PdReply::Drops(reply)) => Ok(reply),
+            Ok(other) => Err(ServiceError::unexpected(&other)),
+            // A mark changes no data.
+            Err(error) if error.code == Code::OutcomeUnknown => {
+                Err(ServiceError { code: Code::PdUnavailable, ..error })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the parts of `ranges` whose rows may have vanished after `ts`.
+    pub(crate) async fn dropped_after(
+        &self,
+        ranges: &RangeSet,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<RangeSet, ServiceError> {
+        let space = droppable();
+        let within = ranges.hull_from(&space.start).and_then(|it| it.intersect(&space));
+        let Some(within) = within.filter(|_| self.client.directory.allows(Feature::BulkData))
+        else {
+            return Ok(RangeSet::default());
+        };
+        match self.ask_drops(DropRequest::After { ts, within }, options).await? {
+            DropReply::Ranges(dropped) => Ok(ranges.intersect(&RangeSet::new(dropped))),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    /// Fails with `SNAPSHOT_GONE` if the changes of `ranges` after `ts` are incomplete.
+    pub(crate) async fn check_not_dropped(
+        &self,
+        ranges: &[KeyRange],
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        if self.dropped_after(&RangeSet::new(ranges.to_vec()), ts, options).await?.is_empty() {
+            return Ok(());
+        }
+        let detail = format!(
+            "keys in this range were dropped with their history after timestamp {ts}; start again from the current rows"
+        );
+        Err(ServiceError::new(Code::SnapshotGone, detail))
+    }
+}

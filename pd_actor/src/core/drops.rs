@@ -1,0 +1,109 @@
+//! Remembers dropped ranges until the safe point has passed them, and keeps drops and secondary
+//! indexes apart.
+use super::rows::{drop_key, put};
+use super::serving::Serving;
+use troupe_types::key::prefix_end;
+use troupe_types::pd::drops::{DropMark, DropReply, DropRequest};
+use troupe_types::pd::indexes::Upkeep;
+use troupe_types::{KeyRange, UnixMillis};
+
+/// Beyond these limits, marks are widened. A reader may then start over needlessly, but misses nothing.
+pub(super) const MAX_MARKS: usize = 1024;
+const MAX_BOUND_BYTES: usize = 256;
+
+impl Serving {
+    pub(super) fn on_drop_request(&mut self, request: DropRequest, now: UnixMillis) -> DropReply {
+        let mark = match request {
+            DropRequest::After { ts, within } => {
+                let later = self.state.drops.values().filter(|it| it.until > ts);
+                return DropReply::Ranges(
+                    later.filter_map(|it| it.range.intersect(&within)).collect(),
+                );
+            }
+            DropRequest::Begin { mark, .. } if self.state.drops.contains_key(&mark.id) => {
+                return DropReply::Recorded;
+            }
+            DropRequest::Begin { mark, .. } if self.is_indexed(&mark.range) => {
+                return DropReply::Indexed;
+            }
+            DropRequest::Begin { mark, yields: true }
+                if self.running_drops(now).any(|it| it.covers(&mark.range)) =>
+            {
+                return DropReply::Running;
+            }
+            DropRequest::Begin { mark, .. } | DropRequest::End(mark) => mark,
+        };
+        let now_ms = self.tso.reached_ms(now);
+        self.store_mark(mark, now_ms);
+        self.trim_marks(now_ms);
+        DropReply::Recorded
+    }
+
+    /// Returns the ranges in which rows may still vanish.
+    pub(super) fn running_drops(&self, now: UnixMillis) -> impl Iterator<Item = &KeyRange> {
+        let now_ms = self.tso.reached_ms(now);
+        self.state
+            .drops
+            .values()
+            .filter(move |it| it.until.physical_ms() > now_ms)
+            .map(|it| &it.range)
+    }
+
+    fn is_indexed(&self, range: &KeyRange) -> bool {
+        let mut indexes = self.state.catalog.indexes.iter();
+        indexes.any(|it| {
+            it.state.upkeep() != Upkeep::None && it.documents().intersect(range).is_some()
+        })
+    }
+
+    fn store_mark(&mut self, mut mark: DropMark, now_ms: u64) {
+        mark.range.start.truncate(MAX_BOUND_BYTES);
+        if mark.range.end.len() > MAX_BOUND_BYTES {
+            mark.range.end = prefix_end(&mark.range.end[..MAX_BOUND_BYTES]);
+        }
+        // A mark that has ended may have absorbed another, so a late `End` must not narrow it.
+        if let Some(old) =
+            self.state.drops.get(&mark.id).filter(|it| it.until.physical_ms() <= now_ms)
+        {
+            mark = merged(old, &mark);
+        }
+        self.writer.stage(put(drop_key(mark.id), &mark));
+        self.state.drops.insert(mark.id, mark);
+    }
+
+    fn trim_marks(&mut self, now_ms: u64) {
+        let safe_point = self.state.gc.gc_safe_point;
+        self.state.drops.retain(|id, mark| {
+            if mark.until <= safe_point {
+                self.writer.stage((drop_key(*id), None));
+            }
+            mark.until > safe_point
+        });
+        if self.state.drops.len() <= MAX_MARKS {
+            return;
+        }
+        let mut ended =
+            Vec::from_iter(self.state.drops.values().filter(|it| it.until.physical_ms() <= now_ms));
+        ended.sort_by(|a, b| a.range.cmp(&b.range));
+        let Some([first, second]) = ended.windows(2).max_by_key(|it| closeness(it[0], it[1]))
+        else {
+            return;
+        };
+        let (both, absorbed) = (merged(first, second), second.id);
+        self.store_mark(both, now_ms);
+        self.writer.stage((drop_key(absorbed), None));
+        self.state.drops.remove(&absorbed);
+    }
+}
+
+/// Returns the length of the prefix that all keys between two marks share.
+fn closeness(first: &DropMark, second: &DropMark) -> usize {
+    let (from, to) = (&first.range.end, &second.range.start);
+    if from >= to { usize::MAX } else { from.iter().zip(to).take_while(|(a, b)| a == b).count() }
+}
+
+fn merged(one: &DropMark, other: &DropMark) -> DropMark {
+    let (a, b) = (one.range.clone(), other.range.clone());
+    let range = KeyRange::new(a.start.min(b.start), a.end.max(b.end));
+    DropMark { id: one.id, range, until: one.until.max(other.until) }
+}
