@@ -19,7 +19,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE, TxnCf, TxnChange};
+use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE, TxnChange};
 use troupe_types::raw_value::{RawValue, value_hash};
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis, WriteCommand, WriteReply};
 
@@ -109,6 +109,7 @@ impl<'a> ApplyBatch<'a> {
             WriteCommand::DropRange { range } => self.drop_range(range),
             WriteCommand::Stamped { ts, command } => self.apply_stamped(*ts, command),
             WriteCommand::System { expect, rows } => self.system(expect, rows),
+            WriteCommand::Ingest(_) => panic!("an entry with files is not marked as one"),
             WriteCommand::Txn { changes, .. } => {
                 self.changes.extend(changes.iter().map(txn_modify));
                 Ok(WriteReply::Done)
@@ -341,11 +342,7 @@ fn modify(key: &Key, change: &RawChange) -> Option<Modify> {
 /// Converts a transactional change into an engine change.
 #[must_use]
 pub fn txn_modify(change: &TxnChange) -> Modify {
-    let cf = match change.cf {
-        TxnCf::Default => Cf::Default,
-        TxnCf::Lock => Cf::Lock,
-        TxnCf::Write => Cf::Write,
-    };
+    let cf = Cf::from(change.cf);
     match &change.value {
         Some(value) if change.if_present && cf == Cf::Write => {
             Modify::ReplaceRecord(change.key.clone(), value.clone())

@@ -20,6 +20,7 @@
 //! | `pessimistic` | locks acquired before the prewrite |
 //! | `lock_first` | pessimistic locking that skips locked keys |
 //! | `flush` | transactions larger than memory |
+//! | `ingest` | sorted rows in bulk |
 //! | `account` | a summary of a key's records for one transaction |
 //! | `draft` | a command's pending output |
 use crate::engine::KvSnapshot;
@@ -35,6 +36,7 @@ mod account;
 mod commit;
 mod draft;
 mod flush;
+mod ingest;
 mod judge;
 mod lock_first;
 mod pessimistic;
@@ -43,6 +45,8 @@ mod resolve;
 mod rollback;
 mod secondaries;
 mod status;
+
+pub use ingest::IngestPlan;
 
 /// The state that a command executes against.
 pub struct TxnContext<'a> {
@@ -141,6 +145,7 @@ fn decide(
         TxnCommand::ResolveKeys { keys, start_ts, commit_ts } => {
             resolve::resolve_keys(keys, (*start_ts, *commit_ts), context, draft)
         }
+        TxnCommand::Ingest(piece) => ingest::as_changes(piece, context, draft),
         TxnCommand::PersistLocks { .. } => Ok(pessimistic::persist(context, draft)),
         TxnCommand::ResolveLocks { .. } => {
             let detail = "ResolveLocks must be split into ResolveKeys commands".to_owned();

@@ -5,6 +5,7 @@
 //! every replica must compute the same reply, so the wall-clock time is part of the command.
 use crate::codec::slices;
 use crate::ids::{Timestamp, UnixMillis};
+use crate::ingest::SortedFiles;
 use crate::key::{Key, KeyRange};
 use crate::range_change::RangeChange;
 use crate::raw_value::value_hash;
@@ -140,6 +141,8 @@ pub enum WriteCommand {
         /// Must lie inside the Region.
         range: KeyRange,
     },
+    /// The files that a leader built for [`crate::txn::TxnCommand::Ingest`]. Always alone in its entry.
+    Ingest(Box<SortedFiles>),
 }
 
 /// A column family of transactional rows.
@@ -181,6 +184,7 @@ impl WriteCommand {
             Self::RawWrite { changes } => {
                 changes.iter().map(|(key, c)| key.len() + change(c)).sum::<usize>() + OVERHEAD
             }
+            Self::Ingest(files) => files.bytes() + OVERHEAD,
             Self::RawCompareAndSwap { key, expect, change: c, .. } => {
                 key.len() + expect.value_bytes() + change(c) + OVERHEAD
             }
@@ -205,6 +209,7 @@ impl WriteCommand {
         match self {
             Self::RawWrite { changes } => changes.iter().any(|(_, change)| stores(change)),
             Self::RawCompareAndSwap { change, .. } => stores(change),
+            Self::Ingest(_) => true,
             // The history keeps a copy of all that a range held.
             Self::Stamped { command, .. } => {
                 command.stores_values() || matches!(**command, Self::RawDeleteRange { .. })
@@ -227,6 +232,7 @@ impl WriteCommand {
     pub fn is_inside(&self, range: &KeyRange) -> bool {
         match self {
             Self::RawWrite { changes } => changes.iter().all(|(key, _)| range.contains(key)),
+            Self::Ingest(files) => range.covers(&files.span),
             Self::RawCompareAndSwap { key, .. } => range.contains(key),
             Self::Stamped { command, .. } => command.is_inside(range),
             Self::RawDeleteRange { range: part } | Self::DropRange { range: part } => {

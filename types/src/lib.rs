@@ -13,6 +13,7 @@
 //! | [`range_change`] | the steps of splits and merges |
 //! | [`check`] | consistency checks: requests, checksums and results |
 //! | [`command`] | Raft entry payloads, read commands and their replies |
+//! | [`ingest`] | sorted rows and files, for bulk loads |
 //! | [`raw_value`] | how a raw value and its expiry are stored |
 //! | [`request`] | protocol-independent requests to a Region, and their replies |
 //! | [`txn`] | transactions: commands, locks, rows, safe points, interactive transactions |
@@ -35,6 +36,7 @@ pub mod command;
 pub mod error;
 pub mod footprint;
 pub mod ids;
+pub mod ingest;
 pub mod key;
 pub mod moment;
 pub mod pd;

@@ -95,4 +95,6 @@ pub enum SplitCause {
     Load(RegionLoad),
     /// A placement rule begins or ends inside the Region.
     Rule,
+    /// A bulk load is about to fill the Region. Needs [`crate::version::Feature::BulkData`].
+    BulkLoad,
 }

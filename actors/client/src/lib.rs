@@ -6,6 +6,7 @@
 //! | [`txn_session`] | interactive transactions, one actor each |
 //! | [`background`] | the actors that call commands on a timer |
 //! | `changes` | reads changes in commit order, for watches and jobs |
+//! | `ingest` | sends sorted rows in bulk |
 //! | `leases` | keys that expire together |
 //! | `queries` | queries, secondary indexes and WASM modules |
 //! | `transactions` | timestamps, snapshot reads, commits, and the locks of other transactions |
@@ -21,6 +22,7 @@ pub mod access;
 pub mod background;
 mod changes;
 mod error;
+mod ingest;
 pub mod kv_service;
 mod leases;
 pub mod memory;

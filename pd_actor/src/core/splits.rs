@@ -107,6 +107,7 @@ impl Serving {
             SplitCause::Requested => (Origin::Manual, REQUESTED),
             SplitCause::Size { .. } | SplitCause::Keys { .. } => (Origin::Store, "it is too large"),
             SplitCause::Load(_) => (Origin::Store, "it is too busy"),
+            SplitCause::BulkLoad => (Origin::Store, "a bulk load is about to fill it"),
             SplitCause::Rule => (
                 Origin::Scheduler(Scheduler::RuleBoundaries),
                 "a placement rule begins or ends inside it",

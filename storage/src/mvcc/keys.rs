@@ -74,7 +74,7 @@ pub fn versioned(key: &Key, ts: Timestamp) -> Bytes {
     row.into()
 }
 
-pub(super) fn push_ts(row: &mut Vec<u8>, ts: Timestamp) {
+pub(crate) fn push_ts(row: &mut Vec<u8>, ts: Timestamp) {
     row.extend_from_slice(&(!ts.get()).to_be_bytes());
 }
 

@@ -11,7 +11,7 @@ use troupe_actors::runtime::env::Power;
 use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Visit, WriteBatch,
+    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, StagedFile, Visit, WriteBatch,
 };
 use troupe_storage::failure;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
@@ -347,6 +347,24 @@ impl KvEngine for Mounted {
 
     fn debt_percent(&self) -> Result<u64, StorageError> {
         Ok(self.disk.debt.load(Ordering::Relaxed))
+    }
+
+    fn stage_file(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {
+        Mounted::write(self, "file staging", || Ok(()))?;
+        self.disk.engine.stage_file(cf, content)
+    }
+
+    fn ingest_file(
+        &self,
+        file: &StagedFile,
+        garbage: Option<KeyRange>,
+    ) -> Result<(), StorageError> {
+        Mounted::write(self, "file ingestion", || {
+            if let Some(history) = &mut *self.disk.rows.history.lock().unwrap() {
+                history.note(&file.plain_rows()?);
+            }
+            self.disk.engine.ingest_file(file, garbage)
+        })
     }
 
     fn set_gc_safe_point(&self, safe_point: Timestamp) {

@@ -1,6 +1,7 @@
 //! Transaction commands and their replies.
 use super::{LockInfo, Mutation, MutationOp};
 use crate::ids::{Term, Timestamp, UnixMillis};
+use crate::ingest::Piece;
 use crate::key::{
     COORDINATOR_KEYSPACE, ETCD_ROWS, JOB_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key,
 };
@@ -110,6 +111,9 @@ pub enum TxnCommand {
     /// Like [`TxnCommand::PessimisticLock`], but other transactions may hold shared locks on the
     /// same keys. The primary must not be among them.
     SharedLock(PessimisticLock),
+    /// Writes sorted rows in bulk. Returns [`TxnReply::Ingested`]. It also takes raw rows, and is then
+    /// not idempotent. Needs [`crate::version::Feature::BulkData`].
+    Ingest(Box<Piece>),
 }
 
 /// Phase one of a commit, for the keys of one Region.
@@ -237,6 +241,13 @@ pub enum TxnReply {
         /// The commit timestamp if a key has committed, otherwise 0.
         commit_ts: Timestamp,
     },
+    /// Reply to [`TxnCommand::Ingest`].
+    Ingested {
+        /// The positions of the rows that must be sent again.
+        deferred: Vec<u32>,
+        /// Some of the locks on those rows.
+        locks: Vec<LockInfo>,
+    },
 }
 
 /// The result of a pessimistic lock request for one key.
@@ -304,7 +315,8 @@ pub enum StatusAction {
 
 impl TxnCommand {
     /// Returns the keys that the command reads or changes. Empty for [`TxnCommand::ResolveLocks`]
-    /// and [`TxnCommand::PersistLocks`], whose keys are not known in advance.
+    /// and [`TxnCommand::PersistLocks`], whose keys are not known in advance. An ingestion names only
+    /// the first key of its [span](Self::span).
     #[must_use]
     pub fn keys(&self) -> Vec<&Key> {
         match self {
@@ -322,8 +334,15 @@ impl TxnCommand {
             }
             Self::HeartBeat(beat) => vec![&beat.primary],
             Self::CheckTxnStatus(check) => vec![&check.primary],
+            Self::Ingest(piece) => vec![&piece.span.start],
             Self::ResolveLocks { .. } | Self::PersistLocks { .. } => Vec::new(),
         }
+    }
+
+    /// Returns the range that an ingestion latches.
+    #[must_use]
+    pub fn span(&self) -> Option<&KeyRange> {
+        if let Self::Ingest(piece) = self { Some(&piece.span) } else { None }
     }
 
     /// Returns the transaction's start timestamp, or `None` if the command affects several.
@@ -343,6 +362,7 @@ impl TxnCommand {
             | Self::CheckSecondaryLocks { start_ts, .. }
             | Self::ResolveKeys { start_ts, .. }
             | Self::Flush { start_ts, .. } => Some(*start_ts),
+            Self::Ingest(piece) => Some(piece.terms.attempt_ts),
             Self::ResolveLocks { .. } | Self::PersistLocks { .. } => None,
         }
     }
@@ -386,6 +406,7 @@ impl TxnCommand {
             | Self::ResolveKeys { .. }
             | Self::ResolveLocks { .. }
             | Self::PersistLocks { .. }
+            | Self::Ingest(_)
             | Self::Flush { .. } => None,
         }
     }
@@ -400,6 +421,7 @@ impl TxnCommand {
             | Self::PessimisticLock(PessimisticLock { start_ts, .. })
             | Self::SharedLock(PessimisticLock { start_ts, .. })
             | Self::LockFirst { lock: PessimisticLock { start_ts, .. }, .. } => Some(*start_ts),
+            Self::Ingest(piece) => (!piece.span.is_raw()).then(|| piece.terms.snapshot_ts()),
             Self::Commit { .. }
             | Self::Rollback { .. }
             | Self::Cleanup { .. }
@@ -443,6 +465,7 @@ impl TxnCommand {
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveKeys { .. }
             | Self::ResolveLocks { .. }
+            | Self::Ingest(_)
             | Self::PersistLocks { .. } => (false, Timestamp::ZERO),
         };
         if reads { ts } else { Timestamp::ZERO }
@@ -469,6 +492,7 @@ impl TxnCommand {
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveLocks { .. }
             | Self::Flush { .. }
+            | Self::Ingest(_)
             | Self::PersistLocks { .. } => Timestamp::ZERO,
         };
         self.start_ts().unwrap_or_default().max(others)
@@ -477,10 +501,11 @@ impl TxnCommand {
     /// Returns whether every key is within `range`.
     #[must_use]
     pub fn is_inside(&self, range: &KeyRange) -> bool {
-        if let Self::ResolveLocks { range: part, .. } = self {
-            return range.covers(part);
+        match self {
+            Self::ResolveLocks { range: part, .. } => range.covers(part),
+            Self::Ingest(piece) => range.covers(&piece.span),
+            _ => self.keys().into_iter().all(|key| range.contains(key)),
         }
-        self.keys().into_iter().all(|key| range.contains(key))
     }
 
     /// Returns the name used in traces.
@@ -502,6 +527,7 @@ impl TxnCommand {
             Self::ResolveLocks { .. } => "resolve_locks",
             Self::Flush { .. } => "flush",
             Self::PersistLocks { .. } => "persist_locks",
+            Self::Ingest(_) => "ingest",
         }
     }
 
@@ -511,6 +537,9 @@ impl TxnCommand {
     /// Updates to lease rows and etcd's rows are exempt; otherwise leases could not be kept alive.
     #[must_use]
     pub fn stores_values(&self) -> bool {
+        if matches!(self, Self::Ingest(_)) {
+            return true;
+        }
         self.mutations().iter().any(|Mutation { key, op, .. }| match op {
             MutationOp::Insert { .. } => true,
             MutationOp::Put { .. } => ![LEASE_ROWS, ETCD_ROWS, JOB_ROWS]
@@ -535,7 +564,10 @@ impl TxnCommand {
     pub fn approximate_bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
         let keys = self.keys();
-        let value_bytes: usize = self.mutations().iter().map(|it| it.op.value_bytes()).sum();
+        let value_bytes = match self {
+            Self::Ingest(piece) => piece.packed.len(),
+            _ => self.mutations().iter().map(|it| it.op.value_bytes()).sum(),
+        };
         keys.iter().map(|key| key.len() + OVERHEAD).sum::<usize>() + value_bytes + OVERHEAD
     }
 }

@@ -3,6 +3,7 @@ mod commands;
 
 pub use crate::changes::{ChangePage, ChangeReader, Watch, WatchEvents, WatchOptions};
 pub use crate::error::ServiceError;
+pub use crate::ingest::{CountedIngest, IngestOptions, Ingested};
 pub use crate::leases::{Lease, LeaseList, LeaseRounds, Revoked};
 pub(crate) use crate::queries::indexes::IndexBuilder;
 pub use crate::queries::modules::ModuleInfo;

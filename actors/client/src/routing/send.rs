@@ -284,6 +284,8 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::Release { .. }
         | RegionBody::Check(_)
         | RegionBody::Session(_) => true,
+        // Raw rows have no versions by which to recognise a repeat.
+        RegionBody::Txn(command) if command.span().is_some_and(|span| span.is_raw()) => true,
         // Transaction commands are idempotent: a duplicate gets the same reply as the original.
         RegionBody::Read { .. }
         | RegionBody::Status

@@ -6,7 +6,9 @@ use super::install::{InstallError, Installation, install, replace};
 use super::removal::remove;
 use super::traces::RoundTraces;
 use crate::ranges::Ranges;
-use crate::region_peer::PeerMessage;
+use crate::region_peer::core::CommittedEntry;
+use crate::region_peer::core::storage::has_files;
+use crate::region_peer::{PeerMessage, Waiter};
 use crate::router::Router;
 use crate::snapshot::folders::{self, FoldersInUse, Hold};
 use crate::store::StoreMessage;
@@ -17,7 +19,7 @@ use troupe_runtime::env::{Worker, essential, spread};
 use troupe_runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_storage::engine::KvEngine;
 use troupe_storage::{StorageError, failure};
-use troupe_types::{Generation, LogIndex, PeerId, RegionId};
+use troupe_types::{Generation, LogIndex, PeerId, RegionId, StoreId};
 
 /// Delay before retrying a job that failed because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -27,6 +29,7 @@ const RETRY_TOKEN: u64 = 1;
 enum Job {
     Install(Install),
     Remove(Removal),
+    Ingest(RegionId, Generation, CommittedEntry<Waiter>),
 }
 
 /// A queued or running removal.
@@ -76,6 +79,9 @@ pub struct Apply {
     engine: Arc<dyn KvEngine>,
     thread: Arc<dyn Worker>,
     installer: Arc<dyn Worker>,
+    /// The thread for entries with files. It starts with the first.
+    bulk: Option<Arc<dyn Worker>>,
+    store_id: StoreId,
     router: Arc<Router>,
     store: Port<StoreMessage>,
     snapshots_in_use: FoldersInUse,
@@ -101,6 +107,8 @@ impl Apply {
         Self {
             lanes: std::iter::repeat_with(Lane::default).take(lanes).collect(),
             ranges: executor.ranges().clone(),
+            store_id: executor.store(),
+            bulk: None,
             executor: SharedExecutor::new(executor),
             engine,
             thread,
@@ -125,9 +133,42 @@ impl Apply {
                 Output::Run(tasks) => self.submit(lane, tasks),
                 Output::RunJob(Job::Install(job)) => self.install(job),
                 Output::RunJob(Job::Remove(job)) => self.remove(job),
+                Output::RunJob(Job::Ingest(region, generation, entry)) => {
+                    self.ingest(region, generation, entry)
+                }
                 Output::Fenced(reply) => reply.send(()),
             }
         }
+    }
+
+    /// Queues each entry with files as a job, and the entries between them as tasks.
+    fn queue_with_files(
+        &mut self,
+        region: RegionId,
+        generation: Generation,
+        mut left: Vec<CommittedEntry<Waiter>>,
+    ) {
+        while !left.is_empty() {
+            let input = match left.iter().take_while(|it| !has_files(&it.entry)).count() {
+                0 => Input::Job(region, Job::Ingest(region, generation, left.remove(0))),
+                count => {
+                    let entries = left.drain(..count).collect();
+                    Input::Task(region, Task::ApplyCommitted { region, generation, entries })
+                }
+            };
+            self.step(self.lane(region), input);
+        }
+    }
+
+    fn ingest(&mut self, region: RegionId, generation: Generation, entry: CommittedEntry<Waiter>) {
+        let (executor, me) = (self.executor.clone(), self.me.clone());
+        let start = || self.me.env().spawner.worker(&format!("s{}-bulk", self.store_id), 1);
+        self.bulk.get_or_insert_with(start).run(essential("the ingestion of files", move || {
+            executor.ingest((region, generation), entry, |done| {
+                let sent = me.tell(ApplyMessage::IngestEnded(region, done));
+                assert!(sent.is_ok(), "Apply outlives its threads' work");
+            });
+        }));
     }
 
     fn install(&self, job: Install) {
@@ -157,6 +198,7 @@ impl Apply {
         let region = match &job {
             Job::Install(job) => job.installation.region(),
             Job::Remove(job) => job.region,
+            Job::Ingest(region, ..) => *region,
         };
         tracing::warn!(
             %region,
@@ -203,8 +245,7 @@ impl Apply {
         }));
     }
 
-    fn on_round_done(&mut self, lane: usize, round: Vec<RegionOutcome>) {
-        self.step(lane, Input::Done);
+    fn tell_peers(&mut self, lane: usize, round: Vec<RegionOutcome>) {
         for RegionOutcome { region, generation, outcome } in round {
             let tags = self.lanes[lane].traces.next_reply_tags(region);
             let message = PeerMessage::EntriesApplied(outcome);
@@ -244,6 +285,11 @@ impl ActorBehavior for Apply {
 
     fn on(&mut self, message: ApplyMessage, cx: &mut Cx<'_, Self>) {
         match message {
+            ApplyMessage::Task(Task::ApplyCommitted { region, generation, entries })
+                if entries.iter().any(|it| has_files(&it.entry)) =>
+            {
+                self.queue_with_files(region, generation, entries);
+            }
             ApplyMessage::Task(task) => {
                 let lane = self.lane(task.region());
                 if let Task::ApplyCommitted { region, .. } = task {
@@ -265,7 +311,13 @@ impl ActorBehavior for Apply {
                 self.step(self.lane(region), Input::Fence(region, reply))
             }
             ApplyMessage::RoundDone(lane, done) => {
-                self.on_round_done(lane, done);
+                self.step(lane, Input::Done);
+                self.tell_peers(lane, done);
+                self.tell_store();
+            }
+            ApplyMessage::IngestEnded(region, done) => {
+                self.step(self.lane(region), Input::JobDone(region, None));
+                self.tell_peers(self.lane(region), done);
                 self.tell_store();
             }
             ApplyMessage::InstallEnded { job, result } => {
@@ -300,6 +352,7 @@ impl ActorBehavior for Apply {
             match job {
                 Job::Install(job) => self.resume(job),
                 Job::Remove(job) => self.remove(job),
+                Job::Ingest(..) => unreachable!("an ingestion waits for space on its own thread"),
             }
         }
     }

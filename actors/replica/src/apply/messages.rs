@@ -21,6 +21,8 @@ pub enum ApplyMessage {
     FenceApply { region: RegionId, reply: ReplyTo<()> },
     /// Apply thread → Apply: the round of this lane has finished.
     RoundDone(usize, Vec<RegionOutcome>),
+    /// Bulk thread → Apply: the Region's entry with files is applied.
+    IngestEnded(RegionId, Vec<RegionOutcome>),
     /// Installer thread → Apply: the installation finished, or the disk is full.
     InstallEnded { job: Install, result: Result<(), InstallError> },
     /// Installer thread → Apply: a replica's data was removed, or the disk is full.
@@ -38,6 +40,7 @@ impl Message for ApplyMessage {
             Self::DestroyData { .. } => ("DestroyData", Must),
             Self::FenceApply { .. } => ("FenceApply", Must),
             Self::RoundDone(..) => ("RoundDone", Must),
+            Self::IngestEnded(..) => ("IngestEnded", Must),
             Self::InstallEnded { .. } => ("InstallEnded", Must),
             Self::RemovalEnded { .. } => ("RemovalEnded", Must),
         }

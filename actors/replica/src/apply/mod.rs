@@ -11,7 +11,8 @@
 //!     └── SnapshotInstalled ◄──── Apply ◄─ InstallEnded
 //! ```
 //! Regions are divided among *lanes*, each of which runs one round at a time on a thread of its own.
-//! The installer thread also removes the data of replicas that have left their group.
+//! The installer thread also removes the data of replicas that have left their group. Entries with
+//! sorted files go to a bulk thread, so that the other Regions of their lane do not wait for the disk.
 //!
 //! [`core`] decides which tasks share a round and which wait for a job of their Region.
 //! [`executor`] applies entries, including splits and merges,

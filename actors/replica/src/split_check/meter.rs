@@ -114,6 +114,12 @@ impl Meter {
             }
             WriteCommand::Stamped { command, .. } => return self.write(command),
             WriteCommand::System { rows, .. } => rows.len(),
+            WriteCommand::Ingest(files) => {
+                // Like other writes, it counts with its size before compression.
+                let saved = files.row_bytes.saturating_sub(files.bytes() as u64);
+                self.written_bytes.fetch_add(saved, Relaxed);
+                files.rows as usize
+            }
             WriteCommand::Txn { changes, .. } => {
                 self.sample(|| span_of_txn(changes));
                 changes.len()

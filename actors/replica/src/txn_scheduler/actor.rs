@@ -11,11 +11,11 @@ use crate::store::TxnSafePoint;
 use crate::store::space::DiskSpace;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
-use troupe_runtime::env::{Env, Worker};
+use troupe_runtime::env::{Env, Priority, Worker};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
 use troupe_runtime::trace;
@@ -31,7 +31,7 @@ const DOUBTS: u64 = 2;
 /// Interval between checks of in-doubt commands.
 pub(super) const DOUBT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a PD request.
-const PD_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a report to the deadlock detector. Waits are re-sent periodically anyway.
 const DETECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of commands per worker job.
@@ -81,7 +81,7 @@ pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
         scheduler: slot.port(),
     });
     // The scheduler runs as long as its Store, so no stop handle is needed.
-    let _ = supervise(&env, parent, Spec { parts, executor, slot });
+    let _ = supervise(&env, parent, Spec { parts, executor, builder: Arc::default(), slot });
     handle
 }
 
@@ -90,6 +90,8 @@ pub struct TxnScheduler {
     core: SchedulerCore<Waiter>,
     parts: SchedulerParts,
     executor: Arc<Executor>,
+    /// The threads that build sorted files. They start with the first ingestion.
+    builder: Arc<OnceLock<Arc<dyn Worker>>>,
     out: Vec<Output<Waiter>>,
     /// Commands to execute at the end of this batch.
     jobs: Vec<Job>,
@@ -117,7 +119,12 @@ impl TxnScheduler {
         match output {
             Output::Run { id, task, memory } => {
                 let flight = self.executor.flights.begin();
-                self.jobs.push(Job { id, task, memory, flight });
+                let job = Job { id, task, memory, flight };
+                if job.task.command.span().is_some() {
+                    self.ingest(job)
+                } else {
+                    self.jobs.push(job)
+                }
             }
             Output::Answer(waiter, answer) => waiter.reply.send(answer),
             Output::Report(change) => self.wait_changes.push(change),
@@ -132,6 +139,14 @@ impl TxnScheduler {
                 }
             }
         }
+    }
+
+    fn ingest(&self, job: Job) {
+        let SchedulerParts { env, store, pd, threads, .. } = &self.parts;
+        let start = || env.spawner.worker_at(Priority::Low, &format!("s{store}-build"), *threads);
+        let builder = self.builder.get_or_init(start).clone();
+        // Not a task of this actor, because the job must end even if the actor crashes.
+        env.spawner.spawn_local(Box::pin(self.executor.clone().ingest(job, builder, pd.clone())));
     }
 
     fn plan_wake(&mut self, cx: &mut Cx<'_, Self>) {
@@ -287,6 +302,7 @@ impl ActorBehavior for TxnScheduler {
 struct Spec {
     parts: SchedulerParts,
     executor: Arc<Executor>,
+    builder: Arc<OnceLock<Arc<dyn Worker>>>,
     slot: MailboxSlot<TxnScheduler>,
 }
 
@@ -322,6 +338,7 @@ impl ChildSpec for Spec {
             core: SchedulerCore::new(self.parts.options, first_id),
             parts: self.parts.clone(),
             executor: self.executor.clone(),
+            builder: self.builder.clone(),
             out: Vec::new(),
             jobs: Vec::new(),
             wait_changes: Vec::new(),

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use troupe_types::key::successor;
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView};
 use troupe_types::{Key, KeyRange, Timestamp};
 
@@ -32,7 +33,27 @@ pub struct ConcurrencyManager {
     max_ts: AtomicU64,
     /// Number of published locks. Lets readers skip the mutex when there are none.
     count: AtomicUsize,
-    locks: Mutex<BTreeMap<Key, LockInfo>>,
+    published: Mutex<Published>,
+}
+
+#[derive(Debug, Default)]
+struct Published {
+    locks: BTreeMap<Key, LockInfo>,
+    /// The sorted keys of each ingestion. The lock on the first key stands for them all.
+    runs: Vec<Vec<Key>>,
+}
+
+impl Published {
+    /// Returns the runs that block `view`, each with its lock.
+    fn runs_blocking(&self, view: &ReadView) -> impl Iterator<Item = (&[Key], &LockInfo)> {
+        let all = self.runs.iter().filter_map(|run| Some((&run[..], self.locks.get(&run[0])?)));
+        all.filter(move |(_, lock)| blocks(lock, view))
+    }
+}
+
+/// Copies the key, which may be a slice of a large piece.
+fn lock_on((key, lock): (&Key, &LockInfo)) -> LockInfo {
+    LockInfo { key: Key::copy_from_slice(key), ..lock.clone() }
 }
 
 impl ConcurrencyManager {
@@ -60,16 +81,24 @@ impl ConcurrencyManager {
 
     /// Publishes `locks`, replacing any published locks on the same keys.
     pub fn publish(&self, locks: impl IntoIterator<Item = LockInfo>) {
-        let mut published = self.locks.lock();
+        let published = &mut self.published.lock().locks;
         for lock in locks {
             published.insert(lock.key.clone(), lock);
         }
         self.count.store(published.len(), Ordering::SeqCst);
     }
 
+    /// Publishes `lock` on all of the sorted `keys`, until it is withdrawn from the first.
+    pub fn publish_run(&self, lock: LockInfo, keys: Vec<Key>) {
+        assert!(keys.first() == Some(&lock.key), "a run starts with the key of its lock");
+        self.published.lock().runs.push(keys);
+        self.publish([lock]);
+    }
+
     /// Atomically replaces the published locks on `keys` with `locks`.
     pub fn replace(&self, keys: &[Key], locks: Vec<LockInfo>) {
-        let mut published = self.locks.lock();
+        let Published { locks: published, runs } = &mut *self.published.lock();
+        runs.retain(|run| !keys.contains(&run[0]));
         for key in keys {
             published.remove(key);
         }
@@ -88,7 +117,10 @@ impl ConcurrencyManager {
         if self.count.load(Ordering::SeqCst) == 0 {
             return None;
         }
-        self.locks.lock().get(key).filter(|lock| blocks(lock, view)).cloned()
+        let published = self.published.lock();
+        let in_run = published.runs_blocking(view).find(|(run, _)| run.binary_search(key).is_ok());
+        let own = published.locks.get(key).filter(|lock| blocks(lock, view));
+        own.or(in_run.map(|(_, lock)| lock)).map(|lock| lock_on((key, lock)))
     }
 
     /// Returns the first published lock in `range` (the last, if `reverse`) that blocks `view`.
@@ -106,18 +138,36 @@ impl ConcurrencyManager {
             true => Bound::Unbounded,
             false => Bound::Excluded(range.end.clone()),
         };
-        let published = self.locks.lock();
-        let mut inside = published.range((Bound::Included(range.start.clone()), end));
+        let published = self.published.lock();
+        let mut inside = published.locks.range((Bound::Included(range.start.clone()), end));
         let is_in_the_way = |entry: &(&Key, &LockInfo)| blocks(entry.1, view);
         let found = if reverse { inside.rfind(is_in_the_way) } else { inside.find(is_in_the_way) };
-        found.map(|(_, lock)| lock.clone())
+        let in_runs = published.runs_blocking(view).filter_map(|(run, lock)| {
+            let run = &run[run.partition_point(|key| *key < range.start)..];
+            let run = &run[..run.partition_point(|key| range.contains(key))];
+            Some((if reverse { run.last() } else { run.first() }?, lock))
+        });
+        let all = in_runs.chain(found);
+        let nearest = if reverse { all.max_by_key(|it| it.0) } else { all.min_by_key(|it| it.0) };
+        nearest.map(lock_on)
     }
 
-    /// Returns the keys whose published locks block a read at `ts`.
+    /// Returns the keys whose published locks block a read at `ts`. An ingestion counts with its first key.
     #[must_use]
     pub fn keys_blocking(&self, ts: Timestamp) -> Vec<Key> {
+        self.ranges_blocking(ts).into_iter().map(|range| range.start).collect()
+    }
+
+    /// Returns ranges that cover all keys on which a read at `ts` is blocked.
+    #[must_use]
+    pub fn ranges_blocking(&self, ts: Timestamp) -> Vec<KeyRange> {
+        let Published { locks, runs } = &*self.published.lock();
         let is_blocking = |lock: &&LockInfo| lock.start_ts <= ts && lock.min_commit_ts <= ts;
-        self.locks.lock().values().filter(is_blocking).map(|lock| lock.key.clone()).collect()
+        let range = |lock: &LockInfo| {
+            let last = runs.iter().find(|run| run[0] == lock.key).and_then(|run| run.last());
+            KeyRange::new(lock.key.clone(), successor(last.unwrap_or(&lock.key)))
+        };
+        locks.values().filter(is_blocking).map(range).collect()
     }
 
     /// Returns the number of published locks.

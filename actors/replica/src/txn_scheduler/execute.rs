@@ -43,6 +43,8 @@ use troupe_types::txn::{
 };
 use troupe_types::{Key, RegionError, StoreId, Timestamp, TraceTags, WriteCommand};
 
+mod ingest;
+
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
 
@@ -105,6 +107,8 @@ struct Attempt {
     leader: LeaderSnapshot,
     executed: Executed,
     publication: Publication,
+    /// What an ingestion proposes in place of changes.
+    built: Option<Box<WriteCommand>>,
 }
 
 /// Why a command was not executed.
@@ -125,11 +129,17 @@ impl Executor {
     pub fn run(self: &Arc<Self>, jobs: Vec<Job>) {
         for job in jobs {
             let current = job.task.waiter.current.clone();
-            trace::with(current, || self.run_one(job));
+            let conclude = |job, attempt| self.conclude(job, attempt);
+            trace::with(current, || self.run_one(job, Self::attempt, conclude));
         }
     }
 
-    fn run_one(self: &Arc<Self>, job: Job) {
+    fn run_one(
+        &self,
+        job: Job,
+        attempt: impl FnOnce(&Self, &Job) -> Result<Attempt, Refusal>,
+        conclude: impl FnOnce(Job, Attempt),
+    ) {
         let Task { command, target, waiter, .. } = &job.task;
         if command.lock_request().is_some() && waiter.reply.is_abandoned() {
             // The caller is gone, perhaps after a long wait, and would never release the locks.
@@ -138,10 +148,10 @@ impl Executor {
         let region = target.region;
         let _scope = failure::RegionScope::enter(region);
         let span = self.span(&waiter.current.tags);
-        let attempt = catch_unwind(AssertUnwindSafe(|| self.attempt(&job)));
+        let attempt = catch_unwind(AssertUnwindSafe(|| attempt(self, &job)));
         drop(span);
         match attempt {
-            Ok(Ok(attempt)) => self.conclude(job, attempt),
+            Ok(Ok(attempt)) => conclude(job, attempt),
             Ok(Err(Refusal::Region(error))) => {
                 self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
@@ -216,7 +226,7 @@ impl Executor {
         }
         let locks = std::mem::take(&mut executed.published);
         let publication = self.publish_final(publication, locks);
-        Ok(Attempt { leader, executed, publication })
+        Ok(Attempt { leader, executed, publication, built: None })
     }
 
     /// Checks leadership, epoch and key range, and returns the leader's tenure.
@@ -314,7 +324,7 @@ impl Executor {
 
     fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
         let Job { id, task, flight, .. } = job;
-        let Attempt { leader, mut executed, publication } = attempt;
+        let Attempt { leader, mut executed, publication, built } = attempt;
         let result = match (executed.result.take(), executed.waits_for.take()) {
             (Some(result), _) => result,
             (None, Some(lock)) if task.command.lock_wait().is_some() => {
@@ -337,7 +347,7 @@ impl Executor {
             publication,
             _flight: flight,
         };
-        if executed.changes.is_empty() {
+        if executed.changes.is_empty() && built.is_none() {
             completion.without_changes(leader, answer, task.deadline);
             return;
         }
@@ -348,7 +358,10 @@ impl Executor {
             completion.without_effect(RegionError::DiskFull { store: self.store });
             return;
         }
-        let command = WriteCommand::Txn { changes: executed.changes, stores_values };
+        let command = match built {
+            Some(command) => *command,
+            None => WriteCommand::Txn { changes: executed.changes, stores_values },
+        };
         let (epoch, term) = (task.target.epoch, Some(leader.tenure.term));
         let waiter = ReplyTo::calling(move |outcome| completion.on_outcome(outcome, answer));
         let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };

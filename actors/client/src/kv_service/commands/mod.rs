@@ -15,6 +15,7 @@
 //! | `sizes` | the limits on keys and values |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `changes` | watches, and other reads of the history of keys |
+//! | `ingest` | bulk writes of sorted rows |
 //! | `leases` | keys that expire together |
 //! | `indexes`, `modules` | secondary indexes and WASM modules, for queries |
 //! | `locks` | locks, versions and lock waits, for operators |
@@ -30,6 +31,7 @@ mod drop_range;
 mod external;
 mod gc;
 mod indexes;
+mod ingest;
 mod leases;
 mod locks;
 mod lost;
@@ -53,6 +55,7 @@ pub use stale::Staleness;
 
 use crate::ServiceParts;
 use crate::changes::{History, Hub};
+use crate::ingest::Ingester;
 use crate::leases::Leases;
 use crate::memory::MemoryLimit;
 use crate::queries::indexes::CatalogCache;
@@ -84,6 +87,7 @@ pub struct KvService {
     modules: Arc<Modules>,
     queries: Arc<Queries>,
     pub(crate) coordinator: Arc<Coordinator>,
+    ingester: Arc<Ingester>,
     leases: Arc<Leases>,
     pub(crate) history: Arc<History>,
     pub(crate) hub: Arc<Hub>,
@@ -106,6 +110,7 @@ impl KvService {
         let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader, &catalog);
         let modules = Modules::new(&client, &reader, &coordinator);
         let queries = Queries::new(&client, &resolver, &reader, &catalog, &modules);
+        let ingester = Ingester::new(&client, &oracle, &resolver, &catalog);
         let leases = Leases::new(&client, &oracle, &resolver, &reader, &coordinator);
         let history = History::new(&client, &resolver);
         let hub = Hub::new(&history, &oracle);
@@ -121,6 +126,7 @@ impl KvService {
             modules,
             queries,
             coordinator,
+            ingester,
             leases,
             gateway,
             history,

@@ -330,6 +330,7 @@ fn expect_done(reply: TxnReply) -> Result<(), ServiceError> {
         | TxnReply::Blocked(_)
         | TxnReply::Locked(_)
         | TxnReply::Alive { .. }
+        | TxnReply::Ingested { .. }
         | TxnReply::Status(_)
         | TxnReply::Secondaries { .. }) => Err(ServiceError::unexpected(&other)),
     }

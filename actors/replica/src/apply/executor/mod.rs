@@ -7,6 +7,7 @@
 //! a newer build may have written and applied it, so skipping it would make the replicas diverge.
 //!
 //! The executor is also the only writer of the rows that describe replicas, and of the range map.
+mod ingest;
 mod ranges;
 mod replicas;
 mod shared;
@@ -19,7 +20,7 @@ use crate::consistency::PinnedSnapshots;
 use crate::ranges::{Phase, Ranges};
 use crate::region_peer::Waiter;
 use crate::region_peer::core::members::after_entry;
-use crate::region_peer::core::storage::{is_check, is_range_step};
+use crate::region_peer::core::storage::{has_files, is_check, is_range_step};
 use crate::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -153,6 +154,8 @@ pub struct ApplyShared {
     pub expiry: ExpirySchedule,
     pub pinned: PinnedSnapshots,
     pub journal: Mutex<Journal>,
+    /// Grows with each ingested byte, until an ingestion flushes the engine.
+    pub flush_debt: AtomicU64,
 }
 
 /// Applies committed entries to the engine and tracks each Region's applied state.
@@ -167,7 +170,7 @@ pub struct Executor {
 }
 
 fn is_special(entry: &Entry) -> bool {
-    is_range_step(entry) || is_check(entry)
+    is_range_step(entry) || is_check(entry) || has_files(entry)
 }
 
 /// The result of applying a run of one Region's entries. Several runs may share a write batch, but
@@ -229,6 +232,10 @@ impl Executor {
         done
     }
 
+    pub(super) fn store(&self) -> StoreId {
+        self.store
+    }
+
     /// Returns the range map that this executor keeps up to date.
     #[must_use]
     pub fn ranges(&self) -> &Ranges {
@@ -236,7 +243,7 @@ impl Executor {
     }
 
     /// Adds entries to the work that will share a batch. A step of a split or merge is applied on
-    /// its own, after everything before it has been written. A check entry ends its batch.
+    /// its own, after everything before it has been written, and so are files. A check entry ends its batch.
     fn queue(
         &mut self,
         (region, generation, mut entries): EntriesOfRegion,
@@ -249,13 +256,21 @@ impl Executor {
                 pending_batch.push((region, generation, entries.drain(..=at).collect()));
                 self.apply_in_batches(std::mem::take(pending_batch), done);
                 self.shared.pinned.pin(region, index, self.engine.snapshot());
+                // If this entry were replayed, its snapshot would show the files of later ones.
+                self.shared.flush_debt.store(ingest::BYTES_PER_FLUSH, Ordering::SeqCst);
                 continue;
             }
             if at > 0 {
                 pending_batch.push((region, generation, entries.drain(..at).collect()));
             }
             self.apply_in_batches(std::mem::take(pending_batch), done);
-            self.apply_step((region, generation), &entries.remove(0).entry, done);
+            let committed = entries.remove(0);
+            if has_files(&committed.entry) {
+                let staged = ingest::stage(&*self.engine, &self.shared, &committed.entry);
+                self.apply_staged((region, generation), committed, staged, done);
+            } else {
+                self.apply_step((region, generation), &committed.entry, done);
+            }
         }
         if !entries.is_empty() {
             pending_batch.push((region, generation, entries));

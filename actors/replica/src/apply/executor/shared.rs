@@ -2,12 +2,15 @@
 //!
 //! Ordinary entries touch only their own Region's keys and state, so a round of them borrows that
 //! state and runs beside other such rounds. Everything else may involve other Regions, and runs alone.
-use super::{Executor, RegionOutcome, Task, is_special};
+use super::{Executor, RegionOutcome, Task, ingest, is_special};
+use crate::region_peer::Waiter;
+use crate::region_peer::core::CommittedEntry;
 use parking_lot::{MappedRwLockWriteGuard, Mutex, RwLock, RwLockWriteGuard};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::StorageError;
 use troupe_storage::engine::KvEngine;
+use troupe_types::{Generation, RegionId};
 
 /// The executor, as shared by the apply threads and the installer thread.
 #[derive(Clone)]
@@ -36,9 +39,25 @@ impl SharedExecutor {
             return report(all.run(tasks));
         }
         let shared = self.0.read();
-        let mut part = shared.lock().lend(&tasks);
+        let mut part = shared.lock().lend(tasks.iter().map(Task::region));
         let done = part.run(tasks);
         shared.lock().regions.extend(part.regions);
+        report(done);
+    }
+
+    /// Like [`Self::run`], for one entry with files. Splits and merges do not wait while they are staged.
+    pub(crate) fn ingest(
+        &self,
+        (region, generation): (RegionId, Generation),
+        committed: CommittedEntry<Waiter>,
+        report: impl FnOnce(Vec<RegionOutcome>),
+    ) {
+        let Executor { engine, shared, .. } = self.0.read().lock().lend([]);
+        let staged = ingest::stage(&*engine, &shared, &committed.entry);
+        let all = self.0.read();
+        let (mut part, mut done) = (all.lock().lend([region]), Vec::new());
+        part.apply_staged((region, generation), committed, staged, &mut done);
+        all.lock().regions.extend(part.regions);
         report(done);
     }
 
@@ -61,12 +80,12 @@ impl SharedExecutor {
 }
 
 impl Executor {
-    /// Moves the Regions of `tasks` to an executor of their own.
-    fn lend(&mut self, tasks: &[Task]) -> Self {
+    /// Moves `regions` to an executor of their own.
+    fn lend(&mut self, regions: impl IntoIterator<Item = RegionId>) -> Self {
         let disks = (self.engine.clone(), self.log.clone());
         let (ranges, faults) = (self.ranges.clone(), self.faults.clone());
         let mut part = Self::new(disks, ranges, faults, self.store, self.shared.clone());
-        part.regions.extend(tasks.iter().filter_map(|it| self.regions.remove_entry(&it.region())));
+        part.regions.extend(regions.into_iter().filter_map(|id| self.regions.remove_entry(&id)));
         part
     }
 }

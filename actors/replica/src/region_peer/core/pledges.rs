@@ -319,7 +319,7 @@ impl<W> RegionCore<W> {
     /// Publishes the pledges that readers may rely on, if they have changed.
     pub(super) fn publish_backing(&mut self, out: &mut Vec<Output<W>>) {
         let may_serve = self.published.as_ref().is_some_and(|delegate| delegate.may_serve);
-        let is_changing = self.steps.pending.is_some() && !planted!(LeaseKeptInSplit)
+        let is_changing = self.steps.suspend_lease()
             || planted!(LeaseReturns) && self.node.raft.lead_transferee.is_some();
         let has_lease = may_serve && self.is_leader() && !self.lease.is_forfeited() && !is_changing;
         if !has_lease || self.lease.collected.is_none() {

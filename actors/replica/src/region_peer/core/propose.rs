@@ -7,7 +7,7 @@
 //!   entry would have to follow one of term T ([`RegionError::StaleCommand`]).
 //!
 //! The index alone is not enough: a re-elected leader that lost entries 102 to 110 proposes at 103.
-use super::storage::{CHECK, entry_context};
+use super::storage::{CHECK, FILES, entry_context};
 use super::{Output, RegionCore};
 use raft::eraftpb::Entry;
 use serde::{Deserialize, Serialize};
@@ -214,9 +214,10 @@ impl<W> RegionCore<W> {
             let mut waiters = Vec::new();
             let mut bytes = 0;
             while let Some(next) = pending.peek() {
-                let size = match next.command.copies_large_value() {
-                    true => self.options.batch_bytes,
-                    false => next.command.approximate_bytes(),
+                let size = match &next.command {
+                    WriteCommand::Ingest(_) => self.options.batch_bytes + 1,
+                    command if command.copies_large_value() => self.options.batch_bytes,
+                    command => command.approximate_bytes(),
                 };
                 let is_full = commands.len() >= self.options.batch_commands
                     || bytes + size > self.options.batch_bytes;
@@ -264,13 +265,24 @@ impl<W> RegionCore<W> {
             self.throttle_full_disks();
         }
         let writes = commands.iter().map(writes_in).sum();
+        let (context, has_raw_files) = match &commands[..] {
+            [WriteCommand::Ingest(files)] => (vec![FILES], files.span.is_raw()),
+            _ => (entry_context(stores_values), false),
+        };
         let payload = EntryPayload::Writes { epoch: self.region().epoch, commands };
-        let proposed = self.node.propose(entry_context(stores_values), codec::encode(&payload));
+        let proposed = self.node.propose(context, codec::encode(&payload));
         let index = self.node.raft.raft_log.last_index();
         if proposed.is_ok() && index == before + 1 {
             let (term, index, sent) = (self.term(), LogIndex(index), self.now);
             self.proposals.outstanding.push_back(Proposal { term, index, sent, waiters });
             self.proposals.last = Some(LastEntry { term, index, sent, writes });
+            if has_raw_files {
+                // A follower shows the rows before its applied index does. Once a reader has seen them
+                // there, a read here must wait for the entry. Transactional rows have a lock for that.
+                self.steps.raw_files = Some(index);
+                self.lease.suspend();
+                out.push(Output::Lease(Moment(0)));
+            }
             return;
         }
         assert!(index == before, "a rejected proposal leaves no entry");

@@ -20,6 +20,14 @@ pub(super) struct Steps {
     pub(super) pending: Option<LogIndex>,
     /// When this leader began waiting to seal.
     frozen_since: Option<Moment>,
+    /// The index of the last entry with raw files, until it is applied. Like a step, it suspends the lease.
+    pub(super) raw_files: Option<LogIndex>,
+}
+
+impl Steps {
+    pub(super) fn suspend_lease(&self) -> bool {
+        self.pending.is_some() && !planted!(LeaseKeptInSplit) || self.raw_files.is_some()
+    }
 }
 
 impl<W> RegionCore<W> {

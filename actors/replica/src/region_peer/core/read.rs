@@ -184,7 +184,7 @@ impl<W> RegionCore<W> {
     }
 
     pub(super) fn renew_lease(&mut self, term: Term, sent: Moment, out: &mut Vec<Output<W>>) {
-        let is_changing = self.steps.pending.is_some() && !planted!(LeaseKeptInSplit);
+        let is_changing = self.steps.suspend_lease();
         if !self.is_leader() || self.halted || is_changing {
             return;
         }

@@ -249,6 +249,7 @@ impl<W> RegionCore<W> {
         self.applied = outcome.applied;
         self.applied_term = outcome.applied_term;
         self.steps.pending.take_if(|step| *step <= outcome.applied);
+        self.steps.raw_files.take_if(|index| *index <= outcome.applied);
         if let Some(region) = outcome.range_change.filter(|_| !is_overtaken) {
             self.node.mut_store().set_region(region);
             self.report_due = true;

@@ -89,6 +89,15 @@ pub fn is_check(entry: &Entry) -> bool {
     entry.context[..] == [CHECK]
 }
 
+/// Marks the entries that carry sorted files.
+pub const FILES: u8 = 4;
+
+/// Returns whether `entry` carries sorted files.
+#[must_use]
+pub fn has_files(entry: &Entry) -> bool {
+    entry.context[..] == [FILES]
+}
+
 /// Returns whether `entry` holds only writes, or nothing.
 pub(super) fn is_ordinary(entry: &Entry) -> bool {
     entry.get_entry_type() == EntryType::EntryNormal && !is_range_step(entry) && !is_check(entry)
@@ -102,7 +111,7 @@ pub(super) fn entry_context(stores_values: bool) -> Vec<u8> {
 /// Empty entries, such as the first of a term, store nothing.
 fn may_store_values(entry: &Entry) -> bool {
     let has_writes = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
-    has_writes && entry.context.is_empty()
+    has_writes && (entry.context.is_empty() || has_files(entry))
 }
 
 /// Returns the size of an entry in bytes, as counted against limits.

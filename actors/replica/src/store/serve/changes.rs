@@ -175,9 +175,7 @@ impl StoreHandle {
         let writing = self.await_raw_writes(POLL_PATIENCE, |_| has_raw).await.into_iter();
         let writing =
             writing.filter_map(|id| Some(self.ranges.lock().get(id)?.region.range.clone()));
-        let in_flight: Vec<_> = writing
-            .chain(self.concurrency.keys_blocking(ts).iter().map(KeyRange::single))
-            .collect();
+        let in_flight: Vec<_> = writing.chain(self.concurrency.ranges_blocking(ts)).collect();
         let store = self.clone();
         let work = move || {
             let before = store.router.tenures(store.env.now());

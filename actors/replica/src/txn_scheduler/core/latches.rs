@@ -22,7 +22,7 @@ pub struct Latches {
     queues: HashMap<u64, VecDeque<CommandId>>,
 }
 
-/// The hashes of a command's keys, sorted and deduplicated.
+/// The hashes of a command's keys, without duplicates.
 pub type Slots = Vec<u64>;
 
 /// Returns the slots that `keys` hash to.
@@ -48,7 +48,7 @@ pub fn slots_of_command(id: CommandId, region: RegionId, keys: Vec<&Key>) -> Slo
     slots
 }
 
-fn slot(of: impl Hash) -> u64 {
+pub(super) fn slot(of: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
 

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `mod.rs` | in-flight commands, admission, deadlines |
 //! | `io.rs` | [`Input`] and [`Output`] |
-//! | `latches.rs` | ordering of commands that share keys |
+//! | `latches.rs`, `spans.rs` | ordering of commands that share keys or ranges |
 //! | `waits.rs`, `waiting.rs` | lock-wait queues; wake-ups, timeouts, deadlocks |
 //! | `memory_locks.rs` | pessimistic locks that are not replicated |
 //! | `max_ts.rs` | the tenures in which a commit timestamp may be chosen |
@@ -23,6 +23,7 @@ mod io;
 pub mod latches;
 pub mod max_ts;
 pub mod memory_locks;
+mod spans;
 mod tenures;
 pub mod waiting;
 pub mod waits;
@@ -121,6 +122,7 @@ pub struct SchedulerCore<W> {
     last_id: CommandId,
     entries: BTreeMap<CommandId, Entry<W>>,
     latches: Latches,
+    spans: spans::Spans,
     /// Commands that hold all their latches but have not been started.
     ready: VecDeque<CommandId>,
     /// Deadlines of the commands waiting for latches.
@@ -146,6 +148,7 @@ impl<W> SchedulerCore<W> {
             last_id: first_id,
             entries: BTreeMap::new(),
             latches: Latches::default(),
+            spans: spans::Spans::default(),
             ready: VecDeque::new(),
             woken: BTreeSet::new(),
             deadlines: BTreeSet::new(),
@@ -216,8 +219,10 @@ impl<W> SchedulerCore<W> {
         }
         let bytes = task.command.approximate_bytes();
         let held = self.entries.len();
+        // Bulk loads must leave room for other clients.
+        let limit = self.options.bytes / if task.command.span().is_some() { 2 } else { 1 };
         // An empty scheduler accepts a command of any size.
-        let is_full = held >= self.options.commands || self.bytes + bytes > self.options.bytes;
+        let is_full = held >= self.options.commands || self.bytes + bytes > limit;
         if is_full && held > 0 {
             let what = BusyReason::TxnScheduler;
             let busy = RegionError::ServerIsBusy { what, backoff_ms: 10 };
@@ -230,10 +235,13 @@ impl<W> SchedulerCore<W> {
 
     fn enqueue(&mut self, id: CommandId, task: Task<W>, woken_on: Option<Key>) {
         let region = task.target.region;
-        let slots = match *task.command {
+        let mut slots = match *task.command {
             TxnCommand::PersistLocks { .. } => self.slots_of_memory_locks(region),
             _ => slots_of_command(id, region, task.command.keys()),
         };
+        if !self.spans.ranges.is_empty() || task.command.span().is_some() {
+            slots.extend(self.latch_spans(id, &task));
+        }
         let behind = self.latches.enter(id, &slots);
         let bytes = task.command.approximate_bytes();
         if behind == 0 {
@@ -305,6 +313,9 @@ impl<W> SchedulerCore<W> {
         let region = task.target.region;
         let (term, locks) = match *task.command {
             TxnCommand::PersistLocks { term } => (term, self.memory.all(region, term)),
+            TxnCommand::Ingest(ref piece) => self
+                .memory
+                .view(region, self.memory.keys(region).filter(|key| piece.span.contains(key))),
             _ => self.memory.view(region, task.command.keys()),
         };
         let may_remember = self.memory.has_room(region);
@@ -324,6 +335,7 @@ impl<W> SchedulerCore<W> {
             }
         });
         self.bytes -= entry.bytes;
+        self.spans.ranges.remove(&id);
         entry
     }
 

@@ -174,6 +174,7 @@ pub fn secondaries_of(reply: &TxnReply) -> Option<(&[LockInfo], Timestamp)> {
         | TxnReply::Blocked(_)
         | TxnReply::Locked(_)
         | TxnReply::Alive { .. }
+        | TxnReply::Ingested { .. }
         | TxnReply::Status(_) => None,
     }
 }

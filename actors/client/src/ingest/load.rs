@@ -1,0 +1,284 @@
+//! One call's rows, from the caller to their leaders.
+//!
+//! The rows are divided into *shares*, a few of which are in flight. A share usually goes out as one
+//! piece. It takes more if it spans Regions, if bulk writes are being slowed, or if rows are deferred.
+use super::{CountedIngest, IngestOptions, Ingested, Ingester};
+use crate::routing::{Causes, CommandOutcome};
+use crate::transactions::resolver::lock_backoff;
+use crate::{CallOptions, ServiceError};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use troupe_types::ingest::{IngestRow, Piece, Precedence, Terms, check_timestamps};
+use troupe_types::key::RAW_PREFIX;
+use troupe_types::pd::indexes::{Index, IndexState, Upkeep};
+use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnReply};
+use troupe_types::{Code, KeyRange, Timestamp};
+
+const PIECE_BYTES: usize = 4 << 20;
+/// Other clients wait while a piece crosses a link or is synced to the log.
+const PACED_PIECE_BYTES: usize = 1 << 20;
+/// Enough to build one piece while a second is logged and a third is applied.
+const SHARES_IN_FLIGHT: usize = 3;
+
+/// Why a load ends early.
+enum Stop {
+    Unsuitable(ServiceError),
+    Failed(ServiceError),
+}
+
+impl From<ServiceError> for Stop {
+    fn from(error: ServiceError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+struct Load<'a> {
+    ingester: &'a Ingester,
+    rows: Arc<[IngestRow]>,
+    how: IngestOptions,
+    /// The index whose entries the rows are.
+    fills: Option<u64>,
+    start_ts: Timestamp,
+    options: &'a CallOptions,
+    /// Shrinks if `raft.max-entry-bytes` turns out to be lower.
+    piece_bytes: AtomicUsize,
+    shares: Mutex<VecDeque<Range<usize>>>,
+    written: Mutex<Vec<Range<usize>>>,
+}
+
+/// The rows of a share that are not written yet, by their positions in the load.
+#[derive(Default)]
+struct Share {
+    unsent: Vec<usize>,
+    deferred: Vec<usize>,
+    locks: Vec<LockInfo>,
+    causes: Causes,
+}
+
+impl Ingester {
+    /// Ingests `rows`, and returns once no piece is in flight.
+    pub(crate) async fn load(
+        &self,
+        rows: Arc<[IngestRow]>,
+        how: IngestOptions,
+        fills: Option<u64>,
+        options: &CallOptions,
+    ) -> CountedIngest {
+        let (written, stop) = match self.begin(rows, how, fills, options).await {
+            Ok(load) => load.run().await,
+            Err(stop) => (Vec::new(), Some(stop)),
+        };
+        let outcome = match stop {
+            None => Ok(Ingested::Done),
+            Some(Stop::Unsuitable(why)) => Ok(Ingested::Unsuitable(why)),
+            Some(Stop::Failed(error)) => Err(options.caller.censor(error)),
+        };
+        (written, outcome)
+    }
+
+    async fn begin<'a>(
+        &'a self,
+        rows: Arc<[IngestRow]>,
+        mut how: IngestOptions,
+        fills: Option<u64>,
+        options: &'a CallOptions,
+    ) -> Result<Load<'a>, Stop> {
+        if !self.is_available() {
+            let detail = "files can be ingested only once every node has been upgraded";
+            return Err(Stop::Unsuitable(ServiceError::new(Code::NotSupported, detail)));
+        }
+        if rows.first().is_some_and(|row| row.key.first() == Some(&RAW_PREFIX)) {
+            how.precedence = Precedence::Overwrite;
+        }
+        let (start_ts, all) = (self.oracle.timestamp(options).await?, rows.clone());
+        let divide =
+            move || check_timestamps(&all, how.precedence, start_ts).map(|()| divide(&all));
+        let shares = self.offload(options, divide).await?;
+        Ok(Load {
+            ingester: self,
+            rows,
+            how,
+            fills,
+            start_ts,
+            options,
+            piece_bytes: AtomicUsize::new(usize::MAX),
+            shares: Mutex::new(shares.map_err(|why| ServiceError::new(Code::BadParameter, why))?),
+            written: Mutex::default(),
+        })
+    }
+}
+
+impl Load<'_> {
+    async fn run(self) -> (Vec<Range<usize>>, Option<Stop>) {
+        let lanes = join_all((0..SHARES_IN_FLIGHT).map(|_| self.send_shares())).await;
+        let gravest = lanes.into_iter().filter_map(Result::err).max_by_key(|stop| match stop {
+            Stop::Unsuitable(_) => None,
+            Stop::Failed(error) => Some(error.code == Code::OutcomeUnknown),
+        });
+        (self.written.into_inner(), gravest)
+    }
+
+    async fn send_shares(&self) -> Result<(), Stop> {
+        loop {
+            let Some(positions) = self.shares.lock().pop_front() else { return Ok(()) };
+            let mut share = Share { unsent: positions.collect(), ..Share::default() };
+            let Err(mut stop) = self.send_share(&mut share).await else { continue };
+            self.shares.lock().clear();
+            if let Stop::Failed(error) = &mut stop
+                && share.causes.may_have_arrived()
+            {
+                error.code = Code::OutcomeUnknown;
+            }
+            return Err(stop);
+        }
+    }
+
+    async fn send_share(&self, share: &mut Share) -> Result<(), Stop> {
+        let (Ingester { client, resolver, .. }, mut waits) = (self.ingester, 0);
+        loop {
+            while !share.unsent.is_empty() {
+                self.send_piece(share).await?;
+            }
+            if share.deferred.is_empty() {
+                return Ok(());
+            }
+            let locks = std::mem::take(&mut share.locks);
+            if let Some(alive) = resolver.unblock_write(&locks, self.options).await? {
+                let pause = lock_backoff(waits);
+                // Give up while the cause is known. A piece that times out has an unknown outcome.
+                if client.now().after(4 * pause) >= self.options.deadline {
+                    return Err(Stop::Failed(TxnError::Locked(alive.clone().into()).into()));
+                }
+                client.back_off(pause, self.options.deadline).await;
+                waits += 1;
+            }
+            share.unsent = std::mem::take(&mut share.deferred);
+        }
+    }
+
+    /// Makes one attempt to write the first unsent rows.
+    async fn send_piece(&self, share: &mut Share) -> Result<(), Stop> {
+        let (client, options) = (&self.ingester.client, self.options);
+        let first = &self.rows[share.unsent[0]].key;
+        let turn = client.bulk_turn(first, options).await?;
+        let paced_bytes = if turn.is_paced() { PACED_PIECE_BYTES } else { usize::MAX };
+        let max_bytes = self.piece_bytes.load(Ordering::Relaxed).min(paced_bytes);
+        let route = client.route_or_wait(first, options, &mut share.causes).await?;
+        let (rows, unsent, terms) = (self.rows.clone(), share.unsent.clone(), self.terms().await?);
+        let pack = move || {
+            let (rows, bytes) =
+                cut(unsent.iter().map(|at| &rows[*at]), &route.region.range, max_bytes);
+            (TxnCommand::Ingest(Box::new(Piece::pack(&rows, terms))), rows.len(), bytes)
+        };
+        let (command, count, bytes) = self.ingester.offload(options, pack).await?;
+        let answer = match client.send_command(first, command, options, &mut share.causes).await {
+            Ok(CommandOutcome::Answer(answer)) => answer,
+            Ok(CommandOutcome::Moved) => return Ok(()),
+            Err(error) if error.code == Code::TooLarge && count > 1 => {
+                self.piece_bytes.fetch_min(bytes / 2, Ordering::Relaxed);
+                return Ok(());
+            }
+            Err(error) => return Err(error.into()),
+        };
+        match answer {
+            Ok(TxnReply::Ingested { deferred, locks }) => {
+                self.note_written(share, count, &deferred);
+                share.locks.extend(locks);
+                Ok(())
+            }
+            // The next attempt has new terms.
+            Err(TxnError::CommitTsExpired { .. } | TxnError::RolledBack { .. }) => Ok(()),
+            Ok(other) => Err(ServiceError::unexpected(&other).into()),
+            Err(error) => Err(ServiceError::from_txn(error, &share.causes).into()),
+        }
+    }
+
+    /// Records the reply to a piece of `count` rows.
+    fn note_written(&self, share: &mut Share, count: usize, deferred: &[u32]) {
+        let mut written = self.written.lock();
+        for (in_piece, at) in (0..).zip(share.unsent.drain(..count)) {
+            if deferred.binary_search(&in_piece).is_ok() {
+                share.deferred.push(at);
+            } else if let Some(run) = written.last_mut().filter(|run| run.end == at) {
+                run.end += 1;
+            } else {
+                written.push(at..at + 1);
+            }
+        }
+    }
+
+    /// Returns the terms of a new attempt. Like any commit, it must land between the floor and the
+    /// ceiling of a copy of the catalog (rules 3 and 4 of ADR 21).
+    async fn terms(&self) -> Result<Terms, Stop> {
+        let not_after = self.how.not_after.unwrap_or(Timestamp::MAX);
+        loop {
+            let attempt_ts = self.ingester.oracle.timestamp(self.options).await?;
+            if attempt_ts >= not_after {
+                let detail = "the time allowed for writing these rows has passed";
+                return Err(ServiceError::new(Code::DeadlineExceeded, detail).into());
+            }
+            let copy = self.ingester.catalog.valid_at(attempt_ts, self.options).await?;
+            self.check_indexes(&copy.catalog.indexes)?;
+            if attempt_ts >= copy.catalog.floor {
+                let (precedence, start_ts) = (self.how.precedence, self.start_ts);
+                let max_commit_ts = copy.valid_until.min(not_after);
+                return Ok(Terms { precedence, start_ts, attempt_ts, max_commit_ts });
+            }
+        }
+    }
+
+    fn check_indexes(&self, indexes: &[Index]) -> Result<(), Stop> {
+        let mut filling =
+            indexes.iter().filter(|it| matches!(it.state, IndexState::Filling { .. }));
+        if self.fills.is_some_and(|id| filling.all(|index| index.id != id)) {
+            let detail = "the index is no longer being filled";
+            return Err(ServiceError::new(Code::TxnRolledBack, detail).into());
+        }
+        for index in indexes.iter().filter(|index| index.state.upkeep() != Upkeep::None) {
+            let (prefix, name) = (&index.definition.prefix, &index.definition.name);
+            let next = self.rows.get(self.rows.partition_point(|row| row.key < *prefix));
+            if next.is_some_and(|row| row.key.starts_with(prefix)) {
+                let detail =
+                    format!("a key is covered by the index {name}; write it through the JSON API");
+                return Err(Stop::Unsuitable(ServiceError::new(Code::NotSupported, detail)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Divides `rows` into shares of about the same size, so that the last is not too small for a file.
+fn divide(rows: &[IngestRow]) -> VecDeque<Range<usize>> {
+    let total: usize = rows.iter().map(IngestRow::bytes).sum();
+    let target = total.div_ceil(total.div_ceil(PIECE_BYTES).max(1));
+    let (mut shares, mut start, mut bytes) = (VecDeque::new(), 0, 0);
+    for (row, end) in rows.iter().zip(1..) {
+        bytes += row.bytes();
+        if bytes >= target || end == rows.len() {
+            shares.push_back(start..end);
+            (start, bytes) = (end, 0);
+        }
+    }
+    shares
+}
+
+/// Returns the first of `rows`, those after it that fit in `range` and `max_bytes`, and their size.
+fn cut<'a>(
+    rows: impl Iterator<Item = &'a IngestRow>,
+    range: &KeyRange,
+    max_bytes: usize,
+) -> (Vec<&'a IngestRow>, usize) {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        if bytes > 0 && (bytes + row.bytes() > max_bytes || !range.contains(&row.key)) {
+            break;
+        }
+        bytes += row.bytes();
+        taken.push(row);
+    }
+    (taken, bytes)
+}
