@@ -4,7 +4,7 @@ use crate::exchange::{Exchange, Responder};
 use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
 use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::shared::Shared;
-use crate::{etcd, pd, proto, tikv};
+use crate::{etcd, import, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -210,13 +210,10 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
     let client = exchange.client.clone();
     match client.uri.path().rsplit_once('/').unwrap_or_default() {
         ("/tikvpb.Tikv", method) => tikv::serve(method, exchange).await,
-        (
-            "/pdpb.PD"
-            | "/keyspacepb.Keyspace"
-            | "/diagnosticspb.Diagnostics"
-            | "/import_sstpb.ImportSST",
-            method,
-        ) => Box::pin(pd::serve(method, exchange)).await,
+        ("/pdpb.PD" | "/keyspacepb.Keyspace" | "/diagnosticspb.Diagnostics", method) => {
+            Box::pin(pd::serve(method, exchange)).await
+        }
+        ("/import_sstpb.ImportSST", method) => Box::pin(import::serve(method, exchange)).await,
         ("/meta_storagepb.MetaStorage", method) => {
             Box::pin(pd::meta_storage::serve(method, exchange)).await
         }

@@ -14,7 +14,7 @@
 //! | `admission` | how many connections and requests may be open |
 //! | `shared` | the way from a request to the state of each service |
 //! | `view` | keys and Regions as clients see them |
-//! | `tikv`, `pd`, `etcd` | the services |
+//! | `tikv`, `pd`, `etcd`, `import` | the services |
 mod admission;
 mod call;
 mod connection;
@@ -22,6 +22,7 @@ mod etcd;
 mod exchange;
 mod framing;
 mod gateway;
+mod import;
 mod pd;
 mod shared;
 mod tikv;

@@ -3,6 +3,7 @@
 use crate::admission::Admission;
 use crate::etcd::EtcdState;
 use crate::gateway::GatewayParts;
+use crate::import::ImportState;
 use crate::pd::PdState;
 use crate::tikv::TikvState;
 use parking_lot::RwLock;
@@ -19,6 +20,7 @@ pub(crate) struct Shared {
     pub(crate) tikv: TikvState,
     pub(crate) pd: PdState,
     pub(crate) etcd: EtcdState,
+    pub(crate) import: ImportState,
 }
 
 impl Shared {
@@ -29,6 +31,7 @@ impl Shared {
             tikv: TikvState::new(parts.service.env()),
             pd: PdState::new(),
             etcd: EtcdState::new(),
+            import: ImportState::new(&parts.config),
             parts,
         }
     }

@@ -63,6 +63,11 @@ impl View {
         }
     }
 
+    /// Returns the transactional space, unless clients may only use raw keys.
+    pub(crate) fn main_space(self) -> Space {
+        if self.api == TikvApi::V1Raw { Space::Raw } else { Space::Txn }
+    }
+
     /// Returns the range from the first to the last stored key that clients may use.
     fn all(self) -> KeyRange {
         let spaces = [Space::Raw, Space::Txn].into_iter().filter_map(|space| self.keys(space));

@@ -94,6 +94,9 @@ async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status>
             StoreState::Removed => (metapb::StoreState::Tombstone, metapb::NodeState::Removed),
         };
         let address = &nodes.get(&store.info.node)?.grpc_address;
+        // BR skips a Store that has been silent for long, but takes 0 for a live one.
+        let now_ms = call.service().cluster_time().get();
+        let heard_at_ms = store.silent_ms.map_or(1, |ago| now_ms.saturating_sub(ago));
         Some(metapb::Store {
             id: store.info.id.get(),
             address: address.clone(),
@@ -107,6 +110,7 @@ async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status>
                 .map(|(key, value)| metapb::StoreLabel { key, value })
                 .collect(),
             version: VERSION.to_owned(),
+            last_heartbeat: heard_at_ms.saturating_mul(1_000_000).cast_signed(),
         })
     });
     Ok(stores.collect())

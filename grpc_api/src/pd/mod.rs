@@ -10,14 +10,14 @@
 //! | `keyspaces` | their names, states and settings |
 //! | `records` | the global configuration and the external timestamp |
 //! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
-//! | `diagnostics`, `import` | the node's machine and log; the refusal of SST files |
+//! | `diagnostics` | the node's machine and log |
+//! | `schedulers` | pauses during imports |
 //! | `rest`, `reports`, `region_reports` | PD's HTTP paths, and the JSON that they return |
 //! | `placement`, `bundles`, `rule_groups`, `labels`, `affinity` | the rules behind those paths |
 mod affinity;
 mod bundles;
 mod diagnostics;
 mod gc;
-mod import;
 mod keyspaces;
 mod labels;
 mod members;
@@ -30,12 +30,13 @@ mod reports;
 pub(crate) mod resource_groups;
 mod rest;
 mod rule_groups;
+mod schedulers;
 mod splits;
 mod state;
 
 pub(crate) use keyspaces::check_keyspace;
 pub(crate) use members::{cluster, members};
-pub(crate) use regions::scan_regions;
+pub(crate) use regions::{route_of, scan_regions};
 pub(crate) use rest::serve_http;
 pub(crate) use splits::split;
 pub(crate) use state::PdState;
@@ -83,8 +84,6 @@ macro_rules! methods {
                 "WatchKeyspaces" => Box::pin(keyspaces::watch(exchange)),
                 "server_info" => Box::pin(exchange.unary(diagnostics::server_info)),
                 "search_log" => Box::pin(exchange.unary(diagnostics::search_log)),
-                "Write" => Box::pin(import::write(exchange)),
-                "Ingest" | "MultiIngest" => Box::pin(exchange.unary(import::ingest)),
                 _ => Box::pin(std::future::ready(Err(unimplemented()))),
             }
         }

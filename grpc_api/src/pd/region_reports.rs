@@ -53,17 +53,21 @@ pub(super) async fn one(call: &Call, lookup: Lookup) -> Report {
     found.ok_or_else(|| Status::not_found("there is no such Region"))
 }
 
-/// Lists the first `limit` Regions between two bounds, or those of them that are on `store`. TiDB
+pub(super) async fn all(call: &Call, is_wanted: &dyn Fn(&RegionRoute) -> bool) -> Report {
+    list(call, (Bytes::new(), &Bytes::new()), None, is_wanted).await
+}
+
+/// Lists the wanted ones among the first `limit` Regions between two bounds. TiDB
 /// takes a list without a limit for complete, so that one fails if memory or time runs out.
 pub(super) async fn list(
     call: &Call,
     bounds: (Bytes, &Bytes),
     limit: Option<usize>,
-    store: Option<u64>,
+    is_wanted: &dyn Fn(&RegionRoute) -> bool,
 ) -> Report {
     let (mut all, mut bytes) = (Vec::new(), 0);
     let mut add = |found: Region, route: &RegionRoute| {
-        if store.is_none_or(|id| found.peers.iter().any(|peer| peer.store_id == id)) {
+        if is_wanted(route) {
             bytes += REGION_BYTES + 2 * found.encoded_len() as u64;
             call.options.memory.grow(bytes).map_err(|full| {
                 let detail = format!("{full}; page through /pd/api/v1/regions/key with a `limit`");

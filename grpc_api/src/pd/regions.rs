@@ -12,7 +12,7 @@ use troupe_actors::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::key::successor;
 use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
-use troupe_types::{Code, Key};
+use troupe_types::{Code, Key, PeerId};
 
 const PAGE: usize = 256;
 /// Clients continue a scan from the last Region that they get.
@@ -31,7 +31,7 @@ async fn routes(call: &Call, request: PdRequest) -> Result<Vec<RegionRoute>> {
 }
 
 /// PD may lack a route for a moment after a split.
-pub(super) async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
+pub(crate) async fn route_of(call: &Call, key: &Key) -> Result<RegionRoute> {
     loop {
         // Unlike `RegionByKey`, this works before a new leader of PD has heard from the Region.
         let range = troupe_types::KeyRange::new(key.clone(), successor(key));
@@ -237,7 +237,8 @@ pub(super) async fn walk(
     }
 }
 
-/// Returns the first Regions between two bounds.
+/// Returns the first Regions between two bounds, without the replicas that are down. An importer
+/// uploads to every replica that it sees, and would wait for as long as one node is dead.
 pub(crate) async fn scan_regions(
     call: &Call,
     start: Bytes,
@@ -245,7 +246,9 @@ pub(crate) async fn scan_regions(
     limit: i32,
 ) -> Result<Vec<Region>> {
     let (mut found, mut bytes) = (Vec::new(), call.options.memory.bytes());
-    let mut add = |region: metapb::Region, route: &RegionRoute| {
+    let mut add = |mut region: metapb::Region, route: &RegionRoute| {
+        let is_down = |id| route.down.contains(&id) && route.leader.is_none_or(|it| it.id != id);
+        region.peers.retain(|it| !is_down(PeerId(it.id)));
         let more = 2 * (ITEM_BYTES + region.encoded_len() as u64);
         call.service().grow_response(&mut bytes, more, &call.options)?;
         let leader = Some(route.leader.map(view::peer).unwrap_or_default());

@@ -11,9 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_config::TikvApi;
-use troupe_types::pd::schedule::{
-    DEFAULT_WEIGHT, ScheduleReply, ScheduleRequest, StoreScore, Switch,
-};
+use troupe_types::pd::schedule::{DEFAULT_WEIGHT, ScheduleReply, ScheduleRequest, StoreScore};
 use troupe_types::pd::{PdReply, PdRequest, StoreState, StoreView};
 use troupe_types::to_millis;
 
@@ -42,7 +40,18 @@ pub(super) async fn config(call: &Call) -> Report {
 pub(super) fn store_config(call: &Call) -> Value {
     let api = call.view().api;
     let version = if api == TikvApi::V2 { 2 } else { 1 };
-    json!({ "storage": { "engine": "raft-kv", "api-version": version, "enable-ttl": api != TikvApi::V1Txn } })
+    let regions = &call.shared().parts.config.regions;
+    json!({
+        "storage": { "engine": "raft-kv", "api-version": version, "enable-ttl": api != TikvApi::V1Txn },
+        // Importers fill each Region to this size, which leaves room before the next split.
+        "coprocessor": {
+            "region-split-size": format!("{}MiB", mebibytes(regions.split_size.bytes() / 2)),
+            "region-split-keys": regions.split_keys / 2,
+        },
+        // BR runs eight downloads for each thread.
+        "import": { "num-threads": 1 },
+        "log-backup": { "enable": false },
+    })
 }
 
 fn is_reporting(call: &Call, store: &StoreView) -> bool {
@@ -112,14 +121,6 @@ pub(super) async fn stores(call: &Call) -> Report {
 pub(super) async fn one_store(call: &Call, id: u64) -> Report {
     let found = all_stores(call).await?.into_iter().find(|it| it["store"]["id"] == id);
     found.ok_or_else(|| Status::not_found(format!("there is no Store {id}")))
-}
-
-pub(super) async fn schedulers(call: &Call) -> Report {
-    let reply = schedule(call, ScheduleRequest::Schedulers).await?;
-    let ScheduleReply::Schedulers(all) = reply else {
-        return Err(ServiceError::unexpected(&reply).into());
-    };
-    Ok(all.iter().filter(|it| it.switch != Switch::Off).map(|it| it.scheduler.name()).collect())
 }
 
 fn member(member: Member) -> Value {

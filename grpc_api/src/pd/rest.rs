@@ -4,7 +4,9 @@ use super::keyspaces::{self, Which};
 use super::records::text;
 use super::regions::Lookup;
 use super::reports::Report;
-use super::{VERSION, affinity, labels, members, placement, region_reports, reports, rule_groups};
+use super::{
+    VERSION, affinity, labels, members, placement, region_reports, reports, rule_groups, schedulers,
+};
 use crate::call::{Call, Client};
 use crate::proto::keyspacepb::{GetAllKeyspacesRequest, KeyspaceState};
 use bytes::Bytes;
@@ -16,6 +18,7 @@ use std::rc::Rc;
 use tonic::body::Body;
 use tonic::codegen::http::{self, StatusCode, header};
 use tonic::{Code, Status};
+use troupe_types::StoreId;
 use troupe_types::plain_json::PlainJson;
 
 /// A request may have an entry for each of the 8,192 partitions of a table.
@@ -115,6 +118,19 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Report {
         // A Store's status address.
         ("GET", ["status"]) => Ok(json!({ "version": VERSION })),
         ("GET", ["config"]) => Ok(reports::store_config(call)),
+        ("POST", ["pd", "api", "v1", "schedulers", name]) => {
+            schedulers::pause(call, name, parse(call, body).await?).await.map(done)
+        }
+        ("POST", ["pd", "api", "v1", "config"]) if parameter(&uri, "ttlSecond").is_some() => {
+            let seconds = text(&parameter(&uri, "ttlSecond").unwrap_or_default()).parse();
+            let seconds =
+                seconds.map_err(|_| Status::invalid_argument("`ttlSecond` must be a number"))?;
+            schedulers::configure(call, parse(call, body).await?, seconds).await.map(done)
+        }
+        // BR goes on after this status.
+        ("POST", ["pd", "api", "v1", "admin", "reset-ts"]) => Err(Status::permission_denied(
+            "Troupe does not move its clock; restored rows get new timestamps",
+        )),
         ("POST", ["config"] | ["pd", "api", "v1", "config"]) => Err(Status::invalid_argument(
             "Troupe has its own settings; change them with `troupe ctl config set`",
         )),
@@ -141,6 +157,7 @@ async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
         ["status" | "version"] => Ok(json!({ "version": format!("v{VERSION}") })),
         ["config"] => reports::config(call).await,
         ["config", "cluster-version"] => Ok(VERSION.into()),
+        ["config", "schedule"] => schedulers::config(call).await,
         ["config", "replicate"] => Ok(reports::config(call).await?["replication"].take()),
         ["config", rest @ ..] => {
             let (rules, groups) = (placement::rules(call).await?, rule_groups::all(call).await?);
@@ -163,13 +180,17 @@ async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
         ["store", id] => reports::one_store(call, number(id)?).await,
         ["regions"] | ["regions", "key"] => {
             let limit = positive(uri, "limit").map(|it| it as usize);
-            region_reports::list(call, (key("key"), &key("end_key")), limit, None).await
+            region_reports::list(call, (key("key"), &key("end_key")), limit, &|_| true).await
         }
         ["regions", "replicated"] => {
             placement::progress(call, &key("startKey"), &key("endKey")).await.map(Value::from)
         }
         ["regions", "store", id] => {
-            region_reports::list(call, (Bytes::new(), &Bytes::new()), None, Some(number(id)?)).await
+            let store = StoreId(number(id)?);
+            region_reports::all(call, &|it| it.region.peer_on(store).is_some()).await
+        }
+        ["regions", "check", "empty-region"] => {
+            region_reports::all(call, &|it| it.approximate_keys == 0).await
         }
         ["region", "id", id] => region_reports::one(call, Lookup::Id(number(id)?)).await,
         ["region", "key", key] => region_reports::one(call, Lookup::Key(unescape(key))).await,
@@ -179,7 +200,7 @@ async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
         ["hotspot", "regions", "read"] => region_reports::hot(call, |it| it.reads).await,
         ["hotspot", "regions", "write"] => region_reports::hot(call, |it| it.writes).await,
         ["min-resolved-ts"] => reports::resolved_ts(call, &text(&key("scope"))).await,
-        ["schedulers"] => reports::schedulers(call).await,
+        ["schedulers"] => schedulers::list(call).await,
         ["replication_mode", "status"] => Ok(json!({ "mode": "majority" })),
         _ => Err(missing()),
     }

@@ -18,7 +18,7 @@ use troupe_types::{Code, Key, KeyRange, RegionEpoch};
 const MAX_RESOLVED_LOCKS: usize = 16_384;
 
 /// A call whose client has the current route.
-pub(super) struct RegionCall {
+pub(crate) struct RegionCall {
     call: Call,
     pub(super) context: Context,
     /// The keys that the method may use at all.
@@ -34,7 +34,7 @@ impl Deref for RegionCall {
     }
 }
 
-pub(super) fn invalid(detail: impl Into<String>) -> ServiceError {
+pub(crate) fn invalid(detail: impl Into<String>) -> ServiceError {
     ServiceError::new(Code::BadParameter, detail)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn check_count(items: usize) -> Result<(), ServiceError> {
 }
 
 /// Returns the keys of `space`, if the client uses its port's API version.
-pub(super) fn check_api(
+pub(crate) fn check_api(
     call: &Call,
     context: &Context,
     space: Space,
@@ -70,6 +70,14 @@ pub(super) fn check_api(
     };
     let keys = call.view().keys(space).filter(|_| needed.api() == call.view().api);
     keys.ok_or_else(|| wrong_port(call, needed))
+}
+
+/// Completes the context of Lightning and BR, which name no API version even if they use V2.
+pub(crate) fn with_api_of(view: view::View, mut context: Context) -> Context {
+    if view.api == TikvApi::V2 && context.api_version == i32::from(ApiVersion::V1) {
+        context.set_api_version(ApiVersion::V2);
+    }
+    context
 }
 
 fn wrong_port(call: &Call, needed: TikvListener) -> ServiceError {
@@ -110,7 +118,7 @@ pub(super) fn clamp(
 }
 
 impl RegionCall {
-    pub(super) async fn enter(
+    pub(crate) async fn enter(
         mut call: Call,
         context: Context,
         (space, access): (Space, Access),
@@ -209,12 +217,12 @@ impl RegionCall {
     }
 
     /// Returns the keys of the Region that clients may use.
-    pub(super) fn whole_region(&self) -> Option<KeyRange> {
+    pub(crate) fn whole_region(&self) -> Option<KeyRange> {
         self.region.intersect(&self.space)
     }
 
     /// Returns the Region's part of a range. A reverse scan starts at the upper bound.
-    pub(super) fn range(
+    pub(crate) fn range(
         &self,
         start: Bytes,
         end: Bytes,

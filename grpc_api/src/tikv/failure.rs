@@ -11,7 +11,7 @@ use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{self, LockKind, TxnError};
 use troupe_types::{Class, Code, Key, Timestamp};
 
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The request had no effect, and the client should send it again.
     Region(Box<errorpb::Error>),
     Key(Box<KeyError>),

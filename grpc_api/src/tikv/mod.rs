@@ -26,7 +26,10 @@ mod state;
 mod store;
 mod write;
 
+pub(crate) use context::{RegionCall, check_api, invalid, with_api_of};
+pub(crate) use failure::Failure;
 pub(crate) use puts::serve_unary as serve_puts;
+pub(crate) use raw::expiry_after;
 pub(crate) use state::TikvState;
 
 use crate::call::Call;
@@ -35,8 +38,7 @@ use crate::proto::kvrpcpb::*;
 use crate::proto::tikvpb::batch_commands_request::request::Cmd as Request;
 use crate::proto::tikvpb::batch_commands_response::response::Cmd as Response;
 use crate::view::Space;
-use context::RegionCall;
-use failure::{Failure, Fallible};
+use failure::Fallible;
 use futures::future::LocalBoxFuture;
 use prost::Message;
 use record::Record;
@@ -44,7 +46,7 @@ use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+pub(crate) enum Access {
     Read,
     /// A read that may take as long as any request can.
     Query,

@@ -24,14 +24,17 @@ fn check_family(name: &str) -> Result<()> {
     }
 }
 
+pub(crate) fn expiry_after(now_ms: u64, ttl_seconds: u64) -> UnixMillis {
+    UnixMillis(now_ms + ttl_seconds.min(MAX_TTL_SECONDS) * 1000)
+}
+
 impl RegionCall {
     fn unix_ms(&self) -> u64 {
         self.shared().env().clock.unix().get()
     }
 
     fn put(&self, value: Bytes, ttl_seconds: u64) -> RawChange {
-        let expires_at = (ttl_seconds > 0)
-            .then(|| UnixMillis(self.unix_ms() + ttl_seconds.min(MAX_TTL_SECONDS) * 1000));
+        let expires_at = (ttl_seconds > 0).then(|| expiry_after(self.unix_ms(), ttl_seconds));
         RawChange::Put { value, expires_at }
     }
 

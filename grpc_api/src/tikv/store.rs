@@ -1,5 +1,5 @@
 //! The methods that are not about the data of one Region.
-use super::context::{RegionCall, check_api, clamp, invalid};
+use super::context::{RegionCall, check_api, clamp, invalid, with_api_of};
 use super::failure::{Failure, all_written, wait_entry};
 use super::{Access, Request, Response, fail};
 use crate::call::Call;
@@ -59,9 +59,10 @@ async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionRes
     let is_raw = split_keys
         .first()
         .is_some_and(|key| call.view().stored(key.clone()).first() == Some(&RAW_PREFIX));
+    let context = with_api_of(call.view(), context.unwrap_or_default());
     let call = RegionCall::enter(
         call,
-        context.unwrap_or_default(),
+        context,
         (if is_raw { Space::Raw } else { Space::Txn }, Access::Write),
     )
     .await?;
@@ -83,10 +84,16 @@ async fn split(call: Call, request: SplitRegionRequest) -> Result<SplitRegionRes
 
     // Clients pair each part but the last with a key, so the parts of a concurrent split are left out.
     let mut regions = regions_in(&call).await.map_err(failed)?;
+    let parent = regions.iter().find(|it| it.id == call.context.region_id).cloned();
     regions.retain(|it| {
         (!it.end_key.is_empty() && bounds.binary_search(&it.end_key).is_ok())
             || bounds.last() == Some(&it.start_key)
     });
+    // Lightning and BR crash unless one part has the parent's id.
+    if let Some(parent) = parent.filter(|it| !regions.contains(it)) {
+        regions.pop();
+        regions.push(parent);
+    }
     Ok(SplitRegionResponse { regions, region_error: None })
 }
 

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# title: A real TiDB runs SQL beside other clients, and survives the loss of a node
+# title: A real TiDB runs SQL and imports rows beside other clients, and survives the loss of a node
 # nodes: 3
 # regions: 1
-# timeout: 10m
+# timeout: 30m
 source "$(dirname "$0")/../../../scenarios/lib.sh"
 
 command -v mysql >/dev/null || fail "this needs the client of MySQL or MariaDB"
 port=$(free_port)
+rows=${ROWS:-50000}
 sql() { mysql --no-defaults --default-character-set=utf8mb4 -h127.0.0.1 -P"$port" -uroot -N test -e "$1"; }
 
 # SQL EXPECTED
@@ -48,7 +49,6 @@ finds "JSON_CONTAINS(doc, '3', '$.t')" 2
 finds "VEC_L2_DISTANCE(place, '[0, 2]') = 1" 2
 
 step "an index is built on 78 MB of wide rows"
-sql "SET GLOBAL tidb_enable_dist_task = OFF, GLOBAL tidb_ddl_enable_fast_reorg = OFF"
 numbers="WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 260)"
 sql "CREATE TABLE wide (id INT PRIMARY KEY, n INT, body LONGTEXT);
     INSERT INTO wide $numbers SELECT i, i, REPEAT('x', 300000) FROM n;
@@ -66,8 +66,46 @@ done
 for writer in "${writers[@]}"; do wait "$writer"; done
 returns "SELECT DISTINCT n FROM counts" 20
 
-step "SQL and schema changes go on without the node that led PD"
-kill_node "$(node_that_leads_pd)"
+step "$rows rows are imported into four partitions"
+seq "$rows" | awk '{ print $1 "," $1 % 1000 ",name-" $1 }' >"$TROUPE_SCRATCH/people.csv"
+sql "CREATE TABLE people (id INT PRIMARY KEY, n INT, name VARCHAR(40)) PARTITION BY HASH (id) PARTITIONS 4;
+    IMPORT INTO people FROM '$TROUPE_SCRATCH/people.csv'" >/dev/null
+returns "SELECT COUNT(*) FROM people" "$rows"
+
+step "a unique index finds a duplicate in another partition"
+sql "UPDATE people SET name = 'name-1' WHERE id = 2"
+refusal=$(sql "CREATE UNIQUE INDEX by_name ON people (name) GLOBAL" 2>&1) && fail "the index was built"
+grep -q "Duplicate entry 'name-1'" <<<"$refusal" || fail "$refusal"
+
+step "an index is built during writes, while the node that leads PD is killed"
+change_people() {
+    local id=0
+    while [ ! -e "$TROUPE_SCRATCH/built" ] && is_running "$tidb"; do
+        id=$((id + 2))
+        # A statement may fail when the node dies.
+        sql "BEGIN; UPDATE people SET n = n + 1 WHERE id = $id - 1; DELETE FROM people WHERE id = $id;
+            INSERT INTO people VALUES ($rows + $id, $id, 'new'); COMMIT" || true
+        sleep 0.05
+    done
+}
+# QUERY: succeeds if it returns a row.
+has_row() { [ -n "$(sql "$1")" ]; }
+victim=$(node_that_leads_pd)
+change_people &
+writer=$!
+sql "CREATE INDEX by_n ON people (n, name)" &
+builder=$!
+wait_until 300 "a part of the index is ingested" has_row "SELECT 1 FROM mysql.tidb_background_subtask WHERE state = 'succeed'"
+kill_node "$victim"
+wait "$builder"
+touch "$TROUPE_SCRATCH/built"
+wait "$writer"
+grep -q 'add index.*ingest' <<<"$(sql "ADMIN SHOW DDL JOBS 1")" || fail "TiDB did not ingest the index"
+has_row "SELECT 1 FROM people WHERE name = 'new' LIMIT 1" || fail "no write succeeded"
+sql "ADMIN CHECK TABLE people"
+returns "SELECT COUNT(*) FROM people USE INDEX (by_n) WHERE n >= 0" "$rows"
+
+step "SQL and schema changes go on without that node"
 sql "UPDATE counts SET n = n + 1; ALTER TABLE counts ADD COLUMN note TEXT; ADMIN CHECK TABLE counts; ADMIN CHECK TABLE wide"
 returns "SELECT DISTINCT n FROM counts" 21
 

@@ -21,6 +21,7 @@ const NUMBERS: &str = "0 1 2 9 -1 +5 4294967295 18446744073709551615 99999999999
 pub(super) const HTTP_PATHS: &str = "v1/status v1/version v1/config v1/members v1/health v1/stores
     v1/store/1 v1/regions v1/regions/key v1/regions/store/1 v1/region/id/2 v1/stats/region
     v1/hotspot/regions/read v1/hotspot/regions/write v1/min-resolved-ts v1/schedulers
+    v1/config/schedule v1/regions/check/empty-region
     v1/replication_mode/status v1/config/rules v1/config/rules/group/default
     v1/config/rule/default/data v1/config/rule_groups v1/config/rule_group/default
     v1/config/placement-rule v1/config/placement-rule/default v1/config/region-label/rules

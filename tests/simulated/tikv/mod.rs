@@ -5,6 +5,7 @@ mod etcd;
 mod fuzz;
 mod gc;
 mod hostile;
+mod import;
 mod limits;
 mod listeners;
 mod pd;
@@ -92,6 +93,9 @@ impl Wire {
     fn new(cluster: &Rc<Cluster>, api: TikvApi) -> Self {
         let mut config = Config::default();
         config.cluster.tikv_api = api;
+        // Staged uploads have no names, so tests can share a folder.
+        config.node.data = vec![std::env::temp_dir()];
+        config.storage.reserve = troupe_config::ByteSize::mib(0);
         let wire = Self {
             cluster: cluster.clone(),
             gateways: RefCell::default(),

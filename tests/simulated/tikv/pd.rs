@@ -222,27 +222,15 @@ fn a_split_returns_only_its_own_parts() {
             wire.call(node, "/tikvpb.Tikv/SplitRegion", &request).await.unwrap()
         };
         let (one, two) = futures::join!(split(&[30, 10]), split(&[20, 40]));
+        let parent = context.as_ref().unwrap().region_id;
         for (response, [first, last]) in [(one, [10, 30]), (two, [20, 40])] {
             let [a, b, c] = response.regions.try_into().unwrap();
-            assert_eq!([a.end_key, b.end_key, c.start_key], [first, last, last].map(bound));
+            assert_eq!([a.end_key, b.end_key], [first, last].map(bound));
+            // Lightning needs the parent, even if the other split has cut it off.
+            assert!(if a.id == parent { c.start_key == bound(last) } else { c.id == parent });
         }
         let outdated = split(&[10]).await;
         assert!(outdated.region_error.unwrap().epoch_not_match.is_some());
-    });
-}
-
-#[test]
-fn an_import_gets_the_error_that_tidb_does_not_retry() {
-    use troupe_grpc_api::proto::import_sstpb::{IngestResponse, WriteResponse};
-    with_wire(async |wire| {
-        let path = |method| format!("/import_sstpb.ImportSST/{method}");
-        let mut upload = wire.open(N1, &path("Write"), frame(b"").repeat(3).into(), true).await;
-        assert_eq!(upload.next::<WriteResponse>().await.unwrap().metas.len(), 1);
-        for method in ["Ingest", "MultiIngest"] {
-            let response: IngestResponse = wire.call(N1, &path(method), &()).await.unwrap();
-            let error = response.error.unwrap();
-            assert!(error.disk_full.is_some() && error.message.contains("fast_reorg = OFF"));
-        }
     });
 }
 

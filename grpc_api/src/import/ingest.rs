@@ -1,0 +1,207 @@
+//! `Ingest` and `MultiIngest`. The files are read twice: to check every row, and then to ingest them.
+//!
+//! | reply | what TiDB does next | the files |
+//! |---|---|---|
+//! | success | goes on | are removed |
+//! | `server_is_busy`, or the status `UNKNOWN` | repeats the call | stay |
+//! | `disk_full`, or the status `INVALID_ARGUMENT` | fails its task | are removed |
+//! | any other Region error | uploads the rows again | are removed |
+use super::staging::Staged;
+use super::{Content, Rows, batches, blocking};
+use crate::call::Call;
+use crate::exchange::Exchange;
+use crate::pd::check_keyspace;
+use crate::proto::errorpb;
+use crate::proto::import_sstpb::{IngestRequest, IngestResponse, SstMeta};
+use crate::proto::kvrpcpb::Context;
+use crate::tikv::{Access, Failure, RegionCall, invalid, with_api_of};
+use std::collections::BTreeSet;
+use tonic::Status;
+use troupe_actors::client::kv_service::{CallOptions, IngestOptions, Ingested, ServiceError};
+use troupe_types::ingest::{IngestRow, Precedence};
+use troupe_types::key::keyspace_of;
+use troupe_types::request::Consistency;
+use troupe_types::{Class, Code, Key, KeyRange, Timestamp};
+
+/// The memory of the rows that are read at a time.
+const BATCH_BYTES: usize = 16 << 20;
+
+type Result<T, E = ServiceError> = std::result::Result<T, E>;
+
+pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
+    let (IngestRequest { context, ssts }, memory) = exchange.request().await?;
+    let call = exchange.client.begin(Some(memory))?;
+    exchange.start_stream();
+    // A client that has given up may finish elsewhere, and late rows would overwrite what it writes next.
+    let result = tokio::select! {
+        biased;
+        () = exchange.closed() => return Ok(()),
+        result = ingest(call, context.unwrap_or_default(), &ssts) => result,
+    };
+    let (reply, keeps_files) = match result {
+        Ok(()) => (Ok(None), false),
+        Err(Failure::Region(error)) => {
+            let is_busy = error.server_is_busy.is_some();
+            (Ok(Some(*error)), is_busy)
+        }
+        Err(Failure::Key(error)) => (Err(Status::invalid_argument(error.abort)), false),
+        Err(Failure::Unknown(why)) => (Err(Status::unknown(why)), true),
+    };
+    if !keeps_files {
+        ssts.iter().for_each(|meta| exchange.client.shared.import.staging.remove(meta));
+    }
+    exchange.send(&IngestResponse { error: reply? }).await
+}
+
+fn upload_again(why: &str) -> Failure {
+    let message = format!("{why}; upload it again");
+    Failure::Region(errorpb::Error { message, ..Default::default() }.into())
+}
+
+async fn ingest(mut call: Call, context: Context, metas: &[SstMeta]) -> Result<(), Failure> {
+    let shared = call.client.shared.clone();
+    if shared.env().now() < *shared.import.suspended_until.lock() {
+        return Err(ServiceError::new(Code::ServerBusy, "imports are suspended").into());
+    }
+    // Clients ask with an empty request whether a node is busy.
+    if metas.is_empty() {
+        return Ok(());
+    }
+    call.administer()?;
+    let files: Option<Vec<_>> = metas.iter().map(|it| shared.import.staging.get(it)).collect();
+    let space = match &files {
+        Some(files) => {
+            // A node that has lost the leadership since the upload sends the rows to the new leader.
+            call.options.consistency = Consistency::Follower;
+            files[0].space
+        }
+        None => call.view().main_space(),
+    };
+    let context = with_api_of(call.view(), context);
+    let call = RegionCall::enter(call, context, (space, Access::Query)).await?;
+    let files = files.ok_or_else(|| upload_again("a file is not staged on this node"))?;
+    let keyspaces = check_all(&call, &files).await.map_err(|error| match error.code {
+        Code::Corruption => upload_again(&error.to_string()),
+        _ => error.into(),
+    })?;
+    let fresh = call.client.begin(None)?;
+    for keyspace in keyspaces {
+        check_keyspace(&fresh, keyspace).await?;
+    }
+    drop(fresh);
+    write_all(&call, &files).await
+}
+
+/// Returns the options for one step. The whole call takes as long as its files need.
+fn step_options(call: &Call) -> CallOptions {
+    let deadline = call.shared().env().now().after(call.shared().parts.config.limits.deadline_max);
+    CallOptions { deadline, consistency: Consistency::Leader, ..call.options.clone() }
+}
+
+/// Returns the sorted runs of rows in `files`.
+async fn open(call: &Call, files: &[Staged]) -> Result<Vec<(Rows, Precedence)>> {
+    let (now, mut runs) = (call.shared().env().clock.unix(), Vec::new());
+    for Staged { file, content, space } in files.iter().cloned() {
+        match content {
+            Content::Batches(view) => {
+                runs.push((batches::rows(file, view, space, now), Precedence::ByTimestamp))
+            }
+        }
+    }
+    Ok(runs)
+}
+
+/// Returns the next rows, or none at the end.
+fn next_batch(rows: &mut Rows) -> Result<Vec<IngestRow>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < BATCH_BYTES {
+        let Some(row) = rows.next().transpose()? else { break };
+        bytes +=
+            size_of::<IngestRow>() + row.key.len() + row.value.as_ref().map_or(0, |it| it.len());
+        batch.push(row);
+    }
+    Ok(batch)
+}
+
+/// What each row of a run must meet, apart from the checks of any ingestion.
+struct RunCheck {
+    /// The keys of the Region that the client may use.
+    allowed: Option<KeyRange>,
+    now: Timestamp,
+    last: Key,
+    keyspaces: BTreeSet<u32>,
+}
+
+impl RunCheck {
+    fn add(&mut self, row: &IngestRow) -> Result<()> {
+        if !self.allowed.as_ref().is_some_and(|it| it.contains(&row.key)) {
+            let key = hex::encode(&row.key);
+            let detail =
+                format!("the key {key:.200} lies outside the Region; nothing was ingested");
+            return Err(ServiceError::new(Code::BadRange, detail));
+        } else if row.key <= self.last {
+            return Err(invalid("the keys of a file must be in strictly ascending order"));
+        } else if row.ts > self.now {
+            return Err(invalid(format!("the commit timestamp {} is in the future", row.ts.get())));
+        }
+        self.last = row.key.clone();
+        self.keyspaces
+            .insert(keyspace_of(&row.key).ok_or_else(|| invalid("a key has no keyspace"))?);
+        Ok(())
+    }
+}
+
+/// Reads and checks all rows. Returns their keyspaces.
+async fn check_all(call: &RegionCall, files: &[Staged]) -> Result<BTreeSet<u32>> {
+    let _turn = call.shared().import.ingestions.acquire().await;
+    let (now, mut keyspaces) =
+        (call.service().timestamp(&step_options(call)).await?, BTreeSet::new());
+    for (mut rows, _) in open(call, files).await? {
+        let mut check = RunCheck { allowed: call.whole_region(), now, last: Key::new(), keyspaces };
+        let mut is_done = false;
+        // Uploads share the threads, so each batch is a job of its own.
+        while !is_done {
+            let (service, options) = (call.service().clone(), step_options(call));
+            let step = move || {
+                let batch = next_batch(&mut rows)?;
+                batch.iter().try_for_each(|row| check.add(row))?;
+                service.check_ingest(&batch, &options)?;
+                Ok((batch.is_empty(), rows, check))
+            };
+            (is_done, rows, check) = blocking(call.shared(), step).await?;
+        }
+        keyspaces = check.keyspaces;
+    }
+    Ok(keyspaces)
+}
+
+async fn write_all(call: &Call, files: &[Staged]) -> Result<(), Failure> {
+    let _turn = call.shared().import.ingestions.acquire().await;
+    let mut has_written = false;
+    for (mut rows, precedence) in open(call, files).await? {
+        loop {
+            let read = blocking(call.shared(), move || Ok((next_batch(&mut rows)?, rows))).await;
+            let (batch, rest) = read.map_err(|error| failure(error, has_written))?;
+            if batch.is_empty() {
+                break;
+            }
+            let how = IngestOptions { precedence, not_after: None };
+            let result = call.service().ingest(batch, how, &step_options(call)).await;
+            result.and_then(Ingested::or_refuse).map_err(|error| failure(error, has_written))?;
+            (rows, has_written) = (rest, true);
+        }
+    }
+    Ok(())
+}
+
+fn failure(error: ServiceError, has_written: bool) -> Failure {
+    match (error.code, error.code.class()) {
+        _ if has_written => Failure::Unknown(format!("only some rows were ingested: {error}")),
+        (Code::DiskFull, _) => error.into(),
+        // The files are still good after a lock or an election.
+        (_, Class::Retry | Class::Conflict) => {
+            ServiceError::new(Code::ServerBusy, error.to_string()).into()
+        }
+        (_, Class::BadInput | Class::Unknown | Class::Fatal) => error.into(),
+    }
+}

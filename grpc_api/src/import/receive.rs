@@ -1,0 +1,70 @@
+//! The streams that bring rows and files. The first message describes the file, and the others fill it.
+use super::{Content, Upload, batches, status_of};
+use crate::exchange::input::too_slow;
+use crate::exchange::{Exchange, Received};
+use crate::proto::import_sstpb::*;
+use crate::proto::kvrpcpb::Context;
+use crate::tikv::check_api;
+use crate::view::{Space, View};
+use prost::Message;
+use tonic::Status;
+
+fn out_of_order() -> Status {
+    Status::invalid_argument("the first message must have `meta`, and all others must have data")
+}
+
+async fn begin(
+    exchange: &mut Exchange,
+    meta: &SstMeta,
+    space: Space,
+) -> Result<(Upload, View), Status> {
+    let call = exchange.client.begin(None)?;
+    check_api(&call, &Context { api_version: meta.api_version, ..Default::default() }, space)?;
+    let upload = Upload::begin(&call, meta, space).await.map_err(status_of)?;
+    // A stream may pause, as TiDB's does for its own rate limit and for the slowest replica.
+    exchange.start_stream();
+    Ok((upload, call.view()))
+}
+
+async fn next<M: Message + Default>(
+    exchange: &mut Exchange,
+) -> Result<Option<Received<M>>, Status> {
+    let client = exchange.client.clone();
+    client.charge(client.received.take());
+    let patience = client.shared.import.staging.lifetime;
+    client.shared.env().timeout(patience, exchange.receive()).await.ok_or_else(too_slow)?
+}
+
+/// A stream that its client has cancelled can look complete, but then the response cannot be sent.
+async fn confirm(
+    exchange: &mut Exchange,
+    meta: &SstMeta,
+    response: &impl Message,
+) -> Result<(), Status> {
+    let sent = exchange.send(response).await;
+    sent.inspect_err(|_| exchange.client.shared.import.staging.remove(meta))
+}
+
+/// Serves `Write` and `RawWrite`. Unlike TiKV, it makes one file for both column families, so a client
+/// that ingests one file at a time still gets whole rows.
+pub(super) async fn rows(exchange: &mut Exchange, space: Space) -> Result<(), Status> {
+    let first = exchange.request::<WriteRequest>().await?.0.chunk;
+    let Some(write_request::Chunk::Meta(meta)) = first else { return Err(out_of_order()) };
+    let cf_name = if space == Space::Txn { "write" } else { "default" }.to_owned();
+    let mut meta = SstMeta { cf_name, total_kvs: 0, total_bytes: 0, ..meta };
+    let (mut upload, view) = begin(exchange, &meta, space).await?;
+    while let Some((WriteRequest { chunk }, _memory)) = next(exchange).await? {
+        let Some(write_request::Chunk::Batch(batch)) = chunk else { return Err(out_of_order()) };
+        meta.total_kvs += batch.pairs.len() as u64;
+        meta.total_bytes +=
+            batch.pairs.iter().map(|it| (it.key.len() + it.value.len()) as u64).sum::<u64>();
+        if upload.is_wanted() {
+            upload.append(&batches::encode(&batch, space)?).await.map_err(status_of)?;
+        }
+    }
+    if meta.total_kvs == 0 {
+        return exchange.send(&WriteResponse::default()).await;
+    }
+    upload.keep(Content::Batches(view)).await.map_err(status_of)?;
+    confirm(exchange, &meta, &WriteResponse { metas: vec![meta.clone()] }).await
+}

@@ -1,0 +1,267 @@
+//! The files that wait for `Ingest`.
+//!
+//! They lie on the disk of the first data directory, and have no name. So the system frees one as soon
+//! as nothing refers to it, even after `kill -9`.
+use super::blocking;
+use crate::call::Call;
+use crate::proto::import_sstpb::SstMeta;
+use crate::shared::Shared;
+use crate::tikv::invalid;
+use crate::view::{self, Space, View};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use troupe_actors::client::kv_service::{Location, ServiceError};
+use troupe_config::Config;
+use troupe_storage::space::space_of;
+use troupe_types::request::RegionTarget;
+use troupe_types::{Code, RegionEpoch};
+
+/// BR stages hundreds of small files for one Region.
+const MAX_FILES: usize = 4096;
+const BUFFER_BYTES: usize = 128 << 10;
+const UUID_BYTES: usize = 16;
+/// A file waits for this many times `limits.deadline-max`. By default, that outlasts all of TiDB's retries.
+const LIFETIME_IN_DEADLINES: u32 = 30;
+
+type Result<T> = std::result::Result<T, ServiceError>;
+/// A UUID and a column family.
+type Name = (Bytes, String);
+
+fn name_of(meta: &SstMeta) -> Name {
+    (meta.uuid.clone(), meta.cf_name.clone())
+}
+
+/// The format of a staged file.
+#[derive(Clone)]
+pub(crate) enum Content {
+    /// The batches of `Write` or `RawWrite`, with keys as this view shows them.
+    Batches(View),
+}
+
+/// A complete file.
+#[derive(Clone)]
+pub(super) struct Staged {
+    pub(super) file: Arc<StagedFile>,
+    pub(super) content: Content,
+    pub(super) space: Space,
+}
+
+pub(super) struct Staging {
+    disk: Arc<Disk>,
+    places: Arc<Semaphore>,
+    pub(super) lifetime: Duration,
+    /// Dropping the sender ends the file's timer.
+    files: Mutex<BTreeMap<Name, (Staged, oneshot::Sender<()>)>>,
+}
+
+struct Disk {
+    folder: PathBuf,
+    reserve_bytes: u64,
+    staged_bytes: AtomicU64,
+}
+
+impl Staging {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            disk: Arc::new(Disk {
+                folder: config.node.data.first().cloned().unwrap_or_default(),
+                reserve_bytes: config.storage.reserve.bytes(),
+                staged_bytes: AtomicU64::new(0),
+            }),
+            places: Semaphore::new(MAX_FILES).into(),
+            lifetime: config.limits.deadline_max.saturating_mul(LIFETIME_IN_DEADLINES),
+            files: Mutex::default(),
+        }
+    }
+
+    pub(super) fn get(&self, meta: &SstMeta) -> Option<Staged> {
+        self.files.lock().get(&name_of(meta)).map(|(staged, _)| staged.clone())
+    }
+
+    pub(super) fn remove(&self, meta: &SstMeta) {
+        self.files.lock().remove(&name_of(meta));
+    }
+}
+
+/// Checks that the `staged` bytes of all files, `own` of them in the caller's, could still be ingested
+/// without bringing the Store near its `reserve`, at which it would refuse everybody's writes.
+fn check_room((total, free): (u64, u64), reserve: u64, staged: u64, own: u64) -> Result<()> {
+    let margin = 2 * reserve.min(total / 50);
+    let detail =
+        || format!("uploads take {staged} bytes, and the node's disk has only {free} left");
+    if staged + margin <= free {
+        Ok(())
+    } else if own + margin <= free + (staged - own) {
+        // There will be room once the other files have gone.
+        Err(ServiceError::new(Code::ServerBusy, detail()))
+    } else {
+        Err(ServiceError::new(Code::DiskFull, detail()))
+    }
+}
+
+fn cannot_stage(error: io::Error) -> ServiceError {
+    let is_full = error.kind() == io::ErrorKind::StorageFull;
+    let code = if is_full { Code::DiskFull } else { Code::ServerBusy };
+    ServiceError::new(code, format!("cannot stage the upload: {error}"))
+}
+
+/// A file that counts towards the limits until it is dropped.
+pub(crate) struct StagedFile {
+    file: File,
+    bytes: AtomicU64,
+    disk: Arc<Disk>,
+    _place: Arc<OwnedSemaphorePermit>,
+}
+
+impl StagedFile {
+    /// Several readers may share the file, so they must name their offsets.
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn append(&self, data: &[u8]) -> Result<()> {
+        let more = data.len() as u64;
+        let [staged, own] = [&self.disk.staged_bytes, &self.bytes]
+            .map(|count| count.fetch_add(more, Ordering::Relaxed) + more);
+        if let Some(space) = space_of(&self.disk.folder) {
+            check_room(space, self.disk.reserve_bytes, staged, own)?;
+        }
+        self.file().write_all(data).map_err(cannot_stage)
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        self.disk.staged_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+    }
+}
+
+/// A file that is being staged. Drop it after any error.
+pub(crate) struct Upload {
+    shared: Arc<Shared>,
+    name: Name,
+    space: Space,
+    is_wanted: bool,
+    place: Arc<OwnedSemaphorePermit>,
+    /// Created with the first flush.
+    file: Option<Arc<StagedFile>>,
+    buffer: Vec<u8>,
+}
+
+impl Upload {
+    /// Admits an upload. The deadline of `call` does not apply to its later steps.
+    pub(crate) async fn begin(call: &Call, meta: &SstMeta, space: Space) -> Result<Self> {
+        call.client.check_admin()?;
+        if meta.uuid.len() != UUID_BYTES || !["", "default", "write"].contains(&&*meta.cf_name) {
+            return Err(invalid(format!(
+                "a file needs a UUID of {UUID_BYTES} bytes, and the column family `default` or `write`"
+            )));
+        }
+        if space == Space::Txn && !call.service().can_ingest() {
+            let detail = "files can be imported once all nodes have been upgraded";
+            return Err(ServiceError::new(Code::NotSupported, detail));
+        }
+        let place =
+            call.shared().import.staging.places.clone().try_acquire_owned().map_err(|_| {
+                ServiceError::new(
+                    Code::ServerBusy,
+                    format!("{MAX_FILES} files are staged on this node"),
+                )
+            })?;
+        let epoch = meta.region_epoch.unwrap_or_default();
+        let target = RegionTarget {
+            region: view::region_id(meta.region_id),
+            epoch: RegionEpoch { conf_ver: epoch.conf_ver, version: epoch.version },
+        };
+        let location = call.service().locate(target, &call.options).await?;
+        Ok(Self {
+            shared: call.client.shared.clone(),
+            name: name_of(meta),
+            space,
+            is_wanted: matches!(location, Location::Here(_)),
+            place: place.into(),
+            file: None,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// Returns whether this node leads the Region. Otherwise no `Ingest` would come for the file.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_wanted
+    }
+
+    pub(crate) async fn append(&mut self, data: &[u8]) -> Result<()> {
+        self.buffer.extend_from_slice(data);
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the file, with all that has been appended.
+    pub(crate) async fn flush(&mut self) -> Result<Arc<StagedFile>> {
+        let (file, data) = (self.file.clone(), std::mem::take(&mut self.buffer));
+        let (disk, place) = (self.shared.import.staging.disk.clone(), self.place.clone());
+        let write = move || {
+            let file = match file {
+                Some(file) => file,
+                None => {
+                    let file = tempfile::tempfile_in(&disk.folder).map_err(cannot_stage)?;
+                    Arc::new(StagedFile { file, bytes: AtomicU64::new(0), disk, _place: place })
+                }
+            };
+            file.append(&data).map(|()| file)
+        };
+        let file = blocking(&self.shared, write).await?;
+        Ok(self.file.insert(file).clone())
+    }
+
+    /// Keeps a wanted file for `Ingest`, in place of any with the same name.
+    pub(crate) async fn keep(mut self, content: Content) -> Result<()> {
+        if !self.is_wanted {
+            return Ok(());
+        }
+        let staged = Staged { file: self.flush().await?, content, space: self.space };
+        let (staging, (timer, removed)) = (&self.shared.import.staging, oneshot::channel());
+        staging.files.lock().insert(self.name.clone(), (staged, timer));
+        let (lifetime, staging) = (staging.lifetime, Arc::downgrade(staging));
+        let (env, name) = (self.shared.env().clone(), self.name);
+        self.shared.env().spawner.spawn_local(Box::pin(async move {
+            if env.timeout(lifetime, removed).await.is_none()
+                && let Some(staging) = staging.upgrade()
+            {
+                staging.files.lock().remove(&name);
+            }
+        }));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uploads_leave_room_for_their_rows_and_the_reserve() {
+        let check = |reserve, staged, own| {
+            check_room((1000, 100), reserve, staged, own).map_err(|error| error.code)
+        };
+        assert_eq!(check(10, 80, 80), Ok(()));
+        assert_eq!(check(10, 81, 81), Err(Code::DiskFull));
+        assert_eq!(check(10, 81, 40), Err(Code::ServerBusy));
+        // The reserve is at most 2% of the disk.
+        assert_eq!(check(5000, 60, 60), Ok(()));
+    }
+}
