@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "resource_manager.proto",
         "etcdserverpb.proto",
         "diagnosticspb.proto",
+        "brpb.proto",
         "import_sstpb.proto",
         "health.proto",
         "meta.proto",

@@ -14,8 +14,9 @@
 //! | `admission` | how many connections and requests may be open |
 //! | `shared` | the way from a request to the state of each service |
 //! | `view` | keys and Regions as clients see them |
-//! | `tikv`, `pd`, `etcd`, `import` | the services |
+//! | `tikv`, `pd`, `etcd`, `import`, `br` | the services |
 mod admission;
+mod br;
 mod call;
 mod connection;
 mod etcd;

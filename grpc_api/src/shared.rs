@@ -1,6 +1,7 @@
 //! Leads a request to its node and to the state of each service. Only a service itself sees the
 //! fields of its state.
 use crate::admission::Admission;
+use crate::br::BrState;
 use crate::etcd::EtcdState;
 use crate::gateway::GatewayParts;
 use crate::import::ImportState;
@@ -21,6 +22,7 @@ pub(crate) struct Shared {
     pub(crate) pd: PdState,
     pub(crate) etcd: EtcdState,
     pub(crate) import: ImportState,
+    pub(crate) br: BrState,
 }
 
 impl Shared {
@@ -32,6 +34,7 @@ impl Shared {
             pd: PdState::new(),
             etcd: EtcdState::new(),
             import: ImportState::new(&parts.config),
+            br: BrState::default(),
             parts,
         }
     }

@@ -8,6 +8,7 @@
 //! | any other Region error | uploads the rows again | are removed |
 use super::staging::Staged;
 use super::{Content, Rows, batches, blocking};
+use crate::br;
 use crate::call::Call;
 use crate::exchange::Exchange;
 use crate::pd::check_keyspace;
@@ -99,14 +100,19 @@ fn step_options(call: &Call) -> CallOptions {
 }
 
 /// Returns the sorted runs of rows in `files`.
-async fn open(call: &Call, files: &[Staged]) -> Result<Vec<(Rows, Precedence)>> {
-    let (now, mut runs) = (call.shared().env().clock.unix(), Vec::new());
+fn open(call: &Call, files: &[Staged]) -> Result<Vec<(Rows, Precedence)>> {
+    let (now, mut runs, mut tables) = (call.shared().env().clock.unix(), Vec::new(), Vec::new());
     for Staged { file, content, space } in files.iter().cloned() {
         match content {
             Content::Batches(view) => {
                 runs.push((batches::rows(file, view, space, now), Precedence::ByTimestamp))
             }
+            Content::Table(download) => tables.push((file, download)),
         }
+    }
+    if !tables.is_empty() {
+        // Their timestamps may be those of another cluster.
+        runs.push((br::rows(tables)?, Precedence::Overwrite));
     }
     Ok(runs)
 }
@@ -156,7 +162,7 @@ async fn check_all(call: &RegionCall, files: &[Staged]) -> Result<BTreeSet<u32>>
     let _turn = call.shared().import.ingestions.acquire().await;
     let (now, mut keyspaces) =
         (call.service().timestamp(&step_options(call)).await?, BTreeSet::new());
-    for (mut rows, _) in open(call, files).await? {
+    for (mut rows, _) in open(call, files)? {
         let mut check = RunCheck { allowed: call.whole_region(), now, last: Key::new(), keyspaces };
         let mut is_done = false;
         // Uploads share the threads, so each batch is a job of its own.
@@ -178,7 +184,7 @@ async fn check_all(call: &RegionCall, files: &[Staged]) -> Result<BTreeSet<u32>>
 async fn write_all(call: &Call, files: &[Staged]) -> Result<(), Failure> {
     let _turn = call.shared().import.ingestions.acquire().await;
     let mut has_written = false;
-    for (mut rows, precedence) in open(call, files).await? {
+    for (mut rows, precedence) in open(call, files)? {
         loop {
             let read = blocking(call.shared(), move || Ok((next_batch(&mut rows)?, rows))).await;
             let (batch, rest) = read.map_err(|error| failure(error, has_written))?;

@@ -23,6 +23,7 @@ mod staging;
 
 pub(crate) use staging::{Content, StagedFile, Upload};
 
+use crate::br;
 use crate::call::Call;
 use crate::exchange::Exchange;
 use crate::gateway::unimplemented;
@@ -77,6 +78,9 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
     match method {
         "Write" => receive::rows(exchange, Space::Txn).await,
         "RawWrite" => receive::rows(exchange, Space::Raw).await,
+        "Upload" => receive::table(exchange).await,
+        "Download" | "BatchDownload" => exchange.unary(br::download).await,
+        "SetDownloadSpeedLimit" => exchange.unary(br::set_speed_limit).await,
         "Ingest" | "MultiIngest" => ingest::serve(exchange).await,
         "DuplicateDetect" => duplicates::serve(exchange).await,
         "SuspendImportRPC" => exchange.unary(suspend).await,

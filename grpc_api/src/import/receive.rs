@@ -1,5 +1,6 @@
 //! The streams that bring rows and files. The first message describes the file, and the others fill it.
 use super::{Content, Upload, batches, status_of};
+use crate::br::Download;
 use crate::exchange::input::too_slow;
 use crate::exchange::{Exchange, Received};
 use crate::proto::import_sstpb::*;
@@ -67,4 +68,31 @@ pub(super) async fn rows(exchange: &mut Exchange, space: Space) -> Result<(), St
     }
     upload.keep(Content::Batches(view)).await.map_err(status_of)?;
     confirm(exchange, &meta, &WriteResponse { metas: vec![meta.clone()] }).await
+}
+
+/// Serves `Upload`. A length or checksum of 0 is not checked.
+pub(super) async fn table(exchange: &mut Exchange) -> Result<(), Status> {
+    let first = exchange.request::<UploadRequest>().await?.0.chunk;
+    let Some(upload_request::Chunk::Meta(meta)) = first else { return Err(out_of_order()) };
+    let (mut upload, view) = begin(exchange, &meta, Space::Txn).await?;
+    let content = Content::Table(Download::uploaded(&meta, view)?);
+    let (mut length, mut crc) = (0, flate2::Crc::new());
+    while let Some((UploadRequest { chunk }, _memory)) = next(exchange).await? {
+        let Some(upload_request::Chunk::Data(data)) = chunk else { return Err(out_of_order()) };
+        length += data.len() as u64;
+        crc.update(&data);
+        if upload.is_wanted() {
+            upload.append(&data).await.map_err(status_of)?;
+        }
+    }
+    if ![0, length].contains(&meta.length) || ![0, crc.sum()].contains(&meta.crc32) {
+        return Err(Status::data_loss(format!(
+            "the file has {length} bytes and CRC-32 {}, but `meta` says {} and {}; upload it again",
+            crc.sum(),
+            meta.length,
+            meta.crc32
+        )));
+    }
+    upload.keep(content).await.map_err(status_of)?;
+    confirm(exchange, &meta, &()).await
 }

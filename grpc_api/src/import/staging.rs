@@ -3,6 +3,7 @@
 //! They lie on the disk of the first data directory, and have no name. So the system frees one as soon
 //! as nothing refers to it, even after `kill -9`.
 use super::blocking;
+use crate::br::Download;
 use crate::call::Call;
 use crate::proto::import_sstpb::SstMeta;
 use crate::shared::Shared;
@@ -44,6 +45,8 @@ fn name_of(meta: &SstMeta) -> Name {
 pub(crate) enum Content {
     /// The batches of `Write` or `RawWrite`, with keys as this view shows them.
     Batches(View),
+    /// One of TiKV's SST files.
+    Table(Download),
 }
 
 /// A complete file.

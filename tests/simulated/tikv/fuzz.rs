@@ -81,6 +81,8 @@ impl Generator<'_> {
         let is_timestamp = field.name().ends_with("_ts") || field.name().ends_with("version");
         let value = match (field.r#type(), field.name()) {
             (Type::Message, "context") if self.below(12) > 0 => self.context.clone(),
+            // A random bucket would make the node contact a real cloud.
+            (Type::Message, "storage_backend") => return,
             (Type::Message, "header") => Vec::new(),
             (Type::Message, _) => self.message(field.type_name(), depth + 1),
             (Type::Bytes, _) => self

@@ -155,6 +155,34 @@ fn one_bad_file_keeps_all_files_of_a_request_out() {
 }
 
 #[test]
+fn a_damaged_table_is_refused_at_its_upload_or_its_ingestion() {
+    with_wire(async |wire| {
+        let importer = Importer::at(wire, &row(0)).await;
+        for (length, crc32, is_intact) in [(8, 0, false), (9, 1, false), (9, 0xcbf4_3926, true)] {
+            let meta = SstMeta { length, crc32, ..importer.meta() };
+            let chunks = [
+                upload_request::Chunk::Meta(meta.clone()),
+                upload_request::Chunk::Data("123456789".into()),
+            ];
+            let frames = chunks.map(|it| frame(&UploadRequest { chunk: Some(it) }.encode_to_vec()));
+            let mut stream =
+                wire.open(importer.node, &path("Upload"), frames.concat().into(), true).await;
+            let uploaded = stream.next::<()>().await.map_err(|it| it.code());
+            if is_intact {
+                assert_eq!(uploaded, Ok(()));
+                assert_eq!(
+                    importer.ingest(&[meta]).await.unwrap_err().code(),
+                    Code::InvalidArgument
+                );
+            } else {
+                assert_eq!(uploaded, Err(Code::DataLoss));
+                assert!(importer.refusal(&[meta]).await.contains("not staged"));
+            }
+        }
+    });
+}
+
+#[test]
 fn an_import_stays_in_the_keyspaces_of_its_port() {
     with_wire(async |wire| {
         let (unknown, ts) = (txn_key(5, b"k"), wire.now().await);

@@ -1,4 +1,5 @@
 //! TiKV's protocol, message by message, in situations that the real clients in `tests/clients` cannot arrange.
+mod br;
 mod calls;
 mod coprocessor;
 mod etcd;
