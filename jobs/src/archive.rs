@@ -1,7 +1,18 @@
 //! A backup: file 0 describes it, and each further file holds one batch.
+//!
+//! ```text
+//! 0000000000.backup     the manifest and the layout
+//! 0000000001.backup …   rows, then changes. With parts, file 1 has no rows, and says where each part ends
+//! 0-part-N/             the rows of one range, as a backup of its own
+//! 0-definitions/        indexes, users and the like; a further file after each change
+//! 0-nodes/              markers of the nodes that can write here, which no restore needs
+//! ```
+//! The folders sort before the files, so that a search for the last file need not list them.
 use crate::job::{Batch, Checkpoint, Job, Position, Secret};
 use crate::location::Location;
-use crate::{Outside, Result, fail, format};
+use crate::parts::divide::MAX_PARTS;
+use crate::{Jobs, Outside, Result, fail, format};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupe_types::{Code, KeyRange, Timestamp};
@@ -15,6 +26,23 @@ pub struct Manifest {
     pub has_inexact_raw: bool,
 }
 
+/// What a backup has besides its own batches. One of format 1 has nothing else.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    pub parts: Vec<KeyRange>,
+    pub has_definitions: bool,
+}
+
+pub(crate) fn part_folder(number: usize) -> String {
+    format!("0-part-{number}")
+}
+
+/// Returns whether each key is in exactly one of `parts`, and they are in order.
+pub(crate) fn covers_all_keys(parts: &[KeyRange]) -> bool {
+    parts.first().zip(parts.last()).is_some_and(|(a, z)| a.start.is_empty() && z.end.is_empty())
+        && parts.windows(2).all(|it| it[0].start < it[0].end && it[0].end == it[1].start)
+}
+
 /// What a backup holds.
 #[derive(Clone, Debug)]
 pub struct BackupInfo {
@@ -26,7 +54,15 @@ pub struct BackupInfo {
 
 pub(crate) struct Archive {
     pub location: Location,
-    key: Option<Secret>,
+    pub key: Option<Secret>,
+}
+
+impl Jobs {
+    /// Opens the backup that `job` reads or writes.
+    pub(crate) fn archive_of(&self, job: &Job) -> Result<Archive> {
+        let (name, key) = job.task.backup().expect("invariant: the job uses a backup");
+        Archive::open(name, &*self.parts.outside, key)
+    }
 }
 
 impl Archive {
@@ -34,18 +70,49 @@ impl Archive {
         Ok(Self { location: Location::open(name, outside, "backup")?, key })
     }
 
-    async fn read<T: DeserializeOwned>(&self, number: u64) -> Result<T> {
-        let file = self.location.read(number).await?;
+    pub(crate) fn definitions(&self) -> Self {
+        Self { location: self.location.child("0-definitions"), key: self.key }
+    }
+
+    pub(crate) async fn header(&self) -> Result<(Manifest, Layout)> {
+        let file = self.location.read(0).await?;
+        match format::version(&file) {
+            Some(1) => Ok((self.decode(0, file)?, Layout::default())),
+            _ => self.decode(0, file),
+        }
+    }
+
+    /// Returns the keys and the last checkpoint of each part. The backup must have all rows.
+    pub(crate) async fn parts(&self) -> Result<Vec<(KeyRange, Checkpoint)>> {
+        let (manifest, Layout { parts, .. }) = self.header().await?;
+        if parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        if parts.len() as u64 > MAX_PARTS || !covers_all_keys(&parts) {
+            return Err(self.location.invalid(0, "is damaged"));
+        }
+        let (batch, ends): (Batch, Vec<Checkpoint>) = self.read(1).await?;
+        if batch.end.job != manifest.job || ends.len() != parts.len() {
+            return Err(self.location.invalid(1, "belongs to another backup"));
+        }
+        Ok(parts.into_iter().zip(ends).collect())
+    }
+
+    pub(crate) async fn read<T: DeserializeOwned>(&self, number: u64) -> Result<T> {
+        self.decode(number, self.location.read(number).await?)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, number: u64, file: Bytes) -> Result<T> {
         format::decode(number, file.into(), self.key.as_ref())
             .map_err(|problem| self.location.invalid(number, problem))
     }
 
-    async fn create(&self, number: u64, content: &impl Serialize) -> Result<bool> {
+    pub(crate) async fn create(&self, number: u64, content: &impl Serialize) -> Result<bool> {
         self.location.create(number, format::encode(number, content, self.key.as_ref())).await
     }
 
     /// Makes this the backup of `job`, or checks that it is and has the files up to the checkpoint.
-    pub(crate) async fn claim(&self, job: &Job) -> Result<()> {
+    pub(crate) async fn claim(&self, job: &Job, layout: &Layout) -> Result<()> {
         if job.checkpoint.batches > 0 {
             return self.batch(job.id, job.checkpoint.batches).await.map(drop);
         }
@@ -55,7 +122,12 @@ impl Archive {
             base: job.base,
             has_inexact_raw: job.has_inexact_raw,
         };
-        if self.create(0, &manifest).await? || self.read::<Manifest>(0).await? == manifest {
+        let file = if *layout == Layout::default() {
+            format::encode(0, &manifest, self.key.as_ref())
+        } else {
+            format::encode_as(2, 0, &(&manifest, layout), self.key.as_ref())
+        };
+        if self.location.create(0, file).await? || self.header().await?.0 == manifest {
             return Ok(());
         }
         fail(Code::JobConflict, format!("{} holds another backup", self.location.name))
@@ -91,7 +163,7 @@ impl Archive {
             };
             return fail(Code::BackupInvalid, format!("there is no backup at {name}{hint}"));
         };
-        match self.ending_at(self.read(0).await?, last).await? {
+        match self.ending_at(self.header().await?.0, last).await? {
             Some(info) => Ok(info),
             None => fail(
                 Code::BackupInvalid,
@@ -113,6 +185,9 @@ impl Archive {
     /// set and precedes the first missing file, the backup ends before that file.
     pub(crate) async fn verify(&self, until: Option<Timestamp>) -> Result<BackupInfo> {
         let info = self.inspect().await?;
+        for (number, (_, end)) in self.parts().await?.iter().enumerate() {
+            check_files(&self.location.child(&part_folder(number)), end.batches).await?;
+        }
         let missing = self.location.first_missing().await?;
         if missing > info.end.batches {
             return Ok(info);
@@ -125,6 +200,28 @@ impl Archive {
             None => "is missing".to_owned(),
         };
         Err(self.location.invalid(missing, &problem))
+    }
+
+    /// Checks that no file of definitions is missing. Keys can be restored without them.
+    pub(crate) async fn check_definitions(&self) -> Result<()> {
+        if !self.header().await?.1.has_definitions {
+            return Ok(());
+        }
+        let folder = self.definitions().location;
+        check_files(&folder, folder.last().await?.unwrap_or(0)).await
+    }
+
+    /// Checks that this backup, which `info` describes, still has all that `job` reads.
+    pub(crate) fn check_holds(&self, info: &BackupInfo, job: &Job) -> Result<()> {
+        let is_covered = |range: &KeyRange| info.manifest.ranges.iter().any(|it| it.covers(range));
+        if info.manifest.base == job.base
+            && Some(info.latest) >= job.until
+            && job.ranges.iter().all(is_covered)
+        {
+            return Ok(());
+        }
+        let name = &self.location.name;
+        fail(Code::BackupInvalid, format!("the backup at {name} has been replaced or truncated"))
     }
 
     /// Returns the number of the first file from `low` on that ends after `position`.
@@ -144,4 +241,9 @@ impl Archive {
         }
         Ok(low)
     }
+}
+
+async fn check_files(folder: &Location, last: u64) -> Result<()> {
+    let missing = folder.first_missing().await?;
+    if missing > last { Ok(()) } else { Err(folder.invalid(missing, "is missing")) }
 }

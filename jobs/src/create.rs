@@ -1,9 +1,10 @@
 //! Checks a new job as far as possible before it starts.
-use crate::archive::{Archive, BackupInfo};
+use crate::archive::{Archive, BackupInfo, Layout};
 use crate::job::{Checkpoint, Job, Position, Secret, State, Task};
+use crate::plan::{Plan, plan_key};
 use crate::sink::Sink;
-use crate::table::job_key;
-use crate::{Destination, Jobs, Result, fail};
+use crate::table::{job_key, put, put_row};
+use crate::{Destination, Jobs, Result, Takeover, fail};
 use std::time::Duration;
 use troupe_actors::client::kv_service::CallOptions;
 use troupe_types::key::{COORDINATOR_KEYSPACE, raw_key, txn_key};
@@ -38,8 +39,18 @@ impl Jobs {
         Archive::open(location, &*self.parts.outside, key)?.verify(None).await
     }
 
-    /// Creates a job, which this node then runs.
+    /// Creates a job for keys and values, which this node then runs.
     pub async fn create(&self, new: NewJob, options: &CallOptions) -> Result<Job> {
+        self.create_with(new, Takeover::DATA_ONLY, options).await
+    }
+
+    /// Like [`Self::create`], but a job without a range treats definitions as `takeover` says.
+    pub async fn create_with(
+        &self,
+        new: NewJob,
+        mut takeover: Takeover,
+        options: &CallOptions,
+    ) -> Result<Job> {
         let id = if new.task.is_endless() {
             self.service().start_of_changes(options).await?
         } else {
@@ -50,15 +61,27 @@ impl Jobs {
         if self.read_row::<Job>(job_key(&job.name), options).await?.is_some() {
             return taken;
         }
+        let is_upgraded = self.service().can_ingest();
+        let mut with_definitions = new.range.is_none() && !takeover.is_data_only;
         let planned = async {
-            match &new.task {
-                Task::Restore { from, key, .. } => {
-                    let archive = Archive::open(from, &*self.parts.outside, *key)?;
-                    plan_restore(&mut job, &archive.inspect().await?, new.at)?;
-                    self.check_no_keys(&job, options).await
-                }
-                _ => self.plan_read(&mut job, new.range.is_some()).await,
+            if !new.task.reads_backup() {
+                return self.plan_read(&mut job, new.range.is_some()).await;
             }
+            let archive = self.archive_of(&job)?;
+            plan_restore(&mut job, &archive.inspect().await?, new.at)?;
+            let (_, layout) = archive.header().await?;
+            if !is_upgraded
+                && (layout != Layout::default() || matches!(job.task, Task::Verify { .. }))
+            {
+                return fail(
+                    Code::NotSupported,
+                    "some nodes run a build that is too old for this job; upgrade them first",
+                );
+            }
+            with_definitions &= layout.has_definitions;
+            // Encryption also proves who has written the backup.
+            takeover.with_admins |= archive.key.is_some();
+            self.check_no_keys(&job, options).await
         };
         let timed_out = fail(
             Code::LocationUnavailable,
@@ -67,7 +90,15 @@ impl Jobs {
         self.service().env().within(options.deadline, planned).await.unwrap_or(timed_out)?;
         self.make_room(&job, options).await?;
         self.set_barrier(&job, options).await?;
-        let saved = self.save(&job, Timestamp::ZERO, options).await;
+        let mut rows = vec![put(&job)];
+        if is_upgraded && job.task.backup().is_some() {
+            let at = new.at.unwrap_or(Timestamp::MAX);
+            rows.push(put_row(
+                plan_key(&job),
+                &Plan { with_definitions, takeover, at, report: None },
+            ));
+        }
+        let saved = self.if_unchanged(job_key(&job.name), Timestamp::ZERO, rows, options).await;
         let is_rejected = match &saved {
             Ok(is_saved) => !is_saved,
             Err(error) => error.code.class() != Class::Unknown,

@@ -1,10 +1,11 @@
 //! What is stored about a job, and the batches that it moves.
+use crate::fail;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::key::{PREFIX_LEN, prefix_end};
-use troupe_types::{Key, KeyRange, NodeId, Timestamp, UnixMillis};
+use troupe_types::{Code, Key, KeyRange, NodeId, Timestamp, UnixMillis};
 
 /// A key for AES-256.
 pub type Secret = [u8; 32];
@@ -84,6 +85,11 @@ fn limited<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<Change>, D::Erro
 }
 
 impl Checkpoint {
+    /// While parts copy a job's rows, it has no batches.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        (self.batches, self.rows)
+    }
+
     pub(crate) fn next_batch(&self, changes: Vec<Change>, position: Position) -> Batch {
         let size = |it: &Change| {
             it.id.key.len().saturating_sub(PREFIX_LEN)
@@ -147,6 +153,7 @@ pub enum Task {
     Feed { to: Destination, with_rows: bool, with_old: bool },
     Restore { from: String, key: Option<Secret>, rename: Option<Rename> },
     Flashback,
+    Verify { from: String, key: Option<Secret> },
 }
 
 impl Task {
@@ -158,7 +165,22 @@ impl Task {
             Self::Feed { .. } => "feed",
             Self::Restore { .. } => "restore",
             Self::Flashback => "flashback",
+            Self::Verify { .. } => "verify",
         }
+    }
+
+    /// Returns the location and key of the backup that the job reads or writes.
+    pub(crate) fn backup(&self) -> Option<(&str, Option<Secret>)> {
+        match self {
+            Self::Backup { to: name, key, .. }
+            | Self::Restore { from: name, key, .. }
+            | Self::Verify { from: name, key } => Some((name, *key)),
+            Self::Feed { .. } | Self::Flashback => None,
+        }
+    }
+
+    pub(crate) fn reads_backup(&self) -> bool {
+        matches!(self, Self::Restore { .. } | Self::Verify { .. })
     }
 
     /// An endless task may have copied past `until`, and must not stop in the middle of a later commit.
@@ -167,8 +189,8 @@ impl Task {
         *at >= Position::after(until) && !(splits_commit && self.is_endless())
     }
 
-    /// Returns whether another node may take over without being asked to. It might not see the same folder,
-    /// and nothing stops a hung node from writing old raw values to this cluster when it wakes.
+    /// Returns whether any node may take over. Other jobs that use a backup move only to a node that
+    /// has shown that it reaches the files.
     #[must_use]
     pub fn may_move(&self) -> bool {
         match self {
@@ -176,7 +198,7 @@ impl Task {
                 to.contains("://")
             }
             Self::Feed { .. } => true,
-            Self::Restore { .. } | Self::Flashback => false,
+            Self::Restore { .. } | Self::Flashback | Self::Verify { .. } => false,
         }
     }
 
@@ -187,7 +209,9 @@ impl Task {
 
     pub(crate) fn forget_secrets(&mut self) {
         match self {
-            Self::Backup { key, .. } | Self::Restore { key, .. } => *key = None,
+            Self::Backup { key, .. } | Self::Restore { key, .. } | Self::Verify { key, .. } => {
+                *key = None
+            }
             Self::Feed { to: Destination::Webhook(to) | Destination::Cluster(to), .. } => {
                 to.token = None
             }
@@ -245,8 +269,23 @@ impl Job {
                 self.ranges.iter().map(|it| rename.range(it)).collect()
             }
             Task::Restore { .. } | Task::Flashback => self.ranges.clone(),
-            Task::Backup { .. } | Task::Feed { .. } => Vec::new(),
+            Task::Backup { .. } | Task::Feed { .. } | Task::Verify { .. } => Vec::new(),
         }
+    }
+
+    pub(crate) fn is_at_rows(&self) -> bool {
+        self.checkpoint.position.resolved().is_none()
+    }
+
+    /// Checks that this row still names the run that `known` does.
+    pub(crate) fn check_run(&self, known: &Self) -> crate::Result<()> {
+        if self.id != known.id {
+            return fail(Code::JobNotFound, "it was deleted");
+        }
+        if (self.run, self.state) != (known.run, State::Running) {
+            return fail(Code::JobConflict, "it was paused, resumed or taken over");
+        }
+        Ok(())
     }
 
     pub(crate) fn has_finished(&self, at: &Checkpoint) -> bool {
@@ -255,7 +294,7 @@ impl Job {
 
     /// Returns the oldest timestamp that the job will still read from this cluster.
     pub(crate) fn oldest_needed(&self) -> Option<Timestamp> {
-        let reads_here = self.state != State::Done && !matches!(self.task, Task::Restore { .. });
+        let reads_here = self.state != State::Done && !self.task.reads_backup();
         reads_here.then(|| self.checkpoint.position.resolved().unwrap_or(self.base))
     }
 }

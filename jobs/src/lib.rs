@@ -7,6 +7,7 @@
 //! | backup | this cluster's rows, then its changes | backup files |
 //! | feed | the same | JSON files, an HTTP endpoint, or another cluster |
 //! | restore | backup files | this cluster |
+//! | verification | backup files | nothing |
 //! | flashback | this cluster's old values | this cluster |
 //!
 //! | module | subject |
@@ -14,11 +15,13 @@
 //! | `job` | what is stored about a job; batches and checkpoints |
 //! | `create`, `table`, `barrier` | checking new jobs; their rows and barriers |
 //! | `runner`, `run` | the actor that starts a node's jobs; one run of one job |
+//! | `plan`, `parts` | sharing a job among the nodes |
+//! | `definitions` | the indexes, modules, users, rules and keyspaces in a backup |
 //! | `fence` | keeping a paused or deleted job from writing |
 //! | `inherited` | the jobs that a clone must not run |
 //! | `source`, `sink`, `shrink` | the two ends; smaller batches for a sink that needs them |
 //! | `write` | applying changes to this cluster |
-//! | `archive`, `format` | a backup's files, and the bytes of one |
+//! | `archive`, `format`, `listing` | a backup's files; the bytes of one; finding backups |
 //! | `outside` | the port to everything outside the cluster |
 //! | `location`, `staging`, `http` | numbered files; creating them without hard links; the HTTP client |
 #[macro_use(planted)]
@@ -27,14 +30,18 @@ extern crate troupe_storage;
 mod archive;
 mod barrier;
 mod create;
+mod definitions;
 mod fence;
 mod format;
 mod http;
 mod inherited;
 mod job;
+mod listing;
 mod location;
 mod needs;
 mod outside;
+mod parts;
+mod plan;
 mod run;
 mod runner;
 mod shrink;
@@ -46,10 +53,13 @@ mod write;
 
 pub use archive::BackupInfo;
 pub use create::NewJob;
+pub use definitions::{Records, Registry, Report, Takeover};
 pub use http::{Connector, unavailable};
 pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
 pub use needs::needs_history;
+pub use listing::{BackupSummary, FoundBackup};
 pub use outside::{Endpoint, Outside, RealOutside};
+pub use plan::JobDetails;
 pub use run::is_transient;
 pub use runner::start;
 pub use table::{Action, Jobs, JobsParts};

@@ -9,16 +9,17 @@ use futures::stream::BoxStream;
 use futures::{Stream, TryStreamExt, future};
 use object_store::path::Path;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::Code;
+use troupe_types::{Code, UnixMillis};
 
 /// The name of a file has ten digits.
 const MAX_FILES: u64 = 10_000_000_000;
 
 pub(crate) struct Location {
     pub name: String,
-    pub store: Box<dyn ObjectStore>,
+    pub store: Arc<dyn ObjectStore>,
     folder: Path,
     extension: &'static str,
     /// Saves writing each file twice.
@@ -30,7 +31,38 @@ impl Location {
     pub(crate) fn open(name: &str, outside: &dyn Outside, extension: &'static str) -> Result<Self> {
         let name = name.strip_suffix('/').unwrap_or(name);
         let (store, folder) = outside.store(name)?;
-        Ok(Self { name: name.to_owned(), store, folder, extension, lacks_links: false.into() })
+        Ok(Self::new(name.to_owned(), store.into(), folder, extension))
+    }
+
+    /// Opens the directory that holds this node's folders.
+    pub(crate) fn directory(outside: &dyn Outside, extension: &'static str) -> Result<Self> {
+        Ok(Self::new(String::new(), outside.directory()?.into(), Path::default(), extension))
+    }
+
+    fn new(
+        name: String,
+        store: Arc<dyn ObjectStore>,
+        folder: Path,
+        extension: &'static str,
+    ) -> Self {
+        Self { name, store, folder, extension, lacks_links: false.into() }
+    }
+
+    /// Opens a folder below this one.
+    pub(crate) fn child(&self, path: &str) -> Self {
+        let name = format!("{}/{path}", self.name).trim_start_matches('/').to_owned();
+        Self::new(
+            name,
+            self.store.clone(),
+            format!("{}/{path}", self.folder).into(),
+            self.extension,
+        )
+    }
+
+    pub(crate) async fn children(&self) -> Result<Vec<Self>> {
+        let listing = self.store.list_with_delimiter(Some(&self.folder)).await;
+        let folders = listing.map_err(|error| unavailable(&self.name, &error))?.common_prefixes;
+        Ok(folders.iter().filter_map(|it| Some(self.child(it.filename()?))).collect())
     }
 
     pub(crate) fn file_name(&self, number: u64) -> String {
@@ -82,9 +114,19 @@ impl Location {
         listing.try_filter_map(number).map_err(|error| unavailable(&self.name, &error))
     }
 
+    /// Returns when a file was written, if it exists.
+    pub(crate) async fn written_at(&self, number: u64) -> Result<Option<UnixMillis>> {
+        match self.store.head(&self.path(number)).await {
+            Ok(file) => {
+                Ok(Some(UnixMillis(file.last_modified.timestamp_millis().max(0).cast_unsigned())))
+            }
+            Err(Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(unavailable(&self.name, &error)),
+        }
+    }
+
     async fn exists(&self, number: u64) -> Result<bool> {
-        staging::was_found(self.store.head(&self.path(number)).await)
-            .map_err(|error| unavailable(&self.name, &error))
+        Ok(self.written_at(number).await?.is_some())
     }
 
     /// Returns the highest number of any file. Listing all files of a large backup would take minutes.
@@ -103,11 +145,17 @@ impl Location {
         Ok((last > 0 || self.exists(0).await?).then_some(last))
     }
 
-    /// Returns the lowest number that has no file. This lists all files.
-    pub(crate) async fn first_missing(&self) -> Result<u64> {
+    /// Returns the numbers of all files in order.
+    pub(crate) async fn all_numbers(&self) -> Result<Vec<u64>> {
         let mut numbers: Vec<u64> =
             self.numbers(self.store.list(Some(&self.folder))).try_collect().await?;
         numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Returns the lowest number that has no file. This lists all files.
+    pub(crate) async fn first_missing(&self) -> Result<u64> {
+        let numbers = self.all_numbers().await?;
         Ok(numbers.iter().zip(0..).take_while(|(number, place)| *number == place).count() as u64)
     }
 

@@ -18,6 +18,16 @@ pub trait Outside: Send + Sync {
     /// Returns the store that holds `location`, and the location's folder there.
     fn store(&self, location: &str) -> Result<(Box<dyn ObjectStore>, Path)>;
 
+    /// Returns the store that holds this node's folders.
+    fn directory(&self) -> Result<Box<dyn ObjectStore>> {
+        fail(Code::NotSupported, "this node has no folders; name a location")
+    }
+
+    /// Returns whether `location` is a valid name, without opening it.
+    fn allows(&self, _location: &str) -> bool {
+        true
+    }
+
     /// Returns a client for a feed's `remote`, which is another cluster or a webhook.
     fn endpoint(&self, remote: &Remote, is_cluster: bool) -> Result<Box<dyn Endpoint>>;
 }
@@ -51,15 +61,31 @@ impl Outside for RealOutside {
         }
     }
 
+    fn directory(&self) -> Result<Box<dyn ObjectStore>> {
+        self.local_store("")
+    }
+
+    fn allows(&self, location: &str) -> bool {
+        match location.split_once("://") {
+            Some((_, rest)) => is_plain(rest),
+            None => is_plain(location) && !self.has_link(location),
+        }
+    }
+
     fn endpoint(&self, remote: &Remote, is_cluster: bool) -> Result<Box<dyn Endpoint>> {
         Ok(Box::new(Sender::new(remote, is_cluster)?))
     }
 }
 
 impl RealOutside {
-    fn local_store(&self, location: &str) -> Result<Box<dyn ObjectStore>> {
+    fn has_link(&self, location: &str) -> bool {
         let (root, folder) = (&self.directory, self.directory.join(location));
-        if folder.ancestors().take_while(|it| it != root).any(|it| it.is_symlink()) {
+        folder.ancestors().take_while(|it| it != root).any(|it| it.is_symlink())
+    }
+
+    fn local_store(&self, location: &str) -> Result<Box<dyn ObjectStore>> {
+        let root = &self.directory;
+        if self.has_link(location) {
             return fail(
                 Code::BadParameter,
                 format!("the path {location} contains a symbolic link"),
@@ -78,7 +104,9 @@ impl RealOutside {
 
 fn is_plain(path: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.=:".contains(c);
-    path.len() <= 255
+    // The folder of a backup's part does not count towards the length.
+    let (backup, part) = path.rsplit_once("/0-part-").unwrap_or((path, ""));
+    backup.len().max(part.len()) <= 255
         && path
             .split('/')
             .all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_allowed))

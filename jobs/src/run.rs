@@ -1,10 +1,12 @@
-//! One run of a job: it copies batches, and saves its checkpoint once a second.
-use crate::fence::{Fence, LANES, LEASE};
-use crate::job::{Batch, Job, State};
+//! One run of a job or of a part: it copies batches, and saves its checkpoint once a second.
+mod stages;
+
+use crate::fence::{Fence, LANES, LEASE, lease_end};
+use crate::job::{Batch, Checkpoint, Job, State, Task};
 use crate::shrink::{self, Limit};
 use crate::sink::Sink;
 use crate::source::Source;
-use crate::{Jobs, Result, fail};
+use crate::{Jobs, Result};
 use futures::FutureExt;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -14,12 +16,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::{Class, Code, Moment};
+use troupe_types::{Class, Code, Moment, Timestamp};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// An ingestion must fit into one lease. On a cluster that is too slow for that, transactions still succeed.
+const INGEST_ATTEMPTS: u32 = 2;
 
 /// Why a batch was not written.
 enum NotWritten {
@@ -34,14 +38,19 @@ struct Run {
     job: RefCell<Job>,
     /// The run may write until then.
     lease: Cell<Moment>,
+    /// The same limit by PD's time.
+    lease_end: Cell<Timestamp>,
+    /// An ingestion of this or an earlier run may still commit up to this timestamp.
+    unsettled: Cell<Option<Timestamp>>,
+    /// For a part, its job as it was when the part was taken.
+    whole: Option<Job>,
     /// Held during each attempt to write.
     writing: Mutex<()>,
 }
 
 /// Runs `job` until it ends, or until its row cannot be saved or no longer names this run.
 pub(crate) async fn run(jobs: Jobs, job: Job) {
-    let (lease, writing) = (Cell::new(Moment(0)), Mutex::new(()));
-    let (name, run) = (job.name.clone(), Run { jobs, job: job.into(), lease, writing });
+    let (name, run) = (job.name.clone(), Run::new(jobs, job, None));
     let Err(error) = run.until_stopped().await else { return };
     tracing::info!(job = name, why = %error, "the job has stopped on this node");
     if error.code == Code::JobNotFound {
@@ -50,7 +59,25 @@ pub(crate) async fn run(jobs: Jobs, job: Job) {
     }
 }
 
+/// Runs `part` until it ends, or until the run of `whole` does.
+pub(crate) async fn run_part(jobs: Jobs, part: Job, whole: Job) -> Result<()> {
+    Box::pin(Run::new(jobs, part, Some(whole)).until_stopped()).await
+}
+
 impl Run {
+    fn new(jobs: Jobs, job: Job, whole: Option<Job>) -> Self {
+        let (lease, lease_end) = (Cell::new(Moment(0)), Cell::new(Timestamp::ZERO));
+        Self {
+            jobs,
+            job: job.into(),
+            lease,
+            lease_end,
+            unsettled: Cell::new(None),
+            whole,
+            writing: Mutex::new(()),
+        }
+    }
+
     fn job(&self) -> Job {
         self.job.borrow().clone()
     }
@@ -59,27 +86,57 @@ impl Run {
         self.jobs.service().env().now()
     }
 
-    async fn sleep(&self, duration: Duration) {
-        self.jobs.service().env().spawner.sleep(duration).await;
+    fn may_ingest(&self) -> bool {
+        let job = self.job.borrow();
+        matches!(job.task, Task::Restore { .. }) && job.is_at_rows()
+    }
+
+    /// Returns the time by both clocks. A lease counts from before the job's row was checked.
+    async fn lease_start(&self) -> Result<(Moment, Timestamp)> {
+        Ok((self.now(), self.jobs.service().timestamp(&self.jobs.options()).await?))
+    }
+
+    /// Takes a lease, now that the run's own row has confirmed it.
+    async fn renew(&self, (moment, ts): (Moment, Timestamp)) -> Result<()> {
+        if let Some(whole) = &self.whole {
+            self.jobs.get(&whole.name, &self.jobs.options()).await?.check_run(whole)?;
+        }
+        self.lease.set(moment.after(LEASE));
+        self.lease_end.set(lease_end(ts));
+        Ok(())
+    }
+
+    /// Waits until no ingestion with an unknown outcome can take effect.
+    async fn settle(&self) -> Result<()> {
+        if let Some(ts) = self.unsettled.get() {
+            self.jobs.until_after(ts).await?;
+            self.unsettled.set(None);
+        }
+        Ok(())
     }
 
     /// Confirms that this run owns the job, and fences off all earlier runs.
-    async fn begin(&self) -> Result<Fence> {
-        let (job, began, options) = (self.job(), self.now(), self.jobs.options());
-        let fence = Fence { job: job.id, token: self.jobs.service().timestamp(&options).await? };
+    async fn begin(&self, token: Timestamp) -> Result<Fence> {
+        let (job, options) = (self.job(), self.jobs.options());
+        let fence = Fence::new(&job, token);
+        if self.may_ingest()
+            && self.jobs.read_row::<Timestamp>(fence.lane_key(0), &options).await?.is_some()
+        {
+            self.unsettled.set(Some(lease_end(token)));
+        }
         let claims = Vec::from_iter((0..LANES).map(|lane| fence.claim(lane)));
         // The caller's copy of the row may predate the end of the previous run.
         let current =
             self.jobs.update_with(&job.name, &claims, &options, |row| self.check_owns(row)).await?;
         self.job.replace(current);
-        self.lease.set(began.after(LEASE));
         Ok(fence)
     }
 
     async fn until_stopped(&self) -> Result<()> {
-        let fence = self.begin().await?;
+        let start = self.lease_start().await?;
+        let (fence, job) = (self.begin(start.1).await?, self.job());
         let stop = async {
-            let Err(error) = self.keep_saving().await;
+            let Err(error) = self.keep_saving(start).await;
             // A write that is abandoned could still take effect later.
             drop(self.jobs.service().env().within(self.lease.get(), self.writing.lock()).await);
             error
@@ -88,39 +145,37 @@ impl Run {
         let ended = tokio::select! {
             biased;
             error = stop => Err(error),
-            copied = self.copy(fence) => Ok(copied),
+            copied = Box::pin(self.work(fence)) => Ok(copied),
+            never = self.jobs.keep_admitting(&job, fence) => match never {},
         };
+        self.settle().await?;
         let revoked = self.jobs.revoke(fence, &self.jobs.options()).await;
         let copied = ended?;
         revoked?;
         self.job.borrow_mut().error = copied.as_ref().err().map(ToString::to_string);
         let job = self.save(if copied.is_ok() { State::Done } else { State::Failed }).await?;
         match copied {
-            Ok(()) if job.state == State::Done => {
+            Ok(()) if job.state == State::Done && self.whole.is_none() => {
                 self.jobs.remove_barrier(&job, &self.jobs.options()).await
             }
             Ok(()) => {}
+            Err(error) if self.whole.is_some() => {
+                tracing::warn!(part = job.name, %error, "a part has failed on this node")
+            }
             Err(error) => tracing::error!(job = job.name, %error, "the job has failed"),
         }
         Ok(())
     }
 
     fn check_owns(&self, row: &Job) -> Result<()> {
-        let job = self.job.borrow();
-        if row.id != job.id {
-            return fail(Code::JobNotFound, "it was deleted");
-        }
-        if (row.run, row.state) != (job.run, State::Running) {
-            return fail(Code::JobConflict, "it was paused, resumed or taken over");
-        }
-        Ok(())
+        row.check_run(&self.job.borrow())
     }
 
     async fn save(&self, state: State) -> Result<Job> {
         let job = self.job();
         let change = |row: &mut Job| {
             self.check_owns(row)?;
-            if row.checkpoint.batches < job.checkpoint.batches {
+            if row.checkpoint.progress() < job.checkpoint.progress() {
                 row.checkpoint.clone_from(&job.checkpoint);
             }
             row.error.clone_from(&job.error);
@@ -140,18 +195,20 @@ impl Run {
         Ok(saved)
     }
 
-    async fn keep_saving(&self) -> Result<Infallible> {
-        let (mut renewed_at, mut batches) = (Moment(0), self.job.borrow().checkpoint.batches);
+    async fn keep_saving(&self, start: (Moment, Timestamp)) -> Result<Infallible> {
+        self.renew(start).await?;
+        let (mut renewed_at, mut progress) = (Moment(0), self.job.borrow().checkpoint.progress());
         loop {
-            self.sleep(SAVE_INTERVAL).await;
-            let began = self.now();
+            self.jobs.sleep(SAVE_INTERVAL).await;
+            let start = self.lease_start().await?;
             let saved = self.save(State::Running).await?;
-            self.lease.set(began.after(LEASE));
+            self.renew(start).await?;
             // Only progress renews the barrier, so that a stuck job cannot fill the disks.
-            let is_due = saved.checkpoint.batches > batches
+            let is_due = self.whole.is_none()
+                && saved.checkpoint.progress() > progress
                 && self.now() >= renewed_at.after(BARRIER_INTERVAL);
             if is_due && self.jobs.set_barrier(&saved, &self.jobs.options()).await.is_ok() {
-                (renewed_at, batches) = (self.now(), saved.checkpoint.batches);
+                (renewed_at, progress) = (self.now(), saved.checkpoint.progress());
             }
         }
     }
@@ -167,12 +224,21 @@ impl Run {
     /// Repeats `step` while its error is transient, and reports the error meanwhile.
     async fn retry<T>(&self, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         let mut backoff = MIN_BACKOFF;
+        let is_assistant = self.whole.as_ref().is_some_and(|it| it.node != self.jobs.parts.node);
         loop {
             match step().await {
+                // Other nodes may still reach the location.
+                Err(error)
+                    if is_assistant
+                        && backoff == MAX_BACKOFF
+                        && error.code == Code::LocationUnavailable =>
+                {
+                    return Err(error);
+                }
                 Err(error) if is_transient(error.code) => self.on_transient(&error).await,
                 result => return result,
             }
-            self.sleep(backoff).await;
+            self.jobs.sleep(backoff).await;
             backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }
@@ -185,9 +251,8 @@ impl Run {
         }
     }
 
-    async fn copy(&self, fence: Fence) -> Result<()> {
-        let open = async || self.under_lease(Sink::open(&self.jobs, &self.job())).await;
-        let (mut sink, mut limit) = (self.retry(open).await?, None);
+    async fn copy(&self, sink: &mut Sink, fence: Fence) -> Result<()> {
+        let mut limit = None;
         'from_checkpoint: loop {
             let mut source =
                 self.retry(async || Source::open(&self.jobs, self.job(), limit).await).await?;
@@ -195,7 +260,7 @@ impl Run {
             while let Some(batch) = next? {
                 // A failed read must not cancel the write.
                 let both = tokio::try_join!(
-                    self.write(&mut sink, &batch, fence),
+                    self.write(sink, &batch, fence),
                     self.read(&mut source).map(Ok)
                 );
                 match both {
@@ -210,18 +275,47 @@ impl Run {
                     continue 'from_checkpoint;
                 }
             }
-            return self.retry(async || sink.check_complete().await).await;
+            return Ok(());
         }
     }
 
     async fn read(&self, source: &mut Source) -> Result<Option<Batch>> {
         while self.now() < source.due_at() && self.job.borrow().until.is_none() {
-            self.sleep(source.due_at().since(self.now()).min(SAVE_INTERVAL)).await;
+            self.jobs.sleep(source.due_at().since(self.now()).min(SAVE_INTERVAL)).await;
         }
         if self.job.borrow().has_finished(source.checkpoint()) {
             return Ok(None);
         }
         self.retry(async || source.next().await).await.map(Some)
+    }
+
+    /// Makes the attempt with this `number`, from 1, to write `batch`.
+    async fn append(
+        &self,
+        sink: &mut Sink,
+        batch: &Batch,
+        fence: Fence,
+        number: u32,
+    ) -> Result<Checkpoint> {
+        self.settle().await?;
+        let ingests = self.may_ingest()
+            && batch.has_rows
+            && number <= INGEST_ATTEMPTS
+            && self.jobs.service().can_ingest();
+        self.under_lease(async {
+            self.unsettled.set(ingests.then(|| self.lease_end.get()));
+            sink.append(batch, fence, self.unsettled.get())
+                .await
+                .inspect(|_| self.unsettled.set(None))
+        })
+        .await
+    }
+
+    /// Returns how many runs share the job's rate.
+    async fn rate_shares(&self) -> usize {
+        let Some(whole) = &self.whole else { return 1 };
+        let parts = self.jobs.parts_of(whole, &self.jobs.options()).await.unwrap_or_default();
+        parts.iter().filter(|it| self.jobs.is_held(it)).count().max(1)
     }
 
     async fn write(
@@ -235,9 +329,13 @@ impl Run {
         if planted!(CheckpointBeforeWrite) {
             self.job.borrow_mut().checkpoint = batch.end.clone();
         }
-        let append = async || match self.under_lease(sink.append(batch, fence)).await {
-            Ok(reached) => Ok(Ok(reached)),
-            Err(error) => shrink::after(error, batch, &task).map(Err),
+        let mut attempts = 0;
+        let append = async || {
+            attempts += 1;
+            match self.append(sink, batch, fence, attempts).await {
+                Ok(reached) => Ok(Ok(reached)),
+                Err(error) => shrink::after(error, batch, &task).map(Err),
+            }
         };
         let reached = self.retry(append).await.map_err(NotWritten::Failed)?;
         self.job.borrow_mut().checkpoint = reached.map_err(NotWritten::TooLarge)?;
@@ -249,9 +347,9 @@ impl Run {
                 .map_err(NotWritten::Failed)?;
         }
         if let Some(rate) = bytes_per_second {
-            let allowed =
-                Duration::from_secs_f64((batch.end.bytes - before.bytes) as f64 / rate as f64);
-            self.sleep(began.after(allowed).since(self.now())).await;
+            let rate = rate as f64 / self.rate_shares().await as f64;
+            let allowed = Duration::from_secs_f64((batch.end.bytes - before.bytes) as f64 / rate);
+            self.jobs.sleep(began.after(allowed).since(self.now())).await;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! The runner: starts the jobs that are assigned to its node, and takes over those of silent nodes.
+//! The runner: starts the jobs that are assigned to its node, assists with others, and takes over those of silent nodes.
 //!
 //! Place: node → jobs, one per node. Always restarted after a crash: its jobs resume from their checkpoints.
 use crate::job::{Job, State};
+use crate::parts::assist::assist;
 use crate::{Jobs, Result, fail, run};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,7 +13,7 @@ use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::runtime::supervision::{ChildHandle, start_service};
 use troupe_types::{Code, Timestamp};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(3);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A running job saves its row every second. After this long, its node is assumed to be down.
 const SILENT_AFTER_MS: u64 = 10_000;
 
@@ -20,7 +21,11 @@ const SILENT_AFTER_MS: u64 = 10_000;
 #[must_use]
 pub fn start(jobs: Jobs, parent: ActorId) -> ChildHandle {
     let env = jobs.service().env().clone();
-    let build = move |_| JobRunner { jobs: jobs.clone(), running: BTreeSet::new() };
+    let build = move |_| JobRunner {
+        jobs: jobs.clone(),
+        running: BTreeSet::new(),
+        assisted: BTreeSet::new(),
+    };
     start_service(&env, (parent, "jobs".to_owned()), MailboxSlot::empty(), build)
 }
 
@@ -28,6 +33,8 @@ pub fn start(jobs: Jobs, parent: ActorId) -> ChildHandle {
 struct JobRunner {
     jobs: Jobs,
     running: BTreeSet<Timestamp>,
+    /// Jobs and the numbers of their runs.
+    assisted: BTreeSet<(Timestamp, u64)>,
 }
 
 impl Jobs {
@@ -38,46 +45,58 @@ impl Jobs {
             && job.updated_at.get() + SILENT_AFTER_MS < self.service().cluster_time().get()
     }
 
-    /// Returns the jobs that this node should be running.
-    async fn own_jobs(&self) -> Result<Vec<Job>> {
-        let (options, node) = (self.options(), self.parts.node);
-        let is_abandoned =
-            |job: &Job| job.node != node && job.task.may_move() && self.is_silent(job);
-        let take_over = |job: &mut Job| {
-            if !is_abandoned(job) {
+    /// Moves `job` to this node, if its run is still silent.
+    pub(crate) async fn take_over(&self, job: &Job) -> Result<Job> {
+        let take = |row: &mut Job| {
+            row.check_run(job)?;
+            if !self.is_silent(row) {
                 return fail(Code::JobConflict, "another node runs the job");
             }
-            (job.node, job.run) = (node, job.run + 1);
+            (row.node, row.run) = (self.parts.node, row.run + 1);
             Ok(())
         };
-        let mut own = Vec::new();
-        for job in self.list(&options).await? {
-            if is_abandoned(&job) {
-                own.extend(self.update(&job.name, &options, take_over).await);
-            } else if job.node == node && job.state == State::Running {
-                own.push(job);
+        self.update(&job.name, &self.options(), take).await
+    }
+
+    /// Returns the running jobs, after taking over the silent ones that any node can run.
+    async fn running_jobs(&self) -> Result<Vec<Job>> {
+        let mut running = Vec::new();
+        for job in self.list(&self.options()).await? {
+            if job.node != self.parts.node && job.task.may_move() && self.is_silent(&job) {
+                running.extend(self.take_over(&job).await);
+            } else if job.state == State::Running {
+                running.push(job);
             }
         }
-        Ok(own)
+        Ok(running)
     }
 }
 
 impl JobRunner {
+    fn attend(&mut self, job: Job, cx: &mut Cx<'_, Self>) {
+        let (id, number) = (job.id, job.run);
+        if self.jobs.needs_assistance(&job) && self.assisted.insert((id, number)) {
+            cx.spawn(assist(self.jobs.clone(), job.clone()), move |runner, (), _| {
+                _ = runner.assisted.remove(&(id, number))
+            });
+        }
+        if job.node == self.jobs.parts.node && self.running.insert(id) {
+            cx.spawn(run::run(self.jobs.clone(), job), move |runner, (), _| {
+                _ = runner.running.remove(&id)
+            });
+        }
+    }
+
     fn poll(&mut self, cx: &mut Cx<'_, Self>) {
         let jobs = self.jobs.clone();
         let found = async move {
             jobs.service().env().timeout(POLL_INTERVAL, jobs.assigned.notified()).await;
-            jobs.own_jobs()
+            jobs.running_jobs()
                 .await
                 .inspect_err(|error| tracing::debug!(%error, "cannot list the jobs; will retry"))
         };
-        cx.spawn(found, |runner, own, cx| {
-            for job in own.into_iter().flatten().filter(|job| runner.running.insert(job.id)) {
-                let id = job.id;
-                cx.spawn(run::run(runner.jobs.clone(), job), move |runner, (), _| {
-                    _ = runner.running.remove(&id)
-                });
-            }
+        cx.spawn(found, |runner, running, cx| {
+            running.into_iter().flatten().for_each(|job| runner.attend(job, cx));
             runner.poll(cx);
         });
     }

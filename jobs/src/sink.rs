@@ -2,13 +2,13 @@
 //!
 //! A run starts at its saved checkpoint, so it may repeat batches, and may cut them differently. Files and
 //! other clusters accept each batch number once, and otherwise say where they stand. A webhook gets repeats.
-use crate::archive::Archive;
+use crate::archive::{Archive, Layout};
 use crate::fence::Fence;
 use crate::job::{Batch, Checkpoint, Destination, Job, Task};
 use crate::location::Location;
 use crate::{Endpoint, Jobs, Result, fail};
 use troupe_actors::client::kv_service::WatchEvents;
-use troupe_types::{Code, codec};
+use troupe_types::{Code, Timestamp, codec};
 
 /// The last line of a feed's file has this start, followed by the encoded checkpoint.
 const CHECKPOINT_LINE: &str = "{\"type\":\"checkpoint\",\"state\":\"";
@@ -19,6 +19,7 @@ enum Target {
     Webhook(Box<dyn Endpoint>),
     Cluster(Box<dyn Endpoint>),
     Local,
+    Nowhere,
 }
 
 pub(crate) struct Sink {
@@ -42,6 +43,7 @@ impl Sink {
                 Target::Cluster(outside.endpoint(to, true)?)
             }
             Task::Restore { .. } | Task::Flashback => Target::Local,
+            Task::Verify { .. } => Target::Nowhere,
         };
         Ok(Self {
             jobs: jobs.clone(),
@@ -56,15 +58,15 @@ impl Sink {
             Target::Backup(Archive { location, .. }) | Target::Files(location) => {
                 location.check_empty().await
             }
-            Target::Webhook(_) | Target::Cluster(_) | Target::Local => Ok(()),
+            Target::Webhook(_) | Target::Cluster(_) | Target::Local | Target::Nowhere => Ok(()),
         }
     }
 
     /// Opens the sink for a run of `job`.
-    pub(crate) async fn open(jobs: &Jobs, job: &Job) -> Result<Self> {
+    pub(crate) async fn open(jobs: &Jobs, job: &Job, layout: &Layout) -> Result<Self> {
         let sink = Self::new(jobs, job)?;
         if let Target::Backup(archive) = &sink.target {
-            archive.claim(job).await?;
+            archive.claim(job, layout).await?;
         }
         Ok(sink)
     }
@@ -73,12 +75,27 @@ impl Sink {
     pub(crate) async fn check_complete(&self) -> Result<()> {
         if let Target::Backup(archive) = &self.target {
             archive.verify(None).await?;
+            archive.check_definitions().await?;
         }
         Ok(())
     }
 
-    /// Writes `batch` durably, and returns the checkpoint to continue from.
-    pub(crate) async fn append(&mut self, batch: &Batch, fence: Fence) -> Result<Checkpoint> {
+    /// Writes the empty `batch` that stands for the rows of all parts. Every run would write the same.
+    pub(crate) async fn close_parts(&self, batch: &Batch, ends: &[Checkpoint]) -> Result<()> {
+        if let Target::Backup(archive) = &self.target {
+            archive.create(batch.end.batches, &(batch, ends)).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes `batch` durably, and returns the checkpoint to continue from. With `ingest_until`, its
+    /// rows may be ingested at timestamps up to that.
+    pub(crate) async fn append(
+        &mut self,
+        batch: &Batch,
+        fence: Fence,
+        ingest_until: Option<Timestamp>,
+    ) -> Result<Checkpoint> {
         let lines = || lines(&self.jobs, batch, self.with_old);
         match &mut self.target {
             Target::Backup(archive) => return archive.append(batch).await,
@@ -96,7 +113,8 @@ impl Sink {
             Target::Webhook(sender) => {
                 drop(sender.post("application/x-ndjson", lines().into()).await?)
             }
-            Target::Local => self.jobs.write_all(&batch.changes, fence).await?,
+            Target::Local => self.jobs.write_all(&batch.changes, fence, ingest_until).await?,
+            Target::Nowhere => {}
         }
         Ok(batch.end.clone())
     }

@@ -31,22 +31,15 @@ pub(crate) struct Source {
 impl Source {
     pub(crate) async fn open(jobs: &Jobs, job: Job, limit: Option<Limit>) -> Result<Self> {
         let mut backup = None;
-        if let Task::Restore { from, key, .. } = &job.task {
-            let archive = Archive::open(from, &*jobs.parts.outside, *key)?;
-            let info = match archive.verify(job.until).await {
-                // The missing file may have been restored already. If not, reading it fails.
-                Err(error) if error.code == Code::BackupInvalid && job.checkpoint.batches > 0 => {
-                    archive.inspect().await?
-                }
-                verified => verified?,
-            };
-            if info.manifest.base != job.base || Some(info.latest) < job.until {
-                return fail(
-                    Code::BackupInvalid,
-                    format!("the backup at {from} has been replaced or truncated"),
-                );
-            }
-            backup = Some(Backup { archive, info, next_file: (1, Position::START) });
+        if job.task.reads_backup() {
+            let archive = jobs.archive_of(&job)?;
+            // Otherwise the files have been listed before. If one is missing now, reading it fails.
+            let is_first = job.checkpoint.batches == 0 && job.part_of().is_none();
+            let info =
+                if is_first { archive.verify(job.until).await } else { archive.inspect().await }?;
+            archive.check_holds(&info, &job)?;
+            // Each batch has come from a later file than the one before.
+            backup = Some(Backup { archive, info, next_file: job.checkpoint.batches + 1 });
         }
         Ok(Self { jobs: jobs.clone(), job, backup, tail: None, limit, rest: VecDeque::new() })
     }
@@ -200,11 +193,24 @@ pub(crate) fn whole_commits(pending: &mut Vec<Change>, end: &ChangeId) -> Part {
 struct Backup {
     archive: Archive,
     info: BackupInfo,
-    /// The number of the first unread file, and where it begins.
-    next_file: (u64, Position),
+    /// No earlier file is needed.
+    next_file: u64,
 }
 
 impl Backup {
+    /// Returns the first file that ends after `from`, and its number. That is usually the next one.
+    async fn file_after(&self, from: &Position) -> Result<(u64, Batch)> {
+        let job = self.info.manifest.job;
+        match self.archive.batch(job, self.next_file).await {
+            Ok(batch) if batch.end.position > *from => Ok((self.next_file, batch)),
+            Err(error) if error.code != Code::BackupInvalid => Err(error),
+            Ok(_) | Err(_) => {
+                let number = self.archive.seek(&self.info, self.next_file, from).await?;
+                Ok((number, self.archive.batch(job, number).await?))
+            }
+        }
+    }
+
     async fn read(&mut self, job: &Job) -> Result<Part> {
         let until = job.until.unwrap_or(self.info.latest);
         let from = match &job.checkpoint.position {
@@ -215,18 +221,11 @@ impl Backup {
         if from >= Position::after(until) {
             return Ok((Vec::new(), from));
         }
-        let (next, begins) = &self.next_file;
-        let number = if from == *begins {
-            *next
-        } else {
-            self.archive.seek(&self.info, *next, &from).await?
-        };
-        let Batch { mut changes, end, .. } =
-            self.archive.batch(self.info.manifest.job, number).await?;
+        let (number, Batch { mut changes, end, .. }) = self.file_after(&from).await?;
         if changes.iter().any(|it| it.id.key.len() < PREFIX_LEN) {
             return fail(Code::BackupInvalid, format!("file {number} holds an invalid key"));
         }
-        self.next_file = (number + 1, end.position.clone());
+        self.next_file = number + 1;
         changes.retain(|it| {
             it.id.ts <= until && job.ranges.iter().any(|range| range.contains(&it.id.key))
         });

@@ -1,7 +1,10 @@
 //! The rows that store jobs.
 use crate::job::{Job, State};
-use crate::{Outside, Result, fail};
+use crate::parts::sharers_key;
+use crate::plan::{plan_key, shares_key};
+use crate::{Outside, Registry, Result, fail};
 use bytes::Bytes;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use tokio::sync::Notify;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, WatchEvents};
 use troupe_types::key::{COORDINATOR_KEYSPACE, JOB_ROWS, txn_key};
+use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::Consistency;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, KeyRange, NodeId, Timestamp, TraceTags, codec};
@@ -34,6 +38,9 @@ pub struct Jobs {
     pub(crate) parts: Arc<JobsParts>,
     /// Tells this node's runner that there is a job for it.
     pub(crate) assigned: Arc<Notify>,
+    /// Signals that this node has offered or ended a part. Other nodes poll.
+    pub(crate) parts_changed: Arc<Notify>,
+    pub(crate) registry: Option<Arc<dyn Registry>>,
 }
 
 /// What a user can do to a job.
@@ -53,11 +60,24 @@ pub(crate) fn row_key(table: &str, name: &str) -> Key {
 }
 
 pub(crate) fn job_key(name: &str) -> Key {
-    row_key("job", name)
+    row_key(if name.contains('/') { "part" } else { "job" }, name)
 }
 
-fn put(job: &Job) -> TxnOp {
-    TxnOp::Put { key: job_key(&job.name), value: codec::encode(job).into(), ttl_ms: None }
+pub(crate) fn put_row(key: Key, content: &impl Serialize) -> TxnOp {
+    TxnOp::Put { key, value: codec::encode(content).into(), ttl_ms: None }
+}
+
+pub(crate) fn put(job: &Job) -> TxnOp {
+    put_row(job_key(&job.name), job)
+}
+
+fn not_found(name: &str) -> ServiceError {
+    ServiceError::new(Code::JobNotFound, format!("there is no job named {name:.64}"))
+}
+
+/// Hides parts from users.
+fn check_not_part(name: &str) -> Result<()> {
+    if name.contains('/') { Err(not_found(name)) } else { Ok(()) }
 }
 
 /// Stopping a job takes several steps, so the error of one must not claim that nothing has happened.
@@ -79,7 +99,26 @@ impl Jobs {
     /// Creates the handle. [`crate::start`] starts the actor that runs jobs.
     #[must_use]
     pub fn new(parts: JobsParts) -> Self {
-        Self { parts: parts.into(), assigned: Arc::default() }
+        Self {
+            parts: parts.into(),
+            assigned: Arc::default(),
+            parts_changed: Arc::default(),
+            registry: None,
+        }
+    }
+
+    /// Lets backups hold the definitions in `registry` too.
+    #[must_use]
+    pub fn with_registry(self, registry: Arc<dyn Registry>) -> Self {
+        Self { registry: Some(registry), ..self }
+    }
+
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        self.service().env().spawner.sleep(duration).await;
+    }
+
+    pub(crate) async fn pd(&self, request: impl Into<PdRequest>) -> Result<PdReply> {
+        self.service().pd(request.into(), self.options().deadline).await
     }
 
     pub(crate) fn service(&self) -> &KvService {
@@ -109,6 +148,24 @@ impl Jobs {
         row.map(|row| Ok((decode(&row.value)?, row.commit_ts))).transpose()
     }
 
+    /// Returns the rows whose keys start with `prefix`.
+    pub(crate) async fn read_rows<T: DeserializeOwned>(
+        &self,
+        prefix: &Key,
+        options: &CallOptions,
+    ) -> Result<Vec<(Key, T)>> {
+        let (now, mut rows) = (self.service().timestamp(options).await?, Vec::new());
+        let mut rest = Some(KeyRange::prefix(prefix));
+        while let Some(range) = rest {
+            let page = self.service().rows_at(&range, now, 1 << 20, options).await?;
+            for (key, row) in page.changes.into_iter().filter_map(|it| Some((it.id.key, it.new?))) {
+                rows.push((key, decode(&row.value)?));
+            }
+            rest = page.rest;
+        }
+        Ok(rows)
+    }
+
     /// Runs `then` if the row `key` still has `version`, which is 0 for a missing row.
     pub(crate) async fn if_unchanged(
         &self,
@@ -136,27 +193,19 @@ impl Jobs {
     }
 
     pub(crate) async fn load(&self, name: &str, options: &CallOptions) -> Result<(Job, Timestamp)> {
-        let missing =
-            || ServiceError::new(Code::JobNotFound, format!("there is no job named {name:.64}"));
-        self.read_row(job_key(name), options).await?.ok_or_else(missing)
+        self.read_row(job_key(name), options).await?.ok_or_else(|| not_found(name))
     }
 
     /// Returns a job as it was last saved, or `JOB_NOT_FOUND`.
     pub async fn get(&self, name: &str, options: &CallOptions) -> Result<Job> {
+        check_not_part(name)?;
         Ok(self.load(name, options).await?.0)
     }
 
     /// Returns all jobs, oldest first.
     pub async fn list(&self, options: &CallOptions) -> Result<Vec<Job>> {
-        let (now, mut jobs) = (self.service().timestamp(options).await?, Vec::<Job>::new());
-        let mut rest = Some(KeyRange::prefix(&job_key("")));
-        while let Some(range) = rest {
-            let page = self.service().rows_at(&range, now, 1 << 20, options).await?;
-            for row in page.changes.into_iter().filter_map(|it| it.new) {
-                jobs.push(decode(&row.value)?);
-            }
-            rest = page.rest;
-        }
+        let rows = self.read_rows::<Job>(&job_key(""), options).await?;
+        let mut jobs = Vec::from_iter(rows.into_iter().map(|(_, job)| job));
         jobs.sort_by_key(|job| job.id);
         Ok(jobs)
     }
@@ -197,6 +246,7 @@ impl Jobs {
 
     /// Pauses, resumes or finishes a job. Pausing returns once the job has stopped writing.
     pub async fn control(&self, name: &str, action: Action, options: &CallOptions) -> Result<Job> {
+        check_not_part(name)?;
         let now = self.service().timestamp(options).await?;
         let change = |job: &mut Job| {
             match action {
@@ -226,7 +276,7 @@ impl Jobs {
 
     /// Stops a job and forgets it. What it has written remains. After an error, the job may be paused.
     pub async fn delete(&self, name: &str, options: &CallOptions) -> Result<Job> {
-        self.load(name, options).await?;
+        self.get(name, options).await?;
         self.stop_and_forget(name, options).await.map_err(|error| half_done(name, error))
     }
 
@@ -238,15 +288,10 @@ impl Jobs {
                 continue;
             }
             self.until_quiet(&job, options).await?;
-            if self
-                .if_unchanged(
-                    job_key(name),
-                    version,
-                    vec![TxnOp::Delete { key: job_key(name) }],
-                    options,
-                )
-                .await?
-            {
+            let mut rows = vec![job_key(name), plan_key(&job), shares_key(&job), sharers_key(&job)];
+            rows.extend(self.parts_of(&job, options).await?.iter().map(|it| job_key(&it.name)));
+            let deletes = rows.into_iter().map(|key| TxnOp::Delete { key }).collect();
+            if self.if_unchanged(job_key(name), version, deletes, options).await? {
                 self.remove_barrier(&job, options).await;
                 return Ok(job);
             }

@@ -110,7 +110,7 @@ async fn the_last_file_is_found_without_listing_the_others() {
         let mut location = Location::open("backup", &outside(&root), "backup").unwrap();
         let slow =
             ThrottleConfig { wait_list_per_entry: Duration::from_millis(1), ..Default::default() };
-        location.store = Box::new(ThrottledStore::new(InMemory::new(), slow));
+        location.store = Arc::new(ThrottledStore::new(InMemory::new(), slow));
         assert_eq!(location.last().await.unwrap(), None);
         for number in (0..=3000).filter(|it| Some(*it) != gap) {
             location.create(number, "".into()).await.unwrap();
@@ -132,6 +132,24 @@ fn a_batch_splits_a_commit_only_if_it_has_nothing_else() {
         source::whole_commits(&mut pending, &end),
         (vec![put(5, "a")], Position::Changes(end))
     );
+}
+
+#[test]
+fn the_parts_of_a_backup_cover_all_keys_once() {
+    for (sizes, count) in (0..1_u64 << 10).flat_map(|sizes| (1..7).map(move |count| (sizes, count)))
+    {
+        // PD's routes may overlap during a split.
+        let starts = ["a", "b", "c", "c", "d"].into_iter().zip(0_u32..);
+        let regions =
+            Vec::from_iter(starts.map(|(key, i)| (key.into(), 1 + ((sizes >> (2 * i)) & 3))));
+        let parts = crate::parts::divide::by_size(&regions, count);
+        assert!(
+            crate::archive::covers_all_keys(&parts) && parts.len() as u64 <= count,
+            "{parts:?}"
+        );
+        assert!(parts.len() > 1 || count < 3);
+        assert!(!crate::archive::covers_all_keys(&parts[1..]));
+    }
 }
 
 #[test]
@@ -234,7 +252,7 @@ async fn s3_answering(response: String) -> Location {
     });
     let root = tempfile::tempdir().unwrap();
     let mut location = Location::open("daily", &outside(&root), "backup").unwrap();
-    location.store = Box::new(store.build().unwrap());
+    location.store = Arc::new(store.build().unwrap());
     location
 }
 

@@ -1,4 +1,4 @@
-//! Applies changes to this cluster with ordinary writes, so that indexes, watches and feeds see them.
+//! Applies changes to this cluster as new versions, so that indexes, watches and feeds see them.
 use crate::create::user_keys;
 use crate::fence::{Fence, LANES};
 use crate::job::{Batch, Checkpoint};
@@ -6,9 +6,10 @@ use crate::table::row_key;
 use crate::{Jobs, Result, fail};
 use futures::future::join_all;
 use std::collections::BTreeMap;
-use troupe_actors::client::kv_service::CallOptions;
+use troupe_actors::client::kv_service::{CallOptions, IngestOptions, Ingested};
 use troupe_types::changes::Change;
 use troupe_types::command::RawChange;
+use troupe_types::ingest::IngestRow;
 use troupe_types::key::{PREFIX_LEN, RAW_PREFIX};
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::session::TxnOp;
@@ -21,9 +22,13 @@ const MIN_SHIFT_MS: u64 = 30_000;
 
 /// Returns the last change of each key in key order: those of raw keys, and the others.
 fn net_changes(changes: &[Change]) -> (Vec<&Change>, Vec<&Change>) {
+    let is_raw = |change: &&Change| change.id.key.first() == Some(&RAW_PREFIX);
+    if changes.is_sorted_by(|a, b| a.id.key < b.id.key) {
+        return changes.iter().partition(is_raw);
+    }
     let mut last = BTreeMap::new();
     last.extend(changes.iter().map(|change| (&change.id.key, change)));
-    last.into_values().partition(|change| change.id.key.first() == Some(&RAW_PREFIX))
+    last.into_values().partition(is_raw)
 }
 
 fn chunks<'a>(changes: &'a [&'a Change]) -> impl Iterator<Item = &'a [&'a Change]> {
@@ -87,9 +92,42 @@ impl Jobs {
         Ok(())
     }
 
-    /// Applies `changes` in many writes. Safe to repeat.
-    pub(crate) async fn write_all(&self, changes: &[Change], fence: Fence) -> Result<()> {
-        let (raw, txn) = net_changes(changes);
+    /// Ingests sorted rows of one key space. Returns `false` if they need ordinary writes.
+    async fn ingest(&self, rows: &[&Change], not_after: Timestamp) -> Result<bool> {
+        let (now, clock) = (self.service().cluster_time(), &self.service().env().clock);
+        let (date, shift_ms) = (clock.unix(), clock.shift().ms);
+        let row = |change: &&Change| {
+            let RawValue { value, mut expires_at } = change.new.clone()?;
+            if let Some(at) = &mut expires_at
+                && change.id.key.first() != Some(&RAW_PREFIX)
+            {
+                let ttl_ms =
+                    at.get().checked_sub(now_for(change.id.ts, now, date, shift_ms).get())?;
+                *at = UnixMillis(now.get().saturating_add(ttl_ms));
+            }
+            Some(IngestRow { expires_at, ..IngestRow::put(change.id.key.clone(), value) })
+        };
+        let rows = Vec::from_iter(rows.iter().filter_map(row));
+        let how = IngestOptions { not_after: Some(not_after), ..IngestOptions::default() };
+        Ok(rows.is_empty()
+            || matches!(self.service().ingest(rows, how, &self.options()).await?, Ingested::Done))
+    }
+
+    /// Applies `changes` in many writes. Safe to repeat. `ingest_until` is only for rows in an empty range.
+    pub(crate) async fn write_all(
+        &self,
+        changes: &[Change],
+        fence: Fence,
+        ingest_until: Option<Timestamp>,
+    ) -> Result<()> {
+        let (mut raw, mut txn) = net_changes(changes);
+        for rows in [&mut raw, &mut txn] {
+            if let Some(not_after) = ingest_until
+                && self.ingest(rows, not_after).await?
+            {
+                rows.clear();
+            }
+        }
         for chunk in chunks(&raw) {
             self.write_raw(chunk, &self.options()).await?;
         }
@@ -101,12 +139,7 @@ impl Jobs {
     /// Commits the share of `changes` that falls to `lane`.
     async fn write_lane(&self, changes: &[&Change], fence: Fence, lane: usize) -> Result<()> {
         for chunk in chunks(changes).skip(lane).step_by(LANES) {
-            let mut ops = self.txn_ops(chunk);
-            // A condition alone leaves a record that every later read of the lane must skip.
-            ops.push(fence.claim(lane));
-            if !self.service().txn_once(fence.guard(lane, ops), &self.options()).await?.succeeded {
-                return fail(Code::JobConflict, "the job was paused, deleted or moved");
-            }
+            self.write_fenced(fence, lane, self.txn_ops(chunk)).await?;
         }
         Ok(())
     }

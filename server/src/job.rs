@@ -23,6 +23,15 @@ const COLUMNS: &[Column] = &[
     column("LOCATION", "/location", Cell::Plain),
     column("ERROR", "/error", Cell::Plain),
 ];
+const BACKUP_COLUMNS: &[Column] = &[
+    column("LOCATION", "/location", Cell::Plain),
+    column("WRITTEN", "/written", Cell::Plain),
+    column("RESTORES UP TO", "/contents/latest/time", Cell::Plain),
+    column("ROWS", "/contents/rows", Cell::Plain),
+    column("SIZE", "/contents/bytes", Cell::Bytes),
+    column("ENCRYPTED", "/encrypted", Cell::Plain),
+    column("ERROR", "/error", Cell::Plain),
+];
 
 /// What a command waits for.
 #[derive(Clone, Copy, PartialEq)]
@@ -47,8 +56,35 @@ pub async fn run(client: &ClientArgs, command: &JobsCommand) -> Result<(), CliEr
     let answer = connection.send(&request).await?.json()?;
     match command {
         JobsCommand::Job(JobCommand::List) => print_list(client.output, &answer, COLUMNS),
-        _ => print_object(client.output, &wait(&connection, answer, goal).await?),
+        JobsCommand::Backup(BackupCommand::List { .. }) => {
+            if answer["truncated"] == true {
+                eprintln!("troupe: there are too many folders to search; name a narrower location");
+            }
+            print_list(client.output, &answer, BACKUP_COLUMNS)
+        }
+        _ => {
+            let job = wait(&connection, answer, goal).await?;
+            print_object(client.output, &job)?;
+            if goal == Goal::Done && job["kind"] == "restore" {
+                warn_of_omissions(&job);
+            }
+            Ok(())
+        }
     }
+}
+
+fn warn_of_omissions(restore: &Value) {
+    if let Some(note) = restore["note"].as_str().filter(|_| restore["rows"] == 0) {
+        eprintln!("troupe: {note}");
+    }
+    for line in restore["skipped"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        eprintln!("troupe: not restored: {line}");
+    }
+}
+
+/// Omits a flag that is not set, which a node of an older build would not know.
+fn flag(is_set: bool) -> Option<bool> {
+    is_set.then_some(true)
 }
 
 fn without_secrets(mut request: ApiRequest) -> ApiRequest {
@@ -112,20 +148,40 @@ fn request(command: &JobsCommand) -> Result<(ApiRequest, Goal), CliError> {
             let body = without_nulls(json!({ "from": location, "key": read(key_file)? }));
             return Ok((ApiRequest::post("/v1/backups/inspect", body), Goal::Nothing));
         }
-        JobsCommand::Backup(BackupCommand::Create { archive, at, continuous, interval, job }) => {
+        JobsCommand::Backup(BackupCommand::List { location, key_file }) => {
+            let body = without_nulls(json!({ "from": location, "key": read(key_file)? }));
+            return Ok((ApiRequest::post("/v1/backups/list", body), Goal::Nothing));
+        }
+        JobsCommand::Backup(BackupCommand::Verify { archive, name, rate, detach }) => {
+            let (from, key) = (&archive.location, read(&archive.key_file)?);
+            let body =
+                without_nulls(json!({ "from": from, "key": key, "name": name, "rate": rate }));
+            let goal = if *detach { Goal::Nothing } else { Goal::Done };
+            return Ok((ApiRequest::post("/v1/backups/verify", body), goal));
+        }
+        JobsCommand::Backup(BackupCommand::Create {
+            archive,
+            at,
+            continuous,
+            interval,
+            data_only,
+            job,
+        }) => {
             let (to, key) = (&archive.location, read(&archive.key_file)?);
-            let body = json!({ "to": to, "key": key, "at": at, "continuous": continuous, "interval": interval });
+            let body = json!({
+                "to": to, "key": key, "at": at, "continuous": continuous, "interval": interval,
+                "data_only": flag(*data_only),
+            });
             ("/v1/backups", &**job, if *continuous { Goal::Rows } else { Goal::Done }, body)
         }
-        JobsCommand::Restore { archive, at, new_prefix, job } => {
+        JobsCommand::Restore { archive, at, new_prefix, data_only, with_admins, job } => {
             let (from, key, prefix) =
                 (&archive.location, read(&archive.key_file)?, bytes(job, new_prefix));
-            (
-                "/v1/restores",
-                job,
-                Goal::Done,
-                json!({ "from": from, "key": key, "at": at, "new_prefix": prefix }),
-            )
+            let body = json!({
+                "from": from, "key": key, "at": at, "new_prefix": prefix,
+                "data_only": flag(*data_only), "with_admins": flag(*with_admins),
+            });
+            ("/v1/restores", job, Goal::Done, body)
         }
         JobsCommand::Flashback { job, .. } if range(job).is_null() => {
             return Err(CliError::Usage(

@@ -9,9 +9,11 @@
 //! | `batch` | pure: changes that commit together |
 //! | `rows`, `store` | the state in transactional rows; its copy on each node |
 //! | `round` | runs requests against the copy, and commits their changes |
+//! | `direct` | the same without a client, for backups |
 //! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
 //! | `wake` | tells watchers that there are changes |
 mod batch;
+mod direct;
 mod draft;
 mod leases;
 mod round;
@@ -22,6 +24,7 @@ mod user_watch;
 mod wake;
 mod watch;
 
+pub(crate) use direct::Direct;
 pub(crate) use draft::Draft;
 pub(crate) use store::EtcdState;
 pub(crate) use watch::{watch_one, watch_one_of};

@@ -7,6 +7,7 @@
 //! | `head` | the number of the last change. A commit checks it, so the changes form one sequence |
 //! | `log_queue` | a [`Ticket`] for each node that waits to commit. One scan reads it with the end of `log` |
 use super::state::State;
+use crate::proto::mvccpb::KeyValue;
 use crate::proto::troupe::meta::{Change, Lease};
 use bytes::Bytes;
 use prost::Message;
@@ -79,8 +80,8 @@ impl Rows {
         news.queue.sort();
         if news.log.first().is_some_and(|first| first.number != next) {
             let state = news.reloaded.insert(State::default());
-            for row in self.scan(KeyRange::prefix(&self.key("key", b"")), now).await? {
-                state.insert(decode(&row)?);
+            for record in self.records(now).await? {
+                state.insert(record);
             }
             for row in self.scan(KeyRange::prefix(&self.key("lease", b"")), now).await? {
                 let lease: Lease = decode(&row)?;
@@ -88,6 +89,10 @@ impl Rows {
             }
         }
         Ok(news)
+    }
+
+    pub(super) async fn records(&self, ts: Timestamp) -> Result<Vec<KeyValue>, Status> {
+        self.scan(KeyRange::prefix(&self.key("key", b"")), ts).await?.iter().map(decode).collect()
     }
 
     async fn scan(&self, range: KeyRange, ts: Timestamp) -> Result<Vec<TxnRow>, Status> {

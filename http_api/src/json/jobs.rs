@@ -4,7 +4,11 @@ use super::formats;
 use super::reply::{Decimal, user_part};
 use super::txn::when::WallTime;
 use serde::{Deserialize, Serialize};
-use troupe_jobs::{BackupInfo, Destination, Job, Jobs, Position, State, Task};
+use std::collections::BTreeMap;
+use troupe_jobs::{
+    BackupInfo, BackupSummary, Destination, FoundBackup, Job, JobDetails, Jobs, Position, State,
+    Task,
+};
 use troupe_types::key::keyspace_of;
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
 use utoipa::ToSchema;
@@ -39,6 +43,9 @@ pub struct BackupBody {
     /// How often a continuous backup writes a file. Default: 10s.
     #[schema(value_type = Option<formats::Duration>)]
     pub interval: Option<String>,
+    /// Omit indexes, modules, users, rules and keyspaces, as a backup of a range always does.
+    #[serde(default)]
+    pub data_only: bool,
     /// Encrypt the files with this key of 64 hexadecimal digits.
     pub key: Option<String>,
     /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
@@ -57,6 +64,30 @@ pub struct InspectBody {
     pub key: Option<String>,
 }
 
+/// Where to look for backups.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListBackupsBody {
+    /// A folder, or an `s3://`, `gs://` or `az://` URL. Default: the node's `jobs.directory`.
+    pub from: Option<String>,
+    /// The key of the encrypted backups to describe.
+    pub key: Option<String>,
+}
+
+/// A request to read all files of a backup.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyBackupBody {
+    /// The backup's location.
+    pub from: String,
+    /// The backup's encryption key.
+    pub key: Option<String>,
+    /// Up to 40 letters, digits, `-` or `_`. Default: the kind of job and a timestamp.
+    pub name: Option<String>,
+    /// Maximum size of the keys and values to read per second, e.g. `50MiB`. Default: no limit.
+    pub rate: Option<String>,
+}
+
 /// A request for a restore.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -69,6 +100,12 @@ pub struct RestoreBody {
     pub range: Option<JobRange>,
     /// Replaces the `prefix` of `range` in each key. If the range has none, it is added in front.
     pub new_prefix: Option<BytesIn>,
+    /// Omit indexes, modules, users, rules and keyspaces, as a restore of a range always does.
+    #[serde(default)]
+    pub data_only: bool,
+    /// Restore administrators and their tokens even if the backup is not encrypted.
+    #[serde(default)]
+    pub with_admins: bool,
     /// The time to restore. Default: the latest in the backup.
     #[schema(value_type = Option<formats::Time>)]
     pub at: Option<String>,
@@ -168,6 +205,7 @@ impl From<Timestamp> for PointInTime {
     }
 }
 
+const NO_MATCH: &str = "no keys were restored: the backup has none in this range at this time; check the prefix, key space and keyspace";
 const NO_RAW: &str = "without cluster.raw-history, raw keys are not sent";
 const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are copied once, as they are when the backup reaches them";
 
@@ -175,7 +213,7 @@ const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are copied 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobOut {
     pub name: String,
-    /// `backup`, `restore`, `feed` or `flashback`.
+    /// `backup`, `restore`, `verify`, `feed` or `flashback`.
     pub kind: &'static str,
     /// `running`, `paused`, `failed`, `done` or `deleted`.
     pub state: &'static str,
@@ -185,9 +223,18 @@ pub struct JobOut {
     pub ranges: Vec<JobRangeOut>,
     /// The node that runs it.
     pub node: u64,
+    /// The nodes that share its rows, if they are divided. Only `GET /v1/jobs/{name}` has this and the next two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<Vec<u64>>,
+    /// How many of the backup's definitions the cluster has after a restore, by kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<BTreeMap<String, u64>>,
+    /// The definitions that a restore has left out, each with the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Vec<String>>,
     /// A flashback to this time undoes a flashback or restore.
     pub created: PointInTime,
-    /// Batches or files written so far.
+    /// Batches or files written so far. Rows that the nodes share count as one.
     pub batches: u64,
     /// Rows and changes copied so far.
     pub rows: u64,
@@ -216,6 +263,7 @@ fn location(task: &Task) -> Option<String> {
     match task {
         Task::Backup { to: name, .. }
         | Task::Restore { from: name, .. }
+        | Task::Verify { from: name, .. }
         | Task::Feed { to: Destination::Files(name), .. } => Some(name.clone()),
         Task::Feed { to: Destination::Webhook(to) | Destination::Cluster(to), .. } => {
             // The rest of a URL may hold a secret.
@@ -237,8 +285,15 @@ impl JobOut {
         let remedy = match job.task.may_move() {
             true => "another node will take over",
             false => {
-                "restart that node, or shut it down and then run `troupe job resume --here` on another"
+                "unless another node takes over, restart that node, or shut it down and then run `troupe job resume --here` on another"
             }
+        };
+        let note = match job.task {
+            Task::Restore { .. } if job.state == State::Done && job.checkpoint.rows == 0 => {
+                Some(NO_MATCH)
+            }
+            Task::Feed { .. } => job.has_inexact_raw.then_some(NO_RAW),
+            _ => job.has_inexact_raw.then_some(INEXACT_RAW),
         };
         let silence = jobs
             .is_silent(&job)
@@ -254,6 +309,9 @@ impl JobOut {
             location: location(&job.task),
             ranges: job.ranges.iter().map(JobRangeOut::from).collect(),
             node,
+            nodes: None,
+            restored: None,
+            skipped: None,
             created: job.id.into(),
             batches: job.checkpoint.batches,
             rows: job.checkpoint.rows,
@@ -266,13 +324,18 @@ impl JobOut {
                 .filter(|_| follows)
                 .map(|ts| now.get().saturating_sub(ts.physical_ms())),
             error: silence.or(job.error),
-            note: job.has_inexact_raw.then_some(if matches!(job.task, Task::Feed { .. }) {
-                NO_RAW
-            } else {
-                INEXACT_RAW
-            }),
+            note,
             name: job.name,
         }
+    }
+
+    /// Adds what the job's other rows say.
+    #[must_use]
+    pub fn with_details(self, JobDetails { nodes, report }: JobDetails) -> Self {
+        let nodes =
+            Some(Vec::from_iter(nodes.iter().map(|it| it.get()))).filter(|it| !it.is_empty());
+        let (restored, skipped) = report.map(|it| (it.restored, it.skipped)).unzip();
+        Self { nodes, restored, skipped, ..self }
     }
 }
 
@@ -289,6 +352,8 @@ pub struct BackupOut {
     pub latest: PointInTime,
     pub ranges: Vec<JobRangeOut>,
     pub files: u64,
+    /// Whether it also holds indexes, modules, users, rules and keyspaces.
+    pub definitions: bool,
     /// Rows and changes.
     pub rows: u64,
     /// The size of their keys and values, uncompressed.
@@ -303,10 +368,52 @@ impl From<BackupInfo> for BackupOut {
             earliest: manifest.base.into(),
             latest: latest.into(),
             ranges: manifest.ranges.iter().map(JobRangeOut::from).collect(),
-            files: end.batches + 1,
+            files: end.batches.saturating_add(1),
+            definitions: false,
             rows: end.rows,
             bytes: end.bytes,
             note: manifest.has_inexact_raw.then_some(INEXACT_RAW),
         }
     }
+}
+
+impl From<BackupSummary> for BackupOut {
+    fn from(BackupSummary { info, files, has_definitions }: BackupSummary) -> Self {
+        Self { files, definitions: has_definitions, ..Self::from(info) }
+    }
+}
+
+/// A backup in a listing. It has either `contents` or `error`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ListedBackup {
+    pub location: String,
+    /// When its first file was written or copied here.
+    #[schema(value_type = String)]
+    pub written: WallTime,
+    pub encrypted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contents: Option<BackupOut>,
+    /// Why it cannot be described: it is unfinished or damaged, or needs another key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl From<FoundBackup> for ListedBackup {
+    fn from(FoundBackup { location, written_at, is_encrypted, summary }: FoundBackup) -> Self {
+        Self {
+            location,
+            written: WallTime(written_at),
+            encrypted: is_encrypted,
+            error: summary.as_ref().err().cloned(),
+            contents: summary.ok().map(BackupOut::from),
+        }
+    }
+}
+
+/// Backups, sorted by location.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BackupsOut {
+    pub items: Vec<ListedBackup>,
+    /// Whether the search stopped after 2,000 folders. List a narrower location to see the rest.
+    pub truncated: bool,
 }

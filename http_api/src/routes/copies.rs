@@ -5,7 +5,8 @@ use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, read_duration};
 use crate::json::jobs::{
-    BackupBody, BackupOut, FeedBody, FlashbackBody, InspectBody, JobOut, JobRange, RestoreBody,
+    BackupBody, BackupOut, BackupsOut, FeedBody, FlashbackBody, InspectBody, JobOut, JobRange,
+    ListBackupsBody, ListedBackup, RestoreBody, VerifyBackupBody,
 };
 use crate::json::strict::{in_range, not_one_of};
 use crate::range::{Bounds, BoundsIn};
@@ -15,7 +16,7 @@ use actix_web::http::header;
 use actix_web::{HttpResponse, web};
 use std::time::Duration;
 use troupe_config::ByteSize;
-use troupe_jobs::{Destination, NewJob, Remote, Rename, Secret, Task};
+use troupe_jobs::{Destination, NewJob, Remote, Rename, Secret, Takeover, Task};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::{Code, KeyRange, Timestamp};
 
@@ -49,7 +50,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/backups",
         name: "backups_create",
         summary: "Start a backup",
-        about: "Copies a snapshot to a folder or an object store. A continuous backup then adds all changes until it is finished.",
+        about: "Copies a snapshot to a folder or an object store, on all nodes that reach it. Without a range, it includes indexes, modules, users, rules and keyspaces. A continuous backup then adds all changes until it is finished.",
         takes: Content::Json(schema::<BackupBody>),
         curl: "curl localhost:20180/v1/backups -d '{\"name\":\"monday\",\"to\":\"monday\",\"continuous\":true}'",
         route: || web::to(backup),
@@ -69,10 +70,33 @@ pub const OPERATIONS: &[Operation] = &[
         ..START
     },
     Operation {
+        path: "/v1/backups/list",
+        name: "backups_list",
+        summary: "List backups",
+        about: "Finds the backups at or below a location, and reads the first and last files of each.",
+        takes: Content::Json(schema::<ListBackupsBody>),
+        replies: &[Reply::json::<BackupsOut>(200, "The backups.")],
+        errors: &[Code::BadJson, Code::TooLarge, Code::LocationUnavailable],
+        curl: "curl localhost:20180/v1/backups/list -d '{}'",
+        writes: false,
+        route: || web::to(list),
+        ..START
+    },
+    Operation {
+        path: "/v1/backups/verify",
+        name: "backups_verify",
+        summary: "Start to verify a backup",
+        about: "Reads, decrypts and decodes the files as a restore would, but writes no keys. The job fails if a file is missing or damaged, and names it.",
+        takes: Content::Json(schema::<VerifyBackupBody>),
+        curl: "curl localhost:20180/v1/backups/verify -d '{\"from\":\"monday\"}'",
+        route: || web::to(verify),
+        ..START
+    },
+    Operation {
         path: "/v1/restores",
         name: "restores_create",
         summary: "Start a restore",
-        about: "Writes the keys of a backup, as of any time that it covers, into an empty range. Do not use the range until the job is done.",
+        about: "Writes the keys of a backup, as of any time that it covers, into an empty range. Without a range, it also adds the definitions that the cluster lacks. Do not use the range until the job is done.",
         takes: Content::Json(schema::<RestoreBody>),
         curl: "curl localhost:20180/v1/restores -d '{\"from\":\"monday\",\"range\":{\"prefix\":\"user/\"},\"new_prefix\":\"copy/\"}'",
         route: || web::to(restore),
@@ -164,8 +188,13 @@ async fn time(
     moment::optional(call, name, text.as_deref(), &call.options()).await
 }
 
-async fn start(call: &Call, new: NewJob) -> HandlerResult {
-    let job = jobs::describe(call, call.state.parts.jobs.create(new, &call.options()).await?);
+fn takeover(call: &Call, is_data_only: bool, with_admins: bool) -> Takeover {
+    Takeover { is_data_only, with_admins, author: call.context.credential.author() }
+}
+
+async fn start(call: &Call, new: NewJob, takeover: Takeover) -> HandlerResult {
+    let job = call.state.parts.jobs.create_with(new, takeover, &call.options()).await?;
+    let job = jobs::describe(call, job);
     call.note_for_audit(&format!(
         "job {} {}",
         job.name,
@@ -186,31 +215,64 @@ async fn backup(mut call: Call, body: Body) -> HandlerResult {
         bytes_per_second: rate(body.rate)?,
         interval: interval(body.interval)?,
     };
-    start(&call, new).await
+    start(&call, new, takeover(&call, body.data_only, false)).await
 }
 
-async fn inspect(call: Call, body: Body) -> HandlerResult {
-    let (body, parts) = (call.json::<InspectBody>(body).await?, &call.state.parts);
-    let found =
-        parts.env.within(call.deadline(), parts.jobs.inspect(&body.from, secret(body.key)?)).await;
-    let mut shown = BackupOut::from(found.ok_or_else(|| {
-        Problem::new(
-            Code::LocationUnavailable,
-            "the backup's files could not be listed before the deadline; try a longer timeout",
-        )
-    })??);
-    // Only the times that a restore can be given as dates. Earlier ones may be from another cluster.
+fn too_slow() -> Problem {
+    let detail = "the files could not be listed before the deadline; try a longer timeout";
+    Problem::new(Code::LocationUnavailable, detail)
+}
+
+/// Shows as dates only the times that a restore can be given as dates. Earlier ones may be from another cluster.
+fn show_dates(call: &Call, shown: &mut BackupOut) {
     for point in [&mut shown.earliest, &mut shown.latest] {
         let date = point.time.dated(call.shift());
         if date.0 >= call.shift().since {
             point.time = date;
         }
     }
+}
+
+async fn inspect(call: Call, body: Body) -> HandlerResult {
+    let (body, parts) = (call.json::<InspectBody>(body).await?, &call.state.parts);
+    let found =
+        parts.env.within(call.deadline(), parts.jobs.summary(&body.from, secret(body.key)?)).await;
+    let mut shown = BackupOut::from(found.ok_or_else(too_slow)??);
+    show_dates(&call, &mut shown);
     ok(&shown)
+}
+
+async fn list(call: Call, body: Body) -> HandlerResult {
+    let (body, parts) = (call.json::<ListBackupsBody>(body).await?, &call.state.parts);
+    let search = parts.jobs.find_backups(body.from.as_deref(), secret(body.key)?);
+    let (found, truncated) =
+        parts.env.within(call.deadline(), search).await.ok_or_else(too_slow)??;
+    let mut items = Vec::from_iter(found.into_iter().map(ListedBackup::from));
+    items.iter_mut().flat_map(|it| &mut it.contents).for_each(|it| show_dates(&call, it));
+    ok(&BackupsOut { items, truncated })
+}
+
+async fn verify(call: Call, body: Body) -> HandlerResult {
+    let body = call.json::<VerifyBackupBody>(body).await?;
+    let new = NewJob {
+        name: body.name,
+        task: Task::Verify { from: body.from, key: secret(body.key)? },
+        range: None,
+        at: None,
+        bytes_per_second: rate(body.rate)?,
+        interval: None,
+    };
+    start(&call, new, takeover(&call, false, false)).await
 }
 
 async fn restore(mut call: Call, body: Body) -> HandlerResult {
     let body = call.json::<RestoreBody>(body).await?;
+    if body.with_admins && (body.data_only || body.range.is_some()) {
+        return Err(Problem::bad_parameter(
+            "with_admins",
+            "a restore of a range, or of data only, has no users",
+        ));
+    }
     let has_prefix = body.range.as_ref().is_some_and(|it| it.prefix.is_some());
     let range = body.range.map(|it| stored_range(&mut call, it)).transpose()?;
     let rename = match (body.new_prefix.map(|it| it.key()).transpose()?, &range) {
@@ -244,6 +306,7 @@ async fn restore(mut call: Call, body: Body) -> HandlerResult {
             bytes_per_second: rate(body.rate)?,
             interval: None,
         },
+        takeover(&call, body.data_only, body.with_admins),
     )
     .await
 }
@@ -262,6 +325,7 @@ async fn flashback(mut call: Call, body: Body) -> HandlerResult {
             bytes_per_second: rate(body.rate)?,
             interval: None,
         },
+        Takeover::DATA_ONLY,
     )
     .await
 }
@@ -293,7 +357,7 @@ async fn feed(mut call: Call, body: Body) -> HandlerResult {
         bytes_per_second: rate(body.rate)?,
         interval: interval(body.interval)?,
     };
-    start(&call, new).await
+    start(&call, new, Takeover::DATA_ONLY).await
 }
 
 async fn apply(call: Call, body: Body) -> HandlerResult {

@@ -108,7 +108,10 @@ async fn list(call: Call) -> HandlerResult {
 }
 
 async fn get(request: HttpRequest, call: Call) -> HandlerResult {
-    ok(&describe(&call, call.state.parts.jobs.get(name_of(&request), &call.options()).await?))
+    let (jobs, options) = (&call.state.parts.jobs, call.options());
+    let job = jobs.get(name_of(&request), &options).await?;
+    let details = jobs.details(&job, &options).await?;
+    ok(&describe(&call, job).with_details(details))
 }
 
 async fn control(request: HttpRequest, call: Call, action: Action) -> HandlerResult {

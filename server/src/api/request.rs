@@ -122,8 +122,9 @@ impl ApiRequest {
     /// Returns whether the request can change anything.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        const READS: [&str; 8] = [
+        const READS: [&str; 9] = [
             "/v1/backups/inspect",
+            "/v1/backups/list",
             "/v1/query",
             "/v1/placement/check",
             "/v1/raw/get",

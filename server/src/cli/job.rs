@@ -42,7 +42,7 @@ pub struct ArchiveArgs {
 /// The top-level commands for jobs.
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
-    /// Create or inspect a backup
+    /// Create, list and check backups
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Restore a backup into an empty range
@@ -55,6 +55,12 @@ pub enum JobsCommand {
         /// Replace --prefix with this prefix in each key
         #[arg(long, value_name = "PREFIX")]
         new_prefix: Option<String>,
+        /// Omit indexes, modules, users, rules and keyspaces, as a restore of a range always does
+        #[arg(long)]
+        data_only: bool,
+        /// Restore administrators and their tokens even if the backup is not encrypted
+        #[arg(long, conflicts_with = "data_only")]
+        with_admins: bool,
         #[command(flatten)]
         job: NewJobArgs,
     },
@@ -73,7 +79,7 @@ pub enum JobsCommand {
     Job(JobCommand),
 }
 
-/// Create or inspect a backup.
+/// Create, list and check backups.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Copy a snapshot of all keys, or of a range, to an empty location
@@ -89,11 +95,36 @@ pub enum BackupCommand {
         /// Write the changes this often [server default: 10s]
         #[arg(long, value_name = "TIME", requires = "continuous")]
         interval: Option<String>,
+        /// Omit indexes, modules, users, rules and keyspaces, as a backup of a range always does
+        #[arg(long)]
+        data_only: bool,
         #[command(flatten)]
         job: Box<NewJobArgs>,
     },
     /// Print the key ranges and period that a backup covers
     Inspect(ArchiveArgs),
+    /// List the backups at or below a location
+    List {
+        /// Folder, or an s3://, gs:// or az:// URL [default: the node's jobs.directory]
+        location: Option<String>,
+        /// Describe the backups that are encrypted with the key in this file
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+    },
+    /// Read every file of a backup, and fail if one is missing or damaged
+    Verify {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// Name the job
+        #[arg(long)]
+        name: Option<String>,
+        /// Read at most this much per second, e.g. 50MiB
+        #[arg(long, value_name = "SIZE")]
+        rate: Option<String>,
+        /// Return as soon as the job has started
+        #[arg(long)]
+        detach: bool,
+    },
 }
 
 /// Send all changes to files, an HTTP endpoint or another cluster.

@@ -126,6 +126,16 @@ impl Modules {
         info_of(&row.ok_or_else(|| not_found(name))?)
     }
 
+    pub(crate) async fn code(
+        &self,
+        name: &str,
+        options: &CallOptions,
+    ) -> Result<Bytes, ServiceError> {
+        check_name(name)?;
+        let (row, _) = self.reader.get(code_key(name), None, options).await?;
+        Ok(row.ok_or_else(|| not_found(name))?.value)
+    }
+
     pub(crate) async fn list(
         &self,
         options: &CallOptions,

@@ -46,6 +46,19 @@ impl KvService {
         self.modules.get(name, options).await.map_err(|error| options.caller.censor(error))
     }
 
+    /// Returns a module as it was uploaded.
+    ///
+    /// # Errors
+    /// `MODULE_NOT_FOUND`.
+    pub async fn module_code(
+        &self,
+        name: &str,
+        options: &CallOptions,
+    ) -> Result<Bytes, ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        self.modules.code(name, options).await
+    }
+
     /// Lists all modules, sorted by name.
     pub async fn modules(&self, options: &CallOptions) -> Result<Vec<ModuleInfo>, ServiceError> {
         options.caller.check(Need::AnyKey(Level::Read))?;
