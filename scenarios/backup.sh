@@ -48,7 +48,7 @@ step "a missing or wrong key, a missing file and a time outside the backup are r
 fails_with "provide its key" restore full
 fails_with "cannot be decrypted" restore full --key-file <(openssl rand -hex 32)
 fails_with "can restore timestamps from $started" restore full "${KEY[@]}" --at $((started - 1))
-file=$folder/full/0000000002.backup
+file=$folder/full/0-part-0/0000000002.backup
 mv "$file" "$TROUPE_SCRATCH/intact"
 fails_with "0000000002.backup is missing" backup inspect full "${KEY[@]}"
 
