@@ -47,7 +47,7 @@ troupe job finish all
 step "one command brings all of it to a new cluster"
 new_cluster
 operator=$(new_token admin)
-troupe restore all --with-admins --token-file <(echo "$operator")
+troupe restore all --with-admins --token "$operator"
 expect '.rows == 51 and .skipped == [] and .restored.rules == 2'
 for token in "$ann" "$former_admin" "$operator"; do wait_until 30 "the token works" answers "$token" 200 /v1/kv/keys/shop/1; done
 answers "$ann" 403 /v1/auth/users

@@ -129,6 +129,7 @@ impl Jobs {
             }
         }
         for chunk in chunks(&raw) {
+            let _turn = self.service().bulk_turn(&chunk[0].id.key, &self.options()).await?;
             self.write_raw(chunk, &self.options()).await?;
         }
         // Wait for all of them, so that none is still running when the next batch starts.
@@ -139,6 +140,7 @@ impl Jobs {
     /// Commits the share of `changes` that falls to `lane`.
     async fn write_lane(&self, changes: &[&Change], fence: Fence, lane: usize) -> Result<()> {
         for chunk in chunks(changes).skip(lane).step_by(LANES) {
+            let _turn = self.service().bulk_turn(&chunk[0].id.key, &self.options()).await?;
             self.write_fenced(fence, lane, self.txn_ops(chunk)).await?;
         }
         Ok(())

@@ -33,7 +33,8 @@ use tokio::time::{Instant, sleep, timeout};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_jobs::{
-    Action, Destination, Job, Jobs, NewJob, Remote, Rename, Secret, State, Task, is_transient,
+    Action, Destination, Job, Jobs, NewJob, Remote, Rename, Secret, State, Takeover, Task,
+    is_transient,
 };
 use troupe_types::key::{COORDINATOR_KEYSPACE, raw_range, txn_key, txn_range};
 use troupe_types::txn::session::{OneShot, TxnOp};
@@ -226,7 +227,8 @@ impl Shared {
             let (task, range) = (task.clone(), range.clone());
             let new =
                 NewJob { name: Some(name.to_owned()), task, range, at, bytes_per_second, interval };
-            match jobs.create(new, options).await {
+            let takeover = Takeover { is_data_only: false, ..Takeover::DATA_ONLY };
+            match jobs.create_with(new, takeover, options).await {
                 Err(error) if error.code == Code::JobConflict => jobs.get(name, options).await,
                 created => created,
             }
@@ -348,6 +350,11 @@ impl Shared {
         at: Timestamp,
     ) -> (KeyRange, RangeInclusive<Timestamp>) {
         let (job, [from, to]) = self.start_restore(keys, keyspace, at).await;
+        if self.flip() {
+            sleep(millis(self.between(0, 1_500))).await;
+            self.get(&job.name).await;
+            self.control(&job.name, Action::Resume { here: true }).await;
+        }
         self.until_done(&job.name).await;
         let ended = self.now().await;
         self.copies.borrow_mut().push(Copied { from: (from, at), to: (to.clone(), ended) });
