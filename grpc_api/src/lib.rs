@@ -30,6 +30,7 @@ mod tikv;
 mod view;
 
 pub use gateway::{Gateway, GatewayParts};
+pub use pd::PdRegistry;
 
 /// The messages of all services.
 #[allow(clippy::all, reason = "generated code")]

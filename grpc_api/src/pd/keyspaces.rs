@@ -29,9 +29,9 @@ const DEFAULT_NAME: &str = "DEFAULT";
 /// Ids from here on belong to listeners and to the cluster itself.
 const FIRST_RESERVED_ID: u32 = 0xFF_FF00;
 /// The id of each keyspace, by name.
-const IDS: &str = "/pd/keyspaces/";
+pub(super) const IDS: &str = "/pd/keyspaces/";
 /// A [`KeyspaceMeta`], by id. A keyspace without one is enabled.
-const DETAILS: &str = "/pd/keyspace_details/";
+pub(super) const DETAILS: &str = "/pd/keyspace_details/";
 /// How long a node assumes that a keyspace is still enabled.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// After this long, a request goes on with that assumption, so that data does not depend on etcd's Region.

@@ -134,7 +134,7 @@ fn entry(mut rule: Value, view: View, now: UnixMillis) -> Result<(String, String
 }
 
 /// Returns what PD should have once `draft` has committed, unless no rule has ever restricted anything.
-fn restrictions(
+pub(super) fn restrictions(
     draft: &mut Draft<'_>,
     view: View,
     has_changed: bool,

@@ -14,6 +14,7 @@
 //! | `schedulers` | pauses during imports |
 //! | `rest`, `reports`, `region_reports` | PD's HTTP paths, and the JSON that they return |
 //! | `placement`, `bundles`, `rule_groups`, `labels`, `affinity` | the rules behind those paths |
+//! | `registry` | keyspaces, labels and groups for Troupe's backups |
 mod affinity;
 mod bundles;
 mod diagnostics;
@@ -26,6 +27,7 @@ mod placement;
 mod records;
 mod region_reports;
 mod regions;
+mod registry;
 mod reports;
 pub(crate) mod resource_groups;
 mod rest;
@@ -37,6 +39,7 @@ mod state;
 pub(crate) use keyspaces::check_keyspace;
 pub(crate) use members::{cluster, members};
 pub(crate) use regions::{route_of, scan_regions};
+pub use registry::PdRegistry;
 pub(crate) use rest::serve_http;
 pub(crate) use splits::split;
 pub(crate) use state::PdState;
