@@ -1,13 +1,14 @@
 //! The two phases of a commit, and other transactional writes.
 use super::context::{RegionCall, check_count, invalid};
 use super::failure::{all_written, locked};
+use crate::call::Call;
 use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
 use crate::proto::kvrpcpb::*;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::txn::{
     self, ClientHints, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnReply,
 };
-use troupe_types::{Code, Timestamp};
+use troupe_types::{Code, KeyRange, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -230,7 +231,17 @@ pub(super) async fn delete_range(
     if let Some(range) =
         call.range(request.start_key, request.end_key, false)?.filter(|_| !request.notify_only)
     {
-        all_written(call.service().txn_delete_range(range, &call.options).await)?;
+        drop_range(call, range).await?;
     }
     Ok(Default::default())
+}
+
+/// Drops `range` with its history, unless a job would then miss the deletions.
+pub(super) async fn drop_range(call: &Call, range: KeyRange) -> Result<()> {
+    let (service, options) = (call.service(), &call.options);
+    all_written(if !range.is_raw() && troupe_jobs::needs_history(service, &range, options).await? {
+        service.txn_delete_range(range, options).await
+    } else {
+        service.drop_range(range, options).await
+    })
 }
