@@ -202,7 +202,7 @@ const fn advice_on(code: Code) -> Advice {
              have changed it in the meantime.",
         ),
         Code::SnapshotGone => advice(
-            "The read timestamp is before the safe point, so the versions it needs may have been garbage-collected.",
+            "The read timestamp is before the safe point, so the versions it needs may have been garbage-collected. Or a watch or diff reaches back to before its range was dropped.",
             "Read at or after the safe point (GET /v1/gc). Set a barrier to keep old versions for longer.",
         ),
         Code::TxnNotFound => advice(
