@@ -36,25 +36,34 @@ def free_port():
 
 
 class Node:
-    def __init__(self, folder, name):
-        self.data, self.port, self.local = folder / name, free_port(), threading.local()
-        command = [sys.argv[1], "start", "--fast-clock", "--data", self.data, "--http", f"127.0.0.1:{self.port}"]
+    def __init__(self, troupe, folder, name, *arguments):
+        self.troupe, self.data, self.log = troupe, folder / name, folder / f"{name}.log"
+        self.port, self.grpc = free_port(), f"127.0.0.1:{free_port()}"
+        self.command = [troupe, "start", "--fast-clock", "--data", self.data, "--http", f"127.0.0.1:{self.port}"]
         settings = [f"jobs.directory={folder}/files", "regions.split-size=256MiB", "storage.flush-interval=1m"]
-        command += ["--grpc", f"127.0.0.1:{free_port()}", *(f"--set={it}" for it in settings)]
-        self.process = subprocess.Popen(command, stderr=open(folder / f"{name}.log", "w"))
+        self.command += ["--grpc", self.grpc, *(f"--set={it}" for it in settings), *arguments]
 
-    def __enter__(self):
+    def start(self):
+        """Returns once the node has taken a write."""
+        with open(self.log, "a") as log:
+            self.process = subprocess.Popen(self.command, stderr=log)
         while self.process.poll() is None:
+            self.local = threading.local()
             with contextlib.suppress(OSError, AssertionError):
                 self.call("POST", "/v1/kv/put", {"items": [{"key": f"probe/{i}", "value": ""} for i in range(PROBE_KEYS)]})
                 return self
-            self.local = threading.local()
-            time.sleep(0.1)
-        raise SystemExit("the node did not start")
+            time.sleep(0.02)
+        raise SystemExit(f"the node did not start: {self.log.read_text()[-1000:]}")
 
-    def __exit__(self, *_):
+    def kill(self):
         self.process.kill()
         self.process.wait()
+
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, *_):
+        self.kill()
         shutil.rmtree(self.data)
 
     def call(self, method, path, body=None):
@@ -76,7 +85,7 @@ class Node:
     def run_job(self, path, body):
         job = self.call("POST", path, {**body, "range": {"prefix": "row/"}})
         while job["state"] == "running":
-            time.sleep(0.2)
+            time.sleep(0.05)
             job = self.call("GET", f"/v1/jobs/{job['name']}")
         assert job["state"] == "done", job
 
@@ -138,6 +147,7 @@ def beside_clients(node, title, size, work):
     thread.join()
     figures = (percentile(it, share) for it in latencies.values() for share in (0.5, 0.99))
     row(title, round(took), round(size / 1e6 / took) or "", *figures, len(errors))
+    return latencies, errors
 
 
 def backup(folder, gigabytes):
@@ -145,7 +155,7 @@ def backup(folder, gigabytes):
     # The values are random, and repeat too far apart to compress.
     values = [base64.b64encode(os.urandom(VALUE_BYTES * 3 // 4)) for _ in range(4999)]
     size, key = rows * VALUE_BYTES, os.urandom(32).hex()
-    with Node(folder, "source") as node:
+    with Node(sys.argv[1], folder, "source") as node:
         for first in range(0, rows, ROWS_PER_PUT):
             numbers = range(first, min(rows, first + ROWS_PER_PUT))
             items = (b'{"key":"row/%09d","value":"%s"}' % (i, values[i % len(values)]) for i in numbers)
@@ -165,7 +175,7 @@ def backup(folder, gigabytes):
         for name in "tables", "copy":
             shutil.rmtree(folder / name)
         beside_clients(node, "encrypted backup", size, lambda: node.run_job("/v1/backups", {"to": "all", "key": key}))
-    with Node(folder, "target") as node:
+    with Node(sys.argv[1], folder, "target") as node:
         beside_clients(node, "restore", size, lambda: node.run_job("/v1/restores", {"from": "all", "key": key}))
         assert node.checksum() == expected
         print(f"\nThe count and checksum of the restored rows match: {expected}")
@@ -208,7 +218,7 @@ class Watches:
 
 
 def watch(folder, count):
-    with Node(folder, "node") as node:
+    with Node(sys.argv[1], folder, "node") as node:
         watches = Watches(node)
 
         def measure(rate, keys, receivers):
@@ -233,9 +243,10 @@ def watch(folder, count):
         measure(2, ["shared"], 5000)
 
 
-if len(sys.argv) < 4 or sys.argv[3] not in ("watch", "backup"):
-    raise SystemExit(__doc__)
-os.makedirs(sys.argv[2], exist_ok=True)
-with tempfile.TemporaryDirectory(dir=sys.argv[2]) as scratch:
-    measurement, default = {"watch": (watch, 10_000), "backup": (backup, 10)}[sys.argv[3]]
-    measurement(pathlib.Path(scratch), float(sys.argv[4]) if sys.argv[4:] else default)
+if __name__ == "__main__":
+    if len(sys.argv) < 4 or sys.argv[3] not in ("watch", "backup"):
+        raise SystemExit(__doc__)
+    os.makedirs(sys.argv[2], exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=sys.argv[2]) as scratch:
+        measurement, default = {"watch": (watch, 10_000), "backup": (backup, 10)}[sys.argv[3]]
+        measurement(pathlib.Path(scratch), float(sys.argv[4]) if sys.argv[4:] else default)
