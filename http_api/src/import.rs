@@ -1,12 +1,18 @@
 //! Imports any number of JSON lines into either key space, using bounded memory.
 //!
 //! ```text
-//! body ─► lines ─► rows ─► batch (512 rows or 1 MiB) ─► at most 8 writes and 8 MiB in flight ─► sum
+//! body ─► lines ─► rows ─► batch (512 rows or 1 MiB) ─┬─► ordinary write ──────────────────┬─► sum
+//!                                                     └─► run (4 MiB) ─► sorted, ingested ─┘
 //! ```
-//! Rows before an invalid line are still written. The body is read only as fast as batches are
-//! acknowledged. A batch waits if any of its keys is in flight in an earlier batch, so the last line
-//! for a key wins. In the transactional space, each batch is one transaction.
-use crate::error::{Problem, worst};
+//! Rows before an invalid line are still written. The body is read only as fast as writes are
+//! acknowledged. `writer` decides when and how a batch is written, and `batch` and `run` do it.
+mod batch;
+mod run;
+mod writer;
+
+use self::batch::Batch;
+use self::writer::Writer;
+use crate::error::Problem;
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
@@ -15,29 +21,16 @@ use crate::json::strict::{from_json, shortened};
 use crate::rows::imported;
 use crate::space::Space;
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt;
-use futures::future::LocalBoxFuture;
-use futures::stream::FuturesUnordered;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::cell::Cell;
-use std::collections::HashSet;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
-use troupe_actors::client::memory::MemoryShare;
+use troupe_types::Code;
 use troupe_types::access::{Level, Need};
-use troupe_types::command::{RawChange, RawChecksum, RawRow};
+use troupe_types::command::RawChecksum;
 use troupe_types::key::PREFIX_LEN;
-use troupe_types::raw_value::value_hash;
-use troupe_types::txn::session::{OneShot, TxnOp};
-use troupe_types::{Class, Code, UnixMillis};
 
-const BATCH_ROWS: usize = 512;
-/// A batch is sent once it reaches this size. A command holds 1 MiB, and the margin keeps the last row
-/// from needing one of its own.
-const BATCH_BYTES: usize = (1 << 20) - (64 << 10);
 /// The closing line is kept until the body ends, and is not charged to the memory limit.
 const MAX_TRAILER_BYTES: usize = 1 << 10;
 /// Each pause ends a batch, and many small writes would slow other clients more than a few large ones.
@@ -119,68 +112,19 @@ fn split_line(buffer: &mut BytesMut, end: usize) -> Bytes {
     line
 }
 
-/// Rows that are written together.
-#[derive(Default)]
-struct Batch {
-    rows: Vec<RawRow>,
-    hashes: Vec<u64>,
-    sum: RawChecksum,
-    bytes: usize,
-    first_line: u64,
-}
-
-struct BatchResult {
-    written: u64,
-    bytes: usize,
-    failed: Option<ServiceError>,
-    hashes: Vec<u64>,
-    sum: RawChecksum,
-    first_line: u64,
-}
-
-/// The number of rows written, and the error, if any.
-type Written = (u64, Option<ServiceError>);
-
-/// Returns a step that writes `row`, with its expiry converted to a TTL relative to `now`.
-fn put(row: RawRow, now: UnixMillis) -> TxnOp {
-    let left = |end: UnixMillis| end.get().saturating_sub(now.get()).max(1);
-    TxnOp::Put { key: row.key, value: row.value, ttl_ms: row.expires_at.map(left) }
-}
-
-/// Runs all steps in one transaction, retrying until the deadline if the node is busy.
-async fn commit(service: KvService, options: CallOptions, then: Vec<TxnOp>) -> Written {
-    const BACKOFF: Duration = Duration::from_millis(100);
-    let count = then.len() as u64;
-    let request = OneShot { then, ..OneShot::default() };
-    loop {
-        match service.txn_once(request.clone(), &options).await {
-            Ok(_) => return (count, None),
-            Err(error)
-                if error.code == Code::ServerBusy && service.env().now() < options.deadline =>
-            {
-                service.env().spawner.sleep(BACKOFF).await;
-            }
-            Err(error) => return (0, Some(error)),
-        }
-    }
-}
-
 /// An import in progress.
 pub struct Import {
-    call: Call,
+    call: Rc<Call>,
     space: Space,
     lines: Lines,
     line: u64,
     batch: Batch,
-    in_flight: FuturesUnordered<LocalBoxFuture<'static, BatchResult>>,
-    bytes_in_flight: usize,
-    keys_in_flight: HashSet<u64>,
+    writer: Writer,
     /// Covers every row in the body, including skipped ones.
     read: RawChecksum,
     expired: u64,
     trailer: Option<Trailer>,
     must_verify: bool,
-    has_written: bool,
     /// Covers the acknowledged rows. Shared with the progress reporter.
     pub done: Rc<Cell<RawChecksum>>,
 }
@@ -198,21 +142,19 @@ impl Import {
             call.service().timestamp(&call.options()).await?;
         }
         let lines = Lines { body, buffer: BytesMut::new(), searched: 0, ended: false, max };
+        let (call, done) = (Rc::new(call), Rc::default());
         let mut import = Self {
+            writer: Writer::new(call.clone(), space, Rc::clone(&done)),
             call,
             space,
             lines,
             line: 0,
             batch: Batch::default(),
-            in_flight: FuturesUnordered::new(),
-            bytes_in_flight: 0,
-            keys_in_flight: HashSet::new(),
             read: RawChecksum::default(),
             expired: 0,
             trailer: None,
             must_verify,
-            has_written: false,
-            done: Rc::default(),
+            done,
         };
         let problem = import.read_line().await;
         problem.map_err(|stopped| stopped.problem.with("line", stopped.line))?;
@@ -224,26 +166,17 @@ impl Import {
     /// # Errors
     /// Returns [`Stopped`] only once no writes are in flight, so that the row count is accurate.
     pub async fn run(&mut self) -> Result<Finished, Stopped> {
-        let mut first = match self.work().await {
-            Ok(finished) => return Ok(finished),
-            Err(stopped) => stopped,
-        };
-        // Batches can fail in any order. Report the earliest, so all lines before it are written.
-        while !self.in_flight.is_empty() {
-            if let Err(other) = self.wait_for_one().await
-                && other.line < first.line
-            {
-                first = other;
-            }
+        match self.work().await {
+            Ok(finished) => Ok(finished),
+            Err(stopped) => Err(self.writer.stop(stopped).await),
         }
-        Err(Stopped { has_written: self.has_written, ..first })
     }
 
     async fn work(&mut self) -> Result<Finished, Stopped> {
         let read = self.read_all().await;
         if read.as_ref().err().is_none_or(|stopped| stopped.is_input) {
             self.send().await?;
-            self.drain().await?;
+            self.writer.flush().await?;
         }
         read?;
         // Pays the last debt, or the user's next request would be refused. The import has succeeded either way.
@@ -257,13 +190,13 @@ impl Import {
         while self.read_line().await? {
             // Skipped lines never fill a batch, so nothing else would yield to other connections.
             tokio::task::coop::consume_budget().await;
-            if self.batch.rows.len() >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
+            if self.batch.is_full() {
                 self.send().await?;
             }
             if self.call.pause() >= MIN_PAUSE {
                 // A pause cannot be evicted, so it must hold next to no memory.
                 self.send().await?;
-                self.drain().await?;
+                self.writer.flush().await?;
                 self.lines.body.keep(self.lines.buffer.len());
                 self.call.pace().await.map_err(|problem| self.stopped(problem))?;
             }
@@ -288,17 +221,17 @@ impl Import {
     /// Waits for the next line while continuing to drive the writes in flight.
     async fn next_line(&mut self) -> Result<Result<Option<Bytes>, Problem>, Stopped> {
         loop {
-            let answered = tokio::select! {
+            let event = tokio::select! {
                 biased;
                 line = self.lines.next(self.batch.bytes) => return Ok(line),
-                Some(answered) = self.in_flight.next() => answered,
+                event = self.writer.next_event() => event,
             };
-            self.note(answered)?;
+            self.writer.handle(event).await?;
         }
     }
 
     fn stopped(&self, problem: Problem) -> Stopped {
-        Stopped { problem, line: self.line, is_input: true, has_written: self.has_written }
+        Stopped { problem, line: self.line, is_input: true, has_written: self.writer.has_written }
     }
 
     async fn take(&mut self, line: Bytes) -> Result<(), Problem> {
@@ -324,118 +257,15 @@ impl Import {
         if row.expires_at.is_some_and(|end| end <= now) {
             self.expired += 1;
         } else {
-            self.add(row);
+            self.batch.add(row, self.line);
         }
         Ok(())
     }
 
-    fn add(&mut self, row: RawRow) {
-        let batch = &mut self.batch;
-        if batch.rows.is_empty() {
-            batch.first_line = self.line;
-        }
-        batch.bytes += row.key.len() + row.value.len();
-        batch.sum.add(&row.key[PREFIX_LEN..], &row.value);
-        batch.hashes.push(value_hash(&row.key));
-        batch.rows.push(row);
-    }
-
-    /// Starts writing the batch once there is capacity and none of its keys is in flight.
+    /// Hands the batch to the writer, which takes over the charge for its memory.
     async fn send(&mut self) -> Result<(), Stopped> {
-        let batch = std::mem::take(&mut self.batch);
-        if batch.rows.is_empty() {
-            return Ok(());
-        }
-        if batch.hashes.iter().any(|hash| self.keys_in_flight.contains(hash)) {
-            self.drain().await?;
-        }
-        // Limit bytes too: one large row can make a batch several times the usual size.
-        while self.in_flight.len() >= IN_FLIGHT
-            || self.bytes_in_flight > 0
-                && self.bytes_in_flight + batch.bytes > IN_FLIGHT * BATCH_BYTES
-        {
-            self.wait_for_one().await?;
-        }
-        self.bytes_in_flight += batch.bytes;
-        self.keys_in_flight.extend(&batch.hashes);
-        let Batch { rows, hashes, sum, first_line, bytes } = batch;
-        let write = self.write(rows, self.reserve_for_batch(bytes));
-        self.in_flight.push(Box::pin(async move {
-            let (written, failed) = write.await;
-            BatchResult { written, bytes, failed, hashes, sum, first_line }
-        }));
-        Ok(())
-    }
-
-    /// Moves a batch's `bytes` from the body's memory share to a new one, which is held until the
-    /// batch is written, across any retries.
-    fn reserve_for_batch(&self, bytes: usize) -> Arc<MemoryShare> {
         self.lines.body.keep(self.lines.buffer.len());
-        let memory = self.call.context.memory.sibling();
-        memory.hold(bytes as u64);
-        memory
-    }
-
-    fn write(
-        &self,
-        rows: Vec<RawRow>,
-        memory: Arc<MemoryShare>,
-    ) -> LocalBoxFuture<'static, Written> {
-        let service = self.call.service().clone();
-        let options = CallOptions { memory, ..self.call.options() };
-        match self.space {
-            Space::Raw => {
-                let change = |row: RawRow| {
-                    (row.key, RawChange::Put { value: row.value, expires_at: row.expires_at })
-                };
-                let changes = rows.into_iter().map(change).collect();
-                Box::pin(async move {
-                    let outcome = service.raw_write(changes, &options).await;
-                    let failed = (!outcome.failed.is_empty()).then(|| worst(outcome.failed));
-                    (outcome.written, failed)
-                })
-            }
-            Space::Txn => {
-                let now = self.space.now(&self.call);
-                let steps = rows.into_iter().map(|row| put(row, now)).collect();
-                Box::pin(commit(service, options, steps))
-            }
-        }
-    }
-
-    async fn drain(&mut self) -> Result<(), Stopped> {
-        while !self.in_flight.is_empty() {
-            self.wait_for_one().await?;
-        }
-        Ok(())
-    }
-
-    async fn wait_for_one(&mut self) -> Result<(), Stopped> {
-        match self.in_flight.next().await {
-            Some(answered) => self.note(answered),
-            None => Ok(()),
-        }
-    }
-
-    /// Records the result of a batch.
-    fn note(&mut self, answered: BatchResult) -> Result<(), Stopped> {
-        self.bytes_in_flight -= answered.bytes;
-        for hash in &answered.hashes {
-            self.keys_in_flight.remove(hash);
-        }
-        let failure = answered.failed.as_ref().map(|error| error.code.class());
-        self.has_written |=
-            answered.written > 0 || matches!(failure, None | Some(Class::Unknown | Class::Fatal));
-        let mut done = self.done.get();
-        let Some(failed) = answered.failed else {
-            done.merge(&answered.sum);
-            self.done.set(done);
-            return Ok(());
-        };
-        done.rows += answered.written;
-        self.done.set(done);
-        let (problem, line) = (failed.into(), answered.first_line);
-        Err(Stopped { problem, line, is_input: false, has_written: self.has_written })
+        self.writer.push(std::mem::take(&mut self.batch)).await
     }
 
     /// Verifies the rows against the export's closing line. Returns `false` if there is no such

@@ -9,6 +9,7 @@ pub mod fake;
 mod fuzz;
 mod greedy;
 mod http2;
+mod imports;
 mod indexes;
 mod kv;
 mod large;

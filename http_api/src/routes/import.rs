@@ -54,8 +54,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/kv/import",
         name: "kv_import",
         tag: "kv",
-        about: "Works like the raw import, and accepts exports from either key space. Rows are written \
-                in transactions of up to 512 rows; the import as a whole is not atomic.",
+        about: "Works like the raw import, and accepts exports from either key space. An import is not \
+                atomic. A row that a later line replaces may get no version of its own.",
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],
         curl: "curl -T rows.ndjson -X POST localhost:20180/v1/kv/import",
         ..IMPORT

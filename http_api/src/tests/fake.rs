@@ -81,6 +81,7 @@ pub struct Fake {
     pub scheduled: Mutex<Vec<troupe_types::pd::schedule::ScheduleRequest>>,
     settings: Mutex<troupe_types::pd::settings::Settings>,
     pub access: Mutex<Arc<troupe_types::access::Access>>,
+    directory: SharedDirectory,
     pub pd_down: AtomicBool,
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
@@ -138,6 +139,12 @@ fn checked(region: RegionId) -> RegionReply {
 }
 
 impl Fake {
+    /// Raises the cluster version to that of this build.
+    pub fn upgrade(&self) {
+        let version = troupe_types::version::build();
+        self.directory.update(&[(NodeInfo { version, ..node() }, vec![STORE])]);
+    }
+
     /// Arms a fault for the next operation.
     pub fn cut(&self, cut: Option<Cut>) {
         *self.cut.lock().unwrap() = cut.map(|cut| (cut, 0));
@@ -214,9 +221,10 @@ impl Fake {
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }
             RegionBody::History(read) => Ok(RegionReply::History(self.store.history(read).into())),
-            RegionBody::PollChanges(_) | RegionBody::HintedTxn(..) | RegionBody::WaitTag { .. } => {
-                Err(RegionError::DeadlineExceeded)
-            }
+            RegionBody::PollChanges(_)
+            | RegionBody::Bulk(_)
+            | RegionBody::HintedTxn(..)
+            | RegionBody::WaitTag { .. } => Err(RegionError::DeadlineExceeded),
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
                 let refusal = self.refuse_txn.lock().unwrap().clone();
@@ -243,7 +251,6 @@ impl Fake {
             | RegionBody::LastLocks { .. }
             | RegionBody::Resolved(_)
             | RegionBody::StoreLocks { .. }
-            | RegionBody::Bulk(_)
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),
         }
@@ -376,7 +383,7 @@ pub fn service(
     fake: &Arc<Fake>,
     (transport, other): (FakeTransport, Option<NodeInfo>),
 ) -> KvService {
-    let directory = SharedDirectory::default();
+    let directory = fake.directory.clone();
     let others = other.map(|node| (node, Vec::new()));
     directory.update(&Vec::from_iter([(node(), vec![STORE])].into_iter().chain(others)));
     KvService::new(ServiceParts {

@@ -17,7 +17,7 @@ use troupe_types::txn::TxnCommand;
 const ROWS: u64 = 50_000;
 const NDJSON: (&str, &str) = ("accept", "application/x-ndjson");
 
-fn last_line(body: &[u8]) -> Value {
+pub(super) fn last_line(body: &[u8]) -> Value {
     let text = std::str::from_utf8(body).unwrap();
     serde_json::from_str(text.lines().last().unwrap()).unwrap()
 }
@@ -347,7 +347,7 @@ fn connected(config: Config) -> (crate::HttpServer, TcpStream) {
     (server, stream)
 }
 
-fn read_until(stream: &mut TcpStream, wanted: &str) -> String {
+pub(super) fn read_until(stream: &mut TcpStream, wanted: &str) -> String {
     let (mut seen, mut part) = (String::new(), [0; 4096]);
     while !seen.contains(wanted) {
         let length = stream.read(&mut part).unwrap();
