@@ -58,6 +58,7 @@ impl KvService {
     pub(crate) fn index_builder(&self) -> IndexBuilder {
         let Self { client, oracle, reader, catalog, coordinator, .. } = self.clone();
         IndexBuilder {
+            ingester: self.ingester.clone(),
             resolver: self.resolver.clone(),
             client,
             oracle,

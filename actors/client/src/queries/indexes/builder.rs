@@ -1,5 +1,6 @@
 //! Takes indexes from one state to the next. Progress is kept in PD, so any node can take over.
 use super::catalog::{CatalogCache, LEASE_MS, after};
+use crate::ingest::Ingester;
 use crate::routing::{RegionClient, RequestOutcome, remaining_range};
 use crate::transactions::coordinator::{Coordinator, Finished, Transaction, settings_for_entries};
 use crate::transactions::oracle::Oracle;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_coprocessor::index::entry_key;
+use troupe_types::ingest::IngestRow;
 use troupe_types::pd::PdRequest;
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
 use troupe_types::request::{RegionBody, RegionReply};
@@ -19,6 +21,9 @@ use troupe_types::{Class, Code, Key, KeyRange, Moment, Timestamp};
 
 const PAGE_ROWS: u32 = 1024;
 const PAGE_BYTES: u64 = 1 << 20;
+/// Entries are sorted and ingested once they reach this size. A larger run might time out while
+/// bulk writes are slowed.
+const RUN_BYTES: usize = 4 << 20;
 /// After this long, a step records its progress and the next index gets a turn.
 const STEP_TIME: Duration = Duration::from_secs(1);
 
@@ -29,6 +34,7 @@ pub(crate) struct IndexBuilder {
     pub(crate) resolver: Arc<LockResolver>,
     pub(crate) catalog: Arc<CatalogCache>,
     pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) ingester: Arc<Ingester>,
     /// For each index, a state and a timestamp that was taken after seeing it.
     pub(crate) seen: BTreeMap<u64, (IndexState, Timestamp)>,
     /// When to retry each index after a failed step. The backoff keeps it from delaying other indexes.
@@ -131,9 +137,14 @@ impl IndexBuilder {
     ) -> Result<(Option<KeyRange>, u64), ServiceError> {
         let options = &self.client.background_options();
         let part = self.settled_part(&range, options).await?;
+        // A run that met a lasting lock has written its other entries, and a transaction skips those.
+        if !index.state.is_dropped() && limit == PAGE_ROWS && self.ingester.is_available() {
+            let (rest, count) = self.ingest_run(index, part.clone(), options).await?;
+            return Ok((remaining_range(&range, &part, rest, false), count));
+        }
         let mut txn = self.coordinator.begin(settings_for_entries(), options).await?;
-        let scan = ScanOptions { limit, max_bytes: PAGE_BYTES, reverse: false, keys_only: false };
-        let page = self.reader.scan(part.clone(), scan, Some(txn.start_ts), options).await?;
+        let page =
+            self.reader.scan(part.clone(), page_of(limit), Some(txn.start_ts), options).await?;
         let count = page.rows.len() as u64;
         if index.state.is_dropped() {
             page.rows.into_iter().for_each(|entry| txn.buffer.delete(entry.key));
@@ -144,6 +155,42 @@ impl IndexBuilder {
             self.coordinator.commit(&txn, Timestamp::ZERO, options).await;
         self.coordinator.clean_up(cleanup);
         outcome.map(|_| (remaining_range(&range, &part, page.rest, false), count))
+    }
+
+    /// Rule 6. Ingests the entries for the start of `part`. Returns the rest, and the number of documents.
+    async fn ingest_run(
+        &self,
+        index: &Index,
+        part: KeyRange,
+        options: &CallOptions,
+    ) -> Result<(Option<KeyRange>, u64), ServiceError> {
+        let (snapshot, until) = (self.timestamp().await?, self.client.now().after(STEP_TIME));
+        let (mut left, mut entries, mut bytes) = (Some(part), Vec::new(), 0);
+        while let Some(range) = left.take() {
+            let page = self.reader.scan(range, page_of(PAGE_ROWS), Some(snapshot), options).await?;
+            let (index, documents) = (index.clone(), page.rows);
+            let entry = move |row: TxnRow| IngestRow {
+                expires_at: row.expires_at,
+                ..IngestRow::put(entry_key(&index, &row.key, &row.value), Bytes::new())
+            };
+            let derive = move || Vec::from_iter(documents.into_iter().map(entry));
+            let more = self.ingester.offload(options, derive).await?;
+            bytes += more.iter().map(IngestRow::bytes).sum::<usize>();
+            entries.extend(more);
+            left = page.rest;
+            if bytes >= RUN_BYTES || self.client.now() >= until {
+                break;
+            }
+        }
+        let (count, options) = (entries.len() as u64, &self.client.background_options());
+        options.memory.hold(bytes as u64);
+        let sort = move || {
+            entries.sort_unstable_by(|a: &IngestRow, b| a.key.cmp(&b.key));
+            Arc::<[IngestRow]>::from(entries)
+        };
+        let sorted = self.ingester.offload(options, sort).await?;
+        self.ingester.fill(index.id, sorted, snapshot, options).await?.or_refuse()?;
+        Ok((left, count))
     }
 
     /// Rule 10. Returns a first part of `range` in which no old prewrite is waiting to commit.
@@ -212,6 +259,10 @@ impl IndexBuilder {
         }
         Ok(())
     }
+}
+
+fn page_of(limit: u32) -> ScanOptions {
+    ScanOptions { limit, max_bytes: PAGE_BYTES, reverse: false, keys_only: false }
 }
 
 fn needs_work(index: &Index) -> bool {

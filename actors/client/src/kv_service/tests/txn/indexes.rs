@@ -25,6 +25,16 @@ fn state(world: &World) -> Option<IndexState> {
     world.engine.lock().unwrap().catalog.indexes.first().map(|it| it.state.clone())
 }
 
+fn allow_ingestion(service: &KvService) {
+    let node = troupe_types::pd::NodeInfo {
+        id: troupe_types::NodeId(1),
+        grpc_address: String::new(),
+        http_address: String::new(),
+        version: troupe_types::version::build(),
+    };
+    service.client.directory.update(&[(node, Vec::new())]);
+}
+
 fn document(key: &str, n: u32) -> TxnOp {
     store(key, &format!(r#"{{"n":{n}}}"#))
 }
@@ -32,7 +42,7 @@ fn document(key: &str, n: u32) -> TxnOp {
 async fn rows(world: &World, range: KeyRange) -> Vec<troupe_types::txn::TxnRow> {
     let (service, scan) = (
         world.service(),
-        ScanOptions { limit: 100, max_bytes: 1 << 20, reverse: false, keys_only: false },
+        ScanOptions { limit: 2000, max_bytes: 1 << 20, reverse: false, keys_only: false },
     );
     service.txn_scan(range, scan, None, &options(&service, 5000)).await.unwrap().rows
 }
@@ -160,11 +170,16 @@ async fn the_builder_waits_a_lease_twice_before_it_fills_or_clears() {
 
 #[actix::test]
 async fn a_slow_fill_leaves_no_entry_for_a_changed_document_or_a_dropped_index() {
-    for is_dropped in [false, true] {
+    for (is_dropped, command) in
+        [(false, "prewrite"), (true, "prewrite"), (false, "ingest"), (true, "ingest")]
+    {
         let world = World::new();
         meanwhile(&world, vec![document("d1", 1), document("d2", 1)]).await;
         publish(&world, IndexState::Filling { next: k("d"), rows: 0 });
-        let (service, gate) = (world.of_node(1).service(), world.of_node(1).hold("prewrite"));
+        let (service, gate) = (world.of_node(1).service(), world.of_node(1).hold(command));
+        if command == "ingest" {
+            allow_ingestion(&service);
+        }
         service.renew_catalog().await.unwrap();
         let filling = actix::spawn(async move { service.index_builder().run_round().await });
         gate.reached.notified().await;
@@ -179,6 +194,23 @@ async fn a_slow_fill_leaves_no_entry_for_a_changed_document_or_a_dropped_index()
         run_until_idle().await;
         assert_eq!(rows(&world, index(READY).entries()).await.len(), usize::from(!is_dropped));
     }
+}
+
+#[actix::test]
+async fn a_fill_ingests_the_entries_of_several_pages_with_their_expiry() {
+    let world = World::new();
+    meanwhile(&world, (0..1500).map(|i| document(&format!("d{i}"), i % 7)).collect()).await;
+    meanwhile(&world, vec![TxnOp::Touch { key: k("d1"), ttl_ms: Some(600_000) }]).await;
+    publish(&world, IndexState::Filling { next: k("d"), rows: 0 });
+    let service = world.of_node(1).service();
+    allow_ingestion(&service);
+    service.renew_catalog().await.unwrap();
+    // On a slow machine, each page takes a round.
+    for _ in 0..3 {
+        service.index_builder().run_round().await;
+    }
+    assert_complete(&world, 1500).await;
+    assert!(!world.of_node(1).sent().contains(&"prewrite"));
 }
 
 /// Regression: the waiting transaction had locked the entry, so the holder of the document could not commit.
