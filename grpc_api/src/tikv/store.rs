@@ -1,6 +1,6 @@
 //! The methods that are not about the data of one Region.
 use super::context::{RegionCall, check_api, clamp, invalid, with_api_of};
-use super::failure::{Failure, all_written, wait_entry};
+use super::failure::{Failure, wait_entry};
 use super::{Access, Request, Response, fail};
 use crate::call::Call;
 use crate::exchange::Exchange;
@@ -105,7 +105,7 @@ async fn regions_in(call: &RegionCall) -> Result<Vec<metapb::Region>, ServiceErr
     Ok(found.into_iter().filter_map(|it| it.region).collect())
 }
 
-/// Deletes with ordinary writes, so that snapshots, indexes and replicas stay consistent. Garbage collection frees the space.
+/// Unlike in TiKV, this goes through Raft, so one call clears all replicas alike.
 async fn destroy_range(
     call: &Call,
     request: UnsafeDestroyRangeRequest,
@@ -116,15 +116,12 @@ async fn destroy_range(
     let part_in = |space| clamp(call, request.start_key.clone(), request.end_key.clone(), &space);
     let txn = part_in(check_api(call, &context, Space::Txn)?)?;
     let raw = call.view().keys(Space::Raw).map_or(Ok(None), part_in)?;
-    let outcome = match (txn, raw) {
-        (Some(range), None) => call.service().txn_delete_range(range, &call.options).await,
-        (None, Some(range)) => call.service().raw_delete_range(range, &call.options).await,
-        (None, None) => return Ok(Default::default()),
-        (Some(_), Some(_)) => {
-            return Err(invalid("destroy raw and transactional keys in separate calls").into());
-        }
-    };
-    all_written(outcome)?;
+    if txn.is_some() && raw.is_some() {
+        return Err(invalid("destroy raw and transactional keys in separate calls").into());
+    }
+    if let Some(range) = txn.or(raw) {
+        super::write::drop_range(call, range).await?;
+    }
     Ok(Default::default())
 }
 
