@@ -1,4 +1,4 @@
-//! The actor runtime: everything that actors have in common.
+//! The actor runtime: everything that actors have in common. `examples/crash_and_replay.rs` shows it at work.
 //!
 //! | module | subject |
 //! |---|---|
@@ -21,3 +21,11 @@ pub mod supervision;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod trace;
+
+// The example's test runs with the unit tests, which saves linking another binary.
+#[cfg(test)]
+extern crate self as troupe_runtime;
+#[cfg(test)]
+#[path = "../examples/crash_and_replay.rs"]
+#[allow(dead_code, reason = "the test does not call `main`")]
+mod example;

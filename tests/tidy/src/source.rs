@@ -34,7 +34,7 @@ impl Source {
         let is_test = self.name() == "tests.rs"
             || self.path.starts_with("tests/")
             || self.path.contains("/tests/");
-        self.has_extension("rs") && !is_test
+        self.has_extension("rs") && !is_test && !self.path.contains("/examples/")
     }
 
     /// Returns the lines, numbered from 1, with comments and strings blanked.

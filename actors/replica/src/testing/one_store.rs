@@ -99,6 +99,7 @@ impl PdCaller for FakePd {
     }
 }
 
+/// Returns the options of replicas that never sleep.
 pub fn core_options() -> CoreOptions {
     CoreOptions {
         tick: Duration::from_millis(100),
@@ -123,6 +124,7 @@ pub fn core_options() -> CoreOptions {
     }
 }
 
+/// Returns options under which most chores do not come due during a test.
 pub fn store_options() -> StoreOptions {
     let long = Duration::from_secs(1000);
     let times = ChoreTimes {
@@ -157,6 +159,7 @@ pub fn store_options() -> StoreOptions {
     }
 }
 
+/// Returns a Region whose only replica is on [`STORE`].
 pub fn shape(id: RegionId, range: KeyRange) -> Region {
     let peers = vec![Peer::voter(PeerId(100 + id.get()), STORE)];
     Region { id, range, epoch: RegionEpoch::INITIAL, peers, merge: troupe_types::Merge::None }
@@ -168,6 +171,7 @@ pub fn nowhere<M: Message>() -> Port<M> {
     Port::from_fn(|_, _| Ok(()))
 }
 
+/// Returns a directory of one node, which has [`STORE`].
 pub fn directory() -> SharedDirectory {
     let node = NodeInfo {
         id: NodeId(1),
