@@ -16,6 +16,7 @@ use troupe_actors::runtime::observe::log::{Level, LogRing};
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_config::{ConfigError, LogConfig, LogFormat};
 
+mod aliases;
 mod lossy;
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -59,6 +60,7 @@ fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     let silent = "actix_http::h1=off,h2::proto::ping_pong=off";
     // The library misreads a directive that follows a space.
     let level: String = level.split_whitespace().collect();
+    let level = aliases::expand(&level);
     // A filter that names only modules must not hide the warnings of all others.
     EnvFilter::try_new(format!("warn,{quiet},{silent},{level}"))
 }

@@ -18,3 +18,42 @@ fn a_filter_of_modules_keeps_other_warnings_unless_it_turns_them_off() {
         });
     }
 }
+
+#[test]
+fn a_filter_on_troupe_actors_reaches_the_crates_below_it() {
+    macro_rules! debugged {
+        ($($target:literal),*) => {
+            [$(($target, tracing::enabled!(target: $target, tracing::Level::DEBUG))),*]
+        };
+    }
+    for (level, expected) in [
+        ("info", ""),
+        ("info,troupe_actors=debug", "cell link store apply coordinator gc"),
+        ("troupe_actors", "cell link store apply coordinator gc"),
+        ("debug,troupe_actors=off", "runner"),
+        ("troupe=off,troupe_actors=debug", "cell link store apply coordinator gc"),
+        ("troupe_actors::replica=trace", "store apply"),
+        ("troupe_actors::replica::apply=debug", "apply"),
+        ("troupe_actors::replica=warn,troupe_actors=debug", "cell link coordinator gc"),
+        ("troupe_actors::client::kv_service=debug", "coordinator"),
+        ("troupe_actors::client::kv_service::coordinator=debug", "coordinator"),
+        ("troupe_actors::jobs::gc=debug", "gc"),
+        ("troupe_client=warn,troupe_actors=debug", "cell link store apply"),
+    ] {
+        tracing::subscriber::with_default(Registry::default().with(filter(level).unwrap()), || {
+            let all = debugged!(
+                "troupe_runtime::cell",
+                "troupe_transport::link",
+                "troupe_replica::store",
+                "troupe_replica::apply",
+                "troupe_client::transactions::coordinator",
+                "troupe_client::background::gc",
+                "troupe_jobs::runner"
+            );
+            let enabled = all.iter().filter(|(_, is_enabled)| *is_enabled);
+            let names: Vec<_> =
+                enabled.filter_map(|(target, _)| target.rsplit(':').next()).collect();
+            assert_eq!(names.join(" "), expected, "{level}");
+        });
+    }
+}
