@@ -29,7 +29,7 @@ expect_line replay secret/
 
 step "a CPU profile names the functions at work"
 debug profile cpu --seconds 3 --folded >"$TROUPE_SCRATCH/cpu"
-expect_line cpu ';[a-z_]+ \(actors/[a-z]+/src/.* [0-9]+$'
+expect_line cpu ';[a-z_]+ \((runtime|transport|replica|client)/src/.* [0-9]+$'
 stop_load
 
 step "a heap profile finds the writes that an open transaction holds in memory"

@@ -142,6 +142,17 @@ fn a_dependency_that_points_up_is_found() {
     assert_eq!(manifest::runtime_below_actors(&good), []);
     let up = json!({ "packages": [package("troupe-types", &["troupe-config"])] });
     assert_eq!(manifest::wrong_direction(&up).len(), 1);
+    for (from, to, findings) in [
+        ("troupe-client", "troupe-transport", 0),
+        ("troupe-replica", "troupe-transport", 0),
+        ("troupe-client", "troupe-replica", 1),
+        ("troupe-replica", "troupe-client", 1),
+        ("troupe-transport", "troupe-replica", 1),
+        ("troupe-runtime", "troupe-transport", 1),
+    ] {
+        let metadata = json!({ "packages": [package(from, &[to])] });
+        assert_eq!(manifest::wrong_direction(&metadata).len(), findings, "{from} on {to}");
+    }
     let unknown = json!({ "packages": [package("troupe-extra", &["serde"])] });
     assert_eq!(manifest::wrong_direction(&unknown).len(), 1);
     let runtime = json!({ "packages": [package("troupe-storage", &["tokio"])] });
