@@ -46,6 +46,8 @@ use troupe_types::key::{TXN_PREFIX, prefix_end};
 use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp};
 
+pub(crate) mod forecast;
+pub(crate) mod ledger;
 mod waiting;
 mod young;
 
@@ -69,6 +71,15 @@ pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
             is_last == (i == 0)
         });
     is_encoded.then_some((key, Timestamp(!inverted)))
+}
+
+/// Moves a boundary that lies among the versions of a key to the start of that key.
+pub(crate) fn without_version(bound: &[u8]) -> &[u8] {
+    let last_group = bound.chunks_exact(GROUP).position(|group| group[GROUP - 1] != u8::MAX);
+    match last_group {
+        Some(last) if bound[0] == TXN_PREFIX => &bound[..(last + 1) * GROUP],
+        Some(_) | None => bound,
+    }
 }
 
 /// Returns the range of the records of both key spaces.
@@ -147,6 +158,7 @@ pub struct WriteFilter {
     safe_point: Timestamp,
     key: Vec<u8>,
     seen: Seen,
+    last_change: Timestamp,
     young: YoungRecords,
 }
 
@@ -154,13 +166,24 @@ impl WriteFilter {
     /// Creates a filter for `safe_point`. A safe point of 0 keeps everything.
     #[must_use]
     pub fn new(safe_point: Timestamp) -> Self {
-        Self { safe_point, key: Vec::new(), seen: Seen::Nothing, young: YoungRecords::default() }
+        Self {
+            safe_point,
+            key: Vec::new(),
+            seen: Seen::Nothing,
+            last_change: Timestamp::ZERO,
+            young: YoungRecords::default(),
+        }
     }
 
     /// Returns the records seen so far that lie above the safe point, or are values with a TTL.
     #[must_use]
     pub fn young(&self) -> &YoungRecords {
         &self.young
+    }
+
+    /// After [`Verdict::Clean`], returns when the key last changed at or below the safe point.
+    pub(crate) fn last_change(&self) -> Timestamp {
+        self.last_change
     }
 
     /// Returns the verdict for the next row. Never fails: unrecognised rows are kept.
@@ -194,6 +217,9 @@ impl WriteFilter {
     fn decide(&mut self, record: &WriteRecord, commit_ts: Timestamp) -> Verdict {
         let is_hidden = self.seen == Seen::Newest;
         let is_below = commit_ts < self.safe_point;
+        if !is_hidden {
+            self.last_change = commit_ts;
+        }
         match part(record, commit_ts, self.safe_point) {
             RecordRole::Young => Verdict::Keep,
             RecordRole::NoChange if is_below => Verdict::Drop,

@@ -219,8 +219,18 @@ pub fn read_store_ident(engine: &dyn KvEngine) -> Result<Option<StoreIdent>, Sto
 
 /// Returns the cluster version that is stored with the Store's identity, or 0 if it has none.
 pub fn read_cluster_version(engine: &dyn KvEngine) -> Result<ClusterVersion, StorageError> {
-    let layout = engine.get(Cf::Raft, STORE_IDENT_KEY)?.and_then(|row| row.first().copied());
-    Ok(ClusterVersion(layout.map_or(0, |layout| layout.saturating_sub(LAYOUT))))
+    Ok(version_in(engine.get(Cf::Raft, STORE_IDENT_KEY)?.as_deref()))
+}
+
+/// Like [`read_cluster_version`], but returns what would survive a power failure right now.
+pub(crate) fn read_durable_cluster_version(
+    engine: &dyn KvEngine,
+) -> Result<ClusterVersion, StorageError> {
+    Ok(version_in(engine.get_persisted(Cf::Raft, STORE_IDENT_KEY)?.as_deref()))
+}
+
+fn version_in(ident: Option<&[u8]>) -> ClusterVersion {
+    ClusterVersion(ident.and_then(<[u8]>::first).map_or(0, |layout| layout.saturating_sub(LAYOUT)))
 }
 
 /// Returns the change that stores a new Store's identity.

@@ -47,6 +47,7 @@ mod debt;
 mod dropped;
 mod files;
 mod ingest;
+mod layout;
 mod options;
 mod reclaim;
 mod shadow;
@@ -72,6 +73,8 @@ pub struct RocksEngine {
     survived_errors: AtomicU64,
     /// See [`stalls`].
     stalls_lifted: Mutex<bool>,
+    /// The current layout of each column family in [`layout::BULKY`].
+    layouts: Mutex<[layout::Layout; 2]>,
     /// Held from reading commit records until the write that depends on them completes. Contains
     /// the ranges that are being replaced, whose contents may be incomplete.
     records_lock: Mutex<Vec<KeyRange>>,
@@ -95,8 +98,9 @@ impl RocksEngine {
     ) -> Result<Self, StorageError> {
         std::fs::create_dir_all(path)
             .map_err(|e| StorageError::io("creating the directory", path, e))?;
-        let database = options.database().map_err(StorageError::engine)?;
-        let garbage = Arc::new(Garbage::default());
+        let mut database = options.database().map_err(StorageError::engine)?;
+        let garbage = Arc::new(Garbage::new());
+        garbage.costs.count_compactions(&mut database);
         let db =
             DB::open_cf_descriptors(&database, path, options.column_families(&garbage, compacts))
                 .map_err(StorageError::engine)?;
@@ -106,12 +110,12 @@ impl RocksEngine {
             garbage,
             survived_errors: AtomicU64::new(0),
             stalls_lifted: Mutex::default(),
+            layouts: Mutex::default(),
             records_lock: Mutex::default(),
             listings: AtomicU64::new(0),
         };
         engine.remove_staged()?;
         engine.adapt_stalls()?;
-        engine.expect_garbage()?;
         Ok(engine)
     }
 
@@ -128,9 +132,9 @@ impl RocksEngine {
 
     fn write_buffered(&self, mut batch: WriteBatch) -> Result<(), StorageError> {
         batch.sort();
-        let is_record = |change: &&Modify| matches!(change, Modify::Put(Cf::Write, ..));
-        self.garbage.written(batch.changes.iter().filter(is_record).count() as u64);
-        retry_while_disk_full(|| self.write_once(&batch))
+        retry_while_disk_full(|| self.write_once(&batch))?;
+        self.garbage.written(&batch);
+        Ok(())
     }
 
     /// Writes all of `batch` or, if the disk is full, nothing.
@@ -319,7 +323,7 @@ impl KvEngine for RocksEngine {
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
         files::replace(self, range, files)?;
-        self.garbage.queue_scan(KeyRange::new(range.start.clone(), end_of(range).to_vec()));
+        self.garbage.resample(range);
         Ok(())
     }
 
@@ -339,7 +343,7 @@ impl KvEngine for RocksEngine {
         let _call = StorageCall::enter();
         self.ingest_sst(file)?;
         if let Some(records) = garbage {
-            self.garbage.queue_scan(records);
+            self.garbage.resample(&records);
         }
         Ok(())
     }
@@ -369,6 +373,7 @@ impl KvEngine for RocksEngine {
     }
 
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {
+        self.adapt_layout()?;
         self.adapt_stalls()
     }
 
@@ -407,6 +412,10 @@ impl KvEngine for RocksEngine {
             ("file_listings", self.listings.load(Ordering::Relaxed)),
             ("gc_records_dropped", self.garbage.dropped()),
             ("gc_keys_waiting", self.garbage.waiting()),
+            ("gc_spans_waiting", self.garbage.steps_left()),
+            ("gc_read_bytes", self.garbage.costs.read.load(Ordering::Relaxed)),
+            ("gc_written_bytes", self.garbage.costs.written.load(Ordering::Relaxed)),
+            ("merged_file_bytes", self.garbage.costs.merged.load(Ordering::Relaxed)),
         ])
     }
 }

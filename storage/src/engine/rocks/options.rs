@@ -1,6 +1,7 @@
 //! RocksDB configuration.
 use super::super::Cf;
 use super::collect::{FilterFactory, Garbage};
+use super::layout::BULKY;
 use crate::mvcc::keys::TS_LEN;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
@@ -12,6 +13,9 @@ const MIB: u64 = 1024 * 1024;
 /// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 16 * 1024;
+/// Locks and replica states are read one at a time.
+const SMALL_BLOCK_BYTES: usize = 4 * 1024;
+/// The size of files until [`super::layout`] raises it.
 pub(super) const TARGET_FILE_BYTES: u64 = 32 * MIB;
 /// Maximum size of the level that level 0 is merged into.
 pub(super) const LEVEL_BASE_BYTES: u64 = 256 * MIB;
@@ -23,6 +27,8 @@ pub(super) const MAX_RANGE_DELETIONS: u32 = 256;
 /// A file is compacted if half of this many consecutive rows are tombstones, because scans step over
 /// each of them.
 const DELETION_WINDOW: usize = 10_000;
+/// Size at which RocksDB rewrites its log of file changes, all of which a restart must read.
+const MANIFEST_BYTES: u64 = 16 * MIB;
 /// Size at which RocksDB rotates its info log.
 const INFO_LOG_BYTES: u64 = 8 * MIB;
 const INFO_LOG_FILES: usize = 4;
@@ -86,6 +92,7 @@ impl RocksOptions {
             buffers, false,
         ));
         options.set_bytes_per_sync(MIB);
+        options.set_max_manifest_file_size(usize_of(MANIFEST_BYTES));
         options.set_max_log_file_size(usize_of(INFO_LOG_BYTES));
         options.set_keep_log_file_num(INFO_LOG_FILES);
         options.set_stats_dump_period_sec(0);
@@ -105,7 +112,7 @@ impl RocksOptions {
                 let mut options = self.column_family(cf, &cache);
                 options.set_disable_auto_compactions(!compacts);
                 if cf == Cf::Write {
-                    options.set_compaction_filter_factory(FilterFactory::new(garbage.clone()));
+                    options.set_compaction_filter_factory(FilterFactory(garbage.clone()));
                 }
                 ColumnFamilyDescriptor::new(cf.name(), options)
             })
@@ -128,11 +135,16 @@ impl RocksOptions {
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
         // The default of 25 files exceeds the space that `stalls` keeps free for a compaction.
         options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
+        if cf == Cf::Lock {
+            // Nearly all flushed locks are tombstones, and every scan steps over them.
+            options.set_level_zero_file_num_compaction_trigger(1);
+            options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES / 4);
+        }
         options
     }
 }
 
-/// Returns the options for the exported files of `cf`.
+/// Returns the options for the exported files of `cf`. They use LZ4, which every build reads.
 pub(super) fn sst_file(cf: Cf) -> Options {
     let (mut options, mut table) = (Options::default(), BlockBasedOptions::default());
     table.disable_cache();
@@ -158,7 +170,7 @@ fn cached_in(cache: &Cache) -> BlockBasedOptions {
 
 /// Sets the block size, filters and compression. Files record them, so other builds can read them.
 fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) {
-    table.set_block_size(BLOCK_BYTES);
+    table.set_block_size(if BULKY.contains(&cf) { BLOCK_BYTES } else { SMALL_BLOCK_BYTES });
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
     // Partition the filter, so that a cache miss reads 4 KiB of it instead of a megabyte or more.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);

@@ -15,14 +15,14 @@ use super::stalls::{Levels, largest_compaction};
 use super::{Cf, RocksEngine};
 use crate::engine::{KvEngine, KvSnapshot};
 use crate::error::StorageError;
-use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, properties};
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 use std::time::Duration;
 use troupe_types::KeyRange;
 
 /// RocksDB's default number of levels.
-const LEVELS: i32 = 7;
+pub(super) const LEVELS: i32 = 7;
 /// Maximum number of files tried per level and call, since each attempt may scan many rows.
 const MAX_ATTEMPTS: usize = 4;
 /// Estimated size of a row in a file, excluding its key and value.
@@ -34,13 +34,32 @@ const VIEW_CHECKS: u32 = 20;
 const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An SST file. Both `first` and `last` are inclusive.
-struct Table {
-    level: i32,
-    first: Vec<u8>,
-    last: Vec<u8>,
-    bytes: u64,
+pub(super) struct Table {
+    pub(super) name: String,
+    pub(super) level: i32,
+    pub(super) first: Vec<u8>,
+    pub(super) last: Vec<u8>,
+    pub(super) bytes: u64,
+    /// 0 until RocksDB has read the file's properties.
+    pub(super) rows: u64,
     /// Includes range tombstones.
-    tombstones: u64,
+    pub(super) tombstones: u64,
+}
+
+impl Table {
+    pub(super) fn all_of(cf: Cf, files: &[LiveFile]) -> Vec<Self> {
+        let files = files.iter().filter(|file| file.column_family_name == cf.name());
+        let tables = files.map(|file| Self {
+            name: file.name.trim_start_matches('/').to_owned(),
+            level: file.level,
+            first: file.start_key.clone().unwrap_or_default(),
+            last: file.end_key.clone().unwrap_or_default(),
+            bytes: file.size as u64,
+            rows: file.num_entries,
+            tombstones: file.num_deletions,
+        });
+        tables.collect()
+    }
 }
 
 impl RocksEngine {
@@ -89,7 +108,7 @@ impl RocksEngine {
         cf: Cf,
         level: i32,
     ) -> Result<bool, StorageError> {
-        let tables = self.tables(cf)?;
+        let tables = Table::all_of(cf, &self.list_files()?);
         let mut candidates: Vec<_> =
             tables.iter().filter(|table| table.level == level && table.tombstones > 0).collect();
         candidates.sort_by_key(|table| Reverse(table.tombstones));
@@ -113,18 +132,6 @@ impl RocksEngine {
         let is_data = |name: &str| Cf::DATA.iter().any(|cf| cf.name() == name);
         let files = self.list_files()?;
         Ok(files.iter().any(|file| file.num_deletions > 0 && is_data(&file.column_family_name)))
-    }
-
-    fn tables(&self, cf: Cf) -> Result<Vec<Table>, StorageError> {
-        let files = self.list_files()?.into_iter();
-        let tables = files.filter(|file| file.column_family_name == cf.name()).map(|file| Table {
-            level: file.level,
-            first: file.start_key.unwrap_or_default(),
-            last: file.end_key.unwrap_or_default(),
-            bytes: file.size as u64,
-            tombstones: file.num_deletions,
-        });
-        Ok(tables.collect())
     }
 
     /// Compacts the files that overlap `first..=last`, level by level.
@@ -179,7 +186,8 @@ fn overhead(group: &[&Table]) -> u64 {
     // RocksDB compacts a large range in parts. The files at both ends of a part may keep rows whose
     // tombstones belong to another part.
     let is_split = group.iter().map(|it| it.bytes).sum::<u64>() > LEVEL_BASE_BYTES;
-    tombstones + if is_split { 2 * TARGET_FILE_BYTES } else { 0 }
+    let file_bytes = group.iter().map(|it| it.bytes).fold(TARGET_FILE_BYTES, u64::max);
+    tombstones + if is_split { 2 * file_bytes } else { 0 }
 }
 
 /// Returns the uncompressed size of the rows in `range`. Stops counting once it exceeds `limit`.

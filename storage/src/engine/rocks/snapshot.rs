@@ -1,7 +1,7 @@
 //! A RocksDB snapshot that owns its database.
 //!
 //! The binding's snapshot borrows the database, but ours must move between threads and outlive the
-//! call that created it. This is the only unsafe code in the crate.
+//! call that created it.
 #![allow(unsafe_code, reason = "a snapshot and the database it borrows live in one struct")]
 use rocksdb::{DB, SnapshotWithThreadMode};
 use std::sync::Arc;

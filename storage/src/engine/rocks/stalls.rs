@@ -10,6 +10,7 @@
 //! This state must not last, because only compactions reclaim deleted data. The engine reports how
 //! much free space they need. Below that, the Store rejects new values and releases its reserve.
 //! It also has the engine compact deleted data away; see [`super::reclaim`].
+use super::layout::compaction_bytes;
 use super::options::LEVEL_BASE_BYTES;
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
@@ -135,6 +136,8 @@ pub(super) fn largest_compaction(levels: &Levels) -> u64 {
         let (level0, below) = families.entry(cf).or_default();
         *(if *level == 0 { level0 } else { below }) += bytes;
     }
-    let taken = families.into_values().map(|(level0, below)| level0 + below.min(LEVEL_BASE_BYTES));
+    let taken = families
+        .into_values()
+        .map(|(level0, below)| level0 + below.min(compaction_bytes(level0 + below)));
     taken.max().unwrap_or_default().max(next_compaction(levels))
 }

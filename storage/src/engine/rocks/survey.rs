@@ -73,14 +73,14 @@ fn combine(a: RangeSize, b: RangeSize, with: impl Fn(u64, u64) -> u64) -> RangeS
 }
 
 /// Returns `value * numerator / denominator`, rounded to the nearest integer.
-fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
+pub(super) fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
     let product = u128::from(value) * u128::from(numerator) + u128::from(denominator / 2);
     u64::try_from(product / u128::from(denominator)).unwrap_or(u64::MAX)
 }
 
 /// Returns a key in the bounded `range`, or its end, that is at most `distance` from its start and
 /// as a rule at least three quarters of that. The key need not exist.
-fn key_at(range: &KeyRange, distance: u64, distance_to: impl Fn(&[u8]) -> u64) -> Bytes {
+pub(super) fn key_at(range: &KeyRange, distance: u64, distance_to: impl Fn(&[u8]) -> u64) -> Bytes {
     if distance_to(&range.end) <= distance {
         return range.end.clone();
     }

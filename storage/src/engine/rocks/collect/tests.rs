@@ -4,12 +4,15 @@ use super::super::files::Replacing;
 use super::*;
 use crate::engine::{Durability, contract};
 use crate::mvcc::WriteRecord;
-use rocksdb::FlushOptions;
+use rocksdb::{BottommostLevelCompaction, CompactOptions, FlushOptions};
 use std::ops::ControlFlow;
 use troupe_types::UnixMillis;
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::key::{encode_ordered, txn_key};
 use troupe_types::txn::WriteKind;
+
+mod costs;
+mod model;
 
 fn at(ms: u64) -> Timestamp {
     Timestamp::compose(ms, 0)
@@ -77,35 +80,28 @@ fn values_are_not_compacted_again_until_they_are_about_to_expire() {
     engine
         .write(WriteBatch { changes: (0..100).map(put).collect() }, Durability::Buffered)
         .unwrap();
+    engine.make_durable().unwrap();
     let mut compactions = 0;
     for hour in 1..=30 * 24 {
         engine.set_gc_safe_point(at(hour * DAY / 24));
-        compactions += u32::from(engine.is_compaction_worth_it(at(hour * DAY / 24)).unwrap());
         while engine.collect_garbage().unwrap().has_more {}
+        compactions += u32::from(engine.garbage.costs.read.swap(0, Ordering::Relaxed) > 0);
     }
     assert!(compactions < 12, "{compactions} compactions");
     assert_eq!(records_left(&engine), 0);
 }
 
+/// Regression test: each step listed all files twice, which blocks all reads meanwhile.
 #[test]
-fn records_are_compacted_in_chunks() {
+fn a_pass_lists_the_files_once() {
     let (engine, _dir) = open();
     for first in [0, 1000, 2000, 3000] {
         set_and_delete(&engine, first..first + 1000);
         engine.make_durable().unwrap();
     }
     engine.set_gc_safe_point(at(30));
-    let mut pieces = 1;
-    while engine.compact(at(30), 1).unwrap() {
-        pieces += 1;
-    }
-    assert!(pieces > 1, "{pieces} pieces");
-    if engine.has_plenty_of_space() {
-        // Regression test: each chunk listed all files twice, which blocks all reads meanwhile.
-        assert_eq!(engine.listings.load(Ordering::Relaxed), 1);
-    }
-    assert_eq!(records_left(&engine), 4000, "the puts are gone and the deletes await cleanup");
-    while engine.clean(at(30)).unwrap() {}
+    while engine.collect_garbage().unwrap().has_more {}
+    assert!(engine.listings.load(Ordering::Relaxed) == 1 || !engine.has_plenty_of_space());
     assert_eq!(records_left(&engine), 0);
 }
 
@@ -115,7 +111,7 @@ fn records_are_compacted_in_chunks() {
 fn nothing_is_removed_from_a_range_that_is_being_replaced() {
     let (engine, _dir) = open();
     set_and_delete(&engine, 0..10);
-    engine.garbage.queue_scan(KeyRange::prefix(&[TXN_PREFIX]));
+    engine.garbage.keys().add(KeyRange::prefix(&[TXN_PREFIX]));
     let range = KeyRange::txn_space().data_range();
     let replacing = Replacing::begin(&engine, &range);
     assert!(engine.clean(at(30)).unwrap());
