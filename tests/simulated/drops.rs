@@ -141,6 +141,27 @@ fn readers_of_dropped_history_are_told_and_others_go_on() {
     });
 }
 
+#[test]
+fn an_index_or_an_old_node_has_a_range_deleted_row_by_row() {
+    for outdated in [Vec::new(), [1, 2, 3].map(NodeId).to_vec()] {
+        let has_index = outdated.is_empty();
+        in_cluster(Plan { outdated, ..with_history(1) }, |cluster| async move {
+            let stored_at = store(&cluster, NODE, 0..3).await;
+            if has_index {
+                let (fields, options) = (["json.n".to_owned()], cluster.options(NODE, SECOND));
+                cluster
+                    .service(NODE)
+                    .create_index("n".into(), key(0), &fields, &options)
+                    .await
+                    .unwrap();
+            }
+            drop_all(&cluster, NODE, rows(0..2)).await;
+            assert_eq!(present(&cluster, 0..3, None).await, [2]);
+            assert_eq!(present(&cluster, 0..3, Some(stored_at)).await, [0, 1, 2]);
+        });
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Beside {
     Split,

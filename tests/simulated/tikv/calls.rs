@@ -5,6 +5,7 @@ use kvrpcpb::*;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
 use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
 use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use troupe_jobs::{Jobs, JobsParts, NewJob, RealOutside, Task};
 use troupe_types::txn::session::{OneShot, TxnOp};
 
 #[test]
@@ -183,6 +184,34 @@ fn a_range_deletion_that_only_notifies_deletes_nothing() {
             assert_eq!(response, Default::default());
             assert_eq!(wire.values(N1, &[key(0)], None).await.0[0].is_some(), notify_only);
         }
+    });
+}
+
+#[test]
+fn destroying_a_range_erases_its_history_unless_a_job_needs_it() {
+    with_wire(async |wire| {
+        let keys = [key(0), key(1)];
+        wire.store(&keys, 1, None).await;
+        let before = wire.timestamp().await;
+        // There is no runner, so the job never starts.
+        let jobs = Jobs::new(JobsParts {
+            service: wire.service(N1),
+            node: N1,
+            outside: Box::new(RealOutside { directory: Default::default() }),
+            hold: 60 * SECOND,
+            life_time: wire.world.plan.gc_life_time,
+            render: |_, _| Vec::new(),
+        });
+        let (task, at, range) =
+            (Task::Flashback, Some(before), Some(troupe_types::KeyRange::single(&keys[0])));
+        let job = NewJob { name: None, task, range, at, bytes_per_second: None, interval: None };
+        jobs.create(job, &wire.options(N1, 9 * SECOND)).await.unwrap();
+        for key in &keys {
+            let end_key = troupe_types::key::successor(key);
+            tikv!(wire, key, "UnsafeDestroyRange", UnsafeDestroyRangeRequest { start_key: key.clone(), end_key } -> ());
+        }
+        assert_eq!(wire.values(N1, &keys, None).await.0, [None, None]);
+        assert!(matches!(wire.values(N1, &keys, Some(before)).await.0[..], [Some(_), None]));
     });
 }
 
