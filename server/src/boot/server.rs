@@ -172,19 +172,16 @@ impl Server {
 
 /// Starts the node's jobs on a thread of their own.
 fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
-    let directory = config
-        .jobs
-        .directory
-        .as_ref()
-        .map_or_else(|| config.node.data[0].join("files"), Into::into);
+    let registry = troupe_grpc_api::PdRegistry { service: node.service.clone(), node: id };
     let jobs = Jobs::new(JobsParts {
         service: node.service.clone(),
         node: id,
-        outside: Box::new(RealOutside { directory }),
+        outside: Box::new(RealOutside { directory: config.jobs_directory() }),
         hold: config.jobs.hold,
         life_time: config.gc.life_time,
         render: feed_lines,
-    });
+    })
+    .with_registry(Arc::new(registry));
     let (arbiter, for_runner, cloned) = (Arbiter::new(), jobs.clone(), node.cloned);
     arbiter.spawn_fn(move || {
         actix_rt::spawn(async move {
