@@ -13,6 +13,7 @@ mod consistency;
 mod containment;
 mod drops;
 mod indexes;
+mod ingest;
 mod joining;
 mod known_bugs;
 mod leases;

@@ -25,7 +25,7 @@ fn put(key: Key, bytes: usize) -> TxnOp {
 }
 
 impl Cluster {
-    async fn open(&self, range: KeyRange, from: Option<Timestamp>) -> Watch {
+    pub async fn open(&self, range: KeyRange, from: Option<Timestamp>) -> Watch {
         let watch = WatchOptions {
             range,
             from: from.map(ChangeId::after),
@@ -39,7 +39,7 @@ impl Cluster {
         watch
     }
 
-    async fn read_to(&self, watch: &mut Watch, ts: Timestamp) -> Result<Vec<Change>, Code> {
+    pub async fn read_to(&self, watch: &mut Watch, ts: Timestamp) -> Result<Vec<Change>, Code> {
         let mut all = Vec::new();
         while watch.resolved() < ts {
             watch.ready(SECOND / 10).await;

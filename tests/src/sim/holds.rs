@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
-/// A node's blocked threads, by name: `log`, `apply`, `install`, `chores`, `gc`, `get`, `read`, `wake`
+/// A node's blocked threads, by name: `log`, `apply`, `bulk`, `install`, `chores`, `gc`, `get`, `read`, `wake`
 /// or `snap`. Initially empty, and persists across crashes.
 #[derive(Debug, Default)]
 pub struct Holds {

@@ -146,6 +146,8 @@ pub struct Plan {
     pub strands: bool,
     /// Whether clients build, query and drop secondary indexes.
     pub indexes: bool,
+    /// Whether a client ingests files.
+    pub ingests: bool,
     /// Whether the cluster keeps the history of raw keys.
     pub has_history: bool,
     /// Whether replicas write tapes, which takes time and changes no event.
@@ -199,6 +201,7 @@ impl Plan {
             balances: false,
             strands: false,
             indexes: false,
+            ingests: false,
             has_history: false,
             records: true,
             has_guards: false,

@@ -52,6 +52,8 @@ pub struct RunOptions {
     pub strands: bool,
     /// See [`Plan::indexes`].
     pub indexes: bool,
+    /// See [`Plan::ingests`].
+    pub ingests: bool,
     /// See [`Plan::has_guards`].
     pub has_guards: bool,
     /// Whether a client deletes ranges of raw keys.
@@ -83,6 +85,7 @@ impl RunOptions {
             balances: seed.is_multiple_of(4),
             strands: seed % 4 == 2,
             indexes: seed % 4 == 1,
+            ingests: seed % 16 == 7,
             deletes_ranges: seed % 4 == 3,
             has_guards: false,
             has_jobs: false,
@@ -144,6 +147,8 @@ pub struct Report {
     pub balancing: usize,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: usize,
+    /// Number of ingestions that were read back.
+    pub ingestions: usize,
     /// Number of changes that watchers saw.
     pub watched: usize,
     /// Number of batches that jobs copied.
@@ -266,6 +271,7 @@ async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     let mut plan = Plan::wild(options.seed);
     (plan.balances, plan.strands) = (options.balances, options.strands);
     (plan.indexes, plan.has_guards) = (options.indexes, options.has_guards);
+    plan.ingests = options.ingests;
     plan.records = options.is_printing || options.checks_replays;
     plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
     let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
@@ -364,6 +370,7 @@ async fn under_load(
         watched,
         batches,
         stale_reads: txns.stale_reads.get(),
+        ingestions: txns.ingestions.get(),
         timestamps: clients.given().len(),
         terms,
         percent_asleep,

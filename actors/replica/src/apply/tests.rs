@@ -30,6 +30,7 @@ use troupe_types::{
     RegionId, StoreId, Term, UnixMillis, WriteCommand, WriteReply, codec,
 };
 
+mod ingest;
 mod install;
 mod ranges;
 mod rounds;

@@ -7,6 +7,7 @@
 //! | `reads` | snapshot reads: current or historical, leader or follower, by key or by scan |
 //! | `leased` | keys that live as long as their lease is kept alive |
 //! | `indexed` | documents with secondary indexes |
+//! | `ingested` | sorted files among readers and writers |
 //! | `once` | retries with an idempotency key; contended inserts and deletes |
 //! | `lists` | list appends in one-shot transactions |
 //! | `session` | list appends in interactive transactions |
@@ -23,6 +24,7 @@ mod draw;
 mod end;
 mod fork;
 mod indexed;
+mod ingested;
 mod leased;
 mod lists;
 mod once;
@@ -113,6 +115,8 @@ pub struct TxnClients {
     strand_since: Cell<Option<Instant>>,
     /// Number of stale reads that were compared with the leaders.
     pub stale_reads: Cell<usize>,
+    /// Number of ingestions that were read back.
+    pub ingestions: Cell<usize>,
     is_over: Cell<bool>,
     running: Cell<u32>,
     /// Panic messages from clients that got an unexpected result.
@@ -164,6 +168,7 @@ impl TxnClients {
             committed_sessions: RefCell::default(),
             strand_since: Cell::new(world.plan.strands.then(Instant::now)),
             stale_reads: Cell::new(0),
+            ingestions: Cell::new(0),
             is_over: Cell::new(false),
             running: Cell::new(0),
             broken: RefCell::default(),
@@ -185,6 +190,7 @@ impl TxnClients {
         start(SEAT_CLIENTS, Kind::Seats);
         start(1, Kind::Leases);
         start(if world.plan.indexes { 2 } else { 0 }, Kind::Indexes);
+        start(u32::from(world.plan.ingests), Kind::Ingests);
         clients
     }
 
@@ -206,6 +212,7 @@ impl TxnClients {
                 Kind::Slow => self.slow_step(&mut draw, &mut values).await,
                 Kind::Seats => self.seat_step(number, &mut draw).await,
                 Kind::Indexes => self.index_step(&mut draw).await,
+                Kind::Ingests => self.ingest_step(&mut draw, values.next()).await,
                 Kind::Leases => self.lease_step(&mut draw).await,
             }
         }
@@ -298,6 +305,7 @@ enum Kind {
     Seats,
     Leases,
     Indexes,
+    Ingests,
 }
 
 /// Generates values unique to one client.
