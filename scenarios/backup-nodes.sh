@@ -54,7 +54,9 @@ expect '.rows == 801'
 step "a restore succeeds although node 3 has a damaged copy"
 cp -r "$shared/all" "$copy"
 truncate -s 100 "$copy"/all/0-part-*/0000000001.backup
-for space in raw kv; do troupe kv delete-range --space "$space" --all --confirm troupe --yes; done
+ctl cluster
+name=$(jq -r .name <<<"$BODY")
+for space in raw kv; do troupe kv delete-range --space "$space" --all --confirm "$name" --yes; done
 troupe restore all --rate 128KiB
 [ "$(everything)" = "$expected" ] || fail "expected $expected, got $(everything)"
 step "done"

@@ -36,7 +36,9 @@ troupe backup verify "$TO" "${KEY[@]}"
 expect '.rows == 800'
 
 step "the restore's node dies, and the others finish"
-for space in raw kv; do troupe kv delete-range --space "$space" --all --confirm troupe --yes; done
+ctl cluster
+name=$(jq -r .name <<<"$BODY")
+for space in raw kv; do troupe kv delete-range --space "$space" --all --confirm "$name" --yes; done
 troupe restore "$TO" "${KEY[@]}" --name back --rate 64KiB --detach
 wait_until 60 "the restore has begun" job_is back '.rows > 0'
 kill_node 1
