@@ -5,7 +5,7 @@ use crate::transactions::{key, lock, prewrite};
 use futures::future::{join, join_all};
 use std::ops::Range;
 use troupe_actors::client::kv_service::{WatchOptions, WriteOutcome};
-use troupe_tests::sim::checkers::state::differences;
+use troupe_tests::sim::checkers::state::{differences, have_converged};
 use troupe_tests::sim::disk::DiskFault;
 use troupe_tests::sim::plan::Plan;
 use troupe_types::changes::ChangeId;
@@ -208,8 +208,17 @@ async fn crash_during_drop(
     let (disk, service) = (world.with_node(victim, |it| it.disk.clone()), cluster.service(victim));
     disk.plan(DiskFault::CrashBefore, writes);
     let crash = async {
-        let is_cut =
-            tokio::time::timeout(millis(500), service.env().power.until_cut()).await.is_ok();
+        let caught_up = async {
+            sleep(millis(300)).await;
+            cluster
+                .until("equal replicas", 60 * SECOND, || have_converged(&world.replicas()))
+                .await;
+        };
+        let is_cut = tokio::select! {
+            biased;
+            () = service.env().power.until_cut() => true,
+            () = caught_up => false,
+        };
         world.crash(victim, writes as usize % 3 * 50);
         sleep(millis(100)).await;
         world.start(victim);
