@@ -10,13 +10,17 @@
  *   byte 24  u64  syncs that failed
  *   byte 32  u64  writes that failed
  *   byte 40  u64  syncs that were slow
- *   byte 48  u32  step at which snapshot installation blocks; 0 = none
+ *   byte 48  u32  step at which a thread blocks; 0 = none
  *   byte 52  u32  occurrences of that step to skip first
  *   byte 56  u32  1 while blocked
+ *   byte 64  three strings of 16 bytes: parts of a thread's name, a path, and the bytes written
  *
  * Steps: 1 = the old data is discarded (the `Applying` row is durable), 2 = a file is about to be
  * linked into the engine, 3 = the new data is durable. They are inferred from the install thread's
  * system calls: it logs step 1, links each file, and then removes the files.
+ *
+ * The other steps are any call that matches all three strings: 4 = half of a write is done,
+ * 5 = a write is done, 6 = a file has been linked, 7 = a file is about to be removed.
  *
  * Only files whose path contains NEMESIS_DATA are affected. With all faults disabled, the overhead
  * is one memory read per call. NEMESIS_SOURCE is an address in 127.0.0.0/8. Loopback connections
@@ -45,9 +49,10 @@ struct control {
     int64_t first_failed_ns;
     uint64_t failed_syncs, failed_writes, slow_syncs;
     volatile uint32_t hold_at, hold_after, is_held, unused_too;
+    char thread[16], path[16], content[16];
 };
 
-enum step { GIVEN_UP = 1, LINKS, DURABLE };
+enum step { GIVEN_UP = 1, LINKS, DURABLE, TORN, WRITTEN, LINKED, REMOVES };
 
 static struct control off;
 static struct control *control = &off;
@@ -113,11 +118,13 @@ static int write_fault(int fd) {
     return error;
 }
 
-/* Returns whether a hold is set and this is an install thread (`s<store>-install-0`). */
-static int installs(void) {
+/* Returns whether a hold is set and this thread's name contains `part`. */
+static int may_hold(const char *part) {
     char name[17] = "";
-    return control->hold_at && !prctl(PR_GET_NAME, name) && strstr(name, "-install");
+    return control->hold_at && !prctl(PR_GET_NAME, name) && strstr(name, part);
 }
+
+static int installs(void) { return may_hold("-install"); }
 
 #define GIVES_UP "replacing the old data with a snapshot"
 
@@ -153,6 +160,38 @@ int unlinkat(int folder, const char *path, int flags) {
     return real(folder, path, flags);
 }
 
+static int names_target(const char *path) {
+    return may_hold(control->thread) && strstr(path, control->path);
+}
+
+int link(const char *from, const char *to) {
+    REAL(link);
+    int result = real(from, to);
+    if (!result && names_target(from)) reach(LINKED);
+    return result;
+}
+
+int unlink(const char *path) {
+    REAL(unlink);
+    if (names_target(path)) reach(REMOVES);
+    return real(path);
+}
+
+/* Returns the step that this write reaches, or 0. Shortens `size` to tear the write. */
+static uint32_t write_step(int fd, const void *from, size_t *size) {
+    uint32_t step = control->hold_at;
+    if (step != TORN && step != WRITTEN) return 0;
+    if (!may_hold(control->thread) || !is_below(fd, control->path)) return 0;
+    if (!memmem(from, *size, control->content, strlen(control->content))) return 0;
+    if (step == TORN) *size -= *size / 2;
+    return step;
+}
+
+static ssize_t after_write(uint32_t step, ssize_t written) {
+    if (step) reach(step);
+    return written;
+}
+
 #define FAIL_OR(fault, call) \
     int error = fault; \
     if (error) { errno = error; return -1; } \
@@ -165,7 +204,8 @@ ssize_t write(int fd, const void *from, size_t size) {
     REAL(write);
     int error = write_fault(fd);
     if (error) { errno = error; return -1; }
-    ssize_t written = real(fd, from, size);
+    uint32_t step = write_step(fd, from, &size);
+    ssize_t written = after_write(step, real(fd, from, size));
     if (fd == STDERR_FILENO && installs() && memmem(from, size, GIVES_UP, strlen(GIVES_UP)))
         reach(GIVEN_UP);
     return written;
@@ -173,12 +213,14 @@ ssize_t write(int fd, const void *from, size_t size) {
 
 ssize_t pwrite(int fd, const void *from, size_t size, off_t at) {
     REAL(pwrite);
-    FAIL_OR(write_fault(fd), real(fd, from, size, at));
+    uint32_t step = write_step(fd, from, &size);
+    FAIL_OR(write_fault(fd), after_write(step, real(fd, from, size, at)));
 }
 
 ssize_t pwrite64(int fd, const void *from, size_t size, off64_t at) {
     REAL(pwrite64);
-    FAIL_OR(write_fault(fd), real(fd, from, size, at));
+    uint32_t step = write_step(fd, from, &size);
+    FAIL_OR(write_fault(fd), after_write(step, real(fd, from, size, at)));
 }
 
 ssize_t writev(int fd, const struct iovec *from, int count) {
