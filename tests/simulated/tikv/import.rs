@@ -327,7 +327,9 @@ fn an_importer_is_not_sent_to_a_dead_node() {
 fn lightning_pauses_the_schedulers_by_their_names_in_pd() {
     use troupe_types::pd::PdReply;
     use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Switch};
-    in_cluster(Plan { balances: true, ..plan(1) }, |cluster| async move {
+    let mut plan = Plan { balances: true, ..plan(1) };
+    plan.reshaping.is_automatic = true;
+    in_cluster(plan, |cluster| async move {
         let wire = Wire::new(&cluster, TikvApi::V2);
         let post =
             async |path: &str, body| wire.pd_json("POST", &format!("v1/{path}"), body).await.0;
