@@ -93,6 +93,11 @@ fn a_drop_keeps_the_rest_of_a_transaction_whose_primary_it_removes() {
         let refused = try_drop(&cluster, NODE, rows(0..9)).await.unwrap();
         assert_eq!((refused.written, refused.failed[0].1.code), (0, Code::LockWaitTimeout));
         let commit_ts = cluster.timestamp().await;
+        let (service, options) = (cluster.service(NODE), cluster.options(NODE, SECOND));
+        service
+            .diff(&rows(5..9), (start_ts, commit_ts), &options)
+            .await
+            .expect("a refused drop leaves no mark");
         let commit = TxnCommand::Commit { keys: vec![row(1)], start_ts, commit_ts };
         cluster.execute(&row(1), commit).await.unwrap();
         let lock_row = async || {
@@ -104,6 +109,33 @@ fn a_drop_keeps_the_rest_of_a_transaction_whose_primary_it_removes() {
         assert!(!lock_row().await, "a pessimistic lock outlives the drop");
         let (values, _) = cluster.values(next(NODE), &keys, None).await;
         assert_eq!(values, [None, Some(("new".into(), commit_ts)), None]);
+    });
+}
+
+#[test]
+fn busy_stores_do_not_hide_a_transaction_from_a_drop() {
+    in_cluster(with_history(1), |cluster| async move {
+        let (keys, start_ts) = ([row(1), key(1)], cluster.timestamp().await);
+        for (place, key) in keys.iter().enumerate() {
+            cluster.prewritten(key, prewrite(&keys, place, start_ts)).await;
+        }
+        let commit_ts = cluster.timestamp().await;
+        let commit = TxnCommand::Commit { keys: vec![row(1)], start_ts, commit_ts };
+        cluster.execute(&row(1), commit).await.unwrap();
+        let world = &cluster.world;
+        world.ids().into_iter().for_each(|id| world.with_node(id, |it| it.holds.hold("read")));
+        let release = async {
+            // By then, the first request for locks has timed out.
+            sleep(5 * SECOND).await;
+            world
+                .ids()
+                .into_iter()
+                .for_each(|id| world.with_node(id, |it| it.holds.release("read")));
+        };
+        let _ = join(try_drop(&cluster, NODE, rows(0..9)), release).await;
+        drop_all(&cluster, NODE, rows(0..9)).await;
+        let (values, _) = cluster.values(next(NODE), &keys, None).await;
+        assert_eq!(values, [None, Some(("new".into(), commit_ts))]);
     });
 }
 
@@ -138,6 +170,10 @@ fn readers_of_dropped_history_are_told_and_others_go_on() {
         assert_eq!(watch_both(after).await, [Ok(()), Ok(())]);
         let diff = service.diff(&rows(0..9), (before, after), &options()).await;
         assert_eq!(diff.unwrap_err().code, Code::SnapshotGone);
+        let copy = service.intact_rows_at(&rows(0..9), before, 1 << 20, &options()).await;
+        assert_eq!(copy.unwrap_err().code, Code::SnapshotGone);
+        let copy = service.intact_rows_at(&rows(0..9), after, 1 << 20, &options()).await;
+        assert_eq!(copy.unwrap().changes.len(), 4);
     });
 }
 

@@ -1,6 +1,6 @@
 //! What a gateway asks Stores before it drops a range or writes in bulk. All of it needs
 //! [`crate::version::Feature::BulkData`].
-use crate::{Key, KeyRange, Timestamp};
+use crate::{KeyRange, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// A question that changes no data.
@@ -9,14 +9,12 @@ pub enum BulkQuery {
     /// Whether a drop would find anything in this part of the Region. Leader only. Returns
     /// [`crate::request::RegionReply::HasRows`].
     HasRows(KeyRange),
-    /// Lists the Store's prewrite locks whose key, primary or secondaries are in `range`, ignoring
-    /// the Region. Returns [`crate::ReadReply::Locks`].
+    /// Lists some prewrite locks whose key, primary or secondaries are in `range`, from all Regions that
+    /// the Store leads. Returns [`crate::request::RegionReply::StoreLocks`].
     TiedLocks {
         range: KeyRange,
         /// Transactions that started later are left out.
         max_ts: Timestamp,
-        /// The first locked key to examine.
-        from: Key,
     },
     /// Ignores the Region. Returns [`crate::request::RegionReply::Pace`].
     Pace,

@@ -5,7 +5,7 @@ use super::History;
 use crate::{CallOptions, ServiceError};
 use troupe_types::pd::drops::{DropReply, DropRequest, droppable};
 use troupe_types::pd::{PdReply, PdRequest};
-use troupe_types::version::Feature;
+use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
 
 impl History {
@@ -25,6 +25,17 @@ impl History {
         }
     }
 
+    /// Another node may learn of an upgrade, and drop a range, before this one knows of it.
+    async fn may_have_drops(&self, options: &CallOptions) -> Result<bool, ServiceError> {
+        if self.client.directory.allows(Feature::BulkData) {
+            return Ok(true);
+        }
+        match self.client.call_pd(PdRequest::Cluster, options.deadline).await? {
+            PdReply::Cluster(view) => Ok(ClusterVersion::of(&view.nodes).allows(Feature::BulkData)),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
     /// Returns the parts of `ranges` whose rows may have vanished after `ts`.
     pub(crate) async fn dropped_after(
         &self,
@@ -34,10 +45,10 @@ impl History {
     ) -> Result<RangeSet, ServiceError> {
         let space = droppable();
         let within = ranges.hull_from(&space.start).and_then(|it| it.intersect(&space));
-        let Some(within) = within.filter(|_| self.client.directory.allows(Feature::BulkData))
-        else {
+        let Some(within) = within else { return Ok(RangeSet::default()) };
+        if !self.may_have_drops(options).await? {
             return Ok(RangeSet::default());
-        };
+        }
         match self.ask_drops(DropRequest::After { ts, within }, options).await? {
             DropReply::Ranges(dropped) => Ok(ranges.intersect(&RangeSet::new(dropped))),
             other => Err(ServiceError::unexpected(&other)),

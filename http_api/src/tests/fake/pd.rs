@@ -1,6 +1,7 @@
 //! The in-memory cluster's Placement Driver.
 use super::*;
 use troupe_types::pd::access::{AccessReply, AccessRequest};
+use troupe_types::pd::drops::DropReply;
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
 use troupe_types::pd::schedule::{
     OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
@@ -70,6 +71,7 @@ impl Fake {
                 store_is_known(store)?;
                 Err(refused(Code::StoreNotEmpty))
             }
+            PdRequest::Drops(_) => Ok(PdReply::Drops(DropReply::Ranges(Vec::new()))),
             PdRequest::Join { .. }
             | PdRequest::Operators
             | PdRequest::Register { .. }
@@ -78,7 +80,6 @@ impl Fake {
             | PdRequest::AuditReplicas { .. }
             | PdRequest::CopyRoutes { .. }
             | PdRequest::Clock
-            | PdRequest::Drops(_)
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),

@@ -113,6 +113,22 @@ impl KvService {
         self.history.page(range, HistoryQuery::RawRows, ts, options).await
     }
 
+    /// Like [`Self::rows_at`], for a copy that must be complete.
+    ///
+    /// # Errors
+    /// `SNAPSHOT_GONE` if some of the range has been dropped since `ts`.
+    pub async fn intact_rows_at(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        max_bytes: u64,
+        options: &CallOptions,
+    ) -> Result<ChangePage, ServiceError> {
+        let page = self.rows_at(range, ts, max_bytes, options).await?;
+        self.history.check_not_dropped(std::slice::from_ref(range), ts, options).await?;
+        Ok(page)
+    }
+
     /// Returns the first keys of `range` that were written after `from` and have another value at `to`, which
     /// PD must have issued. There may be none.
     ///

@@ -2,13 +2,14 @@
 //!
 //! A drop removes every version, so whatever relies on the history of transactional keys comes first:
 //!
-//! 1. PD records the range. Readers of changes learn from that mark that they must start over.
-//! 2. Earlier transactions that reach into the range are finished. A lock outside it would be rolled
+//! 1. Earlier transactions that reach into the range are finished. A lock outside it would be rolled
 //!    back if its primary's commit record were gone.
+//! 2. PD records the range. Readers of changes learn from that mark that they must start over.
 //! 3. Each Region drops its part. An entry with an unknown outcome is not sent again, because the first
 //!    could then arrive after the call has succeeded, and remove newer rows.
 //!
-//! Indexed ranges, and parts that newer transactions have locked, are deleted row by row.
+//! Indexed ranges, and parts that newer transactions have locked, are deleted row by row. So is any range
+//! while some Region has no leader to confirm step 1.
 use super::KvService;
 use super::raw_range::RangePart;
 use crate::routing::{Causes, RequestOutcome};
@@ -22,7 +23,7 @@ use troupe_types::bulk::BulkQuery;
 use troupe_types::pd::drops::{DropMark, DropReply, DropRequest, droppable};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::version::Feature;
-use troupe_types::{Class, KeyRange, RangeSet, Timestamp, WriteCommand, WriteReply};
+use troupe_types::{Class, KeyRange, Timestamp, WriteCommand, WriteReply};
 
 /// Bounds how long the mark of a crashed gateway keeps a range from being watched or indexed.
 const MAX_DURATION: Duration = Duration::from_secs(300);
@@ -55,23 +56,20 @@ impl KvService {
         }
     }
 
-    /// Returns the keys whose rows a drop may have removed after `ts`, which must be above the safe point.
-    pub async fn dropped_after(
-        &self,
-        ts: Timestamp,
-        options: &CallOptions,
-    ) -> Result<RangeSet, ServiceError> {
-        self.history.dropped_after(&RangeSet::new([droppable()]), ts, options).await
-    }
-
     async fn drop_in_turn(
         &self,
         range: &KeyRange,
         options: &CallOptions,
     ) -> Result<WriteOutcome, ServiceError> {
+        if !self.may_have_rows(range, options).await {
+            return Ok(WriteOutcome::default());
+        }
+        if !self.resolver.resolve_tied(range, self.timestamp(options).await?, options).await? {
+            return Ok(self.txn_delete_range(range.clone(), options).await);
+        }
         let yield_until = self.client.half_time(options).min(self.client.now().after(MAX_YIELD));
         let mut pause = FIRST_PAUSE;
-        while self.may_have_rows(range, options).await {
+        loop {
             let (id, now) = (self.timestamp(options).await?, self.client.now());
             let left_ms = (options.deadline.since(now) + LATE_ENTRY).as_millis() as u64;
             let until = Timestamp::compose(id.physical_ms() + left_ms, 0);
@@ -86,22 +84,18 @@ impl KvService {
                 other @ DropReply::Ranges(_) => return Err(ServiceError::unexpected(&other)),
             }
             pause = MAX_PAUSE.min(pause * 2);
+            if !self.may_have_rows(range, options).await {
+                return Ok(WriteOutcome::default());
+            }
         }
-        Ok(WriteOutcome::default())
     }
 
     async fn drop_marked(&self, mark: DropMark, options: &CallOptions) -> WriteOutcome {
-        let range = mark.range.clone();
-        let (mut outcome, locked) = match self.resolver.resolve_tied(&range, mark.id, options).await
-        {
-            Ok(()) => self.drop_parts(range, options).await,
-            Err(error) => {
-                (WriteOutcome::refused(range.start, options.caller.censor(error)), Vec::new())
-            }
-        };
+        let (mut outcome, locked) = self.drop_parts(mark.range.clone(), options).await;
         if outcome.failed.iter().all(|(_, error)| error.code.class() != Class::Unknown)
-            && let Ok(until) = self.timestamp(options).await
+            && let Ok(now) = self.timestamp(options).await
         {
+            let until = if outcome.written > 0 { now } else { Timestamp::ZERO };
             // If this fails, the mark ends by itself.
             let _ =
                 self.history.ask_drops(DropRequest::End(DropMark { until, ..mark }), options).await;
@@ -115,7 +109,7 @@ impl KvService {
     }
 
     async fn may_have_rows(&self, range: &KeyRange, options: &CallOptions) -> bool {
-        // One unavailable Region must leave time to drop the others.
+        // One unavailable Region must leave time for the others.
         let options = &CallOptions { deadline: self.client.half_time(options), ..options.clone() };
         let is_found = &AtomicBool::new(false);
         let work = |part: KeyRange| -> BoxFuture<'_, Result<RangePart, ServiceError>> {

@@ -19,10 +19,10 @@ const LOCKS_PER_BATCH: u32 = 256;
 const LOCK_PAGE_BYTES: u64 = 512 << 10;
 /// The pauses between garbage collection's attempts to cover the key space by asking the Stores.
 /// After the last, it asks each Region instead.
-const STORE_PAUSES_MS: [u64; 5] = [10, 40, 160, 640, 2560];
+pub(super) const STORE_PAUSES_MS: [u64; 5] = [10, 40, 160, 640, 2560];
 /// The time allowed for one attempt, and the limits on its requests and results.
-const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-const STORES_AT_ONCE: usize = 64;
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const STORES_AT_ONCE: usize = 64;
 const STORE_LOCK_BYTES: u64 = 4 << 20;
 
 /// Selects the locks to list.

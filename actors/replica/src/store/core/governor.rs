@@ -3,7 +3,7 @@
 //! The engine's share falls as compactions fall behind, and is zero before RocksDB would slow everyone.
 //!
 //! The clients' share follows the latencies at this node's gateway. While no bulk work runs, the governor
-//! learns their quiet p99. During bulk work, it halves the share if more than 1% of reads or of writes take
+//! learns their quiet p99. During bulk work, it halves the share if nearly 1% of reads or of writes take
 //! twice that, and raises it if clearly fewer do. Without clients there is no limit.
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -124,8 +124,8 @@ impl Governor {
         let share = self.pace.clients;
         let next = match slow.into_iter().flatten().max().unwrap_or_default() {
             0..=5 => Share(share.0 + share.0 / 4),
-            6..=10 => share,
-            11..=50 => Share(share.0 / 2),
+            6..=7 => share,
+            8..=50 => Share(share.0 / 2),
             _ => Share(share.min(Share::SERIAL).0 / 4),
         };
         self.futile_ticks = if next < MIN_SHARE { self.futile_ticks.saturating_add(1) } else { 0 };
@@ -141,7 +141,7 @@ impl Governor {
         let quiet = self.quiet.iter().fold(Counts::default(), |sum, it| sum.plus(&it[kind]));
         let p99 = quiet.percentile_us(99).filter(|_| quiet.total() >= MIN_QUIET_REQUESTS)?;
         // One slow request among a few says little about a percentile.
-        Some((recent.total() - recent.below(2 * p99.max(1))) * 1000 / recent.total().max(100))
+        Some((recent.total() - recent.below(2 * p99.max(1))) * 1000 / recent.total().max(150))
     }
 }
 

@@ -1,12 +1,14 @@
 //! Serves drops, and the queries that precede drops and bulk writes.
 use super::check_route;
 use crate::store::StoreHandle;
+use troupe_storage::StorageError;
 use troupe_storage::apply::has_rows;
 use troupe_storage::mvcc::locks::scan_locks;
 use troupe_types::bulk::BulkQuery;
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
+use troupe_types::txn::gc::Coverage;
 use troupe_types::txn::{LockInfo, LockKind};
-use troupe_types::{KeyRange, Moment, ReadReply, WriteCommand};
+use troupe_types::{Key, KeyRange, Moment, ReadReply, Timestamp, WriteCommand};
 
 impl StoreHandle {
     pub(super) async fn drop_range(
@@ -41,17 +43,9 @@ impl StoreHandle {
                 let work = move || has_rows(&*snapshot, &part).map(RegionReply::HasRows);
                 self.run_on(&*self.read_pool, region, 0, deadline, work).await
             }
-            BulkQuery::TiedLocks { range, max_ts, from } => {
-                // Only a replica that is far behind has older locks.
-                let oldest = self.safe_point.gc();
-                let work = move || {
-                    let keys = KeyRange::new(from, KeyRange::txn_space().end);
-                    let mut page = scan_locks(&*engine.snapshot(), &keys, max_ts, u32::MAX)?;
-                    if let ReadReply::Locks { locks, .. } = &mut page {
-                        locks.retain(|lock| lock.start_ts >= oldest && is_tied(lock, &range));
-                    }
-                    Ok(RegionReply::Read(page))
-                };
+            BulkQuery::TiedLocks { range, max_ts } => {
+                let store = self.clone();
+                let work = move || store.tied_locks(&range, max_ts);
                 self.run_on(&*self.read_pool, region, 0, deadline, work).await
             }
             BulkQuery::Pace => {
@@ -60,6 +54,33 @@ impl StoreHandle {
                 Ok(RegionReply::Pace(self.governor.lock().ask(self.env.now(), debt)))
             }
         }
+    }
+
+    /// A lease read of all Regions that the Store leads. It clears them only if the same leases hold throughout.
+    fn tied_locks(&self, range: &KeyRange, max_ts: Timestamp) -> Result<RegionReply, StorageError> {
+        let before = self.router.tenures(self.env.now());
+        let (snapshot, mut left) = (self.engine.snapshot(), Some(KeyRange::txn_space()));
+        while let Some(keys) = left {
+            let ReadReply::Locks { mut locks, rest } =
+                scan_locks(&*snapshot, &keys, max_ts, u32::MAX)?
+            else {
+                unreachable!("a scan for locks returns locks")
+            };
+            locks.retain(|lock| is_tied(lock, range) && !self.follows(&lock.key));
+            if !locks.is_empty() {
+                return Ok(RegionReply::StoreLocks { locks, clear: Coverage::default() });
+            }
+            left = rest;
+        }
+        let is_unchanged = self.router.tenures(self.env.now()) == before;
+        let clear = if is_unchanged { before.ranges } else { Coverage::default() };
+        Ok(RegionReply::StoreLocks { locks: Vec::new(), clear })
+    }
+
+    /// Returns whether the replica of `key` is not a leader. It may then lag, and keep a resolved lock for long.
+    fn follows(&self, key: &Key) -> bool {
+        let holder = self.ranges.lock().holder_of(key).map(|it| it.region.id);
+        holder.and_then(|region| self.router.get(region)).is_none_or(|it| !it.is_leader())
     }
 }
 
