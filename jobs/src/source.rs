@@ -114,7 +114,10 @@ impl Source {
         let (service, options, job) = (self.jobs.service(), self.jobs.options(), &self.job);
         if job.task == Task::Flashback {
             service.diff(range, (job.base, job.id), &options).await
+        } else if job.base < job.id {
+            service.intact_rows_at(range, job.base, max_bytes, &options).await
         } else {
+            // Later drops spare the job's history. One that was under way costs only rows that it was removing.
             service.rows_at(range, job.base, max_bytes, &options).await
         }
     }
