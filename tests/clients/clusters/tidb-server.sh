@@ -90,12 +90,15 @@ change_people() {
 }
 # QUERY: succeeds if it returns a row.
 has_row() { [ -n "$(sql "$1")" ]; }
+finished="(SELECT id, state FROM mysql.tidb_background_subtask
+    UNION SELECT id, state FROM mysql.tidb_background_subtask_history) AS subtasks WHERE state = 'succeed'"
+before=$(sql "SELECT MAX(id) FROM $finished")
 victim=$(node_that_leads_pd)
 change_people &
 writer=$!
 sql "CREATE INDEX by_n ON people (n, name)" &
 builder=$!
-wait_until 300 "a part of the index is ingested" has_row "SELECT 1 FROM mysql.tidb_background_subtask WHERE state = 'succeed'"
+wait_until 300 "a part of the index is ingested" has_row "SELECT 1 FROM $finished AND id > $before"
 kill_node "$victim"
 wait "$builder"
 touch "$TROUPE_SCRATCH/built"
