@@ -201,3 +201,18 @@ fn a_load_of_several_pieces_follows_its_splits() {
         assert_eq!(cluster.count_visible(&rows, None).await, 50);
     });
 }
+
+#[test]
+fn the_regions_of_a_load_do_not_wait_for_each_other() {
+    in_cluster(patient(9), |cluster| async move {
+        let (rows, (_, leader)) = (sevens(&[0, 1, 2, 3].map(key)), cluster.locate(&key(0)).await);
+        let holds = cluster.world.with_node(leader, |node| node.holds.clone());
+        holds.hold("bulk");
+        let (outcome, ()) = join!(cluster.ingest_rows(&rows), async {
+            sleep(2 * SECOND).await;
+            assert_eq!(cluster.count_visible(&rows[1..], None).await, 3);
+            holds.release("bulk");
+        });
+        assert_eq!(outcome, Ok(()));
+    });
+}

@@ -16,13 +16,15 @@ use troupe_types::ingest::{IngestRow, Piece, Precedence, Terms, check_timestamps
 use troupe_types::key::RAW_PREFIX;
 use troupe_types::pd::indexes::{Index, IndexState, Upkeep};
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnReply};
-use troupe_types::{Code, KeyRange, Timestamp};
+use troupe_types::{Code, Timestamp};
 
 const PIECE_BYTES: usize = 4 << 20;
 /// Other clients wait while a piece crosses a link or is synced to the log.
 const PACED_PIECE_BYTES: usize = 1 << 20;
 /// Enough to build one piece while a second is logged and a third is applied.
 const SHARES_IN_FLIGHT: usize = 3;
+/// Rows that are spread thinly make many small pieces, which share a turn and are sent together.
+const REGIONS_PER_ROUND: usize = 64;
 
 /// Why a load ends early.
 enum Stop {
@@ -56,7 +58,15 @@ struct Share {
     unsent: Vec<usize>,
     deferred: Vec<usize>,
     locks: Vec<LockInfo>,
-    causes: Causes,
+    /// Whether a piece has gone unanswered.
+    is_in_doubt: bool,
+}
+
+/// A piece, with the positions and the size of its rows.
+struct Packed {
+    piece: Piece,
+    positions: Vec<usize>,
+    bytes: usize,
 }
 
 impl Ingester {
@@ -129,7 +139,7 @@ impl Load<'_> {
             let Err(mut stop) = self.send_share(&mut share).await else { continue };
             self.shares.lock().clear();
             if let Stop::Failed(error) = &mut stop
-                && share.causes.may_have_arrived()
+                && share.is_in_doubt
             {
                 error.code = Code::OutcomeUnknown;
             }
@@ -141,7 +151,7 @@ impl Load<'_> {
         let (Ingester { client, resolver, .. }, mut waits) = (self.ingester, 0);
         loop {
             while !share.unsent.is_empty() {
-                self.send_piece(share).await?;
+                self.send_round(share).await?;
             }
             if share.deferred.is_empty() {
                 return Ok(());
@@ -157,50 +167,92 @@ impl Load<'_> {
                 waits += 1;
             }
             share.unsent = std::mem::take(&mut share.deferred);
+            share.unsent.sort();
         }
     }
 
-    /// Makes one attempt to write the first unsent rows.
-    async fn send_piece(&self, share: &mut Share) -> Result<(), Stop> {
+    /// Makes one attempt to write the first unsent rows, with one piece for each of their Regions.
+    async fn send_round(&self, share: &mut Share) -> Result<(), Stop> {
         let (client, options) = (&self.ingester.client, self.options);
-        let first = &self.rows[share.unsent[0]].key;
-        let turn = client.bulk_turn(first, options).await?;
+        let turn = client.bulk_turn(&self.rows[share.unsent[0]].key, options).await?;
         let paced_bytes = if turn.is_paced() { PACED_PIECE_BYTES } else { usize::MAX };
         let max_bytes = self.piece_bytes.load(Ordering::Relaxed).min(paced_bytes);
-        let route = client.route_or_wait(first, options, &mut share.causes).await?;
-        let (rows, unsent, terms) = (self.rows.clone(), share.unsent.clone(), self.terms().await?);
-        let pack = move || {
-            let (rows, bytes) =
-                cut(unsent.iter().map(|at| &rows[*at]), &route.region.range, max_bytes);
-            (TxnCommand::Ingest(Box::new(Piece::pack(&rows, terms))), rows.len(), bytes)
-        };
-        let (command, count, bytes) = self.ingester.offload(options, pack).await?;
-        let answer = match client.send_command(first, command, options, &mut share.causes).await {
-            Ok(CommandOutcome::Answer(answer)) => answer,
-            Ok(CommandOutcome::Moved) => return Ok(()),
-            Err(error) if error.code == Code::TooLarge && count > 1 => {
-                self.piece_bytes.fetch_min(bytes / 2, Ordering::Relaxed);
-                return Ok(());
-            }
-            Err(error) => return Err(error.into()),
-        };
-        match answer {
-            Ok(TxnReply::Ingested { deferred, locks }) => {
-                self.note_written(share, count, &deferred);
-                share.locks.extend(locks);
-                Ok(())
-            }
-            // The next attempt has new terms.
-            Err(TxnError::CommitTsExpired { .. } | TxnError::RolledBack { .. }) => Ok(()),
-            Ok(other) => Err(ServiceError::unexpected(&other).into()),
-            Err(error) => Err(ServiceError::from_txn(error, &share.causes).into()),
+        let groups = self.group_by_region(&share.unsent).await?;
+        let (rows, terms) = (self.rows.clone(), self.terms().await?);
+        let pieces =
+            self.ingester.offload(options, move || pack(&rows, groups, terms, max_bytes)).await?;
+        share.unsent.drain(..pieces.iter().map(|piece| piece.positions.len()).sum::<usize>());
+        let mut outcome = Ok(());
+        let sent: Vec<_> = pieces.into_iter().map(|piece| self.send_piece(piece)).collect();
+        // Last first, so that the rows that go back to the front stay in order.
+        for (packed, result, causes) in join_all(sent).await.into_iter().rev() {
+            share.is_in_doubt |= causes.may_have_arrived();
+            outcome = outcome.and(self.note_result(share, packed, result));
         }
+        Ok(outcome?)
     }
 
-    /// Records the reply to a piece of `count` rows.
-    fn note_written(&self, share: &mut Share, count: usize, deferred: &[u32]) {
+    async fn group_by_region(
+        &self,
+        mut positions: &[usize],
+    ) -> Result<Vec<Vec<usize>>, ServiceError> {
+        let (client, mut groups, mut causes) =
+            (&self.ingester.client, Vec::new(), Causes::default());
+        while !positions.is_empty() && groups.len() < REGIONS_PER_ROUND {
+            let route = client
+                .route_or_wait(&self.rows[positions[0]].key, self.options, &mut causes)
+                .await?;
+            let is_inside = |at: &usize| route.region.range.contains(&self.rows[*at].key);
+            let (group, rest) = positions.split_at(positions.partition_point(is_inside).max(1));
+            groups.push(group.to_vec());
+            positions = rest;
+        }
+        Ok(groups)
+    }
+
+    async fn send_piece(
+        &self,
+        packed: Packed,
+    ) -> (Packed, Result<CommandOutcome, ServiceError>, Causes) {
+        let (command, mut causes) =
+            (TxnCommand::Ingest(Box::new(packed.piece.clone())), Causes::default());
+        let (client, first) = (&self.ingester.client, &packed.piece.span.start);
+        let result = client.send_command(first, command, self.options, &mut causes).await;
+        (packed, result, causes)
+    }
+
+    /// Records a piece's rows as written, as deferred, or as unsent again.
+    fn note_result(
+        &self,
+        share: &mut Share,
+        Packed { positions, bytes, .. }: Packed,
+        result: Result<CommandOutcome, ServiceError>,
+    ) -> Result<(), ServiceError> {
+        use CommandOutcome::{Answer, Moved};
+        match result {
+            Ok(Answer(Ok(TxnReply::Ingested { deferred, locks }))) => {
+                self.note_written(share, positions, &deferred);
+                share.locks.extend(locks);
+                return Ok(());
+            }
+            // The next attempt has new routes and terms.
+            Ok(
+                Moved | Answer(Err(TxnError::CommitTsExpired { .. } | TxnError::RolledBack { .. })),
+            ) => {}
+            Err(error) if error.code == Code::TooLarge && positions.len() > 1 => {
+                self.piece_bytes.fetch_min(bytes / 2, Ordering::Relaxed);
+            }
+            Ok(Answer(Ok(other))) => return Err(ServiceError::unexpected(&other)),
+            Ok(Answer(Err(error))) => return Err(error.into()),
+            Err(error) => return Err(error),
+        }
+        share.unsent.splice(0..0, positions);
+        Ok(())
+    }
+
+    fn note_written(&self, share: &mut Share, positions: Vec<usize>, deferred: &[u32]) {
         let mut written = self.written.lock();
-        for (in_piece, at) in (0..).zip(share.unsent.drain(..count)) {
+        for (in_piece, at) in (0..).zip(positions) {
             if deferred.binary_search(&in_piece).is_ok() {
                 share.deferred.push(at);
             } else if let Some(run) = written.last_mut().filter(|run| run.end == at) {
@@ -266,19 +318,27 @@ fn divide(rows: &[IngestRow]) -> VecDeque<Range<usize>> {
     shares
 }
 
-/// Returns the first of `rows`, those after it that fit in `range` and `max_bytes`, and their size.
-fn cut<'a>(
-    rows: impl Iterator<Item = &'a IngestRow>,
-    range: &KeyRange,
+/// Packs a piece for each of `groups`, until they hold `max_bytes` together. Takes at least one row.
+fn pack(
+    rows: &[IngestRow],
+    groups: Vec<Vec<usize>>,
+    terms: Terms,
     max_bytes: usize,
-) -> (Vec<&'a IngestRow>, usize) {
-    let (mut taken, mut bytes) = (Vec::new(), 0);
-    for row in rows {
-        if bytes > 0 && (bytes + row.bytes() > max_bytes || !range.contains(&row.key)) {
+) -> Vec<Packed> {
+    let (mut pieces, mut total) = (Vec::new(), 0);
+    for mut positions in groups {
+        let fits = |row: &&IngestRow| {
+            let is_first = total == 0;
+            total += row.bytes();
+            is_first || total <= max_bytes
+        };
+        let taken = Vec::from_iter(positions.iter().map(|at| &rows[*at]).take_while(fits));
+        if taken.is_empty() {
             break;
         }
-        bytes += row.bytes();
-        taken.push(row);
+        positions.truncate(taken.len());
+        let bytes = taken.iter().map(|row| row.bytes()).sum();
+        pieces.push(Packed { piece: Piece::pack(&taken, terms), positions, bytes });
     }
-    (taken, bytes)
+    pieces
 }

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
-use troupe_runtime::env::{Env, Priority, Worker};
+use troupe_runtime::env::{Env, Worker};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
 use troupe_runtime::trace;
@@ -143,7 +143,8 @@ impl TxnScheduler {
 
     fn ingest(&self, job: Job) {
         let SchedulerParts { env, store, pd, threads, .. } = &self.parts;
-        let start = || env.spawner.worker_at(Priority::Low, &format!("s{store}-build"), *threads);
+        // At normal priority, because other clients may be waiting for the piece's latch.
+        let start = || env.spawner.worker(&format!("s{store}-build"), *threads);
         let builder = self.builder.get_or_init(start).clone();
         // Not a task of this actor, because the job must end even if the actor crashes.
         env.spawner.spawn_local(Box::pin(self.executor.clone().ingest(job, builder, pd.clone())));
