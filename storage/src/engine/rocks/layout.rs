@@ -14,6 +14,12 @@ const MIN_FILES: u64 = 128;
 /// With less data than this many memtables, every compaction rewrites the last level, and
 /// Zstandard would cost much time to save little space.
 const MIN_MEMTABLES_FOR_ZSTANDARD: u64 = 8;
+/// Opening a file reads its index. An older build must get past that to report that it is too old,
+/// instead of a damaged directory.
+const ZSTANDARD: [(&str, &str); 2] = [
+    ("bottommost_compression", "kZSTD"),
+    ("block_based_table_factory", "{enable_index_compression=false}"),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
@@ -55,7 +61,9 @@ impl RocksEngine {
                 (wanted.file_bytes.to_string(), compaction_bytes(bytes).to_string());
             let mut settings =
                 vec![("target_file_size_base", &*file), ("max_compaction_bytes", &*compaction)];
-            settings.extend(uses_zstandard.then_some(("bottommost_compression", "kZSTD")));
+            if uses_zstandard {
+                settings.extend(ZSTANDARD);
+            }
             match self.db.set_options_cf(self.cf(cf), &settings).map_err(StorageError::engine) {
                 // On a full disk the options still take effect; only writing the options file fails.
                 Ok(()) | Err(StorageError::DiskFull) => {}

@@ -59,10 +59,12 @@ impl Costs {
         }
     }
 
-    fn compacted(&self, reason: u32, input: u64, output: u64) {
+    fn compacted(&self, reason: u32, input: u64, output: u64, has_removed: bool) {
+        // RocksDB also gives this reason when it rewrites a loaded file to clear its sequence numbers.
+        let is_late_removal = reason == SNAPSHOT_RELEASED && has_removed;
         if reason == MANUAL && self.is_merging.load(Relaxed) {
             self.merged.fetch_add(input, Relaxed);
-        } else if matches!(reason, MANUAL | MANY_TOMBSTONES | SNAPSHOT_RELEASED | PERIODIC) {
+        } else if is_late_removal || matches!(reason, MANUAL | MANY_TOMBSTONES | PERIODIC) {
             self.read.fetch_add(input, Relaxed);
             self.written.fetch_add(output, Relaxed);
         }
@@ -84,6 +86,8 @@ unsafe extern "C" fn on_compacted(
                 ffi::rocksdb_compactionjobinfo_compaction_reason(job),
                 ffi::rocksdb_compactionjobinfo_total_input_bytes(job),
                 ffi::rocksdb_compactionjobinfo_total_output_bytes(job),
+                ffi::rocksdb_compactionjobinfo_output_records(job)
+                    < ffi::rocksdb_compactionjobinfo_input_records(job),
             );
         }
     }

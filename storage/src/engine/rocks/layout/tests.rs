@@ -42,6 +42,8 @@ fn zstandard_waits_for_a_durable_cluster_version_and_stays_out_of_snapshots() {
     assert!(!rewrites_with_zstandard(), "a crash would lose the version");
     engine.make_durable().unwrap();
     assert!(rewrites_with_zstandard());
+    let cache = engine.property(rocksdb::properties::BLOCK_CACHE_CAPACITY).unwrap();
+    assert_eq!(cache, options.block_cache_bytes, "the other table options are kept");
 
     let (snapshot, all) = (engine.snapshot(), range("k", "l"));
     assert_eq!(scan(&*snapshot, Cf::Default, &all, false).len(), 100_000);
