@@ -22,6 +22,7 @@ const FLAGS: &[&str] = &[
     "-includecstdint",
     "-DNDEBUG",
     "-DLZ4",
+    "-DZSTD",
     "-DHAVE_ALIGNED_NEW",
     "-DHAVE_UINT128_EXTENSION",
     "-DOS_LINUX",
@@ -47,32 +48,36 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let output = output_directory(&sources)?;
+    fs::create_dir_all(&output)?;
+    // Cargo locks each profile separately, so two builds can get here at once.
+    let lock = fs::File::create(output.join("lock"))?;
+    lock.lock()?;
     let done = output.join("done");
     if !done.exists() {
         compile(&sources, &output)?;
         fs::write(done, "")?;
     }
     println!("cargo:rustc-link-search=native={}", output.display());
-    // GNU ld resolves symbols from left to right, so LZ4 must be named again after RocksDB.
-    println!("cargo:rustc-link-lib=rocksdb");
-    println!("cargo:rustc-link-lib=lz4");
+    // GNU ld resolves symbols from left to right, so the codecs must be named again after RocksDB.
+    for library in ["rocksdb", "lz4", "zstd"] {
+        println!("cargo:rustc-link-lib={library}");
+    }
     Ok(())
 }
 
-/// Returns `<target>/<profile>/rocksdb/<hash>`. `OUT_DIR` itself differs between `build`, `check`
+/// Returns `<target>/rocksdb/<hash>`. `OUT_DIR` itself differs between profiles, `build`, `check`
 /// and feature sets, which must share one library.
 fn output_directory(sources: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let build = out_dir.ancestors().find(|directory| directory.ends_with("build"));
-    let profile = build.and_then(Path::parent).unwrap_or(&out_dir);
+    let target = build.and_then(|build| build.ancestors().nth(2)).unwrap_or(&out_dir);
     let mut hasher = DefaultHasher::new();
     (sources.file_name(), FLAGS).hash(&mut hasher);
     COMPILER_VARIABLES.iter().filter_map(env::var_os).for_each(|value| value.hash(&mut hasher));
-    Ok(profile.join("rocksdb").join(format!("{:016x}", hasher.finish())))
+    Ok(target.join("rocksdb").join(format!("{:016x}", hasher.finish())))
 }
 
 fn compile(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(output)?;
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     // RocksDB generates `build_version.cc`; the crate ships a ready-made one at its root.
     let includes: Vec<String> = list
@@ -94,6 +99,7 @@ fn compile(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
     build
         .includes(headers.map(|directory| sources.join(directory)))
         .include(env::var("DEP_LZ4_INCLUDE")?)
+        .includes(env::var("DEP_ZSTD_INCLUDE")?.split(';'))
         .cpp(true)
         .debug(false)
         .warnings(false)
