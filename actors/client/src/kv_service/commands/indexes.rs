@@ -67,6 +67,7 @@ impl KvService {
             coordinator,
             seen: BTreeMap::new(),
             retry_at: BTreeMap::new(),
+            ingest_at: BTreeMap::new(),
         }
     }
 

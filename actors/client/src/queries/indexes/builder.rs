@@ -26,6 +26,9 @@ const PAGE_BYTES: u64 = 1 << 20;
 const RUN_BYTES: usize = 4 << 20;
 /// After this long, a step records its progress and the next index gets a turn.
 const STEP_TIME: Duration = Duration::from_secs(1);
+/// After a failed step, an index is filled by transactions for this long. A run visits its Regions
+/// one by one, so in a large index it may never end in time.
+const INGEST_PAUSE: Duration = Duration::from_secs(120);
 
 pub(crate) struct IndexBuilder {
     pub(crate) client: Arc<RegionClient>,
@@ -39,6 +42,8 @@ pub(crate) struct IndexBuilder {
     pub(crate) seen: BTreeMap<u64, (IndexState, Timestamp)>,
     /// When to retry each index after a failed step. The backoff keeps it from delaying other indexes.
     pub(crate) retry_at: BTreeMap<u64, Moment>,
+    /// When each index whose step has failed may be ingested again.
+    pub(crate) ingest_at: BTreeMap<u64, Moment>,
 }
 
 impl IndexBuilder {
@@ -52,6 +57,7 @@ impl IndexBuilder {
         self.seen
             .retain(|id, (state, _)| indexes.iter().any(|it| it.id == *id && it.state == *state));
         self.retry_at.retain(|_, until| self.client.now() < *until);
+        self.ingest_at.retain(|_, until| self.client.now() < *until);
         for index in indexes.iter().filter(|index| needs_work(index)) {
             if self.retry_at.contains_key(&index.id) && !matches!(index.state, IndexState::Retiring)
             {
@@ -63,6 +69,7 @@ impl IndexBuilder {
                     tracing::warn!(%error, index = index.definition.name, "cannot build or drop an index; will retry");
                     let now = self.client.now();
                     self.retry_at.insert(index.id, now.after(now.since(began) + STEP_TIME));
+                    self.ingest_at.insert(index.id, now.after(INGEST_PAUSE));
                 }
                 Ok(()) | Err(_) => {}
             }
@@ -137,8 +144,9 @@ impl IndexBuilder {
     ) -> Result<(Option<KeyRange>, u64), ServiceError> {
         let options = &self.client.background_options();
         let part = self.settled_part(&range, options).await?;
+        let may_ingest = self.ingester.is_available() && !self.ingest_at.contains_key(&index.id);
         // A run that met a lasting lock has written its other entries, and a transaction skips those.
-        if !index.state.is_dropped() && limit == PAGE_ROWS && self.ingester.is_available() {
+        if !index.state.is_dropped() && limit == PAGE_ROWS && may_ingest {
             let (rest, count) = self.ingest_run(index, part.clone(), options).await?;
             return Ok((remaining_range(&range, &part, rest, false), count));
         }

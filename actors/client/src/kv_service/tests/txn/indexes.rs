@@ -4,6 +4,7 @@ use super::world::{all_settings, begin, run_until_idle};
 use super::*;
 use troupe_coprocessor::index::entry_key;
 use troupe_types::pd::indexes::{Index, IndexDefinition, IndexState};
+use troupe_types::txn::TxnCommand;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
 
 const READY: IndexState = IndexState::Ready { since: Timestamp(1) };
@@ -211,6 +212,26 @@ async fn a_fill_ingests_the_entries_of_several_pages_with_their_expiry() {
     }
     assert_complete(&world, 1500).await;
     assert!(!world.of_node(1).sent().contains(&"prewrite"));
+}
+
+#[actix::test]
+async fn a_fill_whose_runs_fail_goes_on_with_transactions() {
+    let world = World::new();
+    meanwhile(&world, vec![document("d1", 1), document("d2", 2)]).await;
+    publish(&world, IndexState::Filling { next: k("d"), rows: 0 });
+    world.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
+        let error = RegionError::DiskFull { store: StoreId(1) };
+        matches!(command, TxnCommand::Ingest(_)).then_some(Err(error))
+    }));
+    let service = world.of_node(1).service();
+    allow_ingestion(&service);
+    service.renew_catalog().await.unwrap();
+    let mut builder = service.index_builder();
+    for _ in 0..3 {
+        builder.run_round().await;
+        builder.retry_at.clear();
+    }
+    assert_complete(&world, 2).await;
 }
 
 /// Regression: the waiting transaction had locked the entry, so the holder of the document could not commit.
