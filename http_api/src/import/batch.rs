@@ -31,7 +31,7 @@ pub(super) struct Outcome {
     pub(super) sum: RawChecksum,
     /// The error, and a line before which all rows of these batches were written.
     pub(super) failed: Option<(Problem, u64)>,
-    /// Whether ingestion was refused, as it is under an index.
+    /// Whether a run could not be ingested, as under an index or over many Regions.
     pub(super) was_unsuitable: bool,
 }
 

@@ -6,8 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use troupe_actors::client::kv_service::{IngestOptions, Ingested, ServiceError};
 use troupe_actors::client::memory::MemoryShare;
+use troupe_types::KeyRange;
 use troupe_types::command::RawRow;
 use troupe_types::ingest::IngestRow;
+use troupe_types::key::successor;
+use troupe_types::pd::{PdReply, PdRequest};
+
+/// A run that spans more Regions is too thin for files, and might not visit them all within one deadline.
+const MAX_REGIONS: u32 = 64;
 
 pub(super) struct Run {
     batches: Vec<Batch>,
@@ -36,6 +42,9 @@ impl Run {
         space: Space,
         memory: Arc<MemoryShare>,
     ) -> Outcome {
+        if !self.is_dense(call).await {
+            return self.write_batches(call, space, &memory).await;
+        }
         let (how, options) = (IngestOptions::default(), bulk_options(call, memory));
         match call.service().ingest_counted(self.sorted.clone(), how, &options).await {
             (_, Ok(Ingested::Done)) => {
@@ -48,6 +57,15 @@ impl Run {
             }
             (written, Err(error)) => self.failure(&written, error),
         }
+    }
+
+    /// Also returns `false` while PD is unavailable: ingestion needs it, but ordinary raw writes do not.
+    async fn is_dense(&self, call: &Call) -> bool {
+        let (first, last) = (&self.sorted[0], &self.sorted[self.sorted.len() - 1]);
+        let range = KeyRange::new(first.key.clone(), successor(&last.key));
+        let request = PdRequest::Regions { range, limit: MAX_REGIONS + 1 };
+        let reply = call.service().pd(request, call.deadline()).await;
+        matches!(reply, Ok(PdReply::Routes(routes)) if routes.len() <= MAX_REGIONS as usize)
     }
 
     /// Writes one batch at a time, because they may repeat each other's keys.

@@ -1,5 +1,5 @@
 //! Imports that are large enough to be ingested.
-use super::fake::{Fake, app, gateway, parts, request, send};
+use super::fake::{Fake, PdFails, app, gateway, parts, request, send};
 use super::streams::{last_line, read_until};
 use crate::state::HttpState;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use troupe_config::Config;
 use troupe_types::RegionError;
 use troupe_types::key::txn_key;
 use troupe_types::pd::indexes::{Index, IndexDefinition, IndexState};
+use troupe_types::pd::{PdError, PdRequest};
 use troupe_types::txn::TxnCommand;
 
 /// 99 such values fill a batch, and four batches fill a run.
@@ -91,6 +92,19 @@ async fn rows_under_an_index_or_beside_scarce_memory_are_written_as_transactions
         assert_eq!(import(&state, "kv", &text).await, expected);
         assert!(!was_used.load(Ordering::Relaxed));
     }
+}
+
+#[actix_web::test]
+async fn a_run_that_may_span_many_regions_is_written_in_batches() {
+    let (state, fake) = gateway(Config::default());
+    let was_used = allow_ingestion(&fake, b"~");
+    let fails: PdFails = |request| {
+        let error = PdError::Unavailable { why: "no leader".to_owned() };
+        matches!(request, PdRequest::Regions { limit: 65, .. }).then_some(error)
+    };
+    *fake.pd_fails.lock().unwrap() = Some(fails);
+    assert_eq!(import(&state, "raw", &lines(mixed_keys().take(300))).await.0["rows"], 300);
+    assert!(!was_used.load(Ordering::Relaxed));
 }
 
 #[actix_web::test]
