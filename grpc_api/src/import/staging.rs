@@ -25,7 +25,7 @@ use troupe_storage::space::space_of;
 use troupe_types::request::RegionTarget;
 use troupe_types::{Code, RegionEpoch};
 
-/// BR stages hundreds of small files for one Region.
+/// Each takes a file descriptor.
 const MAX_FILES: usize = 4096;
 const BUFFER_BYTES: usize = 128 << 10;
 const UUID_BYTES: usize = 16;
@@ -203,6 +203,19 @@ impl Upload {
     /// Returns whether this node leads the Region. Otherwise no `Ingest` would come for the file.
     pub(crate) fn is_wanted(&self) -> bool {
         self.is_wanted
+    }
+
+    /// Removes the staged tables that this upload takes the place of.
+    pub(crate) fn replace(&self, is_replaced: impl Fn(&Download) -> bool) {
+        self.shared.import.staging.files.lock().retain(|_, (staged, _)| match &staged.content {
+            Content::Table(download) => !is_replaced(download),
+            Content::Batches(_) => true,
+        });
+    }
+
+    /// Makes a new upload append to `file`, which must have no other writer. Returns where it starts.
+    pub(crate) fn continue_in(&mut self, file: Arc<StagedFile>) -> u64 {
+        self.file.insert(file).bytes()
     }
 
     pub(crate) async fn append(&mut self, data: &[u8]) -> Result<()> {
