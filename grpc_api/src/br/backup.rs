@@ -32,6 +32,8 @@ use troupe_jobs::is_transient;
 use troupe_types::{Code, Key, KeyRange, Region, StoreId, Timestamp};
 
 const PAGE_BYTES: u64 = 1 << 20;
+/// The length of a file's name if its ids have ten digits. It counts towards the limit on a location.
+const MAX_NAME_BYTES: usize = 123;
 /// The number of ranges whose files a node holds in memory.
 const TURNS: usize = 2;
 /// BR starts over forever, unless one Store reports more than ten errors in a round.
@@ -83,7 +85,7 @@ pub(crate) async fn backup(exchange: &mut Exchange) -> std::result::Result<(), S
         _ => return Ok(()),
     };
     let may_pass = is_transient(error.code) && error.code != Code::LocationUnavailable;
-    let msg = error.to_string();
+    let msg = describe(&error);
     let region_error =
         may_pass.then(|| errorpb::Error { message: msg.clone(), ..Default::default() }.into());
     let response =
@@ -92,6 +94,13 @@ pub(crate) async fn backup(exchange: &mut Exchange) -> std::result::Result<(), S
         exchange.send(&response).await?;
     }
     Ok(())
+}
+
+/// Avoids the phrases that BR retries forever, since a node may never be able to reach the storage.
+pub(super) fn describe(error: &ServiceError) -> String {
+    ["refused", "reset", "closed"].iter().fold(error.to_string(), |text, verb| {
+        text.replace(&format!("onnection {verb}"), &format!("onnection was {verb}"))
+    })
 }
 
 struct Backup {
@@ -134,7 +143,8 @@ impl Backup {
         }
         check_upload_options(&self.backend)?;
         // A location that is not allowed should fail even while the tables are empty.
-        Object::open(call.shared(), &self.backend, "0.sst").await.map(drop)
+        let longest = format!("{:0>MAX_NAME_BYTES$}", ".sst");
+        Object::open(call.shared(), &self.backend, &longest).await.map(drop)
     }
 
     /// Backs up this node's parts of a range of the client's keys.

@@ -57,6 +57,12 @@ fn rows_have_the_bytes_and_checksums_of_tikv() {
 }
 
 #[test]
+fn unreachable_storage_is_not_reported_in_words_that_br_retries() {
+    let text = super::backup::describe(&super::invalid("Connection refused (os error 111)"));
+    assert!(text.ends_with("Connection was refused (os error 111)"), "{text}");
+}
+
+#[test]
 fn malformed_records_are_refused() {
     for record in [&b""[..], b"P", b"P\x80", b"P\x01v", b"P\x01v\x02a", b"X\x01"] {
         assert!(Write::decode(record).is_err(), "{record:?}");

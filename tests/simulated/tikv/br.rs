@@ -241,6 +241,7 @@ fn a_backup_that_cannot_succeed_makes_br_give_up() {
         for (request, problem) in [
             (to(other.path()), "jobs.directory"),
             (to(&files.join("../b")), "a location must be"),
+            (to(&files.join("b".repeat(200))), "a location must be"),
             (to(&files.join("link")), "symbolic link"),
             (BackupRequest { is_raw_kv: true, ..valid.clone() }, "raw keys"),
             (BackupRequest { cluster_id: 8, ..valid.clone() }, "cluster id"),
