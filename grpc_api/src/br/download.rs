@@ -21,8 +21,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -32,9 +32,14 @@ use troupe_types::{Code, KeyRange, Moment};
 const CHUNK_BYTES: u64 = 4 << 20;
 /// The number of downloads that a node runs at once.
 const TURNS: usize = 4;
+/// Downloads share a staged file until it has this size. BR stages up to 1,536 small files for a Region
+/// before it ingests any, and does so for many Regions at once.
+const SHARED_BYTES: u64 = 8 << 20;
 
 pub(super) struct Downloads {
     turns: Semaphore,
+    /// The staged files that have room, and that no download is writing to.
+    unfilled: Mutex<Vec<Weak<StagedFile>>>,
     bytes_per_second: AtomicU64,
     /// When the chunks that have been admitted are paid for.
     busy_until: Mutex<Moment>,
@@ -44,6 +49,7 @@ impl Default for Downloads {
     fn default() -> Self {
         Self {
             turns: Semaphore::new(TURNS),
+            unfilled: Mutex::default(),
             bytes_per_second: 0.into(),
             busy_until: Mutex::default(),
         }
@@ -159,7 +165,9 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
     let _turn = shared.br.downloads.turns.acquire().await;
     let backend = request.storage_backend.clone().unwrap_or_default();
     let encryption = request.cipher_info.clone().unwrap_or_default();
-    let (mut parts, mut ends, mut start) = (Vec::new(), Vec::new(), 0);
+    let unfilled = shared.br.downloads.unfilled.lock().pop().and_then(|it| it.upgrade());
+    let mut start = unfilled.map_or(0, |file| upload.continue_in(file));
+    let (mut parts, mut ends) = (Vec::new(), Vec::new());
     for (name, source) in sources(shared, request, &meta).await? {
         let (object, family) =
             (Object::open(shared, &backend, &name).await?, Family::parse(&source.cf_name)?);
@@ -175,8 +183,12 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
         }
         start = end;
     }
+    let file = upload.flush().await?;
     // It is kept even without rows, because the other replicas make BR ingest it.
     upload.keep(Content::Table(Download { view, rewrite, parts })).await?;
+    if file.bytes() < SHARED_BYTES {
+        shared.br.downloads.unfilled.lock().push(Arc::downgrade(&file));
+    }
     let show = |(key, ts): &Version| Bytes::from(entry_key(key, ts.0)).slice(1..);
     let ends = ends.iter().min().zip(ends.iter().max());
     Ok(ends.map(|(first, last)| import_sstpb::Range { start: show(first), end: show(last) }))

@@ -14,6 +14,7 @@ use troupe_grpc_api::proto::import_sstpb::{
 use troupe_types::txn::session::{OneShot, TxnOp};
 
 const BACKUP: &str = "/backup.Backup/backup";
+const INGEST: &str = "/import_sstpb.ImportSST/MultiIngest";
 
 fn with_br(api: TikvApi, test: impl AsyncFnOnce(&Wire)) {
     in_cluster(plan(1), |cluster| async move {
@@ -113,8 +114,7 @@ async fn restore(
         }
     }
     let request = IngestRequest { context, ssts: ssts.into_values().collect() };
-    let response =
-        wire.call::<IngestResponse>(leader, "/import_sstpb.ImportSST/MultiIngest", &request).await;
+    let response = wire.call::<IngestResponse>(leader, INGEST, &request).await;
     response.map_err(|it| it.message().to_owned())?.error.map_or(Ok(()), |it| Err(it.message))
 }
 
@@ -226,6 +226,37 @@ fn a_damaged_or_missing_file_is_named_and_restores_nothing() {
         let outside = File { name: format!("../b/{}", files[1].name), ..files[1].clone() };
         assert!(error(std::slice::from_ref(&outside)).await.contains("a location must be"));
         assert_eq!(sizes(wire, "t2a t2b").await, [None, None]);
+    });
+}
+
+/// Downloads a backup's file to the leader once for each prefix. Returns that node, and what to ask it next.
+async fn stage(wire: &Wire, prefixes: Vec<String>) -> (NodeId, IngestRequest) {
+    wire.store(&[row("t1a")], 1, None).await;
+    let backup = full(wire).await;
+    let mut request = download(&backup, &back_up(wire, &backup).await[0]);
+    let ((leader, context), mut ssts) = (wire.route(&row("t2")).await, Vec::new());
+    let kvrpcpb::Context { region_id, region_epoch, .. } = context.clone().unwrap();
+    for (number, prefix) in prefixes.into_iter().enumerate() {
+        let uuid = format!("{number:016}").into();
+        request.sst = Some(SstMeta { uuid, region_id, region_epoch, ..request.sst.unwrap() });
+        request.rewrite_rule.as_mut().unwrap().new_key_prefix = prefix.into();
+        let response: DownloadResponse =
+            wire.call(leader, "/import_sstpb.ImportSST/Download", &request).await.unwrap();
+        assert_eq!(response.error, None);
+        ssts.extend(request.sst.clone());
+    }
+    (leader, IngestRequest { context, ssts })
+}
+
+#[test]
+fn thousands_of_small_files_can_wait_for_their_ingestion() {
+    with_br(TikvApi::V1Txn, async |wire| {
+        let (leader, mut request) =
+            stage(wire, (0..4100).map(|it| format!("t2{it}")).collect()).await;
+        request.ssts.drain(1..4099);
+        let response: IngestResponse = wire.call(leader, INGEST, &request).await.unwrap();
+        assert_eq!(response.error, None);
+        assert_eq!(sizes(wire, "t20a t21a t24099a").await, [Some(1), None, Some(1)]);
     });
 }
 
