@@ -59,6 +59,8 @@ impl Default for Downloads {
 /// How to read a staged file, which holds tables one after the other.
 #[derive(Clone)]
 pub(crate) struct Download {
+    /// The name in the request. An uploaded table has none.
+    source: Option<String>,
     view: View,
     rewrite: Rewrite,
     parts: Vec<Part>,
@@ -81,7 +83,7 @@ impl Download {
             family: Family::parse(&meta.cf_name)?,
             first_key: Bytes::new(),
         };
-        Ok(Self { view, rewrite: Rewrite::default(), parts: vec![part] })
+        Ok(Self { source: None, view, rewrite: Rewrite::default(), parts: vec![part] })
     }
 }
 
@@ -158,6 +160,11 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
         is_encoded: request.request_type() == DownloadRequestType::Legacy,
     };
     let mut upload = Upload::begin(call, &meta, Space::Txn).await?;
+    // After any failure, BR downloads all of a Region's files again under new UUIDs, up to 128 times.
+    let source = Some(request.name.clone());
+    upload.replace(|it| {
+        it.source == source && it.rewrite == rewrite && it.view.keyspace == view.keyspace
+    });
     if !upload.is_wanted() {
         // BR would skip the file if all replicas called it empty, as they might during an election.
         return Ok(Some(bounds));
@@ -185,7 +192,7 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
     }
     let file = upload.flush().await?;
     // It is kept even without rows, because the other replicas make BR ingest it.
-    upload.keep(Content::Table(Download { view, rewrite, parts })).await?;
+    upload.keep(Content::Table(Download { source, view, rewrite, parts })).await?;
     if file.bytes() < SHARED_BYTES {
         shared.br.downloads.unfilled.lock().push(Arc::downgrade(&file));
     }

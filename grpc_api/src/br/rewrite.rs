@@ -12,7 +12,7 @@ use troupe_types::key::decode_ordered;
 pub(super) type Version = (Bytes, Reverse<u64>);
 
 /// The default keeps all entries as they are.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Rewrite {
     pub(super) rule: RewriteRule,
     /// The wanted keys, with their new prefix. The protocol calls the end inclusive, but TiKV compares it

@@ -261,6 +261,18 @@ fn thousands_of_small_files_can_wait_for_their_ingestion() {
 }
 
 #[test]
+fn a_repeated_download_replaces_the_earlier_copy() {
+    with_br(TikvApi::V1Txn, async |wire| {
+        let (leader, all) = stage(wire, vec!["t2".to_owned(); 2]).await;
+        for (meta, is_staged) in all.ssts.into_iter().zip([false, true]) {
+            let request = IngestRequest { context: all.context.clone(), ssts: vec![meta] };
+            let response: IngestResponse = wire.call(leader, INGEST, &request).await.unwrap();
+            assert_eq!(response.error.is_none(), is_staged);
+        }
+    });
+}
+
+#[test]
 fn a_backup_that_cannot_succeed_makes_br_give_up() {
     with_br(TikvApi::V1Txn, async |wire| {
         wire.store(&[row("t1a")], 1, Some(3_600_000)).await;
