@@ -93,12 +93,18 @@ fn download(backup: &BackupRequest, file: &File) -> DownloadRequest {
     }
 }
 
+/// Returns the route to `t2`. Like BR's, it names no API version.
+async fn target(wire: &Wire) -> (NodeId, Option<kvrpcpb::Context>) {
+    let (leader, context) = wire.route(&row("t2")).await;
+    (leader, context.map(|it| kvrpcpb::Context { api_version: 0, ..it }))
+}
+
 /// Downloads to all nodes, and ingests into the Region of `t2`.
 async fn restore(
     wire: &Wire,
     requests: impl IntoIterator<Item = DownloadRequest>,
 ) -> Result<(), String> {
-    let ((leader, context), mut ssts) = (wire.route(&row("t2")).await, BTreeMap::new());
+    let ((leader, context), mut ssts) = (target(wire).await, BTreeMap::new());
     let kvrpcpb::Context { region_id, region_epoch, .. } = context.clone().unwrap();
     for mut request in requests {
         let meta = SstMeta { region_id, region_epoch, ..request.sst.unwrap() };
@@ -234,7 +240,7 @@ async fn stage(wire: &Wire, prefixes: Vec<String>) -> (NodeId, IngestRequest) {
     wire.store(&[row("t1a")], 1, None).await;
     let backup = full(wire).await;
     let mut request = download(&backup, &back_up(wire, &backup).await[0]);
-    let ((leader, context), mut ssts) = (wire.route(&row("t2")).await, Vec::new());
+    let ((leader, context), mut ssts) = (target(wire).await, Vec::new());
     let kvrpcpb::Context { region_id, region_epoch, .. } = context.clone().unwrap();
     for (number, prefix) in prefixes.into_iter().enumerate() {
         let uuid = format!("{number:016}").into();
