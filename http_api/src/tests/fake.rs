@@ -141,8 +141,7 @@ fn checked(region: RegionId) -> RegionReply {
 impl Fake {
     /// Raises the cluster version to that of this build.
     pub fn upgrade(&self) {
-        let version = troupe_types::version::build();
-        self.directory.update(&[(NodeInfo { version, ..node() }, vec![STORE])]);
+        self.directory.raise_cluster_version(troupe_types::version::ClusterVersion::LATEST);
     }
 
     /// Arms a fault for the next operation.

@@ -59,6 +59,9 @@ impl MemoryStore {
 
     /// Executes a transaction command. Instead of waiting for a lock, it fails with that lock.
     pub fn execute(&self, command: &TxnCommand) -> TxnResult {
+        if let TxnCommand::ResolveLocks { range, txns } = command {
+            return self.resolve(range, txns);
+        }
         let max_ts = self.max_ts.lock().unwrap();
         let snapshot = self.engine.snapshot();
         let context = TxnContext {
@@ -72,6 +75,18 @@ impl MemoryStore {
         let changes = done.changes.iter().map(apply::txn_modify).collect();
         self.engine.write(WriteBatch { changes }, Durability::Buffered).unwrap();
         done.result.unwrap_or_else(|| Err(TxnError::Locked(done.waits_for.unwrap())))
+    }
+
+    /// Resolves locks key by key, as the scheduler does.
+    fn resolve(&self, range: &KeyRange, txns: &[(Timestamp, Timestamp)]) -> TxnResult {
+        let locks = self.locks();
+        for (start_ts, commit_ts) in txns {
+            let keys = locks.iter().filter(|lock| lock.start_ts == *start_ts);
+            let keys = keys.map(|lock| lock.key.clone()).filter(|key| range.contains(key));
+            let (keys, start_ts, commit_ts) = (keys.collect(), *start_ts, *commit_ts);
+            self.execute(&TxnCommand::ResolveKeys { keys, start_ts, commit_ts })?;
+        }
+        Ok(troupe_types::txn::TxnReply::Done)
     }
 
     /// Removes the versions that no read at or above `safe_point` can see.

@@ -27,13 +27,7 @@ fn state(world: &World) -> Option<IndexState> {
 }
 
 fn allow_ingestion(service: &KvService) {
-    let node = troupe_types::pd::NodeInfo {
-        id: troupe_types::NodeId(1),
-        grpc_address: String::new(),
-        http_address: String::new(),
-        version: troupe_types::version::build(),
-    };
-    service.client.directory.update(&[(node, Vec::new())]);
+    service.client.directory.raise_cluster_version(troupe_types::version::ClusterVersion::LATEST);
 }
 
 fn document(key: &str, n: u32) -> TxnOp {

@@ -156,10 +156,7 @@ impl Engine {
                 return answer;
             }
         }
-        let result = match command {
-            TxnCommand::ResolveLocks { range, txns } => self.resolve(range, txns),
-            _ => self.execute(command),
-        };
+        let result = self.execute(command);
         match self.lose.iter().position(|name| *name == command.name()) {
             Some(i) => {
                 self.lose.remove(i);
@@ -167,18 +164,6 @@ impl Engine {
             }
             None => Ok(RegionReply::Txn(Box::new(result))),
         }
-    }
-
-    /// Resolves locks key by key, as the scheduler does.
-    fn resolve(&mut self, range: &KeyRange, txns: &[(Timestamp, Timestamp)]) -> TxnResult {
-        let locks = self.locks();
-        for (start_ts, commit_ts) in txns {
-            let keys = locks.iter().filter(|lock| lock.start_ts == *start_ts);
-            let keys = keys.map(|lock| lock.key.clone()).filter(|key| range.contains(key));
-            let (keys, start_ts, commit_ts) = (keys.collect(), *start_ts, *commit_ts);
-            self.execute(&TxnCommand::ResolveKeys { keys, start_ts, commit_ts })?;
-        }
-        Ok(troupe_types::txn::TxnReply::Done)
     }
 
     /// Returns all stored locks.
