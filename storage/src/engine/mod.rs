@@ -320,6 +320,11 @@ pub trait KvEngine: Send + Sync + 'static {
         sorted::build_plain(rows)
     }
 
+    /// Returns whether ingesting a file for `range` probably needs a flush. It may overlook deletes.
+    fn has_buffered_rows(&self, _cf: Cf, _range: &KeyRange) -> bool {
+        false
+    }
+
     /// Does the slow part of ingesting a file, which changes no row. Blocks while the disk is full.
     ///
     /// # Errors

@@ -331,6 +331,15 @@ impl KvEngine for RocksEngine {
         self.build_sst(cf, rows)
     }
 
+    fn has_buffered_rows(&self, cf: Cf, range: &KeyRange) -> bool {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::Memtable);
+        options.set_iterate_upper_bound(end_of(range));
+        let mut rows = self.db.raw_iterator_cf_opt(self.cf(cf), options);
+        rows.seek(&range.start);
+        rows.valid()
+    }
+
     fn stage_file(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {
         self.stage_sst(cf, content)
     }

@@ -246,3 +246,17 @@ fn changed_keys_are_found_among_many_other_records() {
     leader.ingest(&numbers.map(|it| put(it, "new")), since, 400);
     assert_eq!(numbers.map(|it| leader.read(it, 999)), ["new", "changed", "new", "", "new"]);
 }
+
+#[test]
+fn only_unflushed_rows_in_its_range_make_a_file_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut leader = Leader::on(RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap());
+    leader.ingest(&[put(1, "flushed")], Precedence::Overwrite, 10);
+    leader.engine.make_durable().unwrap();
+    leader.ingest(&[put(2, "buffered")], Precedence::Overwrite, 20);
+    let ranges = [1, 2, 3].map(|it| troupe_types::KeyRange::single(&key(it)).data_range());
+    assert_eq!(
+        ranges.map(|it| leader.engine.has_buffered_rows(Cf::Write, &it)),
+        [false, true, false]
+    );
+}

@@ -49,7 +49,10 @@ pub(super) fn stage(engine: &dyn KvEngine, shared: &ApplyShared, entry: &Entry) 
         return None;
     }
     let owed = shared.flush_debt.fetch_add(sorted.bytes() as u64, Ordering::SeqCst);
-    if owed >= BYTES_PER_FLUSH {
+    // The engine would flush overlapping rows by itself, but a split would then wait for that.
+    let rows = sorted.span.data_range();
+    let overlaps = |file: &SortedFile| engine.has_buffered_rows(file.cf.into(), &rows);
+    if owed >= BYTES_PER_FLUSH || sorted.files.iter().any(overlaps) {
         shared.flush_debt.store(0, Ordering::SeqCst);
         or_fatal(engine.write(WriteBatch::default(), Durability::Synced));
     }
