@@ -51,8 +51,12 @@ troupe job resume check
 troupe job wait check
 expect '.rows == 801'
 
-step "a restore succeeds although node 3 has a damaged copy"
+step "a verification does not read node 3's copy instead"
 cp -r "$shared/all" "$copy"
+troupe backup verify all --rate 64KiB
+expect ".rows == 801 and .nodes == [$(node_id 2)]"
+
+step "a restore succeeds although node 3 has a damaged copy"
 truncate -s 100 "$copy"/all/0-part-*/0000000001.backup
 ctl cluster
 name=$(jq -r .name <<<"$BODY")

@@ -1,6 +1,6 @@
 //! Finds out which nodes reach a job's files.
 //!
-//! To read a backup, any copy will do. To write one, a node must see its first file and be able to add
+//! To restore a backup, any copy will do. To write one, a node must see its first file and be able to add
 //! a *marker*. A folder may still be a copy, so there the job's node must also see the marker, and then
 //! adds the node to the job's *sharers*.
 use crate::archive::Archive;
@@ -29,6 +29,10 @@ fn markers(archive: &Archive, job: &Job) -> Location {
 impl Jobs {
     /// Waits until this node is known to reach the files of `job`. Returns `false` if it has given up.
     pub(super) async fn until_reachable(&self, job: &Job) -> bool {
+        // This node's folder may be a copy, which says nothing about the files in question.
+        if matches!(&job.task, Task::Verify { from, .. } if !from.contains("://")) {
+            return false;
+        }
         let Ok(archive) = self.archive_of(job) else { return false };
         while self.current(job).await.is_some() {
             match self.reaches(&archive, job).await {
