@@ -47,7 +47,7 @@ troupe job finish all
 step "one command brings all of it to a new cluster"
 new_cluster
 operator=$(new_token admin)
-troupe restore all --with-admins --token "$operator"
+troupe restore all --with-users --token "$operator"
 expect '.rows == 51 and .skipped == [] and .restored.rules == 2'
 for token in "$ann" "$former_admin" "$operator"; do wait_until 30 "the token works" answers "$token" 200 /v1/kv/keys/shop/1; done
 answers "$ann" 403 /v1/auth/users
@@ -73,18 +73,24 @@ expect '.skipped | any(contains("may have been revoked"))'
 answers "$ann" 401 /v1/kv/keys/shop/1
 is_indexed
 
-step "a cluster keeps its own definitions, and gets no administrator unasked"
+step "a cluster keeps its own definitions, and gets no users unasked"
 new_cluster
 troupe auth role set shop --write kv:
 at_pd post $KEYSPACES '{"name": "mine"}'
 troupe restore all --at "$began"
-for skipped in "role shop" "user ann" --with-admins keyspaces/orders; do
+for skipped in --with-users keyspaces/orders; do
     grep -q "not restored: .*$skipped" "$TROUPE_SCRATCH/stderr" || fail "the command did not mention $skipped"
 done
-expect '.restored.modules == 1 and .restored.indexes == null and (.skipped | any(contains("bob")) | not)'
+expect '.restored.modules == 1 and .restored.indexes == null'
 for token in "$ann" "$former_admin"; do answers "$token" 401 /v1/kv/keys/shop/1; done
 at_pd get $KEYSPACES/mine
 expect_json .name mine
+
+step "the users can follow later, except one whose role would give it more"
+troupe restore all --at "$began" --definitions-only --with-users
+expect '.rows == 0 and .note == null and (.skipped | any(startswith("user ann")) and all(contains("bob") | not))'
+wait_until 30 "the token works" answers "$former_admin" 200 /v1/kv/keys/shop/1
+answers "$ann" 401 /v1/kv/keys/shop/1
 
 step "a restore that matches nothing says so"
 troupe restore all --prefix shpo/

@@ -6,8 +6,10 @@ use crate::sink::Sink;
 use crate::table::{job_key, put, put_row};
 use crate::{Destination, Jobs, Result, Takeover, fail};
 use std::time::Duration;
-use troupe_actors::client::kv_service::CallOptions;
+use troupe_actors::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::key::{COORDINATOR_KEYSPACE, raw_key, txn_key};
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Class, Code, KeyRange, Timestamp, codec};
 
 /// At this number, a new job replaces the oldest one that is done.
@@ -61,7 +63,7 @@ impl Jobs {
         if self.read_row::<Job>(job_key(&job.name), options).await?.is_some() {
             return taken;
         }
-        let is_upgraded = self.service().can_ingest();
+        let is_upgraded = job.task.backup().is_some() && self.is_upgraded(options).await?;
         let mut with_definitions = new.range.is_none() && !takeover.is_data_only;
         let planned = async {
             if !new.task.reads_backup() {
@@ -79,8 +81,15 @@ impl Jobs {
                 );
             }
             with_definitions &= layout.has_definitions;
+            if takeover.is_definitions_only {
+                if !with_definitions {
+                    return fail(Code::BadParameter, "the backup holds no definitions");
+                }
+                (job.ranges, job.total_bytes, job.has_inexact_raw) = (Vec::new(), None, false);
+                job.until = Some(job.base);
+            }
             // Encryption also proves who has written the backup.
-            takeover.with_admins |= archive.key.is_some();
+            takeover.with_users |= archive.key.is_some();
             self.check_no_keys(&job, options).await
         };
         let timed_out = fail(
@@ -91,7 +100,7 @@ impl Jobs {
         self.make_room(&job, options).await?;
         self.set_barrier(&job, options).await?;
         let mut rows = vec![put(&job)];
-        if is_upgraded && job.task.backup().is_some() {
+        if is_upgraded {
             let at = new.at.unwrap_or(Timestamp::MAX);
             rows.push(put_row(
                 plan_key(&job),
@@ -108,6 +117,17 @@ impl Jobs {
         }
         self.assigned.notify_one();
         if saved? { Ok(job) } else { taken }
+    }
+
+    /// A node of a new cluster accepts requests before it has learnt the cluster version.
+    async fn is_upgraded(&self, options: &CallOptions) -> Result<bool> {
+        if self.service().can_ingest() {
+            return Ok(true);
+        }
+        match self.service().pd(PdRequest::Cluster, options.deadline).await? {
+            PdReply::Cluster(view) => Ok(ClusterVersion::of(&view.nodes).allows(Feature::BulkData)),
+            other => Err(ServiceError::unexpected(&other)),
+        }
     }
 
     fn draft(&self, new: &NewJob, id: Timestamp) -> Result<Job> {

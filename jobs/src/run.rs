@@ -6,6 +6,7 @@ use crate::job::{Batch, Checkpoint, Job, State, Task};
 use crate::shrink::{self, Limit};
 use crate::sink::Sink;
 use crate::source::Source;
+use crate::write::IngestUntil;
 use crate::{Jobs, Result};
 use futures::FutureExt;
 use std::cell::{Cell, RefCell};
@@ -22,7 +23,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// An ingestion must fit into one lease. On a cluster that is too slow for that, transactions still succeed.
+/// An ingestion must make progress within one lease. On a cluster that is too slow for that, transactions still succeed.
 const INGEST_ATTEMPTS: u32 = 2;
 
 /// Why a batch was not written.
@@ -302,13 +303,13 @@ impl Run {
             && batch.has_rows
             && number <= INGEST_ATTEMPTS
             && self.jobs.service().can_ingest();
-        self.under_lease(async {
-            self.unsettled.set(ingests.then(|| self.lease_end.get()));
-            sink.append(batch, fence, self.unsettled.get())
-                .await
-                .inspect(|_| self.unsettled.set(None))
-        })
-        .await
+        let until: IngestUntil<'_> = &|| {
+            self.unsettled.set(Some(self.lease_end.get()));
+            self.lease_end.get()
+        };
+        let reached = self.under_lease(sink.append(batch, fence, ingests.then_some(until))).await?;
+        self.unsettled.set(None);
+        Ok(reached)
     }
 
     /// Returns how many runs share the job's rate.

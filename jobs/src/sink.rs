@@ -6,9 +6,10 @@ use crate::archive::{Archive, Layout};
 use crate::fence::Fence;
 use crate::job::{Batch, Checkpoint, Destination, Job, Task};
 use crate::location::Location;
+use crate::write::IngestUntil;
 use crate::{Endpoint, Jobs, Result, fail};
 use troupe_actors::client::kv_service::WatchEvents;
-use troupe_types::{Code, Timestamp, codec};
+use troupe_types::{Code, codec};
 
 /// The last line of a feed's file has this start, followed by the encoded checkpoint.
 const CHECKPOINT_LINE: &str = "{\"type\":\"checkpoint\",\"state\":\"";
@@ -89,12 +90,12 @@ impl Sink {
     }
 
     /// Writes `batch` durably, and returns the checkpoint to continue from. With `ingest_until`, its
-    /// rows may be ingested at timestamps up to that.
+    /// rows may be ingested.
     pub(crate) async fn append(
         &mut self,
         batch: &Batch,
         fence: Fence,
-        ingest_until: Option<Timestamp>,
+        ingest_until: Option<IngestUntil<'_>>,
     ) -> Result<Checkpoint> {
         let lines = || lines(&self.jobs, batch, self.with_old);
         match &mut self.target {

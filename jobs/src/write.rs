@@ -6,6 +6,8 @@ use crate::table::row_key;
 use crate::{Jobs, Result, fail};
 use futures::future::join_all;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, IngestOptions, Ingested};
 use troupe_types::changes::Change;
 use troupe_types::command::RawChange;
@@ -17,8 +19,13 @@ use troupe_types::{Code, Footprint, Timestamp, UnixMillis, codec};
 
 const WRITE_BYTES: u64 = 512 << 10;
 const WRITE_KEYS: usize = 1024;
+/// With this timeout, an ingestion waits about two seconds for its turn, which leaves time within the lease.
+const INGEST_TIMEOUT: Duration = Duration::from_secs(14);
 /// PD keeps no smaller shift.
 const MIN_SHIFT_MS: u64 = 30_000;
+
+/// Returns the last timestamp at which an ingestion that starts now may commit.
+pub(crate) type IngestUntil<'a> = &'a dyn Fn() -> Timestamp;
 
 /// Returns the last change of each key in key order: those of raw keys, and the others.
 fn net_changes(changes: &[Change]) -> (Vec<&Change>, Vec<&Change>) {
@@ -93,7 +100,7 @@ impl Jobs {
     }
 
     /// Ingests sorted rows of one key space. Returns `false` if they need ordinary writes.
-    async fn ingest(&self, rows: &[&Change], not_after: Timestamp) -> Result<bool> {
+    async fn ingest(&self, rows: &[&Change], until: IngestUntil<'_>) -> Result<bool> {
         let (now, clock) = (self.service().cluster_time(), &self.service().env().clock);
         let (date, shift_ms) = (clock.unix(), clock.shift().ms);
         let row = |change: &&Change| {
@@ -107,10 +114,22 @@ impl Jobs {
             }
             Some(IngestRow { expires_at, ..IngestRow::put(change.id.key.clone(), value) })
         };
-        let rows = Vec::from_iter(rows.iter().filter_map(row));
-        let how = IngestOptions { not_after: Some(not_after), ..IngestOptions::default() };
-        Ok(rows.is_empty()
-            || matches!(self.service().ingest(rows, how, &self.options()).await?, Ingested::Done))
+        let mut rows: Arc<[IngestRow]> = rows.iter().filter_map(row).collect();
+        while !rows.is_empty() {
+            let (not_after, deadline) = (until(), self.service().env().now().after(INGEST_TIMEOUT));
+            let how = IngestOptions { not_after: Some(not_after), ..IngestOptions::default() };
+            let options = CallOptions { deadline, ..self.options() };
+            let (written, outcome) =
+                self.service().ingest_counted(rows.clone(), how, &options).await;
+            if outcome.is_ok() || written.iter().all(|it| it.is_empty()) {
+                return Ok(matches!(outcome?, Ingested::Done));
+            }
+            // A paced batch can take several leases.
+            self.until_after(not_after).await?;
+            let rest = (0..rows.len()).filter(|i| !written.iter().any(|it| it.contains(i)));
+            rows = rest.map(|i| rows[i].clone()).collect();
+        }
+        Ok(true)
     }
 
     /// Applies `changes` in many writes. Safe to repeat. `ingest_until` is only for rows in an empty range.
@@ -118,12 +137,12 @@ impl Jobs {
         &self,
         changes: &[Change],
         fence: Fence,
-        ingest_until: Option<Timestamp>,
+        ingest_until: Option<IngestUntil<'_>>,
     ) -> Result<()> {
         let (mut raw, mut txn) = net_changes(changes);
         for rows in [&mut raw, &mut txn] {
-            if let Some(not_after) = ingest_until
-                && self.ingest(rows, not_after).await?
+            if let Some(until) = ingest_until
+                && self.ingest(rows, until).await?
             {
                 rows.clear();
             }

@@ -174,12 +174,21 @@ fn request(command: &JobsCommand) -> Result<(ApiRequest, Goal), CliError> {
             });
             ("/v1/backups", &**job, if *continuous { Goal::Rows } else { Goal::Done }, body)
         }
-        JobsCommand::Restore { archive, at, new_prefix, data_only, with_admins, job } => {
+        JobsCommand::Restore {
+            archive,
+            at,
+            new_prefix,
+            data_only,
+            with_users,
+            definitions_only,
+            job,
+        } => {
             let (from, key, prefix) =
                 (&archive.location, read(&archive.key_file)?, bytes(job, new_prefix));
             let body = json!({
                 "from": from, "key": key, "at": at, "new_prefix": prefix,
-                "data_only": flag(*data_only), "with_admins": flag(*with_admins),
+                "data_only": flag(*data_only), "with_users": flag(*with_users),
+                "definitions_only": flag(*definitions_only),
             });
             ("/v1/restores", job, Goal::Done, body)
         }

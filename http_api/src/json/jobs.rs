@@ -103,9 +103,12 @@ pub struct RestoreBody {
     /// Omit indexes, modules, users, rules and keyspaces, as a restore of a range always does.
     #[serde(default)]
     pub data_only: bool,
-    /// Restore administrators and their tokens even if the backup is not encrypted.
+    /// Restore users, roles and tokens even if the backup is not encrypted.
     #[serde(default)]
-    pub with_admins: bool,
+    pub with_users: bool,
+    /// Restore no keys, but only indexes, modules, users, rules and keyspaces.
+    #[serde(default)]
+    pub definitions_only: bool,
     /// The time to restore. Default: the latest in the backup.
     #[schema(value_type = Option<formats::Time>)]
     pub at: Option<String>,
@@ -289,7 +292,11 @@ impl JobOut {
             }
         };
         let note = match job.task {
-            Task::Restore { .. } if job.state == State::Done && job.checkpoint.rows == 0 => {
+            Task::Restore { .. }
+                if job.state == State::Done
+                    && job.checkpoint.rows == 0
+                    && !job.ranges.is_empty() =>
+            {
                 Some(NO_MATCH)
             }
             Task::Feed { .. } => job.has_inexact_raw.then_some(NO_RAW),

@@ -188,8 +188,13 @@ async fn time(
     moment::optional(call, name, text.as_deref(), &call.options()).await
 }
 
-fn takeover(call: &Call, is_data_only: bool, with_admins: bool) -> Takeover {
-    Takeover { is_data_only, with_admins, author: call.context.credential.author() }
+fn takeover(call: &Call, is_data_only: bool, with_users: bool) -> Takeover {
+    Takeover {
+        is_data_only,
+        is_definitions_only: false,
+        with_users,
+        author: call.context.credential.author(),
+    }
 }
 
 async fn start(call: &Call, new: NewJob, takeover: Takeover) -> HandlerResult {
@@ -267,10 +272,10 @@ async fn verify(call: Call, body: Body) -> HandlerResult {
 
 async fn restore(mut call: Call, body: Body) -> HandlerResult {
     let body = call.json::<RestoreBody>(body).await?;
-    if body.with_admins && (body.data_only || body.range.is_some()) {
+    if (body.with_users || body.definitions_only) && (body.data_only || body.range.is_some()) {
         return Err(Problem::bad_parameter(
-            "with_admins",
-            "a restore of a range, or of data only, has no users",
+            if body.with_users { "with_users" } else { "definitions_only" },
+            "a restore of a range, or of data only, has no users or other definitions",
         ));
     }
     let has_prefix = body.range.as_ref().is_some_and(|it| it.prefix.is_some());
@@ -306,7 +311,10 @@ async fn restore(mut call: Call, body: Body) -> HandlerResult {
             bytes_per_second: rate(body.rate)?,
             interval: None,
         },
-        takeover(&call, body.data_only, body.with_admins),
+        Takeover {
+            is_definitions_only: body.definitions_only,
+            ..takeover(&call, body.data_only, body.with_users)
+        },
     )
     .await
 }

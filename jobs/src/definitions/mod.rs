@@ -67,16 +67,22 @@ pub(crate) struct Definitions {
 pub struct Takeover {
     /// Copy only keys and values.
     pub is_data_only: bool,
-    /// Restore administrators even if the backup is not encrypted, and so could have been forged.
-    pub with_admins: bool,
+    /// Restore no keys, so that the cluster need not be empty.
+    pub is_definitions_only: bool,
+    /// Restore users even if the backup is not encrypted, and so could have been forged.
+    pub with_users: bool,
     /// Who has asked for the job. PD adds users only while they are an administrator.
     pub author: Author,
 }
 
 impl Takeover {
     /// Copies no definitions.
-    pub const DATA_ONLY: Self =
-        Self { is_data_only: true, with_admins: false, author: Author::Trusted };
+    pub const DATA_ONLY: Self = Self {
+        is_data_only: true,
+        is_definitions_only: false,
+        with_users: false,
+        author: Author::Trusted,
+    };
 }
 
 /// What a restore has done with the definitions in its backup.

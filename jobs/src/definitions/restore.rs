@@ -105,7 +105,8 @@ impl Jobs {
         self.restore_modules(&saved, &mut report).await?;
         let mut steps = Vec::new();
         match self.restore_users(&saved, &plan.takeover, &mut report).await {
-            Ok(()) => steps.push(put_row(users_key(&saved), &job.id)),
+            Ok(()) if plan.takeover.with_users => steps.push(put_row(users_key(&saved), &job.id)),
+            Ok(()) => {}
             refused => report.note("users", "users, roles and tokens", refused)?,
         }
         steps.push(put_row(plan_key(job), &Plan { report: Some(report), ..plan.clone() }));
@@ -215,12 +216,15 @@ impl Jobs {
         let (mut access, mut added) = (self.access(AccessRequest::Get).await?, Vec::new());
         'decide: loop {
             let mut outcome = report.clone();
-            let mut changes =
-                users::additions(&saved.access, &access, takeover.with_admins, &mut outcome);
+            let mut changes = users::additions(&saved.access, &access, &mut outcome);
             if has_had_them && !changes.is_empty() {
                 let why =
                     "this cluster has had them before, so any that it lacks may have been revoked";
                 return fail(Code::JobConflict, why);
+            }
+            if !takeover.with_users && !changes.is_empty() {
+                let why = "the backup is not encrypted, so it could be forged; if you trust it, repeat the restore with --definitions-only --with-users";
+                return fail(Code::Forbidden, why);
             }
             changes.retain(|change| !added.contains(change));
             for change in changes {

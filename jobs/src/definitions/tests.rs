@@ -52,41 +52,32 @@ fn rights(access: &Access) -> Vec<(String, Vec<Role>)> {
 }
 
 /// Returns whether `decide` keeps all rights as they are, and adds only those that the backup had.
-fn is_safe(allows_admins: bool, decide: impl Fn(&Access, &Access) -> Vec<AccessChange>) -> bool {
+fn is_safe(decide: impl Fn(&Access, &Access) -> Vec<AccessChange>) -> bool {
     let all = clusters();
     all.iter().flat_map(|saved| all.iter().map(move |own| (saved, own))).all(|(saved, own)| {
         let (had, has) = (rights(own), rights(&after(own, decide(saved, own))));
-        let may_add = |it: &(String, Vec<Role>)| {
-            rights(saved).contains(it)
-                && (allows_admins || it.1.iter().all(|role| role.cluster != ClusterLevel::Admin))
-        };
         had.iter().all(|it| has.contains(it))
-            && has.iter().all(|it| had.contains(it) || may_add(it))
+            && has.iter().all(|it| had.contains(it) || rights(saved).contains(it))
     })
 }
 
-fn additions(saved: &Access, own: &Access, is_trusted: bool) -> Vec<AccessChange> {
-    users::additions(saved, own, is_trusted, &mut Report::default())
+fn additions(saved: &Access, own: &Access) -> Vec<AccessChange> {
+    users::additions(saved, own, &mut Report::default())
 }
 
 #[test]
 fn a_restore_neither_raises_nor_removes_rights() {
-    assert!(is_safe(true, |saved, own| additions(saved, own, true)));
-    assert!(is_safe(false, |saved, own| additions(saved, own, false)));
-    assert!(!is_safe(false, |saved, own| additions(saved, own, true)), "any backup is trusted");
-    assert!(
-        !is_safe(true, |saved, _| additions(saved, &Access::default(), true)),
-        "names are overwritten"
-    );
+    assert!(is_safe(additions));
+    assert!(!is_safe(|saved, _| additions(saved, &Access::default())), "names are overwritten");
 }
 
 #[test]
 fn a_new_cluster_gets_all_users_wherever_the_restore_is_interrupted() {
     for saved in clusters() {
-        let changes = additions(&saved, &Access::default(), true);
+        let changes = additions(&saved, &Access::default());
         for done in 0..=changes.len() {
             let halfway = after(&Access::default(), changes[..done].to_vec());
-            assert_eq!(after(&halfway, additions(&saved, &halfway, true)), saved);
+            assert_eq!(after(&halfway, additions(&saved, &halfway)), saved);
         }
     }
 }

@@ -3,15 +3,13 @@
 //! 1. Nothing that the cluster has is changed or removed. So no one is locked out, and no one who
 //!    can already sign in gains a right.
 //! 2. A user and its tokens come back with exactly the rights and limits that they had, or not at all.
-//! 3. Administrators come back only if the backup is trusted.
 use super::Report;
-use troupe_types::access::{ADMIN, Access, AccessChange, ClusterLevel, MONITOR, Role, User};
+use troupe_types::access::{ADMIN, Access, AccessChange, MONITOR, Role, User};
 
 /// Returns the changes that add `saved` to `current`, in order, and notes the outcome in `report`.
 pub(super) fn additions(
     saved: &Access,
     current: &Access,
-    is_trusted: bool,
     report: &mut Report,
 ) -> Vec<AccessChange> {
     let mut changes = Vec::new();
@@ -31,7 +29,7 @@ pub(super) fn additions(
         if user.id == 0 && tokens.is_empty() {
             continue;
         }
-        if let Some(why) = obstacle((name, user), saved, current, is_trusted) {
+        if let Some(why) = obstacle((name, user), saved, current) {
             let what = if current.users.contains_key(name) { "the backup's user" } else { "user" };
             report.skip(&format!("{what} {name} and its tokens"), why);
             continue;
@@ -53,13 +51,10 @@ fn obstacle(
     (name, user): (&String, &User),
     saved: &Access,
     current: &Access,
-    is_trusted: bool,
 ) -> Option<&'static str> {
     let is_same = |role: &String| {
         saved.roles.get(role).is_some_and(|it| current.roles.get(role).is_none_or(|own| own == it))
     };
-    let is_admin =
-        |role: &String| saved.roles.get(role).is_some_and(|it| it.cluster == ClusterLevel::Admin);
     match current.users.get(name) {
         Some(own) if own != user => Some("the cluster has another user with this name"),
         // An id owns leases and transactions, and nodes have the id 0.
@@ -68,9 +63,6 @@ fn obstacle(
         }
         _ if !user.roles.iter().all(is_same) => {
             Some("one of its roles is different in this cluster")
-        }
-        _ if !is_trusted && user.roles.iter().any(is_admin) => {
-            Some("administrators are restored only from an encrypted backup, or with --with-admins")
         }
         _ => None,
     }

@@ -28,7 +28,7 @@ impl Jobs {
         job.state == State::Running
             && job.task.backup().is_some()
             && (job.is_at_rows() || self.is_standby_of(job))
-            && self.service().can_ingest()
+            && (job.node == self.parts.node || self.service().can_ingest())
     }
 
     /// The runner takes over the jobs that any node can run.

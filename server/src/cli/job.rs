@@ -58,9 +58,12 @@ pub enum JobsCommand {
         /// Omit indexes, modules, users, rules and keyspaces, as a restore of a range always does
         #[arg(long)]
         data_only: bool,
-        /// Restore administrators and their tokens even if the backup is not encrypted
+        /// Restore users, roles and tokens even if the backup is not encrypted
         #[arg(long, conflicts_with = "data_only")]
-        with_admins: bool,
+        with_users: bool,
+        /// Restore no keys, but only indexes, modules, users, rules and keyspaces
+        #[arg(long, conflicts_with = "data_only")]
+        definitions_only: bool,
         #[command(flatten)]
         job: NewJobArgs,
     },
