@@ -2,7 +2,8 @@
 use crate::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
 use crate::ranges::next;
 use crate::transactions::{key, lock, prewrite};
-use futures::future::{join, join_all};
+use futures::future::{FutureExt, join, join_all};
+use std::cell::Cell;
 use std::ops::Range;
 use troupe_actors::client::kv_service::{WatchOptions, WriteOutcome};
 use troupe_tests::sim::checkers::state::{differences, have_converged};
@@ -243,9 +244,14 @@ async fn crash_during_drop(
     begin(cluster, change, leader).await;
     let (disk, service) = (world.with_node(victim, |it| it.disk.clone()), cluster.service(victim));
     disk.plan(DiskFault::CrashBefore, writes);
+    // A wider range each time, or the drop would wait for the mark that the last crash left.
+    let range = KeyRange::new(row(1), [&row(10)[..], &writes.to_be_bytes()].concat());
+    let has_returned = Cell::new(false);
+    let attempt = try_drop(cluster, leader, range).inspect(|_| has_returned.set(true));
     let crash = async {
         let caught_up = async {
-            sleep(millis(300)).await;
+            cluster.until("the drop", 60 * SECOND, || has_returned.get()).await;
+            sleep(millis(100)).await;
             cluster
                 .until("equal replicas", 60 * SECOND, || have_converged(&world.replicas()))
                 .await;
@@ -260,7 +266,7 @@ async fn crash_during_drop(
         world.start(victim);
         is_cut
     };
-    let (outcome, is_cut) = join(try_drop(cluster, leader, rows(1..11)), crash).await;
+    let (outcome, is_cut) = join(attempt, crash).await;
     let case = format!("{change:?}, node {victim}, write {writes}");
     if outcome.is_none_or(|it| !it.failed.is_empty()) {
         cluster.converge().await;
