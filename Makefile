@@ -44,6 +44,7 @@ INTEGRATION := cargo test --locked --workspace --profile dev --config .cargo/int
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
 REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
+SIMULATED_TESTS := --test simulated --test sim_random
 
 # What `test` leaves to `test-long`: floods, large data, searches for planted bugs, and most random seeds.
 LONG_SCENARIOS := costly-requests floods grow-and-shrink scale-out
@@ -51,7 +52,7 @@ SHORT_SCENARIOS := $(filter-out lib $(LONG_SCENARIOS),$(sort $(basename $(notdir
 SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2 TIKV_SEEDS=2
 
-.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
 	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
@@ -100,7 +101,7 @@ test-foreground:
 	TROUPE_BIN="$(TROUPE)" tests/clients/run rust
 	TROUPE_BIN="$(TROUPE)" tests/ui/run --short
 	tests/instructions/count.py "$(TROUPE)"
-	$(UNIT)
+	$(MAKE) test-unit
 	$(INTEGRATION) --doc
 	$(INTEGRATION) $(REAL_TIME_TESTS)
 
@@ -112,8 +113,11 @@ test-background:
 test-builds: lint
 	$(UNIT) --no-run
 
+test-unit:
+	$(UNIT)
+
 test-simulated:
-	$(FEW_SEEDS) chrt --idle 0 $(INTEGRATION) --test simulated --test sim_random -- $(SEARCHES:%=--skip %)
+	$(FEW_SEEDS) chrt --idle 0 $(INTEGRATION) $(SIMULATED_TESTS) -- $(SEARCHES:%=--skip %)
 
 test-install: ## install the last commit from its git URL and as a Debian package, and use each (a release build)
 	tests/install/run

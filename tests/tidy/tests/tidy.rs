@@ -94,23 +94,15 @@ fn make_test_runs_every_test_binary() {
 #[test]
 fn make_test_runs_the_unit_tests_of_every_crate() {
     let makefile = std::fs::read_to_string(root().join("Makefile")).expect("a Makefile");
-    let lists = makefile.lines().filter_map(|line| line.strip_prefix("\t$(call unit_of,"));
-    let lists = lists.filter_map(|rest| rest.split(')').next());
-    let listed: Vec<_> = lists.flat_map(str::split_whitespace).collect();
+    let unit = makefile.lines().find(|line| line.starts_with("UNIT := ")).expect("a command");
+    assert!(unit.contains(" --workspace --lib"), "UNIT must select every library");
     for package in metadata()["packages"].as_array().expect("a list") {
-        let name = package["name"].as_str().expect("a name").trim_start_matches("troupe-");
         let targets = package["targets"].as_array().expect("a list");
-        let has_unit_tests = targets.iter().any(|it| it["test"] == true && it["kind"][0] != "test");
-        assert!(
-            !has_unit_tests || listed.contains(&name),
-            "add {name} to `test-unit` in the Makefile"
-        );
         for binary in targets.iter().filter(|it| it["test"] == true && it["kind"][0] == "bin") {
-            let option = format!(") --bin {} ", binary["name"].as_str().expect("a name"));
+            let name = binary["name"].as_str().expect("a name");
             assert!(
-                makefile.contains(&option),
-                "set `test = false`, or add `{}` to `test-unit`",
-                &option[2..]
+                unit.split_whitespace().any(|word| word == name),
+                "set `test = false`, or add `--bin {name}` to UNIT in the Makefile"
             );
         }
     }
