@@ -50,10 +50,10 @@ SIMULATED_TESTS := --test simulated --test sim_random
 LONG_SCENARIOS := costly-requests floods grow-and-shrink scale-out
 SHORT_SCENARIOS := $(filter-out lib $(LONG_SCENARIOS),$(sort $(basename $(notdir $(wildcard scenarios/*.sh)))))
 SEARCHES := mutants:: leases::planted::
-FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2 TIKV_SEEDS=2
+FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -79,7 +79,7 @@ test: ## check formatting, and run the linters, tests and scenarios
 	@.ci/beside test-foreground test-background
 
 test-long: test-binaries ## run floods, large data and many seeds; do so after a change to replication, storage or transactions
-	"$(TROUPE)" scenario run $(LONG_SCENARIOS) openapi
+	ROTATIONS=1,2 "$(TROUPE)" scenario run $(LONG_SCENARIOS) bulk-crashes openapi
 	RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated
 	$(MAKE) sim SEEDS=120 RUNS=2
 	$(MAKE) sim SEEDS=50 RUNS=2 IDLE=1
@@ -251,6 +251,10 @@ bench-watch: ## measure what 10,000 watches cost (two minutes)
 bench-backup: ## back up and restore 10 GB beside two clients, and compare with copying files: [ARGS=1] for 1 GB
 	$(RELEASE)
 	tests/bench/changes.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" backup $(ARGS)
+
+bench-bulk: ## measure restores, drops, collection and growth: ARGS="--old BINARY", or one part: ARGS="drop --gb 0.2"
+	$(RELEASE)
+	python3 -B tests/bench/bulk.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" $(ARGS)
 
 bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
 	$(RELEASE) --features troupe-actors/untraced
