@@ -368,6 +368,8 @@ impl KvEngine for RocksEngine {
 
     fn collect_garbage(&self) -> Result<Collected, StorageError> {
         let _call = StorageCall::enter();
+        // Releasing a snapshot can start a compaction, which must not happen unless it fits.
+        self.adapt_stalls()?;
         self.free_dropped()?;
         self.collect()
     }

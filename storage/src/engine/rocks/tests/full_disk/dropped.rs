@@ -52,6 +52,7 @@ fn a_dropped_range_is_freed_on_a_full_disk() {
     };
     let (engine, keys) = settled(&folder);
     leave_free(&folder, 6 * MIB);
+    engine.adapt_to_disk().unwrap();
     drop_rows(&engine, &keys[0], &keys[14_500]);
     assert_eq!(freed(&engine), 1);
 }
