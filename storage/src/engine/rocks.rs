@@ -390,7 +390,8 @@ impl KvEngine for RocksEngine {
 
     fn reclaim_space(&self) -> Result<bool, StorageError> {
         let _call = StorageCall::enter();
-        self.reclaim()
+        let has_queued = self.garbage.queue_all();
+        Ok(self.reclaim()? || has_queued)
     }
 
     fn debt_percent(&self) -> Result<u64, StorageError> {

@@ -43,6 +43,8 @@ const DENSE_BYTES_PER_RECORD: u64 = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     safe_point: AtomicU64,
+    /// The safe point at which all records were last queued for cleanup.
+    queued_all_at: AtomicU64,
     ledgers: Mutex<BTreeMap<Cf, Ledger>>,
     pass: Mutex<pass::Pass>,
     /// The length of `pass`, which stays locked during compactions. 1 before the first pass.
@@ -99,6 +101,18 @@ impl Garbage {
         for cf in BULKY {
             self.schedule(cf, &cf.rows(range), Revisit::NOW);
         }
+    }
+
+    /// Queues all records for cleanup, at most once per safe point, and returns whether it did.
+    /// A full disk needs even the garbage that is too sparse for the samples.
+    pub(super) fn queue_all(&self) -> bool {
+        let (safe_point, mut keys) = (self.safe_point().get(), self.keys());
+        let is_due =
+            keys.is_empty() && self.queued_all_at.swap(safe_point, Ordering::Relaxed) < safe_point;
+        if is_due {
+            keys.add(gc::all_records());
+        }
+        is_due
     }
 
     fn schedule(&self, cf: Cf, range: &KeyRange, revisit: Revisit) {

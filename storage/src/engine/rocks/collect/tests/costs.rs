@@ -165,6 +165,17 @@ fn sparse_garbage_goes_as_it_ages() {
 }
 
 #[test]
+fn sparse_garbage_goes_at_once_when_space_is_short() {
+    let store = Store::loaded(LONG);
+    store.put((0..store.keys).step_by(8), 20, None);
+    store.collect(30);
+    assert!(records_left(&store.engine) > store.keys as usize);
+    assert!(store.engine.reclaim_space().unwrap());
+    store.collect(30);
+    assert_eq!(records_left(&store.engine), store.keys as usize);
+}
+
+#[test]
 fn a_few_expired_values_leave_within_days() {
     let store = Store::empty(LONG);
     store.put((0..store.keys).filter(|key| key % 50 != 0), 10, None);
