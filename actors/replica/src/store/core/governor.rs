@@ -19,6 +19,8 @@ const FIRST_SHARE: Share = Share(100);
 const MIN_SHARE: Share = Share(30);
 /// Fewer requests per second are taken for housekeeping, such as that of an idle TiDB.
 const MIN_RATE: u64 = 50;
+/// The same limit if some request is in progress half of the time.
+const MIN_BUSY_RATE: u64 = 10;
 /// The quiet p99 is that of the latest ticks, if they had enough requests.
 const QUIET_TICKS: usize = 10;
 const MIN_QUIET_REQUESTS: u64 = 20;
@@ -87,9 +89,10 @@ impl Governor {
             (recent[0].plus(&recent[1]), now.since(self.ticked).as_millis() as u64);
         let rate = all.total() * 1000 / elapsed_ms.max(1);
         // Clients that wait for each reply send less when they are slowed, but are still there.
-        let are_waiting = self.had_clients && all.sum_us / 1000 >= elapsed_ms / 2;
+        let are_waiting = all.sum_us / 1000 >= elapsed_ms / 2;
         let is_quiet = self.ticked >= self.bulk_until;
-        self.had_clients = rate >= MIN_RATE || (are_waiting && !is_quiet);
+        let may_be_clients = if is_quiet { rate >= MIN_BUSY_RATE } else { self.had_clients };
+        self.had_clients = rate >= MIN_RATE || (are_waiting && may_be_clients);
         (self.ticked, self.totals) = (now, totals);
         self.pace.clients = if is_quiet || self.pause_ticks > 0 {
             self.learn(recent)

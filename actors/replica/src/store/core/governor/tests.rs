@@ -77,6 +77,13 @@ fn the_share_follows_clients_that_come_change_and_go() {
 }
 
 #[test]
+fn one_client_with_slow_requests_is_not_housekeeping() {
+    let mut node = Node { latency: Duration::from_millis(20), ..Node::new(45, 500) };
+    node.run(5, false);
+    assert!(node.run(30, true).1 <= FIRST_SHARE);
+}
+
+#[test]
 fn bulk_work_never_starves() {
     let mut node = Node::new(2000, 1000);
     node.run(5, false);
