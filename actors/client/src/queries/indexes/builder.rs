@@ -26,8 +26,8 @@ const PAGE_BYTES: u64 = 1 << 20;
 const RUN_BYTES: usize = 4 << 20;
 /// After this long, a step records its progress and the next index gets a turn.
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// After a failed step, an index is filled by transactions for this long. A run visits its Regions
-/// one by one, so in a large index it may never end in time.
+/// After a failed step, an index is filled by transactions for this long. In a large index, a run
+/// may span too many Regions ever to end in time.
 const INGEST_PAUSE: Duration = Duration::from_secs(120);
 
 pub(crate) struct IndexBuilder {

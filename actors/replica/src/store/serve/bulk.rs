@@ -60,20 +60,24 @@ impl StoreHandle {
     fn tied_locks(&self, range: &KeyRange, max_ts: Timestamp) -> Result<RegionReply, StorageError> {
         let before = self.router.tenures(self.env.now());
         let (snapshot, mut left) = (self.engine.snapshot(), Some(KeyRange::txn_space()));
+        let mut is_clear = true;
         while let Some(keys) = left {
             let ReadReply::Locks { mut locks, rest } =
                 scan_locks(&*snapshot, &keys, max_ts, u32::MAX)?
             else {
                 unreachable!("a scan for locks returns locks")
             };
-            locks.retain(|lock| is_tied(lock, range) && !self.follows(&lock.key));
+            locks.retain(|lock| is_tied(lock, range));
+            // Followers' locks count too: during a split, a leader's lock may look like one.
+            is_clear &= locks.is_empty();
+            locks.retain(|lock| !self.follows(&lock.key));
             if !locks.is_empty() {
                 return Ok(RegionReply::StoreLocks { locks, clear: Coverage::default() });
             }
             left = rest;
         }
         let is_unchanged = self.router.tenures(self.env.now()) == before;
-        let clear = if is_unchanged { before.ranges } else { Coverage::default() };
+        let clear = if is_clear && is_unchanged { before.ranges } else { Coverage::default() };
         Ok(RegionReply::StoreLocks { locks: Vec::new(), clear })
     }
 
