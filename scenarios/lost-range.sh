@@ -8,13 +8,13 @@
 source "$(dirname "$0")/lib.sh"
 
 scratch_is() { get '/v1/regions?key=tmp/a' && expect ".items[0] | $1"; }
-has_replicas() { ctl stores && expect "[.items[].regions] | add == $1"; }
+has_replicas() { ctl stores && expect "[.items[].regions] | sort == $1"; }
 has_collected() { get /v1/gc && expect ".gc_safe_point and .gc_safe_point != $1"; }
 
 step "keep one replica of tmp/, away from the Placement Driver's leader"
 put /v1/placement/rules/shop/tmp '{"prefix":"tmp/","replicas":[{"count":1}]}'
 wait_until 60 "tmp/ has one replica" scratch_is '.peers | length == 1'
-wait_until 60 "the other two are deleted" has_replicas 13
+wait_until 60 "the other two are deleted" has_replicas '[4, 4, 5]'
 lost=$(node_that_leads tmp/a)
 scratch_is .leader
 store=$(jq .items[0].leader.store <<<"$BODY")

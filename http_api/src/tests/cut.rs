@@ -166,7 +166,7 @@ const NON_ATOMIC: [&str; 10] = [
 ];
 
 /// Operations that need files, and therefore real time. They store their job as a feed does.
-const WITH_FILES: [&str; 2] = ["backups_create", "restores_create"];
+const WITH_FILES: [&str; 3] = ["backups_create", "backups_verify", "restores_create"];
 
 struct Answer {
     status: u16,

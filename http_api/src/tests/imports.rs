@@ -53,7 +53,9 @@ async fn import(state: &Arc<HttpState>, space: &str, text: &str) -> (Value, Valu
     last["error"]["request_id"] = Value::Null;
     let export = request("GET", &format!("/v1/{space}/scan?timeout=60s"));
     let export = send!(app, export.insert_header(("accept", "application/x-ndjson")));
-    (last, last_line(&export.body))
+    let mut exported = last_line(&export.body);
+    exported["read_ts"] = Value::Null;
+    (last, exported)
 }
 
 #[actix_web::test]
