@@ -154,6 +154,10 @@ impl TopN {
 
     pub(super) fn take_rows(&mut self) -> Vec<Vec<Value>> {
         self.bytes = 0;
-        std::mem::take(&mut self.kept).into_sorted_vec().into_iter().map(|it| it.row).collect()
+        let kept = std::mem::take(&mut self.kept);
+        // A limit for each partition has no keys. Its rows all tie, and sorting would shuffle them.
+        let is_limit = self.descending.is_empty();
+        let kept = if is_limit { kept.into_vec() } else { kept.into_sorted_vec() };
+        kept.into_iter().map(|it| it.row).collect()
     }
 }
