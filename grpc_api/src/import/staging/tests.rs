@@ -1,3 +1,4 @@
+//! Tests of the room that staged uploads may take.
 use super::*;
 
 #[test]
