@@ -3,10 +3,11 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 22] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
+    "troupe-files",
     "troupe-tidb",
     "troupe-config",
     "troupe-storage",
@@ -31,8 +32,14 @@ const LAYERS: [&str; 21] = [
 const SIDE_BY_SIDE: [&str; 2] = ["troupe-replica", "troupe-client"];
 
 /// Crates that must not depend on an async runtime or the actor library.
-const RUNTIME_FREE: [&str; 5] =
-    ["troupe-types", "troupe-config", "troupe-storage", "troupe-coprocessor", "troupe-tidb"];
+const RUNTIME_FREE: [&str; 6] = [
+    "troupe-types",
+    "troupe-files",
+    "troupe-config",
+    "troupe-storage",
+    "troupe-coprocessor",
+    "troupe-tidb",
+];
 
 /// Dependencies forbidden in [`RUNTIME_FREE`] crates.
 const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];

@@ -75,9 +75,10 @@ fn is_test_code(source: &Source) -> bool {
 #[must_use]
 pub fn is_core(source: &Source) -> bool {
     let named = source.name() == "core.rs" || source.path.contains("/core/");
-    let by_crate = ["types/src/", "coprocessor/src/", "coprocessor/tidb/src/"]
-        .iter()
-        .any(|it| source.path.starts_with(it));
+    let by_crate =
+        ["types/src/", "coprocessor/src/", "coprocessor/tidb/src/", "http_api/files/src/"]
+            .iter()
+            .any(|it| source.path.starts_with(it));
     let by_path =
         ["storage/src/apply", "storage/src/range_change", "storage/src/read"].iter().any(|path| {
             let rest = source.path.strip_prefix(path);

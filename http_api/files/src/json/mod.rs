@@ -1,0 +1,188 @@
+//! Splits JSON into records: values that follow each other, the elements of an array, or the elements
+//! of `kvs` in a dump of etcd. Only the text between records is parsed here.
+mod document;
+mod dump;
+pub(crate) mod row;
+mod scanner;
+pub(crate) mod syntax;
+
+use self::scanner::Scanner;
+use crate::error::{Cause, Error, quoted};
+use crate::reader::{Context, Format, Step};
+use bytes::Bytes;
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// What the next token must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expect {
+    TopLevel,
+    FirstElement,
+    Element,
+    AfterElement,
+    /// This and the rest are within the object of a dump of etcd.
+    Name,
+    Colon,
+    MemberValue,
+    AfterMember,
+}
+
+pub(crate) struct Json {
+    /// `None` until the first record tells rows from a dump of Consul.
+    pub(crate) format: Option<Format>,
+    expect: Expect,
+    /// Present within a record.
+    scanner: Option<Scanner>,
+    envelope: dump::Envelope,
+}
+
+impl Json {
+    pub(crate) fn new(format: Option<Format>) -> Self {
+        Self {
+            format,
+            expect: Expect::TopLevel,
+            scanner: None,
+            envelope: dump::Envelope::default(),
+        }
+    }
+
+    /// Returns whether the current record will be passed on without being parsed.
+    pub(crate) fn only_splits(&self) -> bool {
+        self.format == Some(Format::Rows) && !self.scanner.is_some_and(|it| it.has_line_feed)
+    }
+
+    pub(crate) fn step(&mut self, context: &mut Context) -> Result<Step, Error> {
+        let mut scanner = match self.scanner.take() {
+            Some(scanner) => scanner,
+            None => match self.find_value(context)? {
+                Some(step) => return Ok(step),
+                None => Scanner::default(),
+            },
+        };
+        let (text, max) = (&mut context.text, context.settings.max_record_bytes);
+        let (line, end) = (text.line, scanner.find_end(text.bytes()));
+        let length = end.unwrap_or(text.bytes().len());
+        if length > max {
+            // A missing bracket makes the rest of the file look like one record.
+            let error = syntax::early_error(&text.bytes()[..max], line);
+            return Err(error.unwrap_or_else(|| Error::long_record(line, length)));
+        }
+        if end.is_none() && !text.has_ended {
+            self.scanner = Some(scanner);
+            return Ok(Step::NeedsInput);
+        }
+        let value = text.take(length);
+        if end.is_none() || scanner.is_cut {
+            syntax::check(&value, line)?;
+        }
+        self.expect = match self.expect {
+            Expect::Name => {
+                self.envelope.name(&value, line)?;
+                Expect::Colon
+            }
+            Expect::MemberValue => {
+                self.envelope.value(&value, line, &mut context.notes)?;
+                Expect::AfterMember
+            }
+            expect => {
+                if expect != Expect::TopLevel {
+                    self.expect = Expect::AfterElement;
+                }
+                let json = self.convert(value, line, scanner.has_line_feed, context)?;
+                return Ok(Step::Row { line, json });
+            }
+        };
+        Ok(Step::Working)
+    }
+
+    /// Moves to the start of the next value. Returns a step if it does not get there.
+    fn find_value(&mut self, context: &mut Context) -> Result<Option<Step>, Error> {
+        let text = &mut context.text;
+        loop {
+            let (has_skipped, start) = text.skip_blank_lines();
+            let Some(start) = start else {
+                return match text.bytes().len() {
+                    _ if has_skipped => Ok(Some(Step::Skipped)),
+                    _ if text.has_ended && self.expect == Expect::TopLevel => Ok(Some(Step::End)),
+                    _ if text.has_ended => {
+                        let message = "the closing bracket is missing; the file may be truncated";
+                        Err(Error::new(text.line, Cause::Json, message))
+                    }
+                    length if length > context.settings.max_record_bytes => {
+                        Err(Error::long_record(text.line, length))
+                    }
+                    _ => Ok(Some(Step::NeedsInput)),
+                };
+            };
+            text.skip(start);
+            // Files that were joined keep their marks.
+            if self.expect == Expect::TopLevel && text.bytes()[0] == BYTE_ORDER_MARK[0] {
+                if text.bytes().starts_with(BYTE_ORDER_MARK) {
+                    text.skip(BYTE_ORDER_MARK.len());
+                    return Ok(Some(Step::Working));
+                } else if BYTE_ORDER_MARK.starts_with(text.bytes()) && !text.has_ended {
+                    return Ok(Some(Step::NeedsInput));
+                }
+            }
+            let byte = text.bytes()[0];
+            let Some(expect) = self.after(byte, text.line)? else { return Ok(None) };
+            self.expect = expect;
+            text.skip(1);
+            if byte != b',' {
+                return Ok(Some(Step::Working));
+            }
+        }
+    }
+
+    /// Returns what must follow the punctuation `byte`, or `None` if a value starts with it.
+    fn after(&mut self, byte: u8, line: u64) -> Result<Option<Expect>, Error> {
+        let is_etcd = self.format == Some(Format::Etcd);
+        let wrong = |message: String| Err(Error::new(line, Cause::Json, message));
+        Ok(Some(match (self.expect, byte) {
+            (Expect::TopLevel, b'{') if is_etcd => Expect::Name,
+            (Expect::TopLevel, b'[') if !is_etcd => Expect::FirstElement,
+            (Expect::FirstElement | Expect::AfterElement, b']') if is_etcd => Expect::AfterMember,
+            (Expect::FirstElement | Expect::AfterElement, b']') => Expect::TopLevel,
+            (Expect::AfterElement, b',') => Expect::Element,
+            (Expect::Colon, b':') => Expect::MemberValue,
+            (Expect::MemberValue, b'[') if self.envelope.enter_list() => Expect::FirstElement,
+            (Expect::AfterMember, b',') => Expect::Name,
+            (Expect::AfterMember, b'}') => {
+                self.envelope.close(line)?;
+                Expect::TopLevel
+            }
+            (Expect::Element, b']') | (Expect::Name, b'}') | (Expect::TopLevel, b',') => {
+                return wrong("trailing comma".to_owned());
+            }
+            (Expect::AfterElement | Expect::AfterMember, _) => {
+                return wrong("a comma or a closing bracket is missing".to_owned());
+            }
+            (Expect::Colon, _) | (_, b',' | b']' | b'}') => {
+                return wrong(format!("unexpected {}", quoted(&char::from(byte).to_string())));
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn convert(
+        &mut self,
+        record: Bytes,
+        line: u64,
+        has_line_feed: bool,
+        context: &mut Context,
+    ) -> Result<Bytes, Error> {
+        let first = || if dump::is_consul(&record) { Format::Consul } else { Format::Rows };
+        let format = *self.format.get_or_insert_with(first);
+        if format == Format::Rows && !has_line_feed {
+            return Ok(record);
+        }
+        let json = syntax::check(&record, line)?;
+        let row = match format {
+            Format::Documents => document::row(json, line, context)?,
+            Format::Etcd => dump::etcd_row(json, line, &mut context.notes)?,
+            Format::Consul => dump::consul_row(json, line, &mut context.notes)?,
+            Format::Rows | Format::Csv => syntax::compact(json),
+        };
+        Ok(row.into())
+    }
+}

@@ -1,0 +1,31 @@
+//! Remarks on a file that do not stop its import.
+
+const MAX_NOTES: usize = 20;
+
+/// Keeps the first note on each subject.
+#[derive(Default)]
+pub(crate) struct Notes {
+    subjects: Vec<(&'static str, usize)>,
+    pub(crate) texts: Vec<String>,
+}
+
+impl Notes {
+    /// Adds a note on `subject` for the whole file.
+    pub(crate) fn add(&mut self, subject: &'static str, line: u64, text: impl FnOnce() -> String) {
+        self.add_for_column((subject, 0), line, text);
+    }
+
+    /// Adds a note on a subject for the column with the given index.
+    pub(crate) fn add_for_column(
+        &mut self,
+        subject: (&'static str, usize),
+        line: u64,
+        text: impl FnOnce() -> String,
+    ) {
+        // Notes on columns leave room for those on the file, of which there are few.
+        if (subject.1 == 0 || self.texts.len() < MAX_NOTES) && !self.subjects.contains(&subject) {
+            self.subjects.push(subject);
+            self.texts.push(format!("line {line}: {}", text()));
+        }
+    }
+}

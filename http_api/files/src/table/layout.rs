@@ -1,0 +1,232 @@
+//! The columns of a table, and how each of its records becomes a row.
+use super::column::Column;
+use super::header::{self, Window, position};
+use super::number::{self, Decimal};
+use super::records::{Record, Splitter};
+use crate::error::{Cause, Error, listed, quoted};
+use crate::export::{EXPIRY_COLUMN, KEY_COLUMN, VALUE_COLUMN, bytes_json, unguarded};
+use crate::json::syntax::string;
+use crate::keys::{Keys, ROW_NUMBER};
+use crate::notes::Notes;
+use crate::options::Settings;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+/// Each document repeats the names, so long ones would let a small file fill the disk.
+pub(crate) const MAX_NAME_BYTES: usize = 1024;
+
+pub(super) struct Layout {
+    pub(super) splitter: Splitter,
+    columns: Vec<Column>,
+    /// The number of columns up to the last one with a name.
+    width: usize,
+    /// The indexes of the key's columns; `None` for the row number.
+    key: Vec<Option<usize>>,
+    /// Whether Troupe wrote the file, so that its cells have guards and some columns are special.
+    is_export: bool,
+    pub(super) bytes: usize,
+}
+
+impl Layout {
+    /// Returns the layout, and the position in `window` after the header.
+    pub(super) fn find(
+        window: Window<'_>,
+        settings: &Settings,
+        notes: &mut Notes,
+    ) -> Result<(Self, usize), Error> {
+        let (sample, header) = header::find(window, settings)?;
+        let (names, line, end) = match header.map(|at| &sample.rows[at]) {
+            Some(row) => (&row.record.cells, row.line, row.end),
+            None => (&settings.columns, window.line, 0),
+        };
+        if header.is_some_and(|at| at > 0) {
+            notes.add("title", line, || "this is the header; the lines above were skipped".into());
+        }
+        let width = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+        let names = unique_names(names, line)?;
+        let find = |option: &'static str, name: &str| {
+            let message = format!("there is no column {} for --{option}", quoted(name));
+            let message = format!("{message}; the header has {}", listed(&names));
+            position(&names, name).ok_or_else(|| Error::new(line, Cause::Option(option), message))
+        };
+        let key = match &settings.key[..] {
+            [] => vec![Some(find("key", KEY_COLUMN)?)],
+            key => {
+                let part =
+                    |name: &String| (name != ROW_NUMBER).then(|| find("key", name)).transpose();
+                key.iter().map(part).collect::<Result<_, _>>()?
+            }
+        };
+        let text = settings.text.iter().map(|name| find("text", name));
+        let text = text.collect::<Result<Vec<_>, _>>()?;
+        let is_export = names[0] == KEY_COLUMN && key == [Some(0)];
+
+        let rows = &sample.rows[header.map_or(0, |at| at + 1)..];
+        let rows = Vec::from_iter(rows.iter().filter(|row| !is_remark(&row.record, width)));
+        let mut columns = Vec::new();
+        for (at, name) in names.iter().enumerate() {
+            let name = if is_export { unguarded(name) } else { name };
+            let cells =
+                rows.iter().filter_map(|row| Some((row.line, &**row.record.cells.get(at)?)));
+            let mut column = Column::infer((name.to_owned(), at + 1), cells.clone());
+            if column.is_text && !text.contains(&at) && !is_export {
+                column.note_text(cells, notes);
+            }
+            column.is_text |= text.contains(&at);
+            columns.push(column);
+        }
+        let decimal = settings.decimal.or(is_export.then_some(Decimal::Point));
+        share_decimal_mark(&mut columns, sample.delimiter, decimal);
+        let bytes = names.iter().map(|name| name.len() + size_of::<Column>()).sum();
+        let splitter = Splitter::new(sample.delimiter);
+        Ok((Self { splitter, columns, width, key, is_export, bytes }, end))
+    }
+
+    /// Converts a record that starts on `line`. Returns `None` if it holds no data.
+    pub(super) fn row(
+        &mut self,
+        record: &Record,
+        line: u64,
+        keys: &mut Keys,
+        notes: &mut Notes,
+    ) -> Result<Option<String>, Error> {
+        if !self.has_data(record, line, notes)? {
+            return Ok(None);
+        }
+        let cell = |at: usize| record.cells.get(at).map_or("", String::as_str);
+        let part = |at: &Option<usize>| match *at {
+            Some(at) => self.key_part(cell(at), at, line),
+            None => Ok(keys.row_number()),
+        };
+        let parts = self.key.iter().map(part).collect::<Result<Vec<_>, _>>()?;
+        let key = keys.add(&parts, line, notes)?;
+        let (mut fields, mut whole, mut expiry) = (String::new(), "", String::new());
+        let place = (line, self.splitter.delimiter);
+        for (column, cell) in self.columns.iter_mut().zip(&record.cells) {
+            let cell: Cow<'_, str> = match column.name.as_str() {
+                _ if cell.is_empty() => continue,
+                KEY_COLUMN if self.is_export => continue,
+                VALUE_COLUMN if self.is_export => {
+                    whole = cell;
+                    continue;
+                }
+                EXPIRY_COLUMN if self.is_export => {
+                    expiry = format!(r#","expires_at_ms":{}"#, column.json(cell, place, notes)?);
+                    continue;
+                }
+                _ if self.is_export => cell.into(),
+                _ if cell.contains('\r') => cell.replace("\r\n", "\n").replace('\r', "\n").into(),
+                _ => cell.into(),
+            };
+            let json = match unguarded(&cell) {
+                text if self.is_export && text.len() < cell.len() => string(text),
+                _ => column.json(&cell, place, notes)?,
+            };
+            let comma = if fields.is_empty() { "" } else { "," };
+            fields.extend([comma, &string(&column.name), ":", &json]);
+        }
+        let key = if self.is_export { bytes_json(&key) } else { string(&key) };
+        let value = match (fields.is_empty(), whole) {
+            (true, whole) if self.is_export => bytes_json(whole),
+            (_, "") => format!(r#"{{"json":{{{fields}}}}}"#),
+            _ => {
+                let message = format!("a row can have `{VALUE_COLUMN}` or other cells, not both");
+                return Err(Error::new(line, Cause::Content, message));
+            }
+        };
+        Ok(Some(format!(r#"{{"key":{key},"value":{value}{expiry}}}"#)))
+    }
+
+    /// Checks the shape of a record.
+    fn has_data(&self, record: &Record, line: u64, notes: &mut Notes) -> Result<bool, Error> {
+        let (cells, filled, width) = (&record.cells, record.width(), self.width);
+        let Some(first) = cells.iter().position(|cell| !cell.is_empty()) else { return Ok(false) };
+        if is_remark(record, width) && !self.is_export {
+            notes.add("comment", line, || "comments such as this line were skipped".to_owned());
+            return Ok(false);
+        }
+        if filled > self.columns.len() || (cells.len() == 1 && width > 1) {
+            let message = format!(
+                "the header has {width} cells, but this row has {filled}; put quotes around a cell \
+                 that contains `{}`, remove what is not data, or set --delimiter",
+                self.splitter.delimiter.escape_ascii()
+            );
+            return Err(Error::new(line, Cause::Option("delimiter"), message));
+        }
+        if is_total(&cells[first]) && !self.is_export {
+            let has_key = |at: &usize| cells.get(*at).is_some_and(|cell| !cell.is_empty());
+            if !self.columns[first].is_text || !self.key.iter().flatten().all(has_key) {
+                notes.add("total", line, || "rows of totals such as this one were skipped".into());
+                return Ok(false);
+            }
+            notes.add("maybe total", line, || "this row was imported, but may be a total".into());
+        }
+        if cells.len() < width {
+            let text = || format!("this row has only {} of {width} cells", cells.len());
+            notes.add("short", line, text);
+        } else if filled > width {
+            let text = || format!("a cell without a header was stored as `column_{filled}`");
+            notes.add("unnamed", line, text);
+        }
+        Ok(true)
+    }
+
+    fn key_part(&self, cell: &str, at: usize, line: u64) -> Result<String, Error> {
+        let what = match cell {
+            _ if self.is_export => return Ok(cell.to_owned()),
+            "" => "is empty; fill it in, remove the row, or choose another --key".to_owned(),
+            _ if cell.contains("E+") && number::is_number(cell) => format!(
+                "is {}, so a spreadsheet may have rounded it; save that column as text",
+                quoted(cell)
+            ),
+            _ => return Ok(cell.to_owned()),
+        };
+        let message = format!("the key {} {what}", quoted(&self.columns[at].name));
+        Err(Error::new(line, Cause::Option("key"), message))
+    }
+}
+
+/// Names the columns that have no name, and checks all.
+fn unique_names(cells: &[String], line: u64) -> Result<Vec<String>, Error> {
+    let name = |(at, cell): (usize, &String)| match cell.trim() {
+        "" => format!("column_{}", at + 1),
+        name => name.replace("\r\n", "\n"),
+    };
+    let (names, mut seen) = (Vec::from_iter(cells.iter().enumerate().map(name)), BTreeSet::new());
+    for name in &names {
+        let message = if name.len() > MAX_NAME_BYTES {
+            format!("the name of column {} is longer than {MAX_NAME_BYTES} bytes", quoted(name))
+        } else if !seen.insert(name) {
+            format!("two columns are called {}; rename one", quoted(name))
+        } else {
+            continue;
+        };
+        return Err(Error::new(line, Cause::Content, message));
+    }
+    Ok(names)
+}
+
+/// Gives the mark that other columns agree on to those that prove none.
+fn share_decimal_mark(columns: &mut [Column], delimiter: u8, given: Option<Decimal>) {
+    for column in &mut *columns {
+        // Between commas, `"1,2"` may as well be a list.
+        let proven = column.decimal.filter(|it| *it == Decimal::Point || delimiter != b',');
+        column.decimal = given.or(proven);
+    }
+    let mut marks = columns.iter().filter(|it| !it.is_text).filter_map(|it| it.decimal);
+    let shared = marks.next().filter(|first| marks.all(|other| other == *first));
+    for column in columns {
+        column.decimal = column.decimal.or(shared);
+    }
+}
+
+/// Returns whether a record is a comment or the fence of a Markdown block.
+fn is_remark(record: &Record, width: usize) -> bool {
+    let first = &record.cells[0];
+    record.cells.len() < width && (first.starts_with("# ") || first.starts_with("```"))
+}
+
+fn is_total(cell: &str) -> bool {
+    let words = ["total", "totals", "subtotal", "grand total", "sum", "summe", "gesamt"];
+    words.iter().any(|word| cell.trim_end_matches(':').eq_ignore_ascii_case(word))
+}

@@ -1,0 +1,79 @@
+//! Rows, documents and dumps.
+use super::*;
+
+#[test]
+fn a_row_on_one_line_is_passed_on_unchanged() {
+    let lines = [
+        "{ \"value\" : {\"json\": [1,\r2.0 ]}, \"k\\u0065y\": \"a\\\\\" }",
+        r#"{"key":"}]\"{","value":"flags","ttl":"1s"}"#,
+        r#"{"done":true,"rows":2,"checksum":"00"}"#,
+    ];
+    let read =
+        read(format!("\n {}\r\n\x0c\n{}\n{}", lines[0], lines[1], lines[2]), Options::default());
+    assert_eq!((read.rows, read.error), (lines.map(String::from).to_vec(), None));
+    assert_eq!((read.lines, read.format), (vec![2, 5, 6], Format::Rows));
+}
+
+#[test]
+fn indented_and_joined_files_are_read() {
+    let file = "{\n  \"key\": \"a b\",\n  \"value\": \"1\"\n}\n\u{feff}[]\n[{\"key\":\"c\",\"value\":\"\"}]";
+    let expected = [r#"{"key":"a b","value":"1"}"#, r#"{"key":"c","value":""}"#];
+    assert_eq!(rows(file, Options::default()), expected);
+    assert_eq!(rows("", Options::default()), [""; 0]);
+}
+
+#[test]
+fn documents_keep_their_digits_and_their_order() {
+    let json = r#"{"z":1.10,"id":12345678901234567890,"user":{"id":"007"}}"#;
+    for (key, expected) in
+        [("id", "12345678901234567890"), ("user.id", "007"), ("z, user.id,@row", "1.10/007/1")]
+    {
+        assert_eq!(rows(json, by(key)), [document(expected, json)]);
+    }
+}
+
+#[test]
+fn a_bad_document_is_reported_with_its_line() {
+    let cases: [(&str, &[&str]); 13] = [
+        ("// people\n\n{\"id\":1}", &["line 1:", "comments"]),
+        ("{\"id\":1}\n{\"ID\":2}", &["line 2:", "no field `id`", "`ID`"]),
+        ("{\"id\":null}", &["line 1:", "`null`", "--key"]),
+        ("{\"id\":\"\"}", &["line 1:", "--key"]),
+        ("[1]", &["not an object", "@row"]),
+        (
+            "{\"id\":1}\r{\"id\":2}\r\n{\"id\":\"1\"}",
+            &["line 3:", "on line 1", "--duplicates last"],
+        ),
+        ("[{\"id\":1},\n]", &["line 2: trailing comma"]),
+        ("[{\"id\":1}\n{\"id\":2}]", &["line 2:", "comma"]),
+        ("[{\"id\":1},", &["truncated"]),
+        ("{\"id\":\"1\r\n{\"id\":2}", &["line 1:", "in the middle of a row"]),
+        ("[\n{\n\"id\":1,\n\"n\":-Infinity}]", &["line 4:", "Infinity"]),
+        ("{'id':1}", &["double quotes"]),
+        ("{\"id\":1}\n// end", &["line 2:", "comments"]),
+    ];
+    for (file, parts) in cases {
+        fails(file, by("id"), parts);
+    }
+}
+
+#[test]
+fn dumps_say_what_they_lose() {
+    let etcd = "{\n \"count\": 9 ,\"header\": {}, \"kvs\": [{\"key\":\"YQ==\",\"lease\":7}],\n\"more\": true }";
+    let read_etcd = read(etcd, Options::default());
+    assert_eq!(read_etcd.rows, [r#"{"key":{"b64":"YQ=="},"value":{"b64":""}}"#]);
+    assert_eq!((read_etcd.notes.len(), read_etcd.error), (2, None));
+    let consul = read(r#"[{"Key":"a/","Flags":3,"Value":null}]"#, Options::default());
+    assert_eq!(consul.rows, [r#"{"key":"a/","value":{"b64":""}}"#]);
+    assert_eq!(consul.notes, ["line 1: Consul's flags were not imported"]);
+    assert_eq!(rows(r#"{"header":{"cluster_id":1}}"#, Options::default()), [""; 0]);
+}
+
+#[test]
+fn documents_are_not_mistaken_for_dumps() {
+    for json in [r#"{"count":1}"#, r#"{"header":"a","body":"b"}"#] {
+        fails(json, Options::default(), &["--key"]);
+    }
+    let json = r#"{"key":"a","flags":0,"value":"ZGIx"}"#;
+    assert_eq!(rows(format!("[{json}]"), by("key")), [document("a", json)]);
+}

@@ -1,0 +1,134 @@
+//! CSV as people and spreadsheets write it.
+use super::*;
+
+/// Returns the JSON of each cell in column `x`.
+fn column(file: &str, options: Options<'_>) -> Vec<String> {
+    let x = |row: &String| row.split_once("\"x\":").unwrap().1.trim_end_matches('}').to_owned();
+    rows(file, options).iter().map(x).collect()
+}
+
+#[test]
+fn a_spreadsheets_file_gives_the_same_documents_as_a_clean_one() {
+    let clean = "id,name,price,paid\n1,\"Zoë, \"\"Z\"\"\nSmith\",1234.5,true\n2,Bo,-7,false\n";
+    let expected = [
+        document("1", r#"{"id":1,"name":"Zoë, \"Z\"\nSmith","price":1234.5,"paid":true}"#),
+        document("2", r#"{"id":2,"name":"Bo","price":-7,"paid":false}"#),
+    ];
+    let zoe = "\"Zoë, \"\"Z\"\"\r\nSmith\"";
+    let spellings = [
+        clean.to_owned(),
+        clean.replace('\n', "\r"),
+        format!("```csv\n{clean}# checked\n```\n"),
+        format!(
+            "\u{feff}Sales, 2024;;;;\r\n;;;;\r\nid;name;price;paid;\r\n1;{zoe};1.234,5;TRUE;\r\n;;;;\r\n2;Bo;-7;FALSE;\r\nTotal;;1.227,5;;\r\n"
+        ),
+        format!("sep=|\nid|name|price|paid\n1|{zoe}|1\u{a0}234,5|True\n2|Bo|−7|False"),
+        format!(
+            "[Report]\nid\t7\n\nid\tname\tprice\tpaid\n1\t{zoe}\t1,234.5\ttrue\n  \n2\tBo\t-7\tfalse"
+        ),
+        format!(
+            "id , name, price, paid\n1, {zoe} , \"1,234.5\", true\n\"2\",\"Bo\",\"-7\",\"false\""
+        ),
+    ];
+    for file in spellings {
+        assert_eq!(rows(&file, by("id")), expected, "{file}");
+        assert_eq!(rows(&file, by("@row")), expected, "{file}");
+        assert_eq!(rows(gzip(&utf16(&file, u16::to_be_bytes)), by("ID")), expected, "{file}");
+    }
+}
+
+#[test]
+fn codes_keep_their_digits_and_make_their_column_text() {
+    assert_eq!(column("x\n12\n007", by("x")), ["\"12\"", "\"007\""]);
+    assert_eq!(
+        column("x\n12345678901234567890\n1", by("x")),
+        ["\"12345678901234567890\"", "\"1\""]
+    );
+    for text in ["+4930123", "12E3", "123 456 789", "192.168.100.200", "1.", "00.5", "2024-03-04"] {
+        assert_eq!(column(&format!("id,x\n1,{text}"), by("id")), [format!("\"{text}\"")]);
+    }
+    assert_eq!(column("x\n.5\n12.50\n1.5E-07\n0", by("x")), ["0.5", "12.50", "1.5E-07", "0"]);
+    assert_eq!(column("x\n1.10", Options { text: Some("x"), ..by("x") }), ["\"1.10\""]);
+}
+
+#[test]
+fn a_code_after_the_sample_keeps_its_digits() {
+    let file: String = (1..1100).map(|n| format!("{n}\n")).collect();
+    let read = read(format!("x\n{file}007"), by("x"));
+    assert_eq!(read.rows[1099], document("007", r#"{"x":"007"}"#));
+    assert!(read.notes[0].starts_with("line 1101: `007`"), "{:?}", read.notes);
+}
+
+#[test]
+fn an_ambiguous_number_needs_evidence_or_an_option() {
+    for (file, point, comma) in [
+        ("id;x\n1;1.234", "1.234", "1234"),
+        ("id;x\n1;1,234", "1234", "1.234"),
+        ("id,x\n1,\"1,234\"", "1234", "1.234"),
+        ("id,x\n1,\"1,2\"", "\"1,2\"", "1.2"),
+    ] {
+        fails(file, by("id"), &["line 2:", "column `x`", "--decimal"]);
+        assert_eq!(column(file, Options { decimal: Some("point"), ..by("id") }), [point]);
+        assert_eq!(column(file, Options { decimal: Some("comma"), ..by("id") }), [comma]);
+    }
+    assert_eq!(column("id,x\n1,1.234", by("id")), ["1.234"]);
+    assert_eq!(column("id;x\n1;1.234\n2;0,5", by("id")), ["1234", "0.5"]);
+    assert_eq!(column("id;y;x\n1;0.5;1.234", by("id")), ["1.234"]);
+    fails("id;y;z;x\n1;0.5;0,5;1.234", by("id"), &["ambiguous"]);
+}
+
+#[test]
+fn what_is_unusual_gets_a_note() {
+    for (file, note) in [
+        ("Title\nid,x\n1,2", "line 2: this is the header"),
+        ("id,x\n1,2\n2,n/a", "line 3: `n/a` in column `x` was stored as text"),
+        ("id,x\n1,$5\n2,$6", "line 2: column `x` is text"),
+        ("id,x\n1,31/01/2024", "line 2: column `x` is text"),
+        ("id,x,y\n1,2", "line 2: this row has only 2 of 3 cells"),
+        ("id,x,\n1,2,3", "line 2: a cell without a header"),
+        ("id,x\na,2\nTotal,2", "line 3: this row was imported"),
+    ] {
+        let read = read(file, by("id"));
+        assert!(read.error.is_none() && read.notes[0].starts_with(note), "{read:?}");
+    }
+    assert_eq!(read("id,x\n1,a\n2,", by("id")).notes, [""; 0]);
+}
+
+#[test]
+fn a_bad_table_is_reported_with_its_line() {
+    let cases: [(&[u8], &[&str]); 10] = [
+        (b"a;b\n1;2", &["line 1:", "no column `id`", "`a`, `b`", "--columns"]),
+        (b"id,x\n1,\"a\nb\"\n1,c", &["line 4:", "also on line 2", "--duplicates last"]),
+        (b"id,x\r\n1,a,b", &["line 2:", "has 3", "quotes"]),
+        (b"id,x\n1,a\nPage 1 of 2", &["line 3:", "has 1"]),
+        (b"id,x\n,a", &["line 2:", "empty"]),
+        (b"id,x\n1,\"a\n2,b\n", &["line 2:", "quote"]),
+        (b"id,x\n1,\"a\n2,\"b\"\n", &["line 2:", "quote"]),
+        (b"id,x,x\n", &["line 1:", "two columns"]),
+        (b"id,x\n1.23457E+19,a", &["line 2:", "rounded"]),
+        (b"id,x\n1,a\n2,Zo\xeb", &["line 3:", "not UTF-8", "--encoding"]),
+    ];
+    for (file, parts) in cases {
+        fails(file, by("id"), parts);
+    }
+    fails(b"id,gr\xf6\xdfe\n1,2", by("id"), &["line 1:", "not UTF-8"]);
+    fails("a,b;c\n1,2;3", by("@row"), &["--delimiter"]);
+    fails("PK\x03\x04", by("id"), &["workbook"]);
+    assert_eq!(read("x", Options::default()).error.unwrap().cause, crate::Cause::Json);
+}
+
+#[test]
+fn options_describe_other_tables() {
+    let options = Options { columns: Some("id,x"), delimiter: Some(":"), ..by("id") };
+    assert_eq!(column("1:a,b\n2:\"Hi\" there", options), [r#""a,b""#, r#""\"Hi\" there""#]);
+    assert_eq!(column("id,x\n1,a\n1,b", Options { duplicates: Some("last"), ..by("id") }).len(), 2);
+    for options in [
+        by("a,"),
+        Options { delimiter: Some("ab"), ..by("a") },
+        Options { decimal: Some("dot"), ..by("a") },
+        Options { encoding: Some("klingon"), ..by("a") },
+        Options { duplicates: Some("first"), ..by("a") },
+    ] {
+        assert!(options.check(1).is_err(), "{options:?}");
+    }
+}
