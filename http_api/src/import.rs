@@ -1,31 +1,38 @@
-//! Imports any number of JSON lines into either key space, using bounded memory.
+//! Imports a file of any size into either key space, using bounded memory.
 //!
 //! ```text
-//! body ─► lines ─► rows ─► batch (512 rows or 1 MiB) ─┬─► ordinary write ──────────────────┬─► sum
+//! body ─► file  ─► rows ─► batch (512 rows or 1 MiB) ─┬─► ordinary write ──────────────────┬─► sum
 //!                                                     └─► run (4 MiB) ─► sorted, ingested ─┘
 //! ```
 //! Rows before an invalid line are still written. The body is read only as fast as writes are
-//! acknowledged. `writer` decides when and how a batch is written, and `batch` and `run` do it.
+//! acknowledged. `source` turns any format into rows. `writer` decides when and how a batch is written,
+//! and `batch` and `run` do it.
 mod batch;
+mod preview;
 mod run;
+mod source;
 mod writer;
 
+pub use self::preview::Preview;
+
 use self::batch::Batch;
+use self::source::Source;
 use self::writer::Writer;
 use crate::error::Problem;
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
+use crate::json::bytes::BytesIn;
 use crate::json::request::{ImportRow, Trailer};
 use crate::json::strict::{from_json, shortened};
 use crate::rows::imported;
 use crate::space::Space;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
+use troupe_files::{Format, Mended, Step, mend_row};
 use troupe_types::Code;
 use troupe_types::access::{Level, Need};
 use troupe_types::command::RawChecksum;
@@ -51,72 +58,28 @@ pub struct Stopped {
 }
 
 /// The result of an import that ran to completion.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct Finished {
     /// Rows skipped because they had already expired.
     pub expired: u64,
     /// Whether the rows matched the count and checksum in an export's closing line.
     pub verified: bool,
-}
-
-/// Splits a body into lines.
-struct Lines {
-    body: PacedBody,
-    buffer: BytesMut,
-    searched: usize,
-    ended: bool,
-    max: usize,
-}
-
-impl Lines {
-    /// Returns the next line without its newline, or `None` at the end of the body. `rows` is the
-    /// number of bytes still held for earlier lines.
-    async fn next(&mut self, rows: usize) -> Result<Option<Bytes>, Problem> {
-        loop {
-            if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
-                let end = self.searched + at;
-                self.searched = 0;
-                self.check(end)?;
-                return Ok(Some(split_line(&mut self.buffer, end)));
-            }
-            self.searched = self.buffer.len();
-            self.check(self.searched)?;
-            if self.ended {
-                let last = std::mem::take(&mut self.buffer);
-                self.searched = 0;
-                return Ok((!last.is_empty()).then(|| last.freeze()));
-            }
-            match self.body.reserve_and_read(self.buffer.len() + rows).await? {
-                Some(part) => self.buffer.extend_from_slice(&part),
-                None => self.ended = true,
-            }
-        }
-    }
-
-    fn check(&self, length: usize) -> Result<(), Problem> {
-        if length > self.max {
-            return Err(Problem::too_large("import_line_bytes", self.max as u64, length as u64));
-        }
-        Ok(())
-    }
-}
-
-/// Removes the line whose newline is at `end`. What follows a long line is copied, or it would keep
-/// the line's memory allocated without being charged for it.
-fn split_line(buffer: &mut BytesMut, end: usize) -> Bytes {
-    const LONG_LINE_BYTES: usize = 64 << 10;
-    let line = buffer.split_to(end + 1).freeze().slice(..end);
-    if end > LONG_LINE_BYTES.max(buffer.len()) {
-        *buffer = BytesMut::from(&buffer[..]);
-    }
-    line
+    pub format: Format,
+    /// What the user should know about how the file was read.
+    pub notes: Vec<String>,
+    /// Present after a dry run.
+    pub preview: Option<Preview>,
 }
 
 /// An import in progress.
 pub struct Import {
     call: Rc<Call>,
     space: Space,
-    lines: Lines,
+    source: Source,
+    /// Goes before every key.
+    prefix: Bytes,
+    /// Takes the rows of a dry run.
+    preview: Option<Preview>,
     line: u64,
     batch: Batch,
     writer: Writer,
@@ -133,7 +96,9 @@ impl Import {
     /// Starts an import by reading the first line, so that a body in the wrong format gets an
     /// ordinary error response.
     pub async fn start(call: Call, space: Space, body: PacedBody) -> Result<Self, Problem> {
-        let max = call.state.parts.config.limits.import_line.as_usize();
+        let source = Source::new(&call, body)?;
+        let prefix = call.key_enc()?.decode(call.query.get("prefix").unwrap_or_default().into())?;
+        let preview = call.query.switch("dry_run")?.then(Preview::default);
         let must_verify = call.query.switch("verify")?;
         // Rows are stamped, or skipped as expired, long before they are written.
         call.service().wait_for_clock(&call.options()).await?;
@@ -141,13 +106,14 @@ impl Import {
             // Refreshes the service's cluster time, which expiry is measured against.
             call.service().timestamp(&call.options()).await?;
         }
-        let lines = Lines { body, buffer: BytesMut::new(), searched: 0, ended: false, max };
         let (call, done) = (Rc::new(call), Rc::default());
         let mut import = Self {
             writer: Writer::new(call.clone(), space, Rc::clone(&done)),
             call,
             space,
-            lines,
+            source,
+            prefix,
+            preview,
             line: 0,
             batch: Batch::default(),
             read: RawChecksum::default(),
@@ -180,9 +146,12 @@ impl Import {
         }
         read?;
         // Pays the last debt, or the user's next request would be refused. The import has succeeded either way.
-        self.lines.body.keep(0);
+        self.source.release();
         let _ = self.call.pace().await;
-        Ok(Finished { expired: self.expired, verified: self.check_trailer()? })
+        let (verified, preview) = (self.check_trailer()?, self.preview.take());
+        let reader = self.source.reader.lock();
+        let (format, notes) = (reader.format(), reader.notes().to_vec());
+        Ok(Finished { expired: self.expired, verified, format, notes, preview })
     }
 
     /// Reads until the end of the body or an invalid line, sending each batch as it fills.
@@ -197,33 +166,47 @@ impl Import {
                 // A pause cannot be evicted, so it must hold next to no memory.
                 self.send().await?;
                 self.writer.flush().await?;
-                self.lines.body.keep(self.lines.buffer.len());
+                self.source.charge();
                 self.call.pace().await.map_err(|problem| self.stopped(problem))?;
             }
         }
         Ok(())
     }
 
-    /// Reads one line into the batch. Returns `false` at the end of the body.
+    /// Reads one record into the batch, or skips blank lines. Returns `false` at the end of the body.
     async fn read_line(&mut self) -> Result<bool, Stopped> {
-        let read = self.next_line().await?;
-        self.line += 1;
-        let Some(line) = read.map_err(|problem| self.stopped(problem))? else { return Ok(false) };
-        if line.iter().all(u8::is_ascii_whitespace) {
-            let allowed = self.call.caller().check(Need::AnyKey(Level::Write));
-            allowed.map_err(|error| self.stopped(error.into()))?;
-            return Ok(true);
+        loop {
+            let step = self.source.step(&self.call).await;
+            let step = step.map_err(|(problem, line)| Stopped { line, ..self.stopped(problem) })?;
+            self.line = if let Step::Row { line, .. } = step { line } else { self.source.line() };
+            match step {
+                Step::Row { json, .. } => {
+                    self.take(json).await.map_err(|problem| self.stopped(problem))?;
+                    return Ok(true);
+                }
+                Step::Skipped => {
+                    let allowed = self.call.caller().check(Need::AnyKey(Level::Write));
+                    allowed.map_err(|error| self.stopped(error.into()))?;
+                    return Ok(true);
+                }
+                Step::Working | Step::NeedsInput => self.feed(step == Step::NeedsInput).await?,
+                Step::End => return Ok(false),
+            }
         }
-        self.take(line).await.map_err(|problem| self.stopped(problem))?;
-        Ok(true)
     }
 
-    /// Waits for the next line while continuing to drive the writes in flight.
-    async fn next_line(&mut self) -> Result<Result<Option<Bytes>, Problem>, Stopped> {
+    /// Waits for memory or the next chunk while continuing to drive the writes in flight.
+    async fn feed(&mut self, needs_input: bool) -> Result<(), Stopped> {
+        if !needs_input {
+            // One chunk of gzip can be the work of many.
+            tokio::task::yield_now().await;
+        }
         loop {
             let event = tokio::select! {
                 biased;
-                line = self.lines.next(self.batch.bytes) => return Ok(line),
+                fed = self.source.feed(needs_input, self.batch.bytes) => {
+                    return fed.map_err(|problem| self.stopped(problem));
+                }
                 event = self.writer.next_event() => event,
             };
             self.writer.handle(event).await?;
@@ -239,8 +222,8 @@ impl Import {
             let detail = "there is another line after the closing line of an export";
             return Err(Problem::new(Code::BadJson, detail));
         }
-        let is_large = line.len() > PART_BYTES;
-        let decode = move || Line::decode(&line);
+        let (is_large, number) = (line.len() > PART_BYTES, self.line);
+        let decode = move || Line::decode(&line, number);
         let line = if is_large { offload(&self.call, decode).await? } else { decode()? };
         let row = match line {
             Line::Row(row) => row,
@@ -250,21 +233,35 @@ impl Import {
             }
         };
         let now = self.space.now(&self.call);
-        let row = imported(&self.call, self.space, row, now)?;
+        let row = imported(&self.call, self.space, self.prefixed(row)?, now)?;
         // The service checks again, but by then later batches may be on their way.
         self.call.caller().check(Need::Key(Level::Write, &row.key))?;
-        self.read.add(&row.key[PREFIX_LEN..], &row.value);
+        self.read.add(&row.key[PREFIX_LEN + self.prefix.len()..], &row.value);
         if row.expires_at.is_some_and(|end| end <= now) {
             self.expired += 1;
+        } else if let Some(preview) = &mut self.preview {
+            preview.add(row);
         } else {
             self.batch.add(row, self.line);
         }
         Ok(())
     }
 
+    fn prefixed(&self, row: ImportRow) -> Result<ImportRow, Problem> {
+        if self.prefix.is_empty() {
+            return Ok(row);
+        }
+        let key = row.key.key()?;
+        self.call.check_key_size(&key)?;
+        Ok(ImportRow {
+            key: BytesIn::Hex(hex::encode([&self.prefix[..], &key[..]].concat())),
+            ..row
+        })
+    }
+
     /// Hands the batch to the writer, which takes over the charge for its memory.
     async fn send(&mut self) -> Result<(), Stopped> {
-        self.lines.body.keep(self.lines.buffer.len());
+        self.source.charge();
         self.writer.push(std::mem::take(&mut self.batch)).await
     }
 
@@ -295,7 +292,7 @@ enum Line {
 }
 
 impl Line {
-    fn decode(line: &[u8]) -> Result<Self, Problem> {
+    fn decode(line: &[u8], number: u64) -> Result<Self, Problem> {
         if line.starts_with(b"{\"done\":") {
             if line.len() > MAX_TRAILER_BYTES {
                 let detail = "this line is too long to be the closing line of an export";
@@ -306,14 +303,17 @@ impl Line {
         if line.starts_with(b"{\"error\":") {
             return Err(unfinished(line));
         }
-        let detail = match serde_json::from_slice(line) {
-            Ok(IgnoredAny) => return from_json(line).map(Self::Row),
-            Err(error) if error.is_eof() => {
-                "the line ends in the middle of a row; the file may be truncated".to_owned()
+        let mend = |problem: Problem| match mend_row(line, number) {
+            Ok(Mended::Row(row)) => from_json(row.as_bytes()),
+            Ok(Mended::Advice(advice)) => {
+                let stop = if problem.detail.ends_with('?') { "" } else { "." };
+                let detail = format!("line {number}: {}{stop} {advice}", problem.detail);
+                Err(Problem { detail: detail.into(), ..problem })
             }
-            Err(error) => format!("the line is not valid JSON at column {}", error.column()),
+            Ok(Mended::Nothing) => Err(problem),
+            Err(error) => Err(source::problem(&error, line.len())),
         };
-        Err(Problem::new(Code::BadJson, detail))
+        from_json(line).or_else(mend).map(Self::Row)
     }
 }
 

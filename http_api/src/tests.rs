@@ -6,6 +6,7 @@ mod connections;
 mod cut;
 mod delete_range;
 pub mod fake;
+mod files;
 mod fuzz;
 mod greedy;
 mod http2;

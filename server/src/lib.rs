@@ -61,7 +61,7 @@ pub mod txn;
 pub use error::CliError;
 
 use clap::{CommandFactory, FromArgMatches};
-use cli::{Cli, Command};
+use cli::{Cli, Command, KvArgs, KvCommand, OutputFormat};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -77,6 +77,13 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode, CliError> {
+    let has_csv = matches!(
+        cli.command,
+        Command::Query(_) | Command::Kv(KvArgs { command: KvCommand::Export(_), .. })
+    );
+    if cli.client.output == OutputFormat::Csv && !has_csv {
+        return Err(CliError::Usage("-o csv works with `query` and `kv export` only".to_owned()));
+    }
     match cli.command {
         Command::Start(args) => start::run(&args),
         Command::Demo(args) => {

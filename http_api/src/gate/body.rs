@@ -105,6 +105,21 @@ impl PacedBody {
         self.memory.hold(kept as u64);
     }
 
+    /// Waits until the memory charged is at least `kept` bytes, as a body that expands needs. Cancel safe.
+    ///
+    /// # Errors
+    /// `SERVER_BUSY`.
+    pub async fn grow(&self, kept: usize) -> Result<(), Problem> {
+        if kept as u64 > self.memory.bytes() { self.reserve(kept as u64).await } else { Ok(()) }
+    }
+
+    async fn reserve(&self, bytes: u64) -> Result<(), Problem> {
+        let (env, limits) = (&self.state.parts.env, &self.state.parts.config.limits);
+        let deadline = env.now().after(limits.deadline_default);
+        let room = self.memory.wait_for(bytes, env, deadline).await;
+        room.map_err(|_| self.state.admission.refuse_bytes())
+    }
+
     /// Waits for memory, then returns the next chunk, or `None` at the end. `kept` is the number of
     /// bytes the caller still holds. Cancel safe: no data is lost and the timeout keeps running.
     ///
@@ -112,10 +127,7 @@ impl PacedBody {
     /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, `TOO_LARGE`, or `BAD_PARAMETER` for a truncated or malformed body.
     pub async fn reserve_and_read(&mut self, kept: usize) -> Result<Option<Bytes>, Problem> {
         self.keep(kept);
-        let (env, limits) = (&self.state.parts.env, &self.state.parts.config.limits);
-        let deadline = env.now().after(limits.deadline_default);
-        let room = self.memory.wait_for(kept as u64 + SMALL, env, deadline).await;
-        room.map_err(|_| self.state.admission.refuse_bytes())?;
+        self.reserve(kept as u64 + SMALL).await?;
         let part = self.next().await?;
         // The chunk is already in memory, so charge it even if it is larger than expected.
         self.keep(kept + part.as_ref().map_or(0, Bytes::len));

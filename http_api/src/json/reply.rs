@@ -310,4 +310,14 @@ pub struct ImportEnd {
     /// Whether the rows matched an export's closing line. False if there was no such line, in which
     /// case truncation between two lines cannot be detected.
     pub verified: bool,
+    /// What the file held: `documents`, `csv`, `etcd` or `consul`. Absent for rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
+    /// What was skipped, or read in a way that may surprise. Absent if there is nothing to say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<Vec<String>>,
+    /// With `dry_run`: the first ten rows, with the values that fit into 64 KiB. Nothing was
+    /// written, and the other fields say what would be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Vec<ExportRow>>,
 }

@@ -3,6 +3,7 @@ use super::HandlerResult;
 use super::operation::{
     Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
 };
+use super::params::QUERY_KENC;
 use crate::error::Effect;
 use crate::error::Problem;
 use crate::export::{error_line, ndjson};
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use futures::stream;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use troupe_files::Format;
 use troupe_types::Code;
 use troupe_types::command::RawChecksum;
 
@@ -31,10 +33,52 @@ const VERIFY: Param = query(
     "Fail unless the body ends with the closing line of an export.",
 );
 
+const PARAMS: &[Param] = &[
+    query(
+        "key",
+        ParamType::Text,
+        "Import documents, with this field or column as their key. Several, separated by commas, are joined with `/`. `@row` is the document's number.",
+    ),
+    query("prefix", ParamType::Text, "Put this before every key."),
+    QUERY_KENC,
+    query(
+        "dry_run",
+        ParamType::Switch,
+        "Check the whole body and return its first rows, but write nothing.",
+    ),
+    query(
+        "duplicates",
+        ParamType::Choice(&["error", "last"]),
+        "Whether two documents with one key are an error, or the last is kept. Default: error.",
+    ),
+    query(
+        "encoding",
+        ParamType::Text,
+        "Encoding of a body without a byte order mark, e.g. `windows-1252`. Default: UTF-8 or UTF-16.",
+    ),
+    query(
+        "delimiter",
+        ParamType::Text,
+        "CSV: the character between cells, or `tab`. Default: detected.",
+    ),
+    query(
+        "decimal",
+        ParamType::Choice(&["point", "comma"]),
+        "CSV: the decimal mark. Default: detected.",
+    ),
+    query("text", ParamType::Text, "CSV: the columns that are always text, separated by commas."),
+    query(
+        "columns",
+        ParamType::Text,
+        "CSV without a header: the names of the columns, separated by commas.",
+    ),
+    VERIFY,
+];
+
 const IMPORT: Operation = Operation {
     verb: Verb::Post,
-    summary: "Import rows",
-    params: &[VERIFY],
+    summary: "Import rows or documents",
+    params: PARAMS,
     body: BodyKind::Lines,
     takes: Content::Lines(schema::<ImportRow>),
     replies: &[Reply {
@@ -70,7 +114,11 @@ pub const OPERATIONS: &[Operation] = &[
                 `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
                 written, and `rows` counts them. If a key appears more than once, its last unexpired row wins. Expired rows \
                 are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
-                if there is no such line, `verified` is false, and the import fails if `verify` is set.",
+                if there is no such line, `verified` is false, and the import fails if `verify` is set. \
+                The body may instead be an array of rows, or the output of `etcdctl get -w json` or `consul kv \
+                export`. With `key`, it is CSV, TSV, or JSON documents on lines or in an array. Its content decides \
+                the format, gzip and the encoding; `Content-Type` is ignored. Errors name parameters as the \
+                command line does: `--key` stands for `key`.",
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
         curl: "curl -T rows.ndjson -X POST localhost:20180/v1/raw/import",
         ..IMPORT
@@ -129,14 +177,20 @@ async fn run(
 
 fn last_line(done: RawChecksum, ended: Result<Finished, Stopped>, request: u64) -> Bytes {
     match ended {
-        Ok(Finished { expired, verified }) => line(&ImportEnd {
-            done: true,
-            rows: done.rows,
-            bytes: done.bytes,
-            checksum: Hex64(done.xor),
-            expired,
-            verified,
-        }),
+        Ok(Finished { expired, verified, format, notes, preview }) => {
+            let sum = preview.as_ref().map_or(done, |preview| preview.sum);
+            line(&ImportEnd {
+                done: true,
+                rows: sum.rows,
+                bytes: sum.bytes,
+                checksum: Hex64(sum.xor),
+                expired,
+                verified,
+                format: (format != Format::Rows).then(|| format.as_str().to_owned()),
+                notes: (!notes.is_empty()).then_some(notes),
+                preview: preview.map(|preview| preview.rows),
+            })
+        }
         Err(stopped) => broken(&stopped, request, done.rows),
     }
 }

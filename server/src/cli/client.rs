@@ -75,4 +75,6 @@ pub enum OutputFormat {
     Json,
     /// One JSON object per line
     Ndjson,
+    /// Comma-separated values; for `query` and `kv export`
+    Csv,
 }

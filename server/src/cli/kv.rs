@@ -81,16 +81,19 @@ pub enum KvCommand {
     Cas(CasArgs),
     /// Set the time to live of keys without changing their values
     Touch(TouchArgs),
-    /// Import rows from an NDJSON file: one {"key":…,"value":…} per line
+    /// Import CSV, JSON, an export, or a dump of etcd or Consul
     Import {
-        /// File to read; - for stdin
+        /// File to read, which may be compressed with gzip; - for stdin
         file: PathBuf,
         /// Fail unless the file ends with an export's closing line, which shows that it is
         /// complete. The rows are written either way
         #[arg(long)]
         verify: bool,
+        /// How to read the file.
+        #[command(flatten)]
+        options: Box<ImportOptions>,
     },
-    /// Export a range as NDJSON, in the format that import accepts
+    /// Export a range as NDJSON or CSV, in a form that import accepts
     Export(ExportArgs),
     /// Print the row count, size and checksum of a range (requires --space raw)
     #[command(arg = only_in(SpaceName::Raw))]
@@ -312,7 +315,40 @@ pub struct TouchArgs {
     pub lease: Option<String>,
 }
 
-/// Export a range as NDJSON.
+/// Import a file.
+#[derive(Debug, Args)]
+pub struct ImportOptions {
+    /// Import documents, with this field or column as their key. Several are joined with /, and
+    /// @row is the document's number
+    #[arg(long, value_name = "FIELD,…")]
+    pub key: Option<String>,
+    /// Put this before every key
+    #[arg(long)]
+    pub prefix: Option<String>,
+    /// Check the whole file and print its first documents, but write nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Stop at two documents with one key, or keep the last [server default: error]
+    #[arg(long, value_name = "ACTION", value_parser = ["error", "last"])]
+    pub duplicates: Option<String>,
+    /// Read text in this encoding, e.g. windows-1252 [default: UTF-8 or UTF-16]
+    #[arg(long, value_name = "NAME")]
+    pub encoding: Option<String>,
+    /// Split CSV at this character, or at `tab` [default: detected]
+    #[arg(long, value_name = "CHARACTER")]
+    pub delimiter: Option<String>,
+    /// Read numbers in CSV with this decimal mark [default: detected]
+    #[arg(long, value_name = "MARK", value_parser = ["point", "comma"])]
+    pub decimal: Option<String>,
+    /// Keep these columns of CSV as text, even if they look like numbers
+    #[arg(long, value_name = "COLUMN,…")]
+    pub text: Option<String>,
+    /// Name the columns of CSV that has no header
+    #[arg(long, value_name = "NAME,…")]
+    pub columns: Option<String>,
+}
+
+/// Export a range as NDJSON or CSV.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
     /// The range to export.
@@ -327,7 +363,7 @@ pub struct ExportArgs {
     /// Encoding of keys and values in the output: auto, b64, hex or json
     #[arg(long)]
     pub enc: Option<String>,
-    /// File to write instead of stdout
+    /// File to write instead of stdout. A name that ends in .csv, .tsv or .gz selects that format
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,
 }

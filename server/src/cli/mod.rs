@@ -31,8 +31,8 @@ pub use debug::DebugCommand;
 pub use index::IndexCommand;
 pub use job::{ArchiveArgs, BackupCommand, JobCommand, JobName, JobsCommand, NewJobArgs};
 pub use kv::{
-    CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, KvArgs, KvCommand,
-    PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
+    CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, ImportOptions, KvArgs,
+    KvCommand, PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
 };
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use module::{ModuleArgs, ModuleCommand};

@@ -43,7 +43,7 @@ pub struct DataExportArgs {
     /// Interpret keys on the command line as hexadecimal
     #[arg(long)]
     pub hex: bool,
-    /// New file to write instead of stdout
+    /// New file to write instead of stdout. A name that ends in .csv, .tsv or .gz selects that format
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,
 }

@@ -165,9 +165,10 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
         (CtlCommand::Region(RegionCommand::Check { .. }), OutputFormat::Table) => {
             write_stdout(check::render(answer).as_bytes())
         }
-        (_, OutputFormat::Table | OutputFormat::Json | OutputFormat::Ndjson) => {
-            print_object(format, answer)
-        }
+        (
+            _,
+            OutputFormat::Table | OutputFormat::Json | OutputFormat::Ndjson | OutputFormat::Csv,
+        ) => print_object(format, answer),
     }
 }
 

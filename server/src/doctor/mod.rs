@@ -65,7 +65,7 @@ pub fn run(args: &DoctorArgs, format: OutputFormat) -> Result<ExitCode, CliError
     let checks = checks(&config_of(args)?);
     match format {
         OutputFormat::Table => checks.iter().try_for_each(print)?,
-        OutputFormat::Json | OutputFormat::Ndjson => {
+        OutputFormat::Json | OutputFormat::Ndjson | OutputFormat::Csv => {
             print_list(format, &json!({ "items": checks }), &[])?;
         }
     }

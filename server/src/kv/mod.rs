@@ -35,7 +35,7 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
         KvCommand::Watch(_) => return changes::watch(&sender, request, client.output).await,
         KvCommand::Diff(_) => return changes::diff(&sender, &request, client.output).await,
         KvCommand::Export(export) => {
-            return stream::export(&sender, &request, export.to.as_deref()).await;
+            return stream::export(&sender, &request, export.to.as_deref(), client.output).await;
         }
         KvCommand::Scan(_) if client.output == OutputFormat::Ndjson => {
             let rows = request.with_header("Accept", "application/x-ndjson");
@@ -130,7 +130,9 @@ fn print_values(
         (OutputFormat::Table, Some(Value::String(text))) => write_line(text),
         (OutputFormat::Table, Some(value)) => write_line(&value.to_string()),
         (OutputFormat::Table, None) => Err(CliError::BadResponse("`value` is missing".to_owned())),
-        (OutputFormat::Json | OutputFormat::Ndjson, _) => print_object(format, &answer),
+        (OutputFormat::Json | OutputFormat::Ndjson | OutputFormat::Csv, _) => {
+            print_object(format, &answer)
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Maps each `troupe kv` command to its API request.
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
-    CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, KvArgs, KvCommand, PutArgs, RangeArgs,
-    ScanArgs, SpaceName, TouchArgs,
+    CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, ImportOptions, KvArgs, KvCommand,
+    PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
 };
 use crate::error::CliError;
 use reqwest::Method;
@@ -38,7 +38,7 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
             .with_query("from", &diff.from)
             .with_optional("to", diff.to.as_deref())),
         KvCommand::Cas(cas) => Ok(encoding.cas(cas)),
-        KvCommand::Import { file, verify } => Ok(encoding.import(file, *verify)),
+        KvCommand::Import { file, verify, options } => Ok(encoding.import(file, *verify, options)),
         KvCommand::Touch(touch) => {
             let mut body = encoding.keys(&touch.keys);
             insert(&mut body, "ttl", Some(touch.ttl.as_str()));
@@ -119,11 +119,21 @@ impl Encoding {
         Map::from_iter([("keys".to_owned(), Value::Array(keys))])
     }
 
-    fn import(self, file: &Path, verify: bool) -> ApiRequest {
+    fn import(self, file: &Path, verify: bool, options: &ImportOptions) -> ApiRequest {
         let body = if file == Path::new("-") { Body::Stdin } else { Body::File(file.to_owned()) };
         ApiRequest::new(Method::POST, self.path("import"))
             .with_header("Content-Type", "application/x-ndjson")
             .with_optional("verify", verify.then_some(true))
+            .with_optional("key", options.key.as_deref())
+            .with_optional("prefix", options.prefix.as_deref())
+            .with_optional("kenc", (self.hex && options.prefix.is_some()).then_some("hex"))
+            .with_optional("dry_run", options.dry_run.then_some(true))
+            .with_optional("duplicates", options.duplicates.as_deref())
+            .with_optional("encoding", options.encoding.as_deref())
+            .with_optional("delimiter", options.delimiter.as_deref())
+            .with_optional("decimal", options.decimal.as_deref())
+            .with_optional("text", options.text.as_deref())
+            .with_optional("columns", options.columns.as_deref())
             .with_body(body)
     }
 

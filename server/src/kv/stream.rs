@@ -1,8 +1,10 @@
-//! Streaming NDJSON import and export, with progress reporting.
+//! Streaming import and export, with progress reporting.
 use crate::api::{ApiRequest, Client, Problem};
 use crate::cli::OutputFormat;
 use crate::error::CliError;
-use crate::output::{Progress, output_error, print_object};
+use crate::output::{
+    Cell, ExportFile, Progress, column, file_type, output_error, print_list, print_object,
+};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, pin_mut};
 use serde_json::{Value, json};
@@ -34,15 +36,13 @@ pub(super) async fn import(
         acknowledged = rows.max(acknowledged);
         if let Some(error) = answer.get("error") {
             let at = answer.get("line").map(|line| format!(" (line {line})")).unwrap_or_default();
-            return Err(stopped(error, &format!("{rows} rows were imported{at}"), rows));
+            let were = if rows == 1 { "row was" } else { "rows were" };
+            return Err(stopped(error, &format!("{rows} {were} imported{at}"), rows));
         }
         if answer.get("done").is_some() {
             let checksum = answer["checksum"].as_str().unwrap_or("?");
             progress.finish(rows, bytes, &format!(", checksum {checksum}"));
-            if answer["verified"] == false {
-                eprintln!("{UNVERIFIED}");
-            }
-            return print_object(format, &answer);
+            return print_end(format, answer);
         }
         progress.update(rows, bytes);
     }
@@ -52,14 +52,39 @@ pub(super) async fn import(
     )))
 }
 
+/// Prints the last line of an import that succeeded.
+fn print_end(format: OutputFormat, mut answer: Value) -> Result<(), CliError> {
+    if answer["verified"] == false && answer.get("format").is_none() {
+        eprintln!("{UNVERIFIED}");
+    }
+    for note in answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        eprintln!("note: {note}");
+    }
+    if format != OutputFormat::Table {
+        return print_object(format, &answer);
+    }
+    if let Some(rows) = answer.get("preview") {
+        eprintln!("dry run: nothing was written. These are the first rows:");
+        let columns = [column("KEY", "/key", Cell::Plain), column("VALUE", "/value", Cell::Plain)];
+        return print_list(format, &json!({ "items": rows }), &columns);
+    }
+    if let Some(fields) = answer.as_object_mut() {
+        fields.remove("notes");
+    }
+    print_object(format, &answer)
+}
+
 /// Writes the rows and a closing line, which lets an import detect a truncated file.
 pub(super) async fn export(
     client: &Client,
     request: &ApiRequest,
     to: Option<&Path>,
+    format: OutputFormat,
 ) -> Result<(), CliError> {
+    let mut kind = file_type(to)?;
+    kind.delimiter = kind.delimiter.or((format == OutputFormat::Csv).then_some(b','));
     let lines = lines(client.stream(request).await?);
-    let mut output = output(to)?;
+    let mut output = ExportFile::new(output(to)?, to, kind)?;
     let ended = copy(lines, &mut output).await;
     let line = match &ended {
         Ok(closing) => closing.clone(),
@@ -68,7 +93,8 @@ pub(super) async fn export(
         Err(error) => json!({ "error": { "detail": error.to_string() } }).to_string().into(),
     };
     let written = output.write_all(&line).and_then(|()| output.write_all(b"\n"));
-    written.and_then(|()| output.flush()).map_err(output_error)?;
+    written.map_err(output_error)?;
+    output.finish(ended.is_ok())?;
     ended.map(|_| ())
 }
 

@@ -3,9 +3,9 @@ use super::rows::{Rows, key_name, keyspace_name};
 use super::{Findings, latest, open_replayed};
 use crate::cli::{DataExportArgs, SpaceName};
 use crate::error::CliError;
-use crate::output::{Progress, output_error};
+use crate::output::{ExportFile, Progress, file_type, output_error};
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use troupe_http_api::json::bytes::{BytesOut, Enc};
 use troupe_http_api::json::reply::{ExportEnd, ExportRow, Hex64};
 use troupe_storage::error::SEE_DAMAGED;
@@ -14,9 +14,10 @@ use troupe_types::key::{PREFIX_LEN, prefix_end, raw_range, txn_range};
 use troupe_types::{KeyRange, UnixMillis};
 
 pub(super) fn run(args: &DataExportArgs) -> Result<(), CliError> {
-    let range = range(args)?;
+    let (range, kind) = (range(args)?, file_type(args.to.as_deref())?);
     let (stopped, replayed, mut problems) = open_replayed(&args.data)?;
-    let (rows, mut output) = (Rows::of(&stopped)?, BufWriter::new(output(args)?));
+    let rows = Rows::of(&stopped)?;
+    let mut output = ExportFile::new(output(args)?, args.to.as_deref(), kind)?;
     let (mut sum, mut progress) = (RawChecksum::default(), Progress::new("export"));
     let locked = latest::values(&rows, &range, &mut problems, &mut |key, stored| {
         let key = key.slice(PREFIX_LEN..);
@@ -31,7 +32,7 @@ pub(super) fn run(args: &DataExportArgs) -> Result<(), CliError> {
     })?;
     let end = ExportEnd { done: true, rows: sum.rows, checksum: Hex64(sum.xor), read_ts: None };
     write_json(&mut output, &end)?;
-    output.flush().map_err(output_error)?;
+    output.finish(true)?;
     progress.finish(sum.rows, sum.bytes, &format!(", checksum {}", end.checksum));
 
     for gap in rows.pieces(&range).iter().filter(|piece| !rows.holds(&piece.start)) {

@@ -1,7 +1,9 @@
 //! Command output: data on stdout, progress and diagnostics on stderr.
+mod file;
 mod progress;
 mod table;
 
+pub(crate) use file::{ExportFile, file_type};
 pub use progress::Progress;
 pub use table::{Cell, Column, column, table};
 pub(crate) use table::{cell, grid, size};
@@ -43,7 +45,7 @@ pub fn print_list(
     match format {
         OutputFormat::Table => write_stdout(table(columns, items).as_bytes()),
         OutputFormat::Json => write_line(&pretty(answer)),
-        OutputFormat::Ndjson => {
+        OutputFormat::Ndjson | OutputFormat::Csv => {
             let lines: String = items.iter().map(|item| format!("{item}\n")).collect();
             write_stdout(lines.as_bytes())
         }
@@ -62,7 +64,7 @@ pub fn print_object(format: OutputFormat, answer: &Value) -> Result<(), CliError
     match format {
         OutputFormat::Table => write_stdout(table::fields(answer).as_bytes()),
         OutputFormat::Json => write_line(&pretty(answer)),
-        OutputFormat::Ndjson => write_line(&answer.to_string()),
+        OutputFormat::Ndjson | OutputFormat::Csv => write_line(&answer.to_string()),
     }
 }
 

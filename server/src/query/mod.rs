@@ -10,12 +10,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::io::{BufWriter, Write};
+use troupe_files::export::csv_line;
 use troupe_http_api::export::NDJSON;
 
 /// Runs `troupe query`.
 pub async fn run(client: &ClientArgs, args: &QueryArgs) -> Result<(), CliError> {
     let mut request = request(args).with_timeout(client.timeout);
-    if client.output == OutputFormat::Ndjson {
+    if matches!(client.output, OutputFormat::Ndjson | OutputFormat::Csv) {
         request = request.with_header("Accept", NDJSON);
     }
     if client.show_curl {
@@ -23,7 +24,9 @@ pub async fn run(client: &ClientArgs, args: &QueryArgs) -> Result<(), CliError> 
     }
     let connection = Client::new(client)?;
     match client.output {
-        OutputFormat::Ndjson => print_stream(&connection, &request).await,
+        OutputFormat::Ndjson | OutputFormat::Csv => {
+            print_stream(&connection, &request, client.output).await
+        }
         OutputFormat::Json => write_stdout(&connection.send(&request).await?.body),
         OutputFormat::Table => print_table(&connection.send(&request).await?.body),
     }
@@ -117,13 +120,22 @@ fn table(result: &QueryResult<'_>) -> String {
 }
 
 /// Prints the server's lines as they arrive, and fails unless the last one says `done`.
-async fn print_stream(client: &Client, request: &ApiRequest) -> Result<(), CliError> {
+async fn print_stream(
+    client: &Client,
+    request: &ApiRequest,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let lines = lines(client.stream(request).await?);
     pin_mut!(lines);
     let (mut output, mut rows) = (BufWriter::new(std::io::stdout().lock()), 0);
     while let Some(line) = lines.next().await {
         let line = line?;
-        output.write_all(&line).and_then(|()| output.write_all(b"\n")).map_err(output_error)?;
+        let written = if format == OutputFormat::Csv {
+            output.write_all(as_csv(&line)?.as_bytes())
+        } else {
+            output.write_all(&line).and_then(|()| output.write_all(b"\n"))
+        };
+        written.map_err(output_error)?;
         if line.starts_with(b"[") {
             rows += 1;
             continue;
@@ -139,6 +151,20 @@ async fn print_stream(client: &Client, request: &ApiRequest) -> Result<(), CliEr
     Err(CliError::Partial(format!(
         "the server closed the connection before the closing line, after {rows} rows"
     )))
+}
+
+/// Converts the columns or a row. Other lines have no place in a table, so `explain` goes to stderr.
+fn as_csv(line: &[u8]) -> Result<String, CliError> {
+    let convert =
+        |array: &[u8]| csv_line(array).map_err(|error| CliError::BadResponse(error.to_string()));
+    if line.starts_with(b"[") {
+        return convert(line);
+    }
+    let object = parse(line)?;
+    if let Some(explain) = object.get("explain") {
+        eprintln!("{explain}");
+    }
+    object.get("columns").map_or(Ok(String::new()), |names| convert(names.to_string().as_bytes()))
 }
 
 #[cfg(test)]

@@ -30,3 +30,15 @@ fn a_table_keeps_every_digit_and_escapes_control_characters() {
     let expected = "a                          b\n0.12345678901234567890123  \\u{1b}\nnull                       [1]\n";
     assert_eq!(table(&serde_json::from_str(body).unwrap()), expected);
 }
+
+#[test]
+fn csv_has_only_the_columns_and_the_rows() {
+    let lines = [
+        r#"{"columns":["a","sum(b, c)"],"read_ts":"1"}"#,
+        r#"{"rows_scanned":9}"#,
+        r#"["=1",-0.12345678901234567890123]"#,
+        r#"{"done":true,"rows":1}"#,
+    ];
+    let csv = lines.map(|line| as_csv(line.as_bytes()).unwrap()).concat();
+    assert_eq!(csv, "a,\"sum(b, c)\"\n'=1,-0.12345678901234567890123\n");
+}

@@ -39,7 +39,7 @@ fn print(format: OutputFormat, command: &TxnCommand, answer: &Value) -> Result<(
             let id = answer.get("txn").and_then(Value::as_str);
             write_line(id.ok_or_else(|| CliError::BadResponse("`txn` is missing".to_owned()))?)
         }
-        (TxnCommand::Begin(_), OutputFormat::Json | OutputFormat::Ndjson)
+        (TxnCommand::Begin(_), OutputFormat::Json | OutputFormat::Ndjson | OutputFormat::Csv)
         | (
             TxnCommand::Run(_)
             | TxnCommand::Ops(_)

@@ -1,0 +1,85 @@
+//! Feeds the body of an import to the reader of files, which knows the formats.
+use crate::error::Problem;
+use crate::gate::answer::offload;
+use crate::gate::body::PacedBody;
+use crate::gate::call::Call;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use troupe_files::{Cause, Error, Options, Reader, Step};
+use troupe_types::Code;
+
+pub(super) struct Source {
+    body: PacedBody,
+    /// Shared with the blocking pool during a long step.
+    pub(super) reader: Arc<Mutex<Reader>>,
+    max: usize,
+}
+
+impl Source {
+    pub(super) fn new(call: &Call, body: PacedBody) -> Result<Self, Problem> {
+        let options = Options {
+            key: call.query.get("key"),
+            duplicates: call.query.get("duplicates"),
+            encoding: call.query.get("encoding"),
+            delimiter: call.query.get("delimiter"),
+            decimal: call.query.get("decimal"),
+            text: call.query.get("text"),
+            columns: call.query.get("columns"),
+        };
+        let max = call.state.parts.config.limits.import_line.as_usize();
+        let settings = options.check(max).map_err(|error| problem(&error, max))?;
+        Ok(Self { body, reader: Arc::new(Mutex::new(Reader::new(settings))), max })
+    }
+
+    /// Takes the reader's next step. An error comes with a line before which all rows were returned.
+    pub(super) async fn step(&self, call: &Call) -> Result<Step, (Problem, u64)> {
+        let is_long = self.reader.lock().has_long_step();
+        let step = if is_long {
+            let reader = self.reader.clone();
+            let step = offload(call, move || Ok(reader.lock().step())).await;
+            step.map_err(|problem| (problem, self.line()))?
+        } else {
+            self.reader.lock().step()
+        };
+        step.map_err(|error| (problem(&error, self.max), error.line.min(self.line())))
+    }
+
+    pub(super) fn line(&self) -> u64 {
+        self.reader.lock().line()
+    }
+
+    /// Waits for the memory that the reader has come to need, and for the next chunk if it needs one.
+    /// `rows` is the number of bytes still held for earlier lines. Cancel safe.
+    pub(super) async fn feed(&mut self, needs_input: bool, rows: usize) -> Result<(), Problem> {
+        let held = self.reader.lock().held_bytes() + rows;
+        if !needs_input {
+            return self.body.grow(held).await;
+        }
+        let chunk = self.body.reserve_and_read(held).await?;
+        self.reader.lock().push(chunk);
+        Ok(())
+    }
+
+    /// Charges the request only for what the reader holds.
+    pub(super) fn charge(&self) {
+        let held = self.reader.lock().held_bytes();
+        self.body.keep(held);
+    }
+
+    /// Ends the charge, once the body has been read.
+    pub(super) fn release(&self) {
+        self.body.keep(0);
+    }
+}
+
+/// Converts an error of a reader whose records may have `max` bytes.
+pub(super) fn problem(error: &Error, max: usize) -> Problem {
+    let detail = error.to_string();
+    match error.cause {
+        Cause::Json => Problem::new(Code::BadJson, detail),
+        Cause::Content => Problem::new(Code::BadParameter, detail),
+        Cause::Option(name) => Problem::bad_parameter(name, detail),
+        Cause::LongRecord(bytes) => Problem::too_large("import_line_bytes", max as u64, bytes),
+        Cause::Bomb => Problem::new(Code::TooLarge, detail).with("what", "compression_ratio"),
+    }
+}
