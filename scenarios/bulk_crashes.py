@@ -194,12 +194,22 @@ class Space:
         assert report["verdict"] in ("consistent", "incomplete"), report
         return [it["result"] for it in report["replicas"]] == ["agrees"] * 3
 
+    def scan(self):
+        """Returns all rows. A page can end before its limit, for instance at a lock after the large row."""
+        rows: dict[str, str] = {}
+        path = f"/v1/{self.name}/scan?limit={ROWS // 2}"
+        page = self.nodes[0].call("GET", path)
+        while True:
+            rows |= {it["key"]: it["value"] for it in page["items"]}
+            if not page.get("next_cursor"):
+                return rows
+            page = self.nodes[0].call("GET", f"{path}&cursor={page['next_cursor']}")
+
     def check(self, possible):
         """Checks that all replicas are equal, and that each row is as acknowledged or as in `possible`."""
         until("all nodes are ready", lambda: all(it.call("GET", "/readyz") for it in self.nodes))
         until("all replicas are compared", self.are_replicas_equal)
-        page = until("a scan succeeds", lambda: self.nodes[0].call("GET", f"/v1/{self.name}/scan?limit=10000"))
-        found = {it["key"]: it["value"] for it in page["items"]}
+        found = until("a scan succeeds", lambda: [self.scan()])[0]
         wrong = [key for key in found | self.rows if found.get(key) not in (self.rows.get(key), possible.get(key))]
         assert not wrong, f"{len(wrong)} rows are lost or wrong, such as {wrong[:5]}"
         self.rows = found
