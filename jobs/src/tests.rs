@@ -328,3 +328,23 @@ fn a_restore_judges_expiry_alike_before_its_node_has_heard_of_the_shift() {
         }
     }
 }
+
+#[test]
+fn an_ingestion_deletes_what_is_deleted_or_has_expired() {
+    use troupe_types::key::{raw_key, txn_key};
+    let row = |key, expiry: Option<u64>| {
+        let new = expiry.map(|at| RawValue { value: "v".into(), expires_at: Some(UnixMillis(at)) });
+        let change = Change { id: ChangeId { ts: Timestamp(1), key }, new, old: None };
+        let row = crate::write::ingest_row(&change, UnixMillis(1000), UnixMillis(100));
+        assert_eq!(row.key, change.id.key);
+        (row.value.is_some(), row.expires_at.map(UnixMillis::get))
+    };
+    let expiries = [None, Some(50), Some(150)];
+    let [txn, raw] = [txn_key(0, b"k"), raw_key(0, b"k")];
+    let deleted = (false, None);
+    assert_eq!(expiries.map(|it| row(txn.clone(), it)), [deleted, deleted, (true, Some(1050))]);
+    assert_eq!(
+        expiries.map(|it| row(raw.clone(), it)),
+        [deleted, (true, Some(50)), (true, Some(150))]
+    );
+}

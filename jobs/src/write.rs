@@ -67,6 +67,22 @@ pub(crate) fn now_for(
     if is_unshifted { UnixMillis(now.get().saturating_sub(shift_ms)) } else { now }
 }
 
+/// Returns the row that has the effect of `change` at `now`, which is `own_now` by the clock of its expiry.
+pub(crate) fn ingest_row(change: &Change, now: UnixMillis, own_now: UnixMillis) -> IngestRow {
+    let key = change.id.key.clone();
+    match change.new.clone() {
+        Some(RawValue { value, expires_at }) if key.first() == Some(&RAW_PREFIX) => {
+            IngestRow { expires_at, ..IngestRow::put(key, value) }
+        }
+        Some(new) if !new.is_expired(own_now) => {
+            let moved = |at: UnixMillis| now.get().saturating_add(at.get() - own_now.get());
+            let expires_at = new.expires_at.map(moved).map(UnixMillis);
+            IngestRow { expires_at, ..IngestRow::put(key, new.value) }
+        }
+        Some(_) | None => IngestRow::delete(key),
+    }
+}
+
 impl Jobs {
     fn txn_ops(&self, changes: &[&Change]) -> Vec<TxnOp> {
         let now = self.service().cluster_time();
@@ -103,18 +119,8 @@ impl Jobs {
     async fn ingest(&self, rows: &[&Change], until: IngestUntil<'_>) -> Result<bool> {
         let (now, clock) = (self.service().cluster_time(), &self.service().env().clock);
         let (date, shift_ms) = (clock.unix(), clock.shift().ms);
-        let row = |change: &&Change| {
-            let RawValue { value, mut expires_at } = change.new.clone()?;
-            if let Some(at) = &mut expires_at
-                && change.id.key.first() != Some(&RAW_PREFIX)
-            {
-                let ttl_ms =
-                    at.get().checked_sub(now_for(change.id.ts, now, date, shift_ms).get())?;
-                *at = UnixMillis(now.get().saturating_add(ttl_ms));
-            }
-            Some(IngestRow { expires_at, ..IngestRow::put(change.id.key.clone(), value) })
-        };
-        let mut rows: Arc<[IngestRow]> = rows.iter().filter_map(row).collect();
+        let row = |it: &&Change| ingest_row(it, now, now_for(it.id.ts, now, date, shift_ms));
+        let mut rows: Arc<[IngestRow]> = rows.iter().map(row).collect();
         while !rows.is_empty() {
             let (not_after, deadline) = (until(), self.service().env().now().after(INGEST_TIMEOUT));
             let how = IngestOptions { not_after: Some(not_after), ..IngestOptions::default() };
