@@ -8,6 +8,7 @@
 //! 0-nodes/              markers of the nodes that can write here, which no restore needs
 //! ```
 //! The folders sort before the files, so that a search for the last file need not list them.
+use crate::folder::{Folder, MISPLACED};
 use crate::job::{Batch, Checkpoint, Job, Position, Secret};
 use crate::location::Location;
 use crate::parts::divide::MAX_PARTS;
@@ -152,6 +153,21 @@ impl Archive {
         }
     }
 
+    /// Like [`Self::batch`], but also refuses a file from another folder of the same backup.
+    pub(crate) async fn own_batch(
+        &self,
+        manifest: &Manifest,
+        folder: Folder,
+        number: u64,
+    ) -> Result<Batch> {
+        let batch = self.batch(manifest.job, number).await?;
+        if folder.admits(manifest, &batch) {
+            Ok(batch)
+        } else {
+            Err(self.location.invalid(number, MISPLACED))
+        }
+    }
+
     /// Reads the first and last files.
     pub(crate) async fn inspect(&self) -> Result<BackupInfo> {
         let name = &self.location.name;
@@ -163,7 +179,7 @@ impl Archive {
             };
             return fail(Code::BackupInvalid, format!("there is no backup at {name}{hint}"));
         };
-        match self.ending_at(self.header().await?.0, last).await? {
+        match self.ending_at(last).await? {
             Some(info) => Ok(info),
             None => fail(
                 Code::BackupInvalid,
@@ -173,11 +189,12 @@ impl Archive {
     }
 
     /// Describes the files up to number `last`. Returns `None` if they do not hold all rows.
-    async fn ending_at(&self, manifest: Manifest, last: u64) -> Result<Option<BackupInfo>> {
+    async fn ending_at(&self, last: u64) -> Result<Option<BackupInfo>> {
+        let (manifest, layout) = self.header().await?;
         if last == 0 {
             return Ok(None);
         }
-        let end = self.batch(manifest.job, last).await?.end;
+        let end = self.own_batch(&manifest, Folder::of(&layout), last).await?.end;
         Ok(end.position.resolved().map(|latest| BackupInfo { manifest, latest, end }))
     }
 
@@ -192,7 +209,7 @@ impl Archive {
         if missing > info.end.batches {
             return Ok(info);
         }
-        let problem = match self.ending_at(info.manifest, missing.saturating_sub(1)).await? {
+        let problem = match self.ending_at(missing.saturating_sub(1)).await? {
             Some(intact) if until.is_some_and(|until| until <= intact.latest) => return Ok(intact),
             Some(intact) => {
                 format!("is missing; without it, the backup ends at timestamp {}", intact.latest)
@@ -228,13 +245,14 @@ impl Archive {
     pub(crate) async fn seek(
         &self,
         info: &BackupInfo,
+        folder: Folder,
         mut low: u64,
         position: &Position,
     ) -> Result<u64> {
         let mut high = info.end.batches;
         while low < high {
             let middle = low.midpoint(high);
-            match self.batch(info.manifest.job, middle).await?.end.position > *position {
+            match self.own_batch(&info.manifest, folder, middle).await?.end.position > *position {
                 true => high = middle,
                 false => low = middle + 1,
             }

@@ -21,7 +21,7 @@
 //! | `inherited` | the jobs that a clone must not run |
 //! | `source`, `sink`, `shrink` | the two ends; smaller batches for a sink that needs them |
 //! | `write` | applying changes to this cluster |
-//! | `archive`, `format`, `listing` | a backup's files; the bytes of one; finding backups |
+//! | `archive`, `format`, `folder`, `listing` | a backup's files; the bytes of one; where it belongs; finding backups |
 //! | `outside` | the port to everything outside the cluster |
 //! | `location`, `staging`, `http` | numbered files; creating them without hard links; the HTTP client |
 #[macro_use(planted)]
@@ -32,6 +32,7 @@ mod barrier;
 mod create;
 mod definitions;
 mod fence;
+mod folder;
 mod format;
 mod http;
 mod inherited;

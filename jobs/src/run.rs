@@ -255,8 +255,9 @@ impl Run {
     async fn copy(&self, sink: &mut Sink, fence: Fence) -> Result<()> {
         let mut limit = None;
         'from_checkpoint: loop {
-            let mut source =
-                self.retry(async || Source::open(&self.jobs, self.job(), limit).await).await?;
+            let open =
+                async || Source::open(&self.jobs, self.job(), self.whole.as_ref(), limit).await;
+            let mut source = self.retry(open).await?;
             let mut next = self.read(&mut source).await;
             while let Some(batch) = next? {
                 // A failed read must not cancel the write.

@@ -1,5 +1,6 @@
 //! Where a job's batches come from. A source keeps its progress if a call fails.
 use crate::archive::{Archive, BackupInfo};
+use crate::folder::{Folder, MISPLACED};
 use crate::job::{Batch, Checkpoint, Destination, Job, Position, Task};
 use crate::shrink::Limit;
 use crate::{Jobs, Result, fail};
@@ -29,17 +30,17 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) async fn open(jobs: &Jobs, job: Job, limit: Option<Limit>) -> Result<Self> {
+    /// If `job` is a part, `whole` is its job.
+    pub(crate) async fn open(
+        jobs: &Jobs,
+        job: Job,
+        whole: Option<&Job>,
+        limit: Option<Limit>,
+    ) -> Result<Self> {
         let mut backup = None;
         if job.task.reads_backup() {
-            let archive = jobs.archive_of(&job)?;
-            // Otherwise the files have been listed before. If one is missing now, reading it fails.
-            let is_first = job.checkpoint.batches == 0 && job.part_of().is_none();
-            let info =
-                if is_first { archive.verify(job.until).await } else { archive.inspect().await }?;
-            archive.check_holds(&info, &job)?;
-            // Each batch has come from a later file than the one before.
-            backup = Some(Backup { archive, info, next_file: job.checkpoint.batches + 1 });
+            let whole = whole.map(|it| jobs.archive_of(it)).transpose()?;
+            backup = Some(Backup::open(jobs.archive_of(&job)?, &job, whole.as_ref()).await?);
         }
         Ok(Self { jobs: jobs.clone(), job, backup, tail: None, limit, rest: VecDeque::new() })
     }
@@ -196,20 +197,46 @@ pub(crate) fn whole_commits(pending: &mut Vec<Change>, end: &ChangeId) -> Part {
 struct Backup {
     archive: Archive,
     info: BackupInfo,
+    folder: Folder,
     /// No earlier file is needed.
     next_file: u64,
 }
 
 impl Backup {
+    /// If `job` is a part, `whole` is the backup that its job reads.
+    async fn open(archive: Archive, job: &Job, whole: Option<&Archive>) -> Result<Self> {
+        // Otherwise the files have been listed before. If one is missing now, reading it fails.
+        let is_first = job.checkpoint.batches == 0 && whole.is_none();
+        let info =
+            if is_first { archive.verify(job.until).await } else { archive.inspect().await }?;
+        archive.check_holds(&info, job)?;
+        let parts = match whole {
+            Some(whole) => whole.parts().await?,
+            None => Vec::new(),
+        };
+        let own = parts.iter().find(|(keys, _)| job.ranges.iter().all(|it| keys.covers(it)));
+        let folder = match own {
+            None => Folder::of(&archive.header().await?.1),
+            Some((_, end)) if *end == info.end => Folder::Part(end.batches),
+            Some(_) => return Err(archive.location.invalid(info.end.batches, MISPLACED)),
+        };
+        // Each batch stands for a later file than the one before.
+        Ok(Self { archive, info, folder, next_file: job.checkpoint.batches + 1 })
+    }
+
+    async fn file(&self, number: u64) -> Result<Batch> {
+        self.archive.own_batch(&self.info.manifest, self.folder, number).await
+    }
+
     /// Returns the first file that ends after `from`, and its number. That is usually the next one.
     async fn file_after(&self, from: &Position) -> Result<(u64, Batch)> {
-        let job = self.info.manifest.job;
-        match self.archive.batch(job, self.next_file).await {
+        match self.file(self.next_file).await {
             Ok(batch) if batch.end.position > *from => Ok((self.next_file, batch)),
             Err(error) if error.code != Code::BackupInvalid => Err(error),
             Ok(_) | Err(_) => {
-                let number = self.archive.seek(&self.info, self.next_file, from).await?;
-                Ok((number, self.archive.batch(job, number).await?))
+                let number =
+                    self.archive.seek(&self.info, self.folder, self.next_file, from).await?;
+                Ok((number, self.file(number).await?))
             }
         }
     }
@@ -217,8 +244,11 @@ impl Backup {
     async fn read(&mut self, job: &Job) -> Result<Part> {
         let until = job.until.unwrap_or(self.info.latest);
         let from = match &job.checkpoint.position {
-            Position::Rows(key) => remaining(&job.ranges, key)
-                .map_or(Position::after(job.base), |it| Position::Rows(it.start)),
+            Position::Rows(key) => match remaining(&job.ranges, key) {
+                Some(rest) => Position::Rows(rest.start),
+                // This batch still counts as rows, so it must hold no changes.
+                None => return Ok((Vec::new(), Position::after(job.base))),
+            },
             changes => changes.clone(),
         };
         if from >= Position::after(until) {
@@ -244,3 +274,6 @@ impl Backup {
         Ok((changes, end.position.min(Position::after(until))))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,7 @@
 //! Decides where the parts of a job begin and end.
 use super::{Files, Share};
 use crate::archive::{Archive, BackupInfo};
+use crate::folder::Folder;
 use crate::job::{Job, Position, Task};
 use crate::{Jobs, Result};
 use troupe_actors::client::kv_service::ServiceError;
@@ -111,8 +112,10 @@ impl Jobs {
         };
         let (mut first, mut last) = (1, info.end.batches);
         if job.ranges != info.manifest.ranges || info.latest > job.base {
-            first = archive.seek(info, 1, &Position::Rows(low.start.clone())).await?;
-            last = archive.seek(info, first, &Position::Rows(high.end.clone())).await?;
+            first =
+                archive.seek(info, Folder::Plain, 1, &Position::Rows(low.start.clone())).await?;
+            last =
+                archive.seek(info, Folder::Plain, first, &Position::Rows(high.end.clone())).await?;
         }
         let files = (last + 1).saturating_sub(first);
         let bytes = files * (archive.batch(info.manifest.job, last).await?.end.bytes / last.max(1));
