@@ -73,11 +73,17 @@ expect '.skipped | any(contains("may have been revoked"))'
 answers "$ann" 401 /v1/kv/keys/shop/1
 is_indexed
 
-step "a cluster keeps its own definitions, and gets no users unasked"
+step "a keyspace whose id is taken stops a restore before its first row"
 new_cluster
 troupe auth role set shop --write kv:
 at_pd post $KEYSPACES '{"name": "mine"}'
-troupe restore all --at "$began"
+fails_with "for others: orders" restore all --name refused
+troupe job delete refused --yes
+# This needs an empty cluster.
+troupe restore all --at "$began" --data-only
+
+step "a cluster keeps its own definitions, and gets no users unasked"
+troupe restore all --at "$began" --definitions-only
 for skipped in --with-users keyspaces/orders; do
     grep -q "not restored: .*$skipped" "$TROUPE_SCRATCH/stderr" || fail "the command did not mention $skipped"
 done

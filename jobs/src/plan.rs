@@ -74,7 +74,7 @@ impl Jobs {
             let archive = self.archive_of(job)?;
             let sized = self.divide_backup(&archive, job).await?;
             if plan.with_definitions && matches!(job.task, Task::Restore { .. }) {
-                self.restore_placement(&archive, plan).await?;
+                self.restore_before_rows(&archive, plan).await?;
             }
             self.prepare_regions(job, &sized).await;
             sized.into_iter().map(|(share, _)| share).collect()

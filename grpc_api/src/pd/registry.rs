@@ -29,6 +29,8 @@ const TIDB: View = View { api: TikvListener::Tidb.api(), keyspace: TikvListener:
 /// Well within the lookups that one draft may make.
 const RECORDS_PER_CHANGE: usize = 128;
 
+type Record<'a> = (&'a String, &'a Bytes);
+
 /// The keyspaces, label rules and groups of all ports.
 pub struct PdRegistry {
     pub service: KvService,
@@ -49,11 +51,11 @@ fn service_error(status: Status) -> ServiceError {
     ServiceError::new(code, status.message())
 }
 
-/// Adds some of the `saved` records that are missing. Returns the keys of those that conflict.
-fn add_some(
-    draft: &mut Draft<'_>,
-    saved: &BTreeMap<String, Bytes>,
-) -> Result<BTreeSet<String>, Status> {
+/// Returns the `saved` records that are missing and may be added, and the keys of those that conflict.
+fn compare<'a>(
+    draft: &Draft<'_>,
+    saved: &'a BTreeMap<String, Bytes>,
+) -> Result<(Vec<Record<'a>>, BTreeSet<String>), Status> {
     let mut own = BTreeMap::new();
     for prefix in PREFIXES {
         own.extend(draft.list(prefix)?.into_iter().map(|it| (text(&it.key), it.value)));
@@ -69,10 +71,12 @@ fn add_some(
         }
     }
     let missing = saved.iter().filter(|it| !own.contains_key(it.0) && !conflicts.contains(it.0));
-    for (key, value) in missing.take(RECORDS_PER_CHANGE) {
-        draft.set(key, value.clone())?;
-    }
-    Ok(conflicts)
+    Ok((missing.collect(), conflicts))
+}
+
+fn add_some(draft: &mut Draft<'_>, missing: &[Record<'_>]) -> Result<(), Status> {
+    let mut some = missing.iter().take(RECORDS_PER_CHANGE);
+    some.try_for_each(|(key, value)| draft.set(key, Bytes::clone(value)))
 }
 
 impl PdRegistry {
@@ -110,6 +114,29 @@ impl Registry for PdRegistry {
         })
     }
 
+    fn import_keyspaces<'a>(
+        &'a self,
+        records: &'a Records,
+        options: &'a CallOptions,
+    ) -> LocalBoxFuture<'a, Result<Vec<String>, ServiceError>> {
+        Box::pin(async move {
+            let mut saved = records.get(&0).cloned().unwrap_or_default();
+            saved.retain(|key, _| key.starts_with(IDS) || key.starts_with(DETAILS));
+            let etcd = Direct::new(&self.service, self.node, 0, options);
+            let added = etcd.converge(|draft| {
+                let (missing, conflicts) = compare(draft, &saved)?;
+                // Other details under the same name and id still describe the same keyspace.
+                let names = conflicts.iter().filter_map(|key| key.strip_prefix(IDS));
+                let names = Vec::from_iter(names.map(str::to_owned));
+                if names.is_empty() {
+                    add_some(draft, &missing)?;
+                }
+                Ok(names)
+            });
+            added.await.map_err(service_error)
+        })
+    }
+
     fn import<'a>(
         &'a self,
         records: &'a Records,
@@ -122,7 +149,8 @@ impl Registry for PdRegistry {
                 let etcd = Direct::new(&self.service, self.node, view.keyspace, options);
                 let added = etcd.converge(|draft| {
                     let before = draft.revision();
-                    let conflicts = add_some(draft, saved)?;
+                    let (missing, conflicts) = compare(draft, saved)?;
+                    add_some(draft, &missing)?;
                     let has_changed = draft.revision() > before;
                     Ok((conflicts, labels::restrictions(draft, view, has_changed)?))
                 });

@@ -1,7 +1,7 @@
 //! What a backup of a whole cluster holds besides keys.
 //!
 //! A restore only adds definitions. If the cluster has another one with the same name, that stays,
-//! and the job's [`Report`] says so.
+//! and the job's [`Report`] says so. Only a conflict of keyspaces fails a restore of rows.
 //!
 //! | file | subject |
 //! |---|---|
@@ -40,6 +40,14 @@ pub type Records = BTreeMap<u32, BTreeMap<String, Bytes>>;
 pub trait Registry: Send + Sync {
     /// Returns the records that a backup should hold.
     fn export<'a>(&'a self, options: &'a CallOptions) -> LocalBoxFuture<'a, Result<Records>>;
+
+    /// Adds the keyspaces in `records` that the cluster lacks, unless it uses the name or id of any
+    /// for another keyspace. Returns the names of those that conflict. Safe to repeat.
+    fn import_keyspaces<'a>(
+        &'a self,
+        records: &'a Records,
+        options: &'a CallOptions,
+    ) -> LocalBoxFuture<'a, Result<Vec<String>>>;
 
     /// Adds the `records` that the cluster lacks, and returns the keys of those that conflict with
     /// its own. Safe to repeat.

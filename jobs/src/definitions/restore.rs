@@ -50,8 +50,17 @@ async fn add_if_absent<T: PartialEq, R>(
 }
 
 /// Returns the value that a setting should have, unless the cluster has chosen another.
-pub(super) fn merged_setting(key: &str, saved: &str, own: Option<&str>) -> Option<String> {
+pub(super) fn merged_setting(
+    key: &str,
+    saved: &str,
+    own: Option<&str>,
+    takeover: &Takeover,
+) -> Option<String> {
     match (key, own) {
+        // The cluster may have keys and clients of its own, which depend on its API version.
+        (TIKV_API, _) if takeover.is_definitions_only => {
+            (own == Some(saved)).then(|| saved.to_owned())
+        }
         // Every cluster stores its API version, even the default.
         (_, None) | (TIKV_API, Some("v2")) => Some(saved.to_owned()),
         (TIKV_LISTENERS, Some(own)) => {
@@ -70,12 +79,32 @@ fn users_key(saved: &Definitions) -> Key {
 }
 
 impl Jobs {
-    /// Restores the rules ahead of the rows, so that those need not be moved afterwards.
-    pub(crate) async fn restore_placement(&self, backup: &Archive, plan: &Plan) -> Result<()> {
+    /// Restores the keyspaces that the rows belong to, and the rules, so that no row must move afterwards.
+    pub(crate) async fn restore_before_rows(&self, backup: &Archive, plan: &Plan) -> Result<()> {
         let saved = Recorder::open(backup).await?.at(plan.at).await?;
+        if !plan.takeover.is_definitions_only {
+            self.restore_keyspaces(&saved).await?;
+        }
         // A client that found TiDB's port open now could start a new database among the rows.
-        self.restore_setting(LOCATION_LABELS, &saved, &mut Report::default()).await?;
+        self.restore_setting(LOCATION_LABELS, &saved, &plan.takeover, &mut Report::default())
+            .await?;
         self.restore_rules(&saved, &mut Report::default()).await
+    }
+
+    /// A key holds only the id of its keyspace, so after a conflict it would reach the wrong tenant, or none.
+    async fn restore_keyspaces(&self, saved: &Definitions) -> Result<()> {
+        let Some(registry) = &self.registry else { return Ok(()) };
+        let conflicts = registry.import_keyspaces(&saved.records, &self.options()).await?;
+        if conflicts.is_empty() {
+            return Ok(());
+        }
+        let names = conflicts.join(", ").replace(char::is_control, " ");
+        fail(
+            Code::JobConflict,
+            format!(
+                "this cluster uses the name or id of these keyspaces of the backup for others: {names:.300}; no row was restored. Delete the job, then restore into a new cluster, or choose other keyspaces with --keyspace"
+            ),
+        )
     }
 
     /// Restores all definitions after the rows, and stores the report.
@@ -91,7 +120,7 @@ impl Jobs {
         let saved = Recorder::open(&self.archive_of(job)?).await?.at(plan.at).await?;
         let mut report = Report::default();
         for key in SETTINGS {
-            self.restore_setting(key, &saved, &mut report).await?;
+            self.restore_setting(key, &saved, &plan.takeover, &mut report).await?;
         }
         self.restore_records(&saved, &mut report).await?;
         self.restore_rules(&saved, &mut report).await?;
@@ -117,11 +146,13 @@ impl Jobs {
         &self,
         key: &str,
         saved: &Definitions,
+        takeover: &Takeover,
         report: &mut Report,
     ) -> Result<()> {
         let Some(value) = saved.settings.get(key) else { return Ok(()) };
         let own = self.settings().await?;
-        let outcome = match merged_setting(key, value, own.values.get(key).map(String::as_str)) {
+        let own_value = own.values.get(key).map(String::as_str);
+        let outcome = match merged_setting(key, value, own_value, takeover) {
             None => fail(Code::JobConflict, "the cluster has another value"),
             value => {
                 let changes = BTreeMap::from([(key.to_owned(), value)]);

@@ -1,10 +1,12 @@
 //! Tests of what a restore adds to a cluster that has definitions of its own.
 use super::restore::merged_setting;
-use super::{LOCATION_LABELS, Report, TIKV_API, TIKV_LISTENERS, users};
+use super::{LOCATION_LABELS, Report, TIKV_API, TIKV_LISTENERS, Takeover, users};
 use troupe_types::UnixMillis;
 use troupe_types::access::{
     ADMIN, Access, AccessChange, ClusterLevel, Digest, MONITOR, Role, Token, User,
 };
+
+const EVERYTHING: Takeover = Takeover { is_data_only: false, ..Takeover::DATA_ONLY };
 
 fn after(access: &Access, changes: Vec<AccessChange>) -> Access {
     changes
@@ -91,6 +93,19 @@ fn a_restore_closes_no_port_and_keeps_chosen_settings() {
         (LOCATION_LABELS, "hall", None, Some("hall")),
         (LOCATION_LABELS, "hall", Some("zone"), None),
     ] {
-        assert_eq!(merged_setting(key, saved, own).as_deref(), expected);
+        assert_eq!(merged_setting(key, saved, own, &EVERYTHING).as_deref(), expected);
+    }
+}
+
+#[test]
+fn definitions_alone_never_change_the_api_version() {
+    let takeover = Takeover { is_definitions_only: true, ..EVERYTHING };
+    for (key, saved, own, expected) in [
+        (TIKV_API, "v1-txn", Some("v2"), None),
+        (TIKV_API, "v1-txn", None, None),
+        (TIKV_API, "v2", Some("v2"), Some("v2")),
+        (LOCATION_LABELS, "hall", None, Some("hall")),
+    ] {
+        assert_eq!(merged_setting(key, saved, own, &takeover).as_deref(), expected);
     }
 }

@@ -18,6 +18,7 @@ mod resource_groups;
 mod rest;
 mod routes;
 mod shared_locks;
+mod takeover;
 mod transactions;
 mod workload;
 
