@@ -12,7 +12,7 @@ mod votes;
 
 use super::chores;
 use super::collector::Collector;
-use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable, one_call};
+use super::core::{Chore, EarlyMessages, LeaderTransfers, LostReplicas, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
@@ -75,6 +75,7 @@ pub struct Store {
     diverged: BTreeMap<RegionId, quarantine::Diverged>,
     empty: BTreeMap<RegionId, EmptyReplica>,
     early: EarlyMessages,
+    lost: LostReplicas,
     /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
     /// that log, so it is deleted only after the next flush.
     absorbed: BTreeSet<RegionId>,
@@ -141,6 +142,7 @@ impl Store {
             diverged: BTreeMap::new(),
             empty: BTreeMap::new(),
             early: EarlyMessages::default(),
+            lost: LostReplicas::default(),
             absorbed: BTreeSet::new(),
             wakes,
             audited: RegionId(0),

@@ -4,8 +4,9 @@ pub mod governor;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;
+use troupe_types::pd::Orphan;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, StoreId, Term};
+use troupe_types::{Key, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, StoreId, Term};
 
 pub use troupe_transport::node::one_call;
 
@@ -122,6 +123,8 @@ pub struct Known {
     pub is_start_held: bool,
     /// The Raft log has committed entries of the Region.
     pub has_commits: bool,
+    /// The message shows that its recipient has acknowledged entries.
+    pub has_acknowledged: bool,
     /// The Store has yet to create the cluster's initial Regions.
     pub awaits_bootstrap: bool,
 }
@@ -133,8 +136,10 @@ pub enum Unrouted {
     Create,
     /// Keep the message, because a split may be about to create the replica.
     Wait,
-    /// Give the replica a tombstone, so that PD replaces it.
+    /// Give the replica a tombstone, and add it to the [`LostReplicas`].
     Remove,
+    /// The replica has a tombstone, but the sender takes it for a member. Add it to the [`LostReplicas`].
+    Report,
     Drop,
 }
 
@@ -146,14 +151,57 @@ pub fn unrouted(known: &Known, envelope: &RaftEnvelope) -> Unrouted {
         _ if envelope.is_tombstone => Unrouted::Drop,
         // PD is about to send the initial Regions. An empty replica of one would need a snapshot.
         _ if is_initial && known.awaits_bootstrap => Unrouted::Wait,
+        Some(ReplicaState::Tombstone { merged: true, .. }) => Unrouted::Drop,
         // Peer ids only increase: an older replica was either destroyed here or never here.
-        Some(row) if row.has_ended(envelope.to.id) => Unrouted::Drop,
+        Some(row) if row.has_ended(envelope.to.id) => Unrouted::Report,
         Some(row) if row.range().is_some() => Unrouted::Wait,
         _ if known.is_start_held && !planted!(NewcomerUnderParent) => Unrouted::Wait,
         // A crash undid the split that created the replica, and the parent could not repeat it. The
         // replica has acknowledged entries, so it must not start again without them.
         None if known.has_commits => Unrouted::Remove,
+        _ if known.has_acknowledged => Unrouted::Remove,
         Some(_) | None => Unrouted::Create,
+    }
+}
+
+/// Replicas that can never run again on this Store, but may still be members of their Regions.
+///
+/// If no other Store is free, PD rebuilds only a replica that its Store lists as an orphan and counts
+/// as halted. Nothing here is stored: after a restart, the leaders' messages name the replicas again.
+#[derive(Debug, Default)]
+pub struct LostReplicas(BTreeMap<RegionId, (Orphan, Moment)>);
+
+impl LostReplicas {
+    /// Records the recipient of a message, unless it or a newer replica of its Region is known.
+    pub fn note(&mut self, envelope: &RaftEnvelope, start: Key, now: Moment) {
+        let (region, peer, version) = (envelope.region, envelope.to, envelope.epoch.version);
+        if self.0.get(&region).is_none_or(|(known, _)| known.peer.id < peer.id) {
+            self.0.insert(region, (Orphan { region, peer, start, version }, now));
+        }
+    }
+
+    /// Forgets the replica of `region`, which was merged or is getting a new replica here.
+    pub fn forget(&mut self, region: RegionId) {
+        self.0.remove(&region);
+    }
+
+    /// Forgets replica `peer`, which is no longer a member.
+    pub fn expel(&mut self, region: RegionId, peer: PeerId) {
+        if self.0.get(&region).is_some_and(|(known, _)| known.peer.id == peer) {
+            self.forget(region);
+        }
+    }
+
+    /// Returns the replicas to ask PD about.
+    pub fn orphans(&self) -> impl Iterator<Item = Orphan> {
+        self.0.values().map(|(orphan, _)| orphan.clone())
+    }
+
+    /// Counts the replicas that PD has not expelled within `patience`. A late message for a replica
+    /// that was properly removed must not make the Store look unhealthy.
+    #[must_use]
+    pub fn count_halted(&self, now: Moment, patience: Duration) -> usize {
+        self.0.values().filter(|(_, since)| now.since(*since) >= patience).count()
     }
 }
 

@@ -121,7 +121,7 @@ pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) {
 }
 
 /// Decodes the Raft message without copying its entries.
-fn parse(envelope: &RaftEnvelope) -> Option<eraftpb::Message> {
+pub(super) fn parse(envelope: &RaftEnvelope) -> Option<eraftpb::Message> {
     let mut message = eraftpb::Message::default();
     let mut stream = protobuf::CodedInputStream::from_carllerche_bytes(&envelope.message);
     message.merge_from(&mut stream).ok()?;

@@ -1,7 +1,7 @@
 //! Tests of a Store's timetable, its handling of messages for unknown replicas, and recovery.
 use super::core::{
-    Addressee, Chore, ChoreTimes, EarlyMessages, Known, LeaderTransfers, Timetable, Unrouted,
-    addressee, unrouted,
+    Addressee, Chore, ChoreTimes, EarlyMessages, Known, LeaderTransfers, LostReplicas, Timetable,
+    Unrouted, addressee, unrouted,
 };
 use super::recovery::{logs_of_destroyed, recover};
 use crate::testing::create_replicas;
@@ -204,8 +204,16 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
     let merged = row(ReplicaState::Tombstone { peer: PeerId(104), merged: true });
     let table = [
         (Known::default(), 104, Unrouted::Create),
-        (removed.clone(), 103, Unrouted::Drop),
-        (removed.clone(), 104, Unrouted::Drop),
+        (removed.clone(), 103, Unrouted::Report),
+        (removed.clone(), 104, Unrouted::Report),
+        // The leader knows of entries that this Store does not have.
+        (Known { has_acknowledged: true, ..Known::default() }, 104, Unrouted::Remove),
+        (Known { has_acknowledged: true, ..removed.clone() }, 105, Unrouted::Remove),
+        (
+            Known { has_acknowledged: true, is_start_held: true, ..Known::default() },
+            104,
+            Unrouted::Wait,
+        ),
         (removed.clone(), 105, Unrouted::Create),
         (Known { has_commits: true, ..removed }, 105, Unrouted::Create),
         (merged, 105, Unrouted::Drop),
@@ -221,6 +229,27 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
         assert_eq!(unrouted(&known, &envelope(to, false)), expected, "{known:?} for {to}");
         assert_eq!(unrouted(&known, &envelope(to, true)), Unrouted::Drop);
     }
+}
+
+#[test]
+fn a_lost_replica_is_listed_at_once_and_counts_as_halted_unless_pd_expels_it() {
+    let (mut lost, patience) = (LostReplicas::default(), Duration::from_secs(30));
+    let late = Moment(0).after(patience);
+    let listed = |lost: &LostReplicas| Vec::from_iter(lost.orphans().map(|it| it.peer.id.get()));
+    let note = |lost: &mut LostReplicas, peer, now| {
+        lost.note(&envelope(peer, false), Default::default(), now);
+    };
+    note(&mut lost, 104, Moment(0));
+    assert_eq!((listed(&lost), lost.count_halted(Moment(1), patience)), (vec![104], 0));
+    // Neither further messages nor news of an older replica start the wait again.
+    note(&mut lost, 104, late);
+    note(&mut lost, 103, late);
+    lost.expel(REGION, PeerId(103));
+    assert_eq!((listed(&lost), lost.count_halted(late, patience)), (vec![104], 1));
+    note(&mut lost, 105, late);
+    assert_eq!((listed(&lost), lost.count_halted(late, patience)), (vec![105], 0));
+    lost.expel(REGION, PeerId(105));
+    assert_eq!(lost.orphans().count(), 0);
 }
 
 #[test]

@@ -545,11 +545,17 @@ impl<W> RegionCore<W> {
         LogIndex(matched.filter(|_| self.is_leader()).unwrap_or(0))
     }
 
-    /// Returns the Region's start key if `message` may be the first that its receiver's Store gets.
+    /// Returns the Region's start key if `message` may be the first that its receiver's Store gets,
+    /// or if that Store may have lost the receiver. Without the key, a Store cannot tell a lost replica
+    /// from one that a split is about to create again.
     pub fn start_key_for(&self, message: &Message) -> Option<Key> {
         let is_unheard = self.is_leader() && self.matched_by(PeerId(message.to)) == 0;
         let is_first = is_vote_request(message) || (is_unheard && !is_response(message));
-        is_first.then(|| self.region().range.start.clone())
+        let (down, ..) = &self.reported_trouble;
+        // Only a heartbeat shows that the receiver has acknowledged entries, and must not start empty.
+        let may_be_lost = message.get_msg_type() == MessageType::MsgHeartbeat
+            && down.contains(&PeerId(message.to));
+        (is_first || may_be_lost).then(|| self.region().range.start.clone())
     }
 
     fn has_left(&self) -> bool {

@@ -386,6 +386,23 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);
 }
 
+/// The replica's Store may have lost it to an undone split, and needs the start key to find that out.
+#[test]
+fn heartbeats_for_a_replica_that_is_down_carry_the_start_key() {
+    let has_key = |cluster: &mut Cluster, store, msg_type| {
+        let message = Message { to: voter(store).id.get(), msg_type, ..Message::default() };
+        cluster.node(1).core.start_key_for(&message).is_some()
+    };
+    let mut cluster = Cluster::led();
+    cluster.write(1, put("b", "1"));
+    cluster.isolate(3);
+    assert!(!has_key(&mut cluster, 3, MessageType::MsgHeartbeat));
+    cluster.tick(&[1], u32::try_from(options().down_after.as_millis() / 100).unwrap() + 2);
+    assert!(has_key(&mut cluster, 3, MessageType::MsgHeartbeat));
+    assert!(!has_key(&mut cluster, 3, MessageType::MsgAppend), "it could create an empty replica");
+    assert!(!has_key(&mut cluster, 2, MessageType::MsgHeartbeat));
+}
+
 #[test]
 fn a_leader_reports_elections_membership_changes_and_down_replicas() {
     let mut cluster = Cluster::led();

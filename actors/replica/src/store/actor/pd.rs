@@ -29,13 +29,14 @@ impl Store {
     fn stats(&self, now: Moment) -> StoreStats {
         let leaders = self.parts.router.leaders(now);
         let halted = self.parts.router.awake().iter().filter(|handle| handle.is_halted()).count();
+        let lost = self.lost.count_halted(now, self.parts.options.core.down_after);
         use std::sync::atomic::Ordering::Relaxed;
         StoreStats {
             capacity_bytes: self.space.0,
             available_bytes: self.space.1,
             regions: (self.children.len() + self.quarantined.len()) as u64,
             leaders: leaders as u64,
-            halted: (halted + self.quarantined.len()) as u64,
+            halted: (halted + self.quarantined.len() + lost) as u64,
             writes_total: self.parts.apply_shared.commands.load(Relaxed),
             reads_total: self.parts.reads.load(Relaxed),
         }
@@ -57,7 +58,7 @@ impl Store {
         let not_running =
             not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
         let all = not_running.chain(running).filter_map(|(region, peer)| self.orphan(region, peer));
-        one_call(all)
+        one_call(all.chain(self.lost.orphans()))
     }
 
     fn orphan(&self, region: RegionId, peer: Peer) -> Option<Orphan> {
@@ -187,6 +188,7 @@ impl Store {
     /// Handles PD's notice that a replica is no longer a member. A running replica gets `Expelled`,
     /// as it would from a peer. Any other is removed here, after the same epoch comparison.
     fn expel(&mut self, Expulsion { region, peer, epoch }: &Expulsion, cx: &mut Cx<'_, Self>) {
+        self.lost.expel(*region, peer.id);
         // An empty replica has no epoch of its own to show that PD's route is stale.
         if self.empty.get(region).is_some_and(|it| epoch.conf_ver <= it.epoch.conf_ver) {
             return;

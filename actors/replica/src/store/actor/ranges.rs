@@ -6,6 +6,7 @@ use crate::region_peer::{Origin, PeerMessage};
 use crate::store::core::{Addressee, Known, Unrouted, addressee, unrouted};
 use crate::store::wake::MAX_RECENT_ELECTIONS;
 use crate::store::{chores, inbox, recovery};
+use raft::eraftpb::MessageType;
 use troupe_runtime::cell::Cx;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::PledgeNote;
@@ -56,11 +57,15 @@ impl Store {
         let (region, peer) = (envelope.region, envelope.to);
         let decision = match self.children.contains_key(&region) {
             true => Unrouted::Wait,
-            false => unrouted(&self.known(region, &start), &envelope),
+            false => unrouted(&self.known(&envelope, &start), &envelope),
         };
         match decision {
             Unrouted::Drop => return,
-            Unrouted::Remove => return self.remove_expelled(region, peer.id, cx),
+            Unrouted::Report => return self.lost.note(&envelope, start, cx.now()),
+            Unrouted::Remove => {
+                self.lost.note(&envelope, start, cx.now());
+                return self.remove_expelled(region, peer.id, cx);
+            }
             // The sender already has the initial Regions. Send PD a heartbeat now to get them too.
             Unrouted::Wait if !self.bootstrapped && envelope.epoch == RegionEpoch::INITIAL => {
                 if !self.bootstrapping {
@@ -69,6 +74,7 @@ impl Store {
             }
             Unrouted::Wait => self.suspect_holder(&start, envelope.epoch),
             Unrouted::Create => {
+                self.lost.forget(region);
                 self.empty.insert(region, EmptyReplica { peer, start, epoch: envelope.epoch });
                 self.start_peer(region, Origin::Empty(peer.id), cx);
             }
@@ -84,7 +90,8 @@ impl Store {
         self.suspects.extend(holder.filter(|it| it.epoch.version < epoch.version).map(|it| it.id));
     }
 
-    fn known(&self, region: RegionId, start: &Key) -> Known {
+    fn known(&self, envelope: &RaftEnvelope, start: &Key) -> Known {
+        let region = envelope.region;
         // Apply writes a row before it updates the map, so check in the opposite order.
         let is_start_held = self.parts.ranges.lock().holder_of(start).is_some();
         if is_start_held && !planted!(NewcomerUnderParent) {
@@ -94,7 +101,11 @@ impl Store {
         let row = chores::or_fatal(recovery::replica_state(&*self.parts.engine, region));
         let log = chores::or_fatal(self.parts.log.state(region));
         let has_commits = log.is_some_and(|log| log.hard_state.commit > 0);
-        Known { row, is_start_held, has_commits, awaits_bootstrap: !self.bootstrapped }
+        // A heartbeat commits no more than its recipient has acknowledged.
+        let has_acknowledged = inbox::parse(envelope)
+            .is_some_and(|it| it.get_msg_type() == MessageType::MsgHeartbeat && it.commit > 0);
+        let awaits_bootstrap = !self.bootstrapped;
+        Known { row, is_start_held, has_commits, has_acknowledged, awaits_bootstrap }
     }
 
     /// Delivers the message that arrived before the replica was running, if any.
@@ -174,6 +185,7 @@ impl Store {
 
     /// Handles PD's notice that an orphan's Region was merged.
     pub(super) fn on_merged(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
+        self.lost.forget(region);
         // The neighbour that waits for it can still absorb it once it is released.
         let is_expected = self.parts.ranges.lock().neighbours(region).expect(region);
         match self.quarantined.get(&region).filter(|_| !is_expected) {
