@@ -1,10 +1,11 @@
 //! A replica needs entries that its leader has truncated, but is quarantined or has no space for a
 //! snapshot, so it would lag forever. These tests check in a simulated cluster that PD replaces it.
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
-use crate::ranges::RIGHT;
+use crate::ranges::{RIGHT, boundary, next};
 use std::time::Duration;
 use troupe_actors::runtime::env::FaultPoint;
 use troupe_storage::engine::KvEngine;
+use troupe_storage::region_state::read_replica_state;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::command::RawChange;
@@ -110,4 +111,47 @@ fn a_quarantined_parent_is_rebuilt_while_a_replica_of_its_child_is_arriving() {
         until_replaced(&cluster, parent, old).await;
         cluster.converge().await;
     });
+}
+
+/// A crash undoes a split, and the parent halts before it can repeat it. The child has acknowledged
+/// entries, so it must come back with a new id, although no other Store is free.
+#[test]
+fn a_child_that_is_lost_to_an_undone_split_is_rebuilt_in_place() {
+    for (has_led, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        in_cluster(Plan { has_full_disks: true, ..plan(1_504) }, |cluster| async move {
+            let world = &cluster.world;
+            let leader = cluster.wait_for_leader(cluster.region_of(KEY).await).await;
+            let node = if has_led { leader } else { next(leader) };
+            // The thread that flushes the engine.
+            world.with_node(node, |node| node.holds.hold("chores"));
+            let (parent, child) = cluster.split(&boundary()).await;
+            cluster.put(leader, RIGHT, 1).await;
+            sleep(SECOND).await;
+            assert_eq!(cluster.probe(node, child).applied(RIGHT), 1);
+            assert_eq!(cluster.wait_for_leader(child).await, leader);
+            let old = cluster.peer(node, child);
+            world.crash(node, 0);
+            assert!(!cluster.holds(node, child), "the crash must undo the split");
+            world.with_node(node, |node| {
+                node.holds.release_all();
+                node.planted.plan(FaultPoint::Apply, parent, 2);
+            });
+            world.start(node);
+            cluster.put(next(node), RIGHT, 2).await;
+
+            let row = || world.with_node(node, |it| read_replica_state(&*it.disk.engine, child));
+            let has_ended = || row().unwrap().is_some_and(|row| row.has_ended(old.id));
+            cluster.until("the child's tombstone", 120 * SECOND, has_ended).await;
+            if restarts {
+                sleep(5 * SECOND).await;
+                world.crash(node, 0);
+                world.start(node);
+            }
+            assert!(until_replaced(&cluster, child, old).await.contains(&old.store));
+            cluster.converge().await;
+            assert_eq!(cluster.probe(node, child).applied(RIGHT), 2);
+            let halted = || world.with_life(node, |life| life.store.stats.load().halted);
+            cluster.until("the Store to be healthy", 5 * SECOND, || halted() == Some(0)).await;
+        });
+    }
 }
