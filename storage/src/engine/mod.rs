@@ -386,6 +386,15 @@ pub trait KvEngine: Send + Sync + 'static {
         Survey::take(range, |tally, rows| tally.scan(&*snapshot, rows, u64::MAX).map(drop))
     }
 
+    /// Like [`KvEngine::survey`], but reads about a tenth as much of a large range. The size is
+    /// rougher, and the pieces are too coarse for split keys.
+    ///
+    /// # Errors
+    /// See [`KvSnapshot::get`].
+    fn survey_roughly(&self, range: &KeyRange) -> Result<Survey, StorageError> {
+        self.survey(range)
+    }
+
     /// Adapts the engine to the free disk space. Call periodically from a thread that nothing else
     /// blocks. Returns the free space, in bytes, that the engine needs to reclaim deleted data, or
     /// 0 if there is clearly enough.

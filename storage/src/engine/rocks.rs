@@ -383,6 +383,14 @@ impl KvEngine for RocksEngine {
         Survey::take(range, |tally, rows| self.sample(&snapshot, tally, rows))
     }
 
+    fn survey_roughly(&self, range: &KeyRange) -> Result<Survey, StorageError> {
+        if self.approximate_bytes(&range.data_range()) < survey::MIN_ROUGH_BYTES {
+            return self.survey(range);
+        }
+        let snapshot = OwnedSnapshot::new(Arc::clone(&self.db));
+        Survey::take(range, |tally, rows| self.sample_roughly(&snapshot, tally, rows))
+    }
+
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {
         self.adapt_layout()?;
         self.adapt_stalls()

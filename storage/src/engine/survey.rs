@@ -95,6 +95,7 @@ impl Survey {
 }
 
 /// Counts the rows of one column family, in ascending order.
+#[derive(Clone)]
 pub(super) struct Tally {
     pub(super) cf: Cf,
     is_txn: bool,

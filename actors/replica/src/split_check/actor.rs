@@ -1,6 +1,6 @@
 //! The actor shell around [`SplitCore`], and the handle through which a Store feeds it.
 use super::Meter;
-use super::core::{Activity, Input, Output, SplitCore, SplitOptions};
+use super::core::{Activity, Input, Output, Precision, SplitCore, SplitOptions};
 use crate::region_peer::core::Delegate;
 use crate::region_peer::{PeerMessage, Waiter};
 use crate::router::Router;
@@ -219,7 +219,8 @@ impl SplitChecker {
                 }
             }
             Output::Survey(region, range) => {
-                let surveyed = self.parts.clone().survey(region, range);
+                let surveyed =
+                    self.parts.clone().survey(region, range, self.core.precision(region));
                 cx.spawn(surveyed, |checker, input, cx| checker.step(input, cx));
             }
             Output::Split { region, keys, cause } => self.split(region, keys, cause, cx),
@@ -260,13 +261,15 @@ impl SplitChecker {
 }
 
 impl SplitCheckParts {
-    async fn survey(self, region: RegionId, range: KeyRange) -> Input {
+    async fn survey(self, region: RegionId, range: KeyRange, precision: Precision) -> Input {
         let deadline = self.env.now().after(APPLY_TIMEOUT);
         let applied = self.env.timeout(APPLY_TIMEOUT, self.until_applied(region, deadline)).await;
         let missed_writes = applied.flatten().is_none();
         let (began, engine) = (self.env.now(), self.engine.clone());
         let (reply, survey) = ReplyTo::<Survey>::channel();
-        self.worker.run(essential("the survey of a Region", move || match engine.survey(&range) {
+        let take =
+            move || precision.survey(|| engine.survey_roughly(&range), || engine.survey(&range));
+        self.worker.run(essential("the survey of a Region", move || match take() {
             Ok(survey) => reply.send(survey),
             Err(error) => failure::fatal(&error),
         }));

@@ -25,10 +25,11 @@ fn fill(engine: &dyn KvEngine, rows: impl Iterator<Item = (u64, Key)>) {
 
 #[track_caller]
 fn assert_holds(engine: &dyn KvEngine, range: &KeyRange, rows: u64) {
-    let size = engine.survey(range).unwrap().size();
     let bytes = rows * (VALUE_BYTES + key(0).len() as u64);
     let is_near = |found: u64, expected: u64| found.abs_diff(expected) <= expected / 7;
-    assert!(is_near(size.keys, rows) && is_near(size.bytes, bytes), "{size:?} for {rows} rows");
+    for size in [engine.survey(range), engine.survey_roughly(range)].map(|it| it.unwrap().size()) {
+        assert!(is_near(size.keys, rows) && is_near(size.bytes, bytes), "{size:?} for {rows} rows");
+    }
 }
 
 pub(crate) fn a_survey_follows_writes_and_deletes(engine: &dyn KvEngine) {

@@ -10,6 +10,10 @@
 //! A gap is at most an eighth of the data so far. This limits the error if a gap turns out to be
 //! deleted, and makes the number of probes grow with the logarithm of the size: about 45 for
 //! 256 MiB. The first 2 MiB of each column family are counted exactly.
+//!
+//! A rough survey cuts the range into eight strides of equal length, and takes a short probe at the
+//! start of each. That misjudges a stride that is partly deleted, so it gives way to a full survey
+//! if any stride is nearly empty.
 use super::super::survey::{RangeSize, Tally};
 use super::snapshot::OwnedSnapshot;
 use super::{Cf, RocksEngine, View, end_of};
@@ -24,6 +28,11 @@ use troupe_types::key::prefix_end;
 /// Distances in files are multiples of a block, so a probe must span many blocks.
 const PROBE_BYTES: u64 = 256 << 10;
 const GAP_RATIO: u64 = 8;
+/// A range with less in its files is surveyed in full.
+pub(super) const MIN_ROUGH_BYTES: u64 = 2 << 20;
+const ROUGH_STRIDES: u64 = 8;
+/// Four blocks. The rounding errors of the strides tend to cancel out.
+const ROUGH_PROBE_BYTES: u64 = 64 << 10;
 
 impl RocksEngine {
     /// Passes `rows` through `tally`, extrapolating where it can.
@@ -51,15 +60,56 @@ impl RocksEngine {
             }
             let distance_to = |key: &[u8]| self.file_bytes(cf, &rest.start, key.min(&end));
             let gap_end = key_at(&rest, scale(shorter, allowed, probed.bytes), distance_to);
-            let length = distance_to(&gap_end);
-            let guess = combine(probed, probed, |count, _| scale(count, length, distance));
             let gap = KeyRange::new(std::mem::replace(&mut rest.start, gap_end.clone()), gap_end);
-            if memtables_exceed(snapshot, cf, &gap, guess.bytes)? {
-                tally.scan(&view, &gap, u64::MAX)?;
-            } else {
-                tally.add(guess);
-            }
+            self.extrapolate(&view, tally, &gap, (probed, distance))?;
         }
+    }
+
+    /// Like [`RocksEngine::sample`], with a fixed number of short probes.
+    pub(super) fn sample_roughly(
+        &self,
+        snapshot: &OwnedSnapshot,
+        tally: &mut Tally,
+        rows: &KeyRange,
+    ) -> Result<(), StorageError> {
+        let view = View { fills_cache: false, ..View::new(snapshot) };
+        let (cf, end) = (tally.cf, Bytes::copy_from_slice(end_of(rows)));
+        let mut rest = KeyRange::new(rows.start.clone(), end.clone());
+        let mut rough = tally.clone();
+        for strides_left in (1..=ROUGH_STRIDES).rev() {
+            let distance_to = |key: &[u8]| self.file_bytes(cf, &rest.start, key.min(&end));
+            let stride_end = key_at(&rest, distance_to(&end) / strides_left, distance_to);
+            let start = std::mem::replace(&mut rest.start, stride_end.clone());
+            let (stride, before) = (KeyRange::new(start, stride_end), rough.total);
+            let next = rough.scan(&view, &stride, ROUGH_PROBE_BYTES)?;
+            let distance = next.as_ref().map_or(0, |next| self.file_bytes(cf, &stride.start, next));
+            let Some(next) = next.filter(|_| distance > 0) else {
+                return self.sample(snapshot, tally, rows);
+            };
+            let probed = combine(rough.total, before, |after, before| after - before);
+            let gap = KeyRange::new(next, stride.end);
+            self.extrapolate(&view, &mut rough, &gap, (probed, distance))?;
+        }
+        *tally = rough;
+        Ok(())
+    }
+
+    /// Counts `gap` as if it were like a probe that found `probed` in `distance` bytes of files.
+    fn extrapolate(
+        &self,
+        view: &View<'_>,
+        tally: &mut Tally,
+        gap: &KeyRange,
+        (probed, distance): (RangeSize, u64),
+    ) -> Result<(), StorageError> {
+        let length = self.file_bytes(tally.cf, &gap.start, &gap.end);
+        let guess = combine(probed, probed, |count, _| scale(count, length, distance));
+        if memtables_exceed(view.of, tally.cf, gap, guess.bytes)? {
+            tally.scan(view, gap, u64::MAX)?;
+        } else {
+            tally.add(guess);
+        }
+        Ok(())
     }
 }
 

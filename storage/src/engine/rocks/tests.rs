@@ -52,6 +52,32 @@ fn a_survey_reads_a_fraction_of_a_large_range() {
     assert!((1..size.bytes / 4).contains(&read), "read {read} bytes");
 }
 
+#[test]
+fn a_rough_survey_reads_little_and_notices_deleted_rows() {
+    const ROWS: u64 = 60_000;
+    let (engine, _dir) = open();
+    let key = |n: u64| format!("r/documents/{n:08}");
+    // The second half compresses far better than the first.
+    let row = |n: u64| {
+        let word = |i: u64| (n * 125 + i).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
+        let mut value: Vec<u8> = (0..if n < ROWS / 2 { 60 } else { 20 }).flat_map(word).collect();
+        value.resize(1000, 0);
+        Modify::Put(Cf::Default, key(n).into(), value.into())
+    };
+    buffered(&engine, (0..ROWS).map(row).collect());
+    engine.make_durable().unwrap();
+    rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
+    let mut perf = rocksdb::PerfContext::default();
+    perf.reset();
+    let size = || engine.survey_roughly(&KeyRange::prefix(b"r")).unwrap().size();
+    let (all, read) = (size(), perf.metric(rocksdb::PerfMetric::IterReadBytes));
+    assert!(all.keys.abs_diff(ROWS) < ROWS / 7, "{all:?}");
+    assert!((1..all.bytes / 100).contains(&read), "read {read} bytes");
+
+    buffered(&engine, vec![Modify::DeleteRange(Cf::Default, range(&key(500), "s"))]);
+    assert_eq!(size().keys, 500);
+}
+
 /// Simulates applying entry `index`: writes a row to two column families, and the applied index.
 fn apply(engine: &RocksEngine, index: u64) {
     let key = format!("{index:06}");

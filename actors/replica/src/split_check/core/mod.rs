@@ -12,6 +12,8 @@
 //! | PD was asked for a split by size, but the range is unchanged | normal | after the backoff |
 //! | garbage collection has run, and the Region had many old versions | low | now |
 //! | any other write | normal | after [`MAX_SURVEY_AGE`] |
+//!
+//! A restart surveys every Region, so the first survey of a range may be [rough](Precision).
 mod load;
 mod queue;
 
@@ -121,6 +123,31 @@ impl SplitOptions {
             false => (by_keys, SplitCause::Keys { keys, limit: self.keys }),
         };
         (!at.is_empty()).then_some((at, cause))
+    }
+}
+
+/// How much of a range a survey must read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precision {
+    Full,
+    /// A rough survey will do, unless it finds the range over these limits.
+    RoughWithin(SplitOptions),
+}
+
+impl Precision {
+    /// Returns the result of `rough` if that will do, and otherwise that of `full`.
+    ///
+    /// # Errors
+    /// Passes on the error of either survey.
+    pub fn survey<E>(
+        self,
+        rough: impl FnOnce() -> Result<Survey, E>,
+        full: impl FnOnce() -> Result<Survey, E>,
+    ) -> Result<Survey, E> {
+        let Self::RoughWithin(limits) = self else { return full() };
+        let survey = rough()?;
+        let size = survey.size();
+        if size.bytes > limits.bytes || size.keys > limits.keys { full() } else { Ok(survey) }
     }
 }
 
@@ -312,6 +339,13 @@ impl SplitCore {
             Input::Wake => self.handle_activity(now, REGIONS_PER_STEP, out),
         }
         self.start_survey(now, out);
+    }
+
+    /// Returns the precision for an [`Output::Survey`] of `region`.
+    #[must_use]
+    pub fn precision(&self, region: RegionId) -> Precision {
+        let is_first = self.regions.get(&region).is_some_and(|led| led.figures.size.is_none());
+        if is_first { Precision::RoughWithin(self.options) } else { Precision::Full }
     }
 
     /// An idle Region is not surveyed again by itself, so a lower limit must look for those over it.

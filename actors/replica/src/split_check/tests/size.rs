@@ -42,6 +42,21 @@ fn a_new_leader_surveys_and_reports_once() {
 }
 
 #[test]
+fn only_the_first_survey_of_a_range_within_its_limits_is_rough() {
+    let (mut rig, full) = (Rig::leading(REGION, pieces(10, 1000, 10)), pieces(1, 1, 1));
+    let take = |rig: &Rig, rough: &Survey| {
+        rig.core.precision(REGION).survey(|| Ok::<_, ()>(rough.clone()), || Ok(full.clone()))
+    };
+    let within = pieces(8, 12_500, 1250);
+    assert_eq!(take(&rig, &within), Ok(full.clone()));
+    rig.outputs(Input::Led(REGION, KeyRange::new(key(0), key(5))));
+    assert_eq!(take(&rig, &within), Ok(within));
+    for over in [pieces(8, 12_501, 1), pieces(8, 1, 1251)] {
+        assert_eq!(take(&rig, &over), Ok(full.clone()));
+    }
+}
+
+#[test]
 fn only_a_region_that_was_written_is_surveyed_again() {
     let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
     rig.now = rig.now.after(MAX_SURVEY_AGE);
