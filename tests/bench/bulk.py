@@ -58,7 +58,7 @@ class Rows:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port)) as connection:
             # If the node stops reading, its response says why.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                connection.request("POST", "/v1/kv/import", while_there_is_room(node.data, lines))
+                connection.request("POST", "/v1/kv/import?timeout=60s", while_there_is_room(node.data, lines))
             last = json.loads(connection.getresponse().read().splitlines()[-1])
         assert last.get("done") and last["rows"] == len(blocks) * BLOCK_ROWS, last
         return time.monotonic() - began
@@ -193,6 +193,8 @@ def collect(options, folder, rows):
         node.process.terminate()
         node.process.wait()
         stored = file_bytes(node)
+        # Each round scans 100,000 records for expired values, so rounds must come at the default pace.
+        node.command.append("--set=gc.interval=1m")
         before = process(node.start(), "io")
         safe_point = node.call("POST", "/v1/gc", {"safe_point": "-1ms"})["txn_safe_point"]
         assert happens(lambda: int(node.call("GET", "/v1/gc")["gc_safe_point"]) >= int(safe_point), 300)

@@ -109,8 +109,9 @@ impl RocksEngine {
         }
         steps.extend(merges);
         steps.reverse();
-        // More data has more levels, which make a probe dearer, and larger files.
-        let stride = (bytes > SMALL_BYTES).then(|| (bytes / 1024).clamp(2 * MIB, 16 * MIB));
+        // More data has more levels, which make a probe dearer, and larger files. After a restart, a
+        // probe also opens its file, which reads the whole filter.
+        let stride = (bytes > SMALL_BYTES).then(|| (bytes / 256).clamp(2 * MIB, 16 * MIB));
         Ok(Pass { steps, stride, began_at: safe_point })
     }
 

@@ -1,4 +1,4 @@
-//! Judges a span by about a hundredth of its bytes.
+//! Judges a span by at most about a hundredth of its bytes.
 //!
 //! The span is cut into strides of equal size on disk, and the first records of each stride stand
 //! for all of it. Long values are judged by their records, so they are rarely read.
