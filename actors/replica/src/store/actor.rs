@@ -12,6 +12,7 @@ mod votes;
 
 use super::chores;
 use super::collector::Collector;
+use super::core::log_growth::LogGrowth;
 use super::core::{Chore, EarlyMessages, LeaderTransfers, LostReplicas, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
@@ -105,6 +106,7 @@ pub struct Store {
     /// Whether `reports` should go out without waiting for the next tick.
     has_new_reports: bool,
     truncating: bool,
+    log_growth: LogGrowth,
     /// The replicas that fell asleep before the current flush, and whose logs are cut after it.
     uncut: BTreeSet<RegionId>,
     /// Logs still to be truncated after the last flush, each with the index to truncate to.
@@ -160,6 +162,7 @@ impl Store {
             reporting: false,
             has_new_reports: false,
             truncating: false,
+            log_growth: LogGrowth::default(),
             uncut: BTreeSet::new(),
             cuts: Vec::new(),
             space: (0, 0),
@@ -189,6 +192,9 @@ impl Store {
             Chore::CheckHealth => {
                 self.check_health();
                 self.report_health(cx);
+                if self.log_growth.check(self.parts.log.figures().bytes_written) {
+                    self.cut_logs();
+                }
             }
             Chore::Collect => {
                 self.collect(cx.now());
@@ -260,6 +266,7 @@ impl Store {
             return;
         }
         self.truncating = true;
+        self.log_growth.cut(self.parts.log.figures().bytes_written);
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.uncut.extend(self.parts.router.take_newly_asleep());
         let awake = self.parts.router.awake().into_iter().map(|handle| handle.region);

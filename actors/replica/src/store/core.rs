@@ -1,5 +1,6 @@
 //! A Store's pure decision logic.
 pub mod governor;
+pub mod log_growth;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
