@@ -97,4 +97,15 @@ pub enum SplitCause {
     Rule,
     /// A bulk load is about to fill the Region. Needs [`crate::version::Feature::BulkData`].
     BulkLoad,
+    /// A client of TiKV's protocol asked for it. Such clients never remove their split keys, so these
+    /// are not pinned. Needs [`crate::version::Feature::BulkData`].
+    Client,
+}
+
+impl SplitCause {
+    /// Returns whether the split must be made at exactly its keys.
+    #[must_use]
+    pub fn is_manual(self) -> bool {
+        matches!(self, Self::Requested | Self::Client)
+    }
 }

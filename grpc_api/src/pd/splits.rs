@@ -14,6 +14,7 @@ use troupe_types::pd::schedule::{
 use troupe_types::pd::{OperatorRequest, OperatorState, PdReply, PdRequest};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
 use troupe_types::range_set::RangeSet;
+use troupe_types::version::Feature;
 use troupe_types::{Class, Code, Key};
 
 /// Requests to scatter belong together if they are at most this far apart.
@@ -35,40 +36,40 @@ pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
         ));
     }
     let (mut keys, mut ids) = (BTreeSet::from_iter(keys), Vec::new());
-    let (mut requested, mut pinned) = (BTreeSet::new(), Vec::new());
-    // TiDB splits its last Region for each new table. That must not interrupt etcd, whose rows come next.
-    let edge = call.view().keys(Space::Txn).filter(|_| call.view().keyspace != 0).map(|it| it.end);
+    // Clients never remove their split keys, so the cause must not pin them. Older nodes know only
+    // one other cause that splits at exactly these keys.
+    let is_upgraded = call.service().cluster_version().allows(Feature::BulkData);
+    let cause = if is_upgraded { SplitCause::Client } else { SplitCause::Rule };
+    // TiDB splits its last Region for each new table. That must not interrupt etcd, whose rows come
+    // next, so the boundary between them is pinned.
+    let mut edge =
+        call.view().keys(Space::Txn).filter(|_| call.view().keyspace != 0).map(|it| it.end);
     while let Some(first) = keys.first() {
         let region = route_of(call, first).await?.region;
         if keys.remove(&region.range.start) {
-            pinned.extend(requested.take(&region.range.start));
             ids.push(region.id.get());
             continue;
         }
-        unpin(call, std::mem::take(&mut pinned)).await?;
+        let own_edge = edge.clone().filter(|key| region.range.contains(key));
         let inside = keys.iter().take(MAX_SPLIT_KEYS).filter(|key| region.range.contains(key));
-        requested.extend(inside.clone().cloned());
-        let edge = edge.iter().filter(|key| region.range.contains(key));
-        let request = OperatorRequest::Split {
-            keys: inside.chain(edge).take(MAX_SPLIT_KEYS).cloned().collect(),
-            cause: SplitCause::Requested,
+        let request = match own_edge.clone() {
+            Some(edge) => OperatorRequest::Split { keys: vec![edge], cause: SplitCause::Requested },
+            None => OperatorRequest::Split { keys: inside.cloned().collect(), cause },
         };
         if let Err(error) = call.pd(PdRequest::AddOperator { region: region.id, request }).await
             && error.code.class() == Class::BadInput
             // An earlier attempt may just have succeeded.
             && route_of(call, &region.range.start).await?.region.range == region.range
         {
-            return Err(error);
+            if own_edge.is_none() {
+                return Err(error);
+            }
+            // There is no room for another pin, which the client's keys do not need.
+            edge = None;
         }
         call.pause("the split").await?;
     }
-    unpin(call, pinned).await.map(|()| ids)
-}
-
-/// Allows later merges, because clients never remove their split keys. Concurrent requests share PD's write.
-async fn unpin(call: &Call, keys: Vec<Key>) -> Result<()> {
-    let requests = keys.into_iter().map(|key| call.pd(PdRequest::Unpin { key }));
-    futures::future::try_join_all(requests).await.map(drop)
+    Ok(ids)
 }
 
 pub(super) async fn split_at(

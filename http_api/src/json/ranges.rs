@@ -190,7 +190,7 @@ const REQUESTED: &str = "a user asked for it";
 #[must_use]
 pub fn explain_split(cause: SplitCause) -> (&'static str, String) {
     match cause {
-        SplitCause::Requested => ("requested", REQUESTED.to_owned()),
+        SplitCause::Requested | SplitCause::Client => ("requested", REQUESTED.to_owned()),
         SplitCause::BulkLoad => ("size", "a bulk load was about to fill it".to_owned()),
         SplitCause::Rule => ("rule", "a placement rule begins or ends there".to_owned()),
         SplitCause::Size { bytes, limit } => {

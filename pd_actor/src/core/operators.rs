@@ -18,7 +18,6 @@ use troupe_types::pd::{
     MAX_EVENT_KEY_BYTES, MergeCause, OperatorRequest, OperatorState, OperatorView, PdError,
     RegionReport,
 };
-use troupe_types::range_change::SplitCause;
 use troupe_types::request::AdminCommand;
 use troupe_types::{
     Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId, to_millis,
@@ -299,7 +298,8 @@ impl Operators {
         now: Moment,
     ) -> Option<OperatorView> {
         let operator = self.running.get_mut(&region).filter(|it| it.request == *request)?;
-        let is_automatic_split = matches!(request, OperatorRequest::Split { cause, .. } if *cause != SplitCause::Requested);
+        let is_automatic_split =
+            matches!(request, OperatorRequest::Split { cause, .. } if !cause.is_manual());
         operator.is_requested |= !is_automatic_split;
         if operator.source().is_some() {
             operator.merge_cause = Some(MergeCause::Requested);

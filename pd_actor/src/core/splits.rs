@@ -21,7 +21,7 @@ use troupe_types::{Code, Key, LogIndex, PeerId, Region, RegionId};
 
 /// Maximum number of automatic splits under way.
 const MAX_AUTOMATIC: usize = 64;
-/// Maximum total size of an automatic split's keys, which must fit in one Raft entry.
+/// Maximum total size of a split's keys, which must fit in one Raft entry.
 const MAX_KEY_BYTES: usize = 256 << 10;
 
 /// A split that a leader has been or will be told to make.
@@ -93,6 +93,16 @@ fn check_keys(region: &Region, keys: &[Key]) -> Result<(), PdError> {
     refuse(Code::BadParameter, detail)
 }
 
+/// Keeps the first keys that fit in one split, and at least one. The caller asks again for the rest.
+fn truncate_to_entry(keys: &mut Vec<Key>) {
+    let mut bytes = 0;
+    let fitting = keys.iter().take_while(|key| {
+        bytes += key.len();
+        bytes <= MAX_KEY_BYTES
+    });
+    keys.truncate(fitting.count().max(1));
+}
+
 impl Serving {
     /// Starts a split of the Region that `report` describes.
     pub(super) fn start_split(
@@ -104,7 +114,7 @@ impl Serving {
     ) -> Result<OperatorView, PdError> {
         let region = &report.region;
         let (origin, purpose) = match cause {
-            SplitCause::Requested => (Origin::Manual, REQUESTED),
+            SplitCause::Requested | SplitCause::Client => (Origin::Manual, REQUESTED),
             SplitCause::Size { .. } | SplitCause::Keys { .. } => (Origin::Store, "it is too large"),
             SplitCause::Load(_) => (Origin::Store, "it is too busy"),
             SplitCause::BulkLoad => (Origin::Store, "a bulk load is about to fill it"),
@@ -118,6 +128,7 @@ impl Serving {
         check_settled(region)?;
         self.check_range_changes(origin)?;
         match origin {
+            Origin::Manual if cause == SplitCause::Client => {}
             Origin::Manual => self.check_pins(&keys)?,
             Origin::Scheduler(_) => self.check_automatic_splits()?,
             Origin::Store => {
@@ -125,6 +136,7 @@ impl Serving {
                 self.check_no_repair_is_due(report, turn)?;
             }
         }
+        truncate_to_entry(&mut keys);
         self.operators.preempt(&[region.id], origin)?;
         let order = self.order_split(region, keys, cause);
         let request = OperatorRequest::Split { keys: order.keys(), cause: order.cause };
@@ -172,12 +184,7 @@ impl Serving {
     /// Applies the limits and rules for automatic splits to `keys`.
     fn automatic_keys(&self, region: &Region, keys: &[Key]) -> Result<Vec<Key>, PdError> {
         self.check_automatic_splits()?;
-        let mut keys = self.keep_together(keys, &region.range.start);
-        let mut bytes = 0;
-        keys.retain(|key| {
-            bytes += key.len();
-            bytes <= MAX_KEY_BYTES
-        });
+        let keys = self.keep_together(keys, &region.range.start);
         if keys.is_empty() {
             let detail = format!("a keep-together rule forbids this split of Region {}", region.id);
             return refuse(Code::OperatorConflict, detail);
@@ -190,11 +197,11 @@ impl Serving {
     fn order_split(&mut self, parent: &Region, keys: Vec<Key>, cause: SplitCause) -> SplitOrder {
         let earlier = self.state.splits.get(&parent.range.start).filter(|it| it.parent == *parent);
         match earlier {
-            Some(order) if cause == SplitCause::Requested && order.keys() == keys => {
+            Some(order) if cause.is_manual() && order.keys() == keys => {
                 return SplitOrder { cause, ..order.clone() };
             }
             Some(order)
-                if ![cause, order.cause].contains(&SplitCause::Requested)
+                if !(cause.is_manual() || order.cause.is_manual())
                     && self.keep_together(&order.keys(), &parent.range.start) == order.keys() =>
             {
                 return order.clone();

@@ -248,3 +248,39 @@ fn only_the_first_table_of_tidb_splits_the_region_of_etcd() {
         assert_eq!(create(b"t1").await, create(b"t2").await);
     });
 }
+
+#[test]
+fn long_keys_are_split_at_and_scattered() {
+    with_wire(async |wire| {
+        let long = |i| encode_ordered(&raw_key(1, &[i; 8192]));
+        wire.timeout.set(Some(60 * SECOND));
+        let request =
+            SplitRegionsRequest { header: None, split_keys: (1..=40).map(long).collect() };
+        let split: SplitAndScatterRegionsResponse =
+            wire.pd("SplitAndScatterRegions", request).await;
+        assert_eq!((split.regions_id.len(), split.scatter_finished_percentage), (40, 100));
+    });
+}
+
+#[test]
+fn an_interrupted_split_pins_nothing_even_during_an_upgrade() {
+    use troupe_types::pd::{PdReply, PdRequest};
+    for outdated in [Vec::new(), vec![NodeId(3)]] {
+        in_cluster(troupe_tests::sim::plan::Plan { outdated, ..plan(1) }, |cluster| async move {
+            let (wire, key) = (Wire::new(&cluster, TikvApi::V2), raw_key(1, &[10]));
+            // This leaves no time to wait for the split.
+            wire.timeout.set(Some(millis(22)));
+            for _ in 0..5 {
+                let request = SplitRegionsRequest { header: None, split_keys: vec![bound(10)] };
+                let _ = wire.call::<()>(N1, "/pdpb.PD/SplitRegions", &request).await;
+                sleep(SECOND).await;
+            }
+            assert_eq!(wire.shape(&key).range.start, key);
+            let range = troupe_types::KeyRange::prefix(&key);
+            let service = wire.service(N1);
+            let deadline = service.env().now().after(10 * SECOND);
+            let pins = service.pd(PdRequest::Pins { range, limit: 9 }, deadline).await;
+            assert_eq!(pins.unwrap(), PdReply::Pins(Vec::new()));
+        });
+    }
+}

@@ -9,6 +9,7 @@ use crate::core::timeouts::RepairTimeouts;
 use crate::core::{Output, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use troupe_types::key::prefix_end;
 use troupe_types::pd::schedule::{
     Origin, Priority, Scheduler, SchedulerTotals, SchedulerView, Switch,
 };
@@ -463,11 +464,14 @@ impl Serving {
     }
 
     pub(super) fn on_scatter(&mut self, mut range: KeyRange) -> Result<(), PdError> {
-        if range.is_empty() || range.end.is_empty() || !is_edge(&range.start) {
-            return refuse(Code::BadParameter, "the range does not belong to a key space");
+        let is_empty = range.is_empty();
+        // Regions can have long boundaries. A slightly wider range keeps PD's rows small.
+        range.start = Key::copy_from_slice(&range.start[..range.start.len().min(MAX_PIN_BYTES)]);
+        if range.end.len() > MAX_PIN_BYTES {
+            range.end = prefix_end(&range.end[..MAX_PIN_BYTES]);
         }
-        if range.start.len().max(range.end.len()) > MAX_PIN_BYTES {
-            return refuse(Code::TooLarge, format!("a key may have at most {MAX_PIN_BYTES} bytes"));
+        if is_empty || range.end.is_empty() || !is_edge(&range.start) {
+            return refuse(Code::BadParameter, "the range does not belong to a key space");
         }
         // TiKV's clients ask for one Region at a time, and a single Region is already spread evenly.
         if let Some((start, _)) = self.state.scatters.iter().find(|(_, end)| **end == range.start) {

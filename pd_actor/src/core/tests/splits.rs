@@ -3,8 +3,9 @@ use super::operators::{send, views};
 use super::world::{BY_SIZE, World, key, keys, merge, split};
 use super::*;
 use troupe_types::SYSTEM_REGION;
+use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{MAX_RANGE_EVENTS, OperatorRequest, OperatorState, RangeEventKind};
-use troupe_types::range_change::SplitCause::Requested;
+use troupe_types::range_change::SplitCause::{Client, Requested};
 use troupe_types::range_change::{Child, RangeChange};
 use troupe_types::request::AdminCommand;
 
@@ -117,6 +118,45 @@ fn invalid_splits_are_refused() {
     world.report(middle);
     assert_eq!(world.pd.code(split(middle, &["h"], Requested)), "OPERATOR_CONFLICT");
     assert_eq!((world.pins(), world.rows("s/split/")), (Vec::new(), 0));
+}
+
+#[test]
+fn a_client_splits_at_long_keys_and_pins_none() {
+    let mut world = World::new();
+    let long = Vec::from_iter((0..64).map(|n| format!("{n:02}{}", "k".repeat(8190))));
+    let long = Vec::from_iter(long.iter().map(String::as_str));
+    world.split_at(&long, Client);
+    assert_eq!(world.boundaries(), long[..31], "the others do not fit in the entry");
+    world.split_at(&long[31..60], Client);
+    assert_eq!(world.boundaries(), long[..60]);
+    assert_eq!(world.pins(), keys(&[]));
+}
+
+#[test]
+fn a_client_does_not_repeat_an_order_with_other_keys() {
+    for (first, second) in [(BY_SIZE, Client), (Client, BY_SIZE)] {
+        let mut world = World::new();
+        world.pd.ask(split(world.at(""), &["g"], first)).unwrap();
+        (0..61).for_each(|_| world.pd.tick(true));
+        world.pd.ask(split(world.at(""), &["p"], second)).unwrap();
+        world.run(3);
+        assert_eq!(world.at("g"), world.at(""));
+        assert_ne!(world.at("p"), world.at(""));
+    }
+}
+
+#[test]
+fn a_range_with_long_bounds_is_widened_and_scattered() {
+    let mut world = World::new();
+    let range = KeyRange::new(key(&"g".repeat(8192)), key(&"p".repeat(8192)));
+    world.pd.ask(ScheduleRequest::Scatter(range.clone()).into()).unwrap();
+    let [(row, end)] = &world.pd.rows.scan(&KeyRange::prefix(b"s/scatter/"))[..] else {
+        panic!("one range")
+    };
+    let start = row.slice("s/scatter/".len()..);
+    let stored = KeyRange::new(start, troupe_types::codec::decode::<Key>(end).unwrap());
+    assert!(stored.covers(&range));
+    assert_eq!([stored.start.len(), stored.end.len()], [1024; 2]);
 }
 
 #[test]
