@@ -30,7 +30,7 @@ impl Shared {
         Self {
             api: RwLock::new(parts.config.cluster.tikv_api).into(),
             admission: Admission::new(parts.config.http.max_connections),
-            tikv: TikvState::new(parts.service.env()),
+            tikv: TikvState::new(parts.service.env(), &parts.config.limits),
             pd: PdState::new(),
             etcd: EtcdState::new(),
             import: ImportState::new(&parts.config),

@@ -42,8 +42,10 @@ use failure::Fallible;
 use futures::future::LocalBoxFuture;
 use prost::Message;
 use record::Record;
+use std::sync::Arc;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
+use troupe_actors::client::memory::MemoryShare;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -54,8 +56,9 @@ pub(crate) enum Access {
 }
 
 /// Each line has a method, its name in a batch if it has one, its request, and how it is served.
+/// A method that has limits of its own also names the function that admits it.
 macro_rules! methods {
-    ($($name:literal $($arm:ident)? ($request:ty) => $space:ident $access:ident $serve:path,)*) => {
+    ($($name:literal $($arm:ident)? ($request:ty) => $space:ident $access:ident $serve:path $(| $admit:path)?,)*) => {
         $(impl Method for $request {
             const NAME: &str = $name;
             const KIND: (Space, Access) = (Space::$space, Access::$access);
@@ -63,6 +66,10 @@ macro_rules! methods {
             fn take_context(&mut self) -> Context {
                 self.context.take().unwrap_or_default()
             }
+
+            $(fn admit(&self, call: &mut Call) -> Result<Option<Arc<MemoryShare>>, ServiceError> {
+                $admit(call, self)
+            })?
         })*
 
         pub(crate) fn serve<'a>(method: &'a str, exchange: &'a mut Exchange) -> LocalBoxFuture<'a, Result<(), Status>> {
@@ -123,7 +130,7 @@ methods! {
     "KvCleanup" Cleanup (CleanupRequest) => Txn Write locks::clean_up,
     "KvResolveLock" ResolveLock (ResolveLockRequest) => Txn Write locks::resolve,
     "KvScanLock" ScanLock (ScanLockRequest) => Txn Read locks::scan,
-    "Coprocessor" Coprocessor (crate::proto::coprocessor::Request) => Txn Query coprocessor::unary,
+    "Coprocessor" Coprocessor (crate::proto::coprocessor::Request) => Txn Query coprocessor::unary | coprocessor::backlog::admit,
 }
 
 /// A request to one Region.
@@ -132,6 +139,11 @@ trait Method: Message + Default {
     const KIND: (Space, Access);
 
     fn take_context(&mut self) -> Context;
+
+    /// Returns the request's place within the method's own limits, if it has any.
+    fn admit(&self, _call: &mut Call) -> Result<Option<Arc<MemoryShare>>, ServiceError> {
+        Ok(None)
+    }
 }
 
 async fn unary<Q: Method, R: Fallible + Message>(
@@ -166,6 +178,7 @@ async fn run<Q: Method, R>(
     serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
 ) -> Result<R, Failure> {
     let mut call = call?;
+    let _place = request.admit(&mut call)?;
     let record = Record::begin(&mut call, Q::NAME);
     let call = RegionCall::enter(call, request.take_context(), Q::KIND).await?;
     let result = serve(&call, request).await;

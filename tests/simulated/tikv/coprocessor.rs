@@ -215,6 +215,40 @@ fn requests_that_wait_for_a_lock_hold_up_no_others() {
 }
 
 #[test]
+fn a_backlog_of_requests_is_bounded_and_cuts_off_no_other_calls() {
+    use futures::FutureExt;
+    use troupe_grpc_api::proto::pdpb::{TsoRequest, TsoResponse};
+    with_wire(async |wire| {
+        wire.insert(2, 10).await;
+        wire.hold_gc().await;
+        wire.prewrite_async(&row_key(1), wire.now().await, vec![row_key(500)]).await;
+        let (node, context) = wire.route(&row_key(0)).await;
+        let locked =
+            Request { context, start_ts: wire.now().await, ..scan(vec![rows(1..9)], false, 9) };
+        let (message, mut waiting) = (frame(&locked.encode_to_vec()), Vec::new());
+        let connection = wire.remote.take();
+        for _ in 0..8 {
+            for _ in 0..1024 {
+                let (input, frames) = mpsc::unbounded();
+                input.unbounded_send(message.clone()).unwrap();
+                wire.remote.replace(connection.clone());
+                waiting.push(Box::pin(wire.send(node, "/tikvpb.Tikv/Coprocessor", frames)));
+            }
+            sleep(millis(1)).await;
+        }
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()), "one has been refused");
+
+        let tso = TsoRequest { header: None, count: 1 };
+        let (refused, timestamp) = futures::join!(
+            wire.call::<Response>(node, "/tikvpb.Tikv/Coprocessor", &locked),
+            wire.call::<TsoResponse>(node, "/pdpb.PD/Tso", &tso),
+        );
+        assert!(refused.unwrap().region_error.unwrap().server_is_busy.is_some());
+        assert!(timestamp.unwrap().timestamp.is_some());
+    });
+}
+
+#[test]
 fn long_requests_that_wait_for_an_unavailable_region_hold_up_no_others() {
     with_wire(async |wire| {
         wire.insert(1000, 10).await;

@@ -6,7 +6,8 @@
 //! | this one | the methods, tasks for further Regions, and errors |
 //! | `execution` | one request, between its steps |
 //! | `work` | one step, on a worker |
-//! | `lanes` | how many requests run at once |
+//! | `backlog`, `lanes` | how many requests are accepted; how many run at once |
+pub(crate) mod backlog;
 mod execution;
 pub(crate) mod lanes;
 mod work;
