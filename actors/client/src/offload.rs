@@ -64,6 +64,10 @@ impl FairOffload {
         Self { offload: Offload::new(priority, name, threads), turns: Mutex::default() }
     }
 
+    pub(crate) fn threads(&self) -> usize {
+        self.offload.threads
+    }
+
     fn turns_of(&self, user: u64) -> Arc<Semaphore> {
         let mut turns = self.turns.lock();
         turns.retain(|id, it| *id == user || Arc::strong_count(it) > 1);

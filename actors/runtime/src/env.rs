@@ -104,6 +104,12 @@ pub trait Spawner: Send + Sync + 'static {
         self.worker(name, threads)
     }
 
+    /// Returns how many threads can run at once. The default does not depend on the machine, so
+    /// that a simulation repeats anywhere.
+    fn cores(&self) -> usize {
+        1
+    }
+
     /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
 

@@ -154,6 +154,10 @@ impl Spawner for ThreadSpawner {
         Threads::start(name, threads, priority)
     }
 
+    fn cores(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
         actix_rt::spawn(future);
     }

@@ -14,10 +14,12 @@ use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
 
-const SHORT_REQUESTS: usize = 32;
-const LONG_REQUESTS: usize = 8;
-/// Maximum number of long requests that wait for a slow read outside their lane. They keep their memory.
-const WAITING_LONG_REQUESTS: usize = 8;
+const SHORT_REQUESTS_PER_THREAD: usize = 8;
+/// As many again may wait for a slow read outside their lane. They keep their memory.
+const LONG_REQUESTS_PER_THREAD: usize = 2;
+/// Beyond [`MIN_THREADS`], a thread widens the lanes only if `limits.in-flight-bytes` has this much for it.
+const BYTES_PER_THREAD: usize = 8 << 20;
+const MIN_THREADS: usize = 4;
 const SLOW_READ: Duration = Duration::from_millis(50);
 const STALLED_READ: Duration = Duration::from_secs(1);
 
@@ -41,15 +43,22 @@ impl Lane {
 }
 
 impl Lanes {
+    fn new(threads: usize, in_flight_bytes: usize) -> Self {
+        let threads = threads.min(in_flight_bytes / BYTES_PER_THREAD).max(MIN_THREADS);
+        let long = threads * LONG_REQUESTS_PER_THREAD;
+        Self {
+            short: Lane::new(threads * SHORT_REQUESTS_PER_THREAD, Semaphore::MAX_PERMITS),
+            long: Lane::new(long, long),
+        }
+    }
+
     pub(super) fn of(call: &Call) -> Arc<Self> {
         let user =
             if let Caller::User(account) = &call.options.caller { &account.name } else { "" };
         let mut all = call.shared().tikv.lanes.lock();
         all.retain(|name, lanes| name == user || Arc::strong_count(lanes) > 1);
-        let new = || Self {
-            short: Lane::new(SHORT_REQUESTS, Semaphore::MAX_PERMITS),
-            long: Lane::new(LONG_REQUESTS, WAITING_LONG_REQUESTS),
-        };
+        let budget = call.shared().parts.config.limits.in_flight_bytes.as_usize();
+        let new = || Self::new(call.service().push_down_threads(), budget);
         all.entry(user.to_owned()).or_insert_with(|| new().into()).clone()
     }
 }
@@ -102,3 +111,6 @@ impl<'a> Place<'a> {
         Ok(result)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -39,7 +39,8 @@ use troupe_types::{Code, KeyRange, RegionId, Timestamp, codec, to_millis};
 const PAGE_BYTES: u64 = 1 << 20;
 /// With two, one long sort does not hold up all other queries.
 const MERGE_THREADS: usize = 2;
-const PUSH_DOWN_THREADS: usize = 4;
+/// There is one for each core, but on a small machine, a slow step must not hold up all others.
+const MIN_PUSH_DOWN_THREADS: usize = 4;
 /// An estimate covers at most this many Regions, and is skipped if PD takes longer than this.
 const ESTIMATE_REGIONS: u32 = 1000;
 const ESTIMATE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -153,6 +154,7 @@ impl Queries {
         catalog: &Arc<CatalogCache>,
         modules: &Arc<Modules>,
     ) -> Arc<Self> {
+        let threads = client.env.spawner.cores().max(MIN_PUSH_DOWN_THREADS);
         Arc::new(Self {
             client: client.clone(),
             resolver: resolver.clone(),
@@ -162,7 +164,7 @@ impl Queries {
             merge_threads: Offload::new(Priority::Low, "merge", MERGE_THREADS),
             module_threads: Offload::new(Priority::Low, "merge-wasm", MERGE_THREADS),
             penalty_threads: Offload::new(Priority::Idle, "merge-penalty", MERGE_THREADS),
-            push_down_threads: FairOffload::new(Priority::Low, "push-down", PUSH_DOWN_THREADS),
+            push_down_threads: FairOffload::new(Priority::Low, "push-down", threads),
             active: Arc::default(),
         })
     }

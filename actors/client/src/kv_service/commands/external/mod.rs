@@ -111,6 +111,12 @@ impl KvService {
         self.queries.push_down_threads.run(&self.client.env, options, step).await
     }
 
+    /// Returns the number of threads behind [`KvService::run_pushed_down`].
+    #[must_use]
+    pub fn push_down_threads(&self) -> usize {
+        self.queries.push_down_threads.threads()
+    }
+
     /// Returns 64 random bits, which are not fit for secrets.
     #[must_use]
     pub fn random(&self) -> u64 {
