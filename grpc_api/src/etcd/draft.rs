@@ -21,6 +21,9 @@ const MAX_KEY_LENGTH: usize = 4 << 10;
 const MAX_LOOKUPS: usize = 512;
 const MAX_READ_BYTES: usize = 4 * MAX_STATE_BYTES;
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+/// TiDB never deletes the keys here that belong to a DDL job that was rolled back.
+const DDL_JOB_KEYS: &str = "/tidb/ddl/all_schema_by_job_versions/";
 
 type Result<T> = std::result::Result<T, Status>;
 
@@ -53,7 +56,7 @@ impl<'a> Draft<'a> {
         let removed: usize =
             change.events.iter().flat_map(|it| &it.prev_kv).map(record_bytes).sum();
         if self.state.key_bytes + added - removed > MAX_STATE_BYTES {
-            return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
+            return Err(no_space(self.state));
         } else if change == self.state.next_change() {
             return Ok(None);
         }
@@ -264,6 +267,20 @@ impl<'a> Draft<'a> {
         self.change.compacted = request.revision;
         Ok(CompactionResponse { header: self.header() })
     }
+}
+
+/// Keeps etcd's exact text, unless TiDB's keys take most of the room. TiDB only logs the text.
+fn no_space(state: &State) -> Status {
+    let prefix = DDL_JOB_KEYS.as_bytes();
+    let records = state.keys.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+    let leaked = records.take_while(|(key, _)| key.starts_with(prefix));
+    if leaked.map(|(_, record)| record_bytes(record)).sum::<usize>() <= MAX_STATE_BYTES / 2 {
+        return Status::resource_exhausted(NO_SPACE);
+    }
+    Status::resource_exhausted(format!(
+        "{NO_SPACE}: TiDB has left keys of DDL jobs behind; run `etcdctl --endpoints PD_ADDRESS del \
+         --prefix {DDL_JOB_KEYS}`, and restart TiDB's servers if a job still waits. See docs/TIDB.md#pd"
+    ))
 }
 
 fn duplicate_key() -> Status {

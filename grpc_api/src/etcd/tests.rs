@@ -43,6 +43,25 @@ fn a_full_store_accepts_only_what_makes_room() {
 }
 
 #[test]
+fn the_error_names_a_remedy_only_if_tidb_has_filled_the_store() {
+    let state = &mut State::default();
+    let error = run(state, |draft| draft.put(&put(1, 4 << 20))).unwrap_err();
+    assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
+
+    let prefix = "/tidb/ddl/all_schema_by_job_versions/";
+    let report = |state: &mut State, job: u32| {
+        let key = format!("{prefix}{job}/6f1c2a9e-3b7d-4c58-9e0a-5d4b8c7f2e13").into();
+        run(state, |draft| draft.put(&PutRequest { key, ..put(0, 5) }))
+    };
+    let error = (0..20_000).find_map(|job| report(state, job).err()).unwrap();
+    assert!(error.message().contains(&format!("del --prefix {prefix}`")), "{error}");
+    let range_end = troupe_types::key::prefix_end(prefix.as_bytes());
+    let delete = DeleteRangeRequest { key: prefix.into(), range_end, ..Default::default() };
+    assert!(run(state, |draft| draft.delete(&delete)).unwrap().deleted > 11_000);
+    report(state, 20_000).unwrap();
+}
+
+#[test]
 fn a_transaction_has_one_revision_and_writes_a_key_once() {
     let state = &mut State::default();
     let mut txn = |keys: [u8; 2]| {
