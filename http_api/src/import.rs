@@ -35,6 +35,8 @@ use troupe_types::key::PREFIX_LEN;
 const MAX_TRAILER_BYTES: usize = 1 << 10;
 /// Each pause ends a batch, and many small writes would slow other clients more than a few large ones.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// The thread's other connections wait while this much is parsed.
+const YIELD_BYTES: u64 = 32 << 10;
 /// Maximum number of batches in flight.
 pub const IN_FLIGHT: usize = 8;
 
@@ -73,7 +75,7 @@ impl Lines {
     /// number of bytes still held for earlier lines.
     async fn next(&mut self, rows: usize) -> Result<Option<Bytes>, Problem> {
         loop {
-            if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
+            if let Some(at) = memchr::memchr(b'\n', &self.buffer[self.searched..]) {
                 let end = self.searched + at;
                 self.searched = 0;
                 self.check(end)?;
@@ -187,9 +189,14 @@ impl Import {
 
     /// Reads until the end of the body or an invalid line, sending each batch as it fills.
     async fn read_all(&mut self) -> Result<(), Stopped> {
+        let mut yielded_at = self.read.bytes;
         while self.read_line().await? {
             // Skipped lines never fill a batch, so nothing else would yield to other connections.
             tokio::task::coop::consume_budget().await;
+            if self.read.bytes >= yielded_at + YIELD_BYTES {
+                yielded_at = self.read.bytes;
+                tokio::task::yield_now().await;
+            }
             if self.batch.is_full() {
                 self.send().await?;
             }
@@ -306,8 +313,12 @@ impl Line {
         if line.starts_with(b"{\"error\":") {
             return Err(unfinished(line));
         }
+        let problem = match from_json(line) {
+            Ok(row) => return Ok(Self::Row(row)),
+            Err(problem) => problem,
+        };
         let detail = match serde_json::from_slice(line) {
-            Ok(IgnoredAny) => return from_json(line).map(Self::Row),
+            Ok(IgnoredAny) => return Err(problem),
             Err(error) if error.is_eof() => {
                 "the line ends in the middle of a row; the file may be truncated".to_owned()
             }

@@ -19,8 +19,6 @@ use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Code, Timestamp};
 
 const PIECE_BYTES: usize = 4 << 20;
-/// Other clients wait while a piece crosses a link or is synced to the log.
-const PACED_PIECE_BYTES: usize = 1 << 20;
 /// Enough to build one piece while a second is logged and a third is applied.
 const SHARES_IN_FLIGHT: usize = 3;
 /// Rows that are spread thinly make many small pieces, which share a turn and are sent together.
@@ -151,7 +149,7 @@ impl Load<'_> {
         let (Ingester { client, resolver, .. }, mut waits) = (self.ingester, 0);
         loop {
             while !share.unsent.is_empty() {
-                self.send_round(share).await?;
+                self.take_turn(share).await?;
             }
             if share.deferred.is_empty() {
                 return Ok(());
@@ -171,12 +169,22 @@ impl Load<'_> {
         }
     }
 
+    async fn take_turn(&self, share: &mut Share) -> Result<(), Stop> {
+        let first = &self.rows[share.unsent[0]].key;
+        let turn = self.ingester.client.bulk_turn(first, self.options).await?;
+        for _ in 0..turn.portion.rounds {
+            self.send_round(share, turn.portion.bytes).await?;
+            if share.unsent.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes one attempt to write the first unsent rows, with one piece for each of their Regions.
-    async fn send_round(&self, share: &mut Share) -> Result<(), Stop> {
-        let (client, options) = (&self.ingester.client, self.options);
-        let turn = client.bulk_turn(&self.rows[share.unsent[0]].key, options).await?;
-        let paced_bytes = if turn.is_paced() { PACED_PIECE_BYTES } else { usize::MAX };
-        let max_bytes = self.piece_bytes.load(Ordering::Relaxed).min(paced_bytes);
+    async fn send_round(&self, share: &mut Share, max_bytes: usize) -> Result<(), Stop> {
+        let (options, max_bytes) =
+            (self.options, self.piece_bytes.load(Ordering::Relaxed).min(max_bytes));
         let groups = self.group_by_region(&share.unsent).await?;
         let (rows, terms) = (self.rows.clone(), self.terms().await?);
         let pieces =
@@ -304,9 +312,10 @@ impl Load<'_> {
 }
 
 /// Divides `rows` into shares of about the same size, so that the last is not too small for a file.
+/// Their number is rounded to the nearest, because each costs ten syncs, and callers overshoot a little.
 fn divide(rows: &[IngestRow]) -> VecDeque<Range<usize>> {
     let total: usize = rows.iter().map(IngestRow::bytes).sum();
-    let target = total.div_ceil(total.div_ceil(PIECE_BYTES).max(1));
+    let target = total.div_ceil(((total + PIECE_BYTES / 2) / PIECE_BYTES).max(1));
     let (mut shares, mut start, mut bytes) = (VecDeque::new(), 0, 0);
     for (row, end) in rows.iter().zip(1..) {
         bytes += row.bytes();
@@ -342,3 +351,6 @@ fn pack(
     }
     pieces
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,6 @@
 //! Gives out turns for bulk writes, at the pace that the Stores ask for. Nothing else takes a turn, so
 //! commits, rollbacks and PD never wait here.
-use super::core::pacer::{Pacer, patience};
+use super::core::pacer::{Pacer, Portion, patience};
 use super::{Causes, RegionClient};
 use crate::{CallOptions, ServiceError};
 use futures::future::join_all;
@@ -23,15 +23,7 @@ pub struct BulkTurn {
     pacer: Arc<Mutex<Pacer>>,
     env: Env,
     began: Moment,
-    share: Share,
-}
-
-impl BulkTurn {
-    /// Returns whether bulk writes are being slowed. Smaller ones then disturb other clients less.
-    #[must_use]
-    pub fn is_paced(&self) -> bool {
-        self.share < Share::UNLIMITED
-    }
+    pub(crate) portion: Portion,
 }
 
 impl Drop for BulkTurn {
@@ -58,7 +50,8 @@ impl RegionClient {
                 .try_begin(now, if insists { Share::UNLIMITED } else { pace.share() })
             {
                 let (pacer, env) = (self.pacer.clone(), self.env.clone());
-                return Ok(BulkTurn { pacer, env, began: now, share: pace.share() });
+                let portion = Portion::at(pace, options.deadline.since(now));
+                return Ok(BulkTurn { pacer, env, began: now, portion });
             }
             if now >= give_up && pace.engine == Share::NONE {
                 let detail = "bulk writes are paused until compactions catch up; try again later";

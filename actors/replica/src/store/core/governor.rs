@@ -3,8 +3,8 @@
 //! The engine's share falls as compactions fall behind, and is zero before RocksDB would slow everyone.
 //!
 //! The clients' share follows the latencies at this node's gateway. While no bulk work runs, the governor
-//! learns their quiet p99. During bulk work, it halves the share if nearly 1% of reads or of writes take
-//! twice that, and raises it if clearly fewer do. Without clients there is no limit.
+//! learns their quiet p99. During bulk work, each request that takes much longer lowers the share, and each
+//! other one raises it a little, so that 0.8% of reads or of writes end up slow. Without clients there is no limit.
 use std::collections::VecDeque;
 use std::time::Duration;
 use troupe_runtime::observe::histogram::Counts;
@@ -15,8 +15,19 @@ use troupe_types::bulk::{Pace, Share};
 const SLOW_DEBT: u64 = 50;
 const STOP_DEBT: u64 = 80;
 /// The share at which bulk work starts beside clients, and the one that it always keeps.
-const FIRST_SHARE: Share = Share(100);
+const FIRST_SHARE: Share = Share(200);
 const MIN_SHARE: Share = Share(30);
+/// A request is slow if it takes twice the quiet p99 plus this. Any busy thread causes shorter delays,
+/// and they vanish in a client's round trip.
+const JITTER_US: u64 = 1000;
+/// How many of a million requests may be slow.
+const SLOW_TARGET: u64 = 8_000;
+/// In the same unit. With this much, a tick without slow requests raises the share by a quarter.
+const INERTIA: u64 = 4 * SLOW_TARGET;
+/// With more slow requests than this, the share drops at once.
+const SLOW_ALARM: u64 = 50_000;
+/// A tick with fewer requests says less about a percentile, and moves the share less.
+const FULL_SAMPLE: u64 = 150;
 /// Fewer requests per second are taken for housekeeping, such as that of an idle TiDB.
 const MIN_RATE: u64 = 50;
 /// The same limit if some request is in progress half of the time.
@@ -121,16 +132,16 @@ impl Governor {
     }
 
     fn steer(&mut self, recent: &Latencies) -> Share {
-        let slow = [0, 1].map(|kind| self.slow_per_mille(kind, &recent[kind]));
+        let slow = [0, 1].map(|kind| self.slow_per_million(kind, &recent[kind]));
         let is_unknown =
             (0..2).any(|kind| slow[kind].is_none() && recent[kind].total() >= MIN_QUIET_REQUESTS);
         let share = self.pace.clients;
-        let next = match slow.into_iter().flatten().max().unwrap_or_default() {
-            0..=5 => Share(share.0 + share.0 / 4),
-            6..=7 => share,
-            8..=50 => Share(share.0 / 2),
-            _ => Share(share.min(Share::SERIAL).0 / 4),
-        };
+        let sample = recent[0].total().max(recent[1].total()).min(FULL_SAMPLE);
+        let allowed = SLOW_TARGET * sample / FULL_SAMPLE;
+        let next = Share(match slow.into_iter().flatten().max().unwrap_or_default() {
+            slow if slow > SLOW_ALARM => share.min(Share::SERIAL).0 / 4,
+            slow => (u64::from(share.0) * (INERTIA + allowed)).div_ceil(INERTIA + slow) as u32,
+        });
         self.futile_ticks = if next < MIN_SHARE { self.futile_ticks.saturating_add(1) } else { 0 };
         if (is_unknown || self.futile_ticks >= MAX_FUTILE_TICKS) && self.ticked >= self.next_pause {
             (self.pause_ticks, self.next_pause) = (PAUSE_TICKS, self.ticked.after(PAUSE_INTERVAL));
@@ -139,12 +150,12 @@ impl Governor {
         next.clamp(MIN_SHARE, Share::UNLIMITED)
     }
 
-    /// Returns how many of a thousand `recent` requests took twice the quiet p99, if that is known.
-    fn slow_per_mille(&self, kind: usize, recent: &Counts) -> Option<u64> {
+    /// Returns how many of a million `recent` requests were slow, if the quiet p99 is known.
+    fn slow_per_million(&self, kind: usize, recent: &Counts) -> Option<u64> {
         let quiet = self.quiet.iter().fold(Counts::default(), |sum, it| sum.plus(&it[kind]));
         let p99 = quiet.percentile_us(99).filter(|_| quiet.total() >= MIN_QUIET_REQUESTS)?;
-        // One slow request among a few says little about a percentile.
-        Some((recent.total() - recent.below(2 * p99.max(1))) * 1000 / recent.total().max(150))
+        let slow = recent.total() - recent.below(2 * p99 + JITTER_US);
+        Some(slow * 1_000_000 / recent.total().max(FULL_SAMPLE))
     }
 }
 

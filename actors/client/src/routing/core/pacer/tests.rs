@@ -55,3 +55,15 @@ fn pacing_leaves_a_call_time_for_its_writes() {
     let left = (0..16).fold(Duration::from_secs(30), |left, _| left - patience(left));
     assert!(left > Duration::from_secs(5), "{left:?}");
 }
+
+#[test]
+fn clients_get_no_files_beside_them_unless_they_tolerate_much_or_time_is_short() {
+    let portion = |engine, clients, seconds| {
+        Portion::at(Pace { engine, clients }, Duration::from_secs(seconds))
+    };
+    assert_eq!(portion(Share::UNLIMITED, Share::SERIAL, 14), Portion::GENTLE);
+    assert_eq!(portion(Share::UNLIMITED, Share::SERIAL, 4), Portion::PACED);
+    assert_eq!(portion(Share::UNLIMITED, FILES_SHARE, 14), Portion::PACED);
+    assert_eq!(portion(Share::SERIAL, Share::UNLIMITED, 14), Portion::PACED);
+    assert_eq!(portion(Share::UNLIMITED, Share::UNLIMITED, 14), Portion::FULL);
+}

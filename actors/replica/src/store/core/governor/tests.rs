@@ -52,6 +52,20 @@ fn clients_keep_their_p99_and_bulk_work_gets_what_is_left() {
 }
 
 #[test]
+fn few_clients_keep_their_p99_too() {
+    let mut node = Node::new(MIN_RATE, 50);
+    let ((quiet, _), (loaded, share)) = (node.run(5, false), node.run(120, true));
+    assert!(loaded <= 3 * quiet && share > Share(300), "{loaded} against {quiet}, at {share:?}");
+}
+
+#[test]
+fn delays_below_a_millisecond_do_not_slow_a_load() {
+    let mut node = Node { latency: Duration::from_micros(100), ..Node::new(MIN_RATE, 1000) };
+    node.run(5, false);
+    assert!(node.run(60, true).1 > Share::SERIAL);
+}
+
+#[test]
 fn housekeeping_does_not_slow_a_load() {
     for rate in [0, MIN_RATE - 1] {
         let mut node = Node::new(rate, 500);
