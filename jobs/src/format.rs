@@ -88,5 +88,5 @@ pub(crate) fn decode<T: DeserializeOwned>(
         lz4_flex::block::uncompressed_size(body).ok().filter(|(size, _)| *size <= MAX_FILE_BYTES);
     let plain =
         sized.and_then(|(size, body)| lz4_flex::decompress(body, size).ok()).ok_or(DAMAGED)?;
-    codec::decode(&plain).map_err(|_| DAMAGED)
+    codec::decode_sliced(&plain.into()).map_err(|_| DAMAGED)
 }

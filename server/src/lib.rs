@@ -68,6 +68,7 @@ use std::process::ExitCode;
 /// Parses the command line and runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
+    profile::keep_freed_memory();
     let matches = aliases::command().get_matches();
     if let Some(outcome) = aliases::run(&matches) {
         return outcome.map_or_else(|error| error.report("troupe"), |()| ExitCode::SUCCESS);

@@ -5,6 +5,7 @@
 //! ```
 //! The flags come last so that the user value is a prefix of the stored bytes and can be read by
 //! slicing.
+use crate::codec::slices;
 use crate::ids::UnixMillis;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ const EXPIRY_LEN: usize = 8;
 /// A value and its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawValue {
+    #[serde(deserialize_with = "slices::bytes")]
     pub value: Bytes,
     pub expires_at: Option<UnixMillis>,
 }

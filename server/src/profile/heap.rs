@@ -7,6 +7,7 @@ use super::names::label;
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{c_int, c_long};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use troupe_actors::runtime::env::spread;
@@ -27,6 +28,7 @@ const LARGE_BLOCK: usize = 256 << 10;
 unsafe extern "C" {
     safe fn mi_malloc(size: usize) -> *mut u8;
     safe fn mi_collect(force: bool);
+    safe fn mi_option_set_default(option: c_int, value: c_long);
 }
 
 struct Sample {
@@ -53,6 +55,13 @@ thread_local! {
 /// mimalloc, with the sampling behind heap profiles. Requests are allocated on one thread and freed
 /// on another, which is slow with libc's allocator.
 pub struct SampledAllocator;
+
+/// Keeps freed memory for 100 ms instead of 10. Otherwise each piece of a load finds that the buffers
+/// of the last one were returned to the system, and faults all their pages in again.
+pub(crate) fn keep_freed_memory() {
+    const PURGE_DELAY: c_int = 15;
+    mi_option_set_default(PURGE_DELAY, 100);
+}
 
 // SAFETY: mimalloc serves every call with the requested layout. The sampling neither allocates nor unwinds.
 unsafe impl GlobalAlloc for SampledAllocator {

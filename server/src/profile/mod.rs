@@ -3,6 +3,7 @@ mod heap;
 mod names;
 
 pub use heap::SampledAllocator;
+pub(crate) use heap::keep_freed_memory;
 
 use std::time::Duration;
 use tokio::sync::Mutex;

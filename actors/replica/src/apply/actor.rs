@@ -24,6 +24,8 @@ use troupe_types::{Generation, LogIndex, PeerId, RegionId, StoreId};
 /// Delay before retrying a job that failed because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_TOKEN: u64 = 1;
+/// An ingestion spends most of its time in syncs, so those of different Regions overlap.
+const BULK_THREADS: usize = 3;
 
 /// Long-running work that executes concurrently with the apply rounds.
 enum Job {
@@ -79,7 +81,7 @@ pub struct Apply {
     engine: Arc<dyn KvEngine>,
     thread: Arc<dyn Worker>,
     installer: Arc<dyn Worker>,
-    /// The thread for entries with files. It starts with the first.
+    /// The threads for entries with files. They start with the first.
     bulk: Option<Arc<dyn Worker>>,
     store_id: StoreId,
     router: Arc<Router>,
@@ -162,7 +164,8 @@ impl Apply {
 
     fn ingest(&mut self, region: RegionId, generation: Generation, entry: CommittedEntry<Waiter>) {
         let (executor, me) = (self.executor.clone(), self.me.clone());
-        let start = || self.me.env().spawner.worker(&format!("s{}-bulk", self.store_id), 1);
+        let start =
+            || self.me.env().spawner.worker(&format!("s{}-bulk", self.store_id), BULK_THREADS);
         self.bulk.get_or_insert_with(start).run(essential("the ingestion of files", move || {
             executor.ingest((region, generation), entry, |done| {
                 let sent = me.tell(ApplyMessage::IngestEnded(region, done));

@@ -12,7 +12,6 @@ use super::{Applied, ApplyShared, Executor, RegionOutcome, Replica, Round};
 use crate::region_peer::Waiter;
 use crate::region_peer::core::CommittedEntry;
 use raft::eraftpb::Entry;
-use std::sync::atomic::Ordering;
 use troupe_storage::engine::{Cf, Durability, KvEngine, StagedFile, WriteBatch};
 use troupe_storage::region_state::may_expire_row;
 use troupe_storage::{StorageError, failure};
@@ -48,14 +47,16 @@ pub(super) fn stage(engine: &dyn KvEngine, shared: &ApplyShared, entry: &Entry) 
     if !sorted.files.iter().all(SortedFile::is_intact) {
         return None;
     }
-    let owed = shared.flush_debt.fetch_add(sorted.bytes() as u64, Ordering::SeqCst);
+    let mut debt = shared.flush_debt.lock();
     // The engine would flush overlapping rows by itself, but a split would then wait for that.
     let rows = sorted.span.data_range();
     let overlaps = |file: &SortedFile| engine.has_buffered_rows(file.cf.into(), &rows);
-    if owed >= BYTES_PER_FLUSH || sorted.files.iter().any(overlaps) {
-        shared.flush_debt.store(0, Ordering::SeqCst);
+    if *debt >= BYTES_PER_FLUSH || sorted.files.iter().any(overlaps) {
         or_fatal(engine.write(WriteBatch::default(), Durability::Synced));
+        *debt = 0;
     }
+    *debt += sorted.bytes() as u64;
+    drop(debt);
     let stage =
         |file: &SortedFile| or_fatal(engine.stage_file(file.cf.into(), file.content.clone()));
     Some(Staged { version: epoch.version, files: sorted.files.iter().map(stage).collect(), sorted })

@@ -154,8 +154,9 @@ pub struct ApplyShared {
     pub expiry: ExpirySchedule,
     pub pinned: PinnedSnapshots,
     pub journal: Mutex<Journal>,
-    /// Grows with each ingested byte, until an ingestion flushes the engine.
-    pub flush_debt: AtomicU64,
+    /// Grows with each ingested byte, until an ingestion flushes the engine. Locked during that
+    /// flush, so that no other ingestion takes the debt for paid.
+    pub flush_debt: Mutex<u64>,
 }
 
 /// Applies committed entries to the engine and tracks each Region's applied state.
@@ -257,7 +258,7 @@ impl Executor {
                 self.apply_in_batches(std::mem::take(pending_batch), done);
                 self.shared.pinned.pin(region, index, self.engine.snapshot());
                 // If this entry were replayed, its snapshot would show the files of later ones.
-                self.shared.flush_debt.store(ingest::BYTES_PER_FLUSH, Ordering::SeqCst);
+                *self.shared.flush_debt.lock() = ingest::BYTES_PER_FLUSH;
                 continue;
             }
             if at > 0 {
