@@ -42,6 +42,8 @@ use troupe_types::key::PREFIX_LEN;
 const MAX_TRAILER_BYTES: usize = 1 << 10;
 /// Each pause ends a batch, and many small writes would slow other clients more than a few large ones.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// The thread's other connections wait while this much is parsed.
+const YIELD_BYTES: u64 = 32 << 10;
 /// Maximum number of batches in flight.
 pub const IN_FLIGHT: usize = 8;
 
@@ -156,9 +158,14 @@ impl Import {
 
     /// Reads until the end of the body or an invalid line, sending each batch as it fills.
     async fn read_all(&mut self) -> Result<(), Stopped> {
+        let mut yielded_at = self.read.bytes;
         while self.read_line().await? {
             // Skipped lines never fill a batch, so nothing else would yield to other connections.
             tokio::task::coop::consume_budget().await;
+            if self.read.bytes >= yielded_at + YIELD_BYTES {
+                yielded_at = self.read.bytes;
+                tokio::task::yield_now().await;
+            }
             if self.batch.is_full() {
                 self.send().await?;
             }

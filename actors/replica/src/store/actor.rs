@@ -12,7 +12,8 @@ mod votes;
 
 use super::chores;
 use super::collector::Collector;
-use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable, one_call};
+use super::core::log_growth::LogGrowth;
+use super::core::{Chore, EarlyMessages, LeaderTransfers, LostReplicas, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
@@ -75,6 +76,7 @@ pub struct Store {
     diverged: BTreeMap<RegionId, quarantine::Diverged>,
     empty: BTreeMap<RegionId, EmptyReplica>,
     early: EarlyMessages,
+    lost: LostReplicas,
     /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
     /// that log, so it is deleted only after the next flush.
     absorbed: BTreeSet<RegionId>,
@@ -104,6 +106,7 @@ pub struct Store {
     /// Whether `reports` should go out without waiting for the next tick.
     has_new_reports: bool,
     truncating: bool,
+    log_growth: LogGrowth,
     /// The replicas that fell asleep before the current flush, and whose logs are cut after it.
     uncut: BTreeSet<RegionId>,
     /// Logs still to be truncated after the last flush, each with the index to truncate to.
@@ -141,6 +144,7 @@ impl Store {
             diverged: BTreeMap::new(),
             empty: BTreeMap::new(),
             early: EarlyMessages::default(),
+            lost: LostReplicas::default(),
             absorbed: BTreeSet::new(),
             wakes,
             audited: RegionId(0),
@@ -158,6 +162,7 @@ impl Store {
             reporting: false,
             has_new_reports: false,
             truncating: false,
+            log_growth: LogGrowth::default(),
             uncut: BTreeSet::new(),
             cuts: Vec::new(),
             space: (0, 0),
@@ -187,6 +192,9 @@ impl Store {
             Chore::CheckHealth => {
                 self.check_health();
                 self.report_health(cx);
+                if self.log_growth.check(self.parts.log.figures().bytes_written) {
+                    self.cut_logs();
+                }
             }
             Chore::Collect => {
                 self.collect(cx.now());
@@ -258,6 +266,7 @@ impl Store {
             return;
         }
         self.truncating = true;
+        self.log_growth.cut(self.parts.log.figures().bytes_written);
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.uncut.extend(self.parts.router.take_newly_asleep());
         let awake = self.parts.router.awake().into_iter().map(|handle| handle.region);
