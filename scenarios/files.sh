@@ -74,6 +74,9 @@ for prefix in /tenants/ cli/people.csv/; do
     done
 done
 same "$(tail -n 1 out.csv)" "cli/people.csv/3,3,'=1+1,-1"
+"$TROUPE_BIN" --url "$BASE" kv export --prefix p/ -o ndjson --to lines.csv
+same "$(head -n 1 lines.csv | jq -r .key)" p/1
+fails_with 'cannot write a .tsv file' --url "$BASE" kv export -o csv --to out.tsv
 fails_with 'cannot write a .xlsx file' --url "$BASE" kv export --to out.xlsx
 
 step "a query prints CSV"

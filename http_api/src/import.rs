@@ -13,9 +13,8 @@ mod run;
 mod source;
 mod writer;
 
-pub use self::preview::Preview;
-
 use self::batch::Batch;
+use self::preview::Preview;
 use self::source::Source;
 use self::writer::Writer;
 use crate::error::Problem;
@@ -60,17 +59,21 @@ pub struct Stopped {
 }
 
 /// The result of an import that ran to completion.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Finished {
     /// Rows skipped because they had already expired.
     pub expired: u64,
     /// Whether the rows matched the count and checksum in an export's closing line.
     pub verified: bool,
-    pub format: Format,
+}
+
+/// What an import found in its file.
+pub(crate) struct Summary {
+    pub(crate) format: Format,
     /// What the user should know about how the file was read.
-    pub notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// Present after a dry run.
-    pub preview: Option<Preview>,
+    pub(crate) preview: Option<Preview>,
 }
 
 /// An import in progress.
@@ -140,6 +143,12 @@ impl Import {
         }
     }
 
+    /// Ends the import, and frees its buffers.
+    pub(crate) fn into_summary(self) -> Summary {
+        let notes = self.source.notes();
+        Summary { format: self.source.format(), notes, preview: self.preview }
+    }
+
     async fn work(&mut self) -> Result<Finished, Stopped> {
         let read = self.read_all().await;
         if read.as_ref().err().is_none_or(|stopped| stopped.is_input) {
@@ -150,10 +159,7 @@ impl Import {
         // Pays the last debt, or the user's next request would be refused. The import has succeeded either way.
         self.source.release();
         let _ = self.call.pace().await;
-        let (verified, preview) = (self.check_trailer()?, self.preview.take());
-        let reader = self.source.reader.lock();
-        let (format, notes) = (reader.format(), reader.notes().to_vec());
-        Ok(Finished { expired: self.expired, verified, format, notes, preview })
+        Ok(Finished { expired: self.expired, verified: self.check_trailer()? })
     }
 
     /// Reads until the end of the body or an invalid line, sending each batch as it fills.
@@ -170,11 +176,12 @@ impl Import {
                 self.send().await?;
             }
             if self.call.pause() >= MIN_PAUSE {
-                // A pause cannot be evicted, so it must hold next to no memory.
+                // A pause can be long, so it holds as little memory as possible.
                 self.send().await?;
                 self.writer.flush().await?;
                 self.source.charge();
-                self.call.pace().await.map_err(|problem| self.stopped(problem))?;
+                let paced = self.source.pace(&self.call).await;
+                paced.map_err(|problem| self.stopped(problem))?;
             }
         }
         Ok(())
@@ -188,6 +195,10 @@ impl Import {
             self.line = if let Step::Row { line, .. } = step { line } else { self.source.line() };
             match step {
                 Step::Row { json, .. } => {
+                    if json.len() > PART_BYTES && self.source.format() != Format::Rows {
+                        // A converted row can be much longer than the record that was charged.
+                        self.feed(false, json.len()).await?;
+                    }
                     self.take(json).await.map_err(|problem| self.stopped(problem))?;
                     return Ok(true);
                 }
@@ -196,14 +207,15 @@ impl Import {
                     allowed.map_err(|error| self.stopped(error.into()))?;
                     return Ok(true);
                 }
-                Step::Working | Step::NeedsInput => self.feed(step == Step::NeedsInput).await?,
+                Step::Working | Step::NeedsInput => self.feed(step == Step::NeedsInput, 0).await?,
                 Step::End => return Ok(false),
             }
         }
     }
 
     /// Waits for memory or the next chunk while continuing to drive the writes in flight.
-    async fn feed(&mut self, needs_input: bool) -> Result<(), Stopped> {
+    /// `row` is the size of a row that is not in the batch yet.
+    async fn feed(&mut self, needs_input: bool, row: usize) -> Result<(), Stopped> {
         if !needs_input {
             // One chunk of gzip can be the work of many.
             tokio::task::yield_now().await;
@@ -211,7 +223,7 @@ impl Import {
         loop {
             let event = tokio::select! {
                 biased;
-                fed = self.source.feed(needs_input, self.batch.bytes) => {
+                fed = self.source.feed(needs_input, self.batch.bytes + row) => {
                     return fed.map_err(|problem| self.stopped(problem));
                 }
                 event = self.writer.next_event() => event,

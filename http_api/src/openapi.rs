@@ -226,8 +226,14 @@ fn parameter(param: &Param, schemas: &mut Schemas) -> ParameterBuilder {
 }
 
 fn request_body(operation: &Operation, schemas: &mut Schemas) -> Option<RequestBody> {
-    let (media, content) = content(operation.takes, schemas).pop()?;
-    let body = RequestBodyBuilder::new().content(media, content);
+    let forms = content(operation.takes, schemas);
+    if forms.is_empty() {
+        return None;
+    }
+    let mut body = RequestBodyBuilder::new();
+    for (media, form) in forms {
+        body = body.content(media, form);
+    }
     // Other bodies are optional: a value may be empty, and an import may have no rows.
     let is_json = matches!(operation.body, BodyKind::Json | BodyKind::SmallJson);
     let is_required = if is_json { Required::True } else { Required::False };

@@ -31,11 +31,10 @@ impl FileType {
     /// # Errors
     /// Fails if the name promises a format that cannot be written.
     pub fn of(name: &str) -> Result<Self, Error> {
-        let name = name.to_ascii_lowercase();
-        let plain = name.strip_suffix(".gz").unwrap_or(&name);
-        let delimiter = match plain.rsplit_once('.').map_or("", |(_, extension)| extension) {
+        let (extension, is_gzip) = extension(name);
+        let delimiter = match extension.as_str() {
             "csv" => Some(b','),
-            "tsv" | "tab" => Some(b'\t'),
+            "tsv" => Some(b'\t'),
             other @ ("xlsx" | "xls" | "ods" | "parquet" | "zip" | "zst" | "xz" | "bz2" | "tgz") => {
                 let message = format!(
                     "cannot write a .{other} file; end the name in .ndjson, .csv or .tsv, and add \
@@ -45,8 +44,35 @@ impl FileType {
             }
             _ => None,
         };
-        Ok(Self { delimiter, is_gzip: plain.len() < name.len() })
+        Ok(Self { delimiter, is_gzip })
     }
+
+    /// Chooses JSON lines whatever `name` says, except for compression.
+    #[must_use]
+    pub fn json_lines(name: &str) -> Self {
+        Self { delimiter: None, is_gzip: extension(name).1 }
+    }
+
+    /// Chooses CSV.
+    ///
+    /// # Errors
+    /// Fails if `name` promises another format.
+    pub fn csv(name: &str) -> Result<Self, Error> {
+        let (extension, _) = extension(name);
+        if ["tsv", "json", "jsonl", "ndjson"].contains(&extension.as_str()) {
+            let message = format!("-o csv cannot write a .{extension} file; end the name in .csv");
+            return Err(Error::new(0, Cause::Option("to"), message));
+        }
+        Ok(Self { delimiter: Some(b','), ..Self::of(name)? })
+    }
+}
+
+/// Returns the last extension before any `.gz` in lower case, and whether `.gz` follows.
+fn extension(name: &str) -> (String, bool) {
+    let name = name.to_ascii_lowercase();
+    let plain = name.strip_suffix(".gz").unwrap_or(&name);
+    let extension = plain.rsplit_once('.').map_or("", |(_, extension)| extension);
+    (extension.to_owned(), plain.len() < name.len())
 }
 
 /// Returns whether a spreadsheet would run `text` as a formula, or an import take it for bytes.

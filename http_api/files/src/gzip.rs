@@ -91,6 +91,14 @@ impl Input {
         }
     }
 
+    /// Returns the number of bytes read so far, before and after decompression.
+    pub(crate) fn sizes(&self) -> (u64, u64) {
+        match self {
+            Self::Unknown(chunk) | Self::Plain(chunk) => (chunk.consumed, chunk.consumed),
+            Self::Gzip { decoder, produced } => (decoder.get_ref().consumed, *produced),
+        }
+    }
+
     /// Returns the next bytes. Errors have no line yet.
     pub(crate) fn next_part(&mut self) -> Result<Part, Error> {
         match self {

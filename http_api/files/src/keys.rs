@@ -3,6 +3,7 @@
 //! Each key is compared with its predecessor and with the hashes of the file's first keys. That finds
 //! every repetition in a file that is short or sorted. In any other file, a note says what was checked.
 use crate::error::{Cause, Error, quoted};
+use crate::json::syntax::string_bytes;
 use crate::notes::Notes;
 use crate::options::Settings;
 use std::collections::HashMap;
@@ -10,6 +11,24 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// In place of a field, this stands for a document's position in the file, from 1.
 pub(crate) const ROW_NUMBER: &str = "@row";
+
+/// Joins the parts of a key, unless they take more than `max` bytes in JSON.
+pub(crate) fn join(
+    parts: impl Iterator<Item = Result<String, Error>>,
+    line: u64,
+    max: usize,
+) -> Result<String, Error> {
+    let (mut kept, mut bytes) = (Vec::new(), 0);
+    for part in parts {
+        let part = part?;
+        bytes += string_bytes(&part);
+        if bytes > max {
+            return Err(Error::long_record(line, bytes));
+        }
+        kept.push(part);
+    }
+    Ok(kept.join("/"))
+}
 
 pub(crate) struct Keys {
     allows_duplicates: bool,
@@ -40,14 +59,13 @@ impl Keys {
         (self.count + 1).to_string()
     }
 
-    /// Joins the parts of the next document's key.
+    /// Checks and returns the next document's key.
     pub(crate) fn add(
         &mut self,
-        parts: &[String],
+        key: String,
         line: u64,
         notes: &mut Notes,
     ) -> Result<String, Error> {
-        let key = parts.join("/");
         self.count += 1;
         if key.strip_suffix(".0").is_some_and(|whole| whole.parse::<i64>().is_ok()) {
             notes.add("fraction", line, || format!("the key {} keeps its `.0`", quoted(&key)));

@@ -1,7 +1,13 @@
 //! What a user can say about a file.
 use crate::error::{Cause, Error, quoted};
 use crate::table::number::Decimal;
+use crate::table::records::MAX_COLUMNS;
 use encoding_rs::Encoding;
+
+/// Each field of a key costs a pass over every document.
+const MAX_KEY_FIELDS: usize = 16;
+/// Each name costs a pass over the header.
+const MAX_TEXT_COLUMNS: usize = 1024;
 
 /// The options of an import, as the user wrote them. Lists are separated by commas.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,18 +56,20 @@ impl Options<'_> {
             "comma" => Some(Decimal::Comma),
             _ => None,
         };
-        let list = |name, text| {
-            read(name, text, "names separated by commas", names).map(Option::unwrap_or_default)
+        let list = |name, text, max: usize| {
+            let expected = format!("at most {max} names separated by commas");
+            let parse = |text: &str| names(text).filter(|names| names.len() <= max);
+            read(name, text, &expected, parse).map(Option::unwrap_or_default)
         };
         Ok(Settings {
-            key: list("key", self.key)?,
+            key: list("key", self.key, MAX_KEY_FIELDS)?,
             allows_duplicates: read("duplicates", self.duplicates, "error or last", duplicates)?
                 .unwrap_or(false),
             encoding: read("encoding", self.encoding, "a name such as windows-1252", encoding)?,
             delimiter: read("delimiter", self.delimiter, "one ASCII character or tab", delimiter)?,
             decimal: read("decimal", self.decimal, "point or comma", decimal)?,
-            text: list("text", self.text)?,
-            columns: list("columns", self.columns)?,
+            text: list("text", self.text, MAX_TEXT_COLUMNS)?,
+            columns: list("columns", self.columns, MAX_COLUMNS)?,
             max_record_bytes,
             // These fit a hash table of 2^20 slots, which takes 17 MiB.
             max_keys: 900_000,

@@ -72,6 +72,8 @@ enum Parser {
 pub struct Reader {
     context: Context,
     parser: Parser,
+    /// The total size of the rows returned.
+    row_bytes: u64,
 }
 
 impl Reader {
@@ -80,7 +82,7 @@ impl Reader {
     pub fn new(settings: Settings) -> Self {
         let (text, keys) = (Text::new(settings.encoding), Keys::new(&settings));
         let context = Context { settings, text, keys, notes: Notes::default() };
-        Self { context, parser: Parser::Unknown }
+        Self { context, parser: Parser::Unknown, row_bytes: 0 }
     }
 
     /// Adds the next chunk of the file. `None` marks its end.
@@ -98,6 +100,9 @@ impl Reader {
             Parser::Json(json) => json.step(&mut self.context)?,
             Parser::Table(table) => table.step(&mut self.context)?,
         };
+        if let Step::Row { json, .. } = &step {
+            self.row_bytes += json.len() as u64;
+        }
         if step == Step::NeedsInput && self.context.text.fill()? {
             return Ok(Step::Working);
         }
@@ -148,7 +153,7 @@ impl Reader {
         let is_long = self.context.text.bytes().len() > LONG_BYTES;
         match &self.parser {
             Parser::Unknown => false,
-            Parser::Json(json) => is_long && !json.only_splits(),
+            Parser::Json(_) => is_long,
             Parser::Table(table) => table.is_next_step_long(&self.context.text),
         }
     }
@@ -159,6 +164,13 @@ impl Reader {
         let Context { text, keys, .. } = &self.context;
         let table = if let Parser::Table(table) = &self.parser { table.held_bytes() } else { 0 };
         text.input.held_bytes() + text.bytes().len() + keys.held_bytes() + table
+    }
+
+    /// Returns how many bytes decompression or conversion has added to the input so far.
+    #[must_use]
+    pub fn added_bytes(&self) -> u64 {
+        let (consumed, produced) = self.context.text.input.sizes();
+        produced.max(self.row_bytes).saturating_sub(consumed)
     }
 
     /// Returns the line on which the unread text starts.

@@ -89,6 +89,8 @@ pub struct PacedBody {
     memory: Arc<MemoryShare>,
     /// `None` without a socket, as in tests.
     connection: Option<Arc<Connection>>,
+    /// When the client was first paused while the body held much memory.
+    first_pause: Option<Moment>,
 }
 
 impl PacedBody {
@@ -97,7 +99,7 @@ impl PacedBody {
         let state = state_of(request);
         let connection = Connection::of(request);
         let (payload, pace) = (payload.take(), Pace::default());
-        Self { payload, state, pace, memory, connection }
+        Self { payload, state, pace, memory, connection, first_pause: None }
     }
 
     /// Sets the memory charged for this body to `kept` bytes.
@@ -111,6 +113,28 @@ impl PacedBody {
     /// `SERVER_BUSY`.
     pub async fn grow(&self, kept: usize) -> Result<(), Problem> {
         if kept as u64 > self.memory.bytes() { self.reserve(kept as u64).await } else { Ok(()) }
+    }
+
+    /// Waits for `pause`, which keeps the client within its limits. A body that holds much memory
+    /// can be evicted meanwhile, like one that arrives slowly.
+    pub(crate) async fn pause(
+        &mut self,
+        pause: impl Future<Output = Result<(), Problem>>,
+    ) -> Result<(), Problem> {
+        /// More than the rest of a chunk, which any paused body may hold.
+        const MUCH_BYTES: u64 = 1 << 20;
+        if self.memory.bytes() <= MUCH_BYTES {
+            return pause.await;
+        }
+        // Each pause may be too short to be evicted, so the wait counts from the first.
+        let now = self.state.parts.env.now();
+        let since = *self.first_pause.get_or_insert(now);
+        let _wait = Wait::begin(&self.state.admission.waiting, &self.memory, since, None);
+        tokio::select! {
+            biased;
+            () = self.memory.revoked() => Err(self.cut_off()),
+            paused = pause => paused,
+        }
     }
 
     async fn reserve(&self, bytes: u64) -> Result<(), Problem> {

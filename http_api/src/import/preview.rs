@@ -10,10 +10,10 @@ const MAX_BYTES: u64 = 64 << 10;
 
 /// The first rows of a dry run.
 #[derive(Debug, Default)]
-pub struct Preview {
-    pub rows: Vec<ExportRow>,
+pub(crate) struct Preview {
+    pub(crate) rows: Vec<ExportRow>,
     /// Covers all rows that would be written.
-    pub sum: RawChecksum,
+    pub(crate) sum: RawChecksum,
 }
 
 impl Preview {

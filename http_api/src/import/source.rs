@@ -5,14 +5,16 @@ use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use troupe_files::{Cause, Error, Options, Reader, Step};
+use troupe_files::{Cause, Error, Format, Options, Reader, Step};
 use troupe_types::Code;
 
 pub(super) struct Source {
     body: PacedBody,
     /// Shared with the blocking pool during a long step.
-    pub(super) reader: Arc<Mutex<Reader>>,
+    reader: Arc<Mutex<Reader>>,
     max: usize,
+    /// How much of the file's expansion has counted towards the user's limit on bytes.
+    billed: u64,
 }
 
 impl Source {
@@ -28,11 +30,11 @@ impl Source {
         };
         let max = call.state.parts.config.limits.import_line.as_usize();
         let settings = options.check(max).map_err(|error| problem(&error, max))?;
-        Ok(Self { body, reader: Arc::new(Mutex::new(Reader::new(settings))), max })
+        Ok(Self { body, reader: Arc::new(Mutex::new(Reader::new(settings))), max, billed: 0 })
     }
 
     /// Takes the reader's next step. An error comes with a line before which all rows were returned.
-    pub(super) async fn step(&self, call: &Call) -> Result<Step, (Problem, u64)> {
+    pub(super) async fn step(&mut self, call: &Call) -> Result<Step, (Problem, u64)> {
         let is_long = self.reader.lock().has_long_step();
         let step = if is_long {
             let reader = self.reader.clone();
@@ -41,7 +43,30 @@ impl Source {
         } else {
             self.reader.lock().step()
         };
+        self.bill(call);
         step.map_err(|error| (problem(&error, self.max), error.line.min(self.line())))
+    }
+
+    /// The connection counts only the bytes that arrive, which would let gzip multiply a user's rate.
+    fn bill(&mut self, call: &Call) {
+        let added = self.reader.lock().added_bytes();
+        if added > self.billed {
+            call.caller().charge_bytes(added - self.billed, call.state.parts.env.now());
+            self.billed = added;
+        }
+    }
+
+    /// Waits until the user is within its limits on bytes.
+    pub(super) async fn pace(&mut self, call: &Call) -> Result<(), Problem> {
+        self.body.pause(call.pace()).await
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.reader.lock().format()
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        self.reader.lock().notes().to_vec()
     }
 
     pub(super) fn line(&self) -> u64 {

@@ -182,3 +182,11 @@ fn a_small_integer_in_a_request_has_a_maximum() {
         }
     }
 }
+
+#[test]
+fn an_import_takes_rows_or_any_file() {
+    let document = json();
+    let content = &document["paths"]["/v1/kv/import"]["post"]["requestBody"]["content"];
+    assert!(content["application/x-ndjson"].is_object(), "{content}");
+    assert!(content["application/octet-stream"].is_object(), "{content}");
+}

@@ -10,7 +10,7 @@ use crate::export::{error_line, ndjson};
 use crate::gate::audit;
 use crate::gate::body::{BodyKind, BodyStream};
 use crate::gate::call::Call;
-use crate::import::{Finished, Import, Stopped};
+use crate::import::{Finished, Import, Stopped, Summary};
 use crate::json::lines::ImportLine;
 use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
 use crate::json::request::ImportRow;
@@ -80,7 +80,7 @@ const IMPORT: Operation = Operation {
     summary: "Import rows or documents",
     params: PARAMS,
     body: BodyKind::Lines,
-    takes: Content::Lines(schema::<ImportRow>),
+    takes: Content::OneOf(&[Content::Lines(schema::<ImportRow>), Content::Bytes]),
     replies: &[Reply {
         status: 200,
         about: "Progress lines, followed by the result.",
@@ -153,7 +153,8 @@ async fn run(
     // Owns the import, so that its buffers are freed even if the client never reads the last line.
     let work = async move {
         let ended = import.run().await.inspect_err(|stopped| on_error(&stopped.problem));
-        last_line(import.done.get(), ended, request)
+        let done = import.done.get();
+        last_line(done, ended, import.into_summary(), request)
     };
     tokio::pin!(work);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
@@ -175,9 +176,15 @@ async fn run(
     }
 }
 
-fn last_line(done: RawChecksum, ended: Result<Finished, Stopped>, request: u64) -> Bytes {
+fn last_line(
+    done: RawChecksum,
+    ended: Result<Finished, Stopped>,
+    summary: Summary,
+    request: u64,
+) -> Bytes {
     match ended {
-        Ok(Finished { expired, verified, format, notes, preview }) => {
+        Ok(Finished { expired, verified }) => {
+            let Summary { format, notes, preview } = summary;
             let sum = preview.as_ref().map_or(done, |preview| preview.sum);
             line(&ImportEnd {
                 done: true,

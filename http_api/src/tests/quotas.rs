@@ -253,6 +253,22 @@ async fn a_paused_import_holds_no_memory() {
     server.stop(false).await;
 }
 
+#[actix_web::test]
+async fn what_a_compressed_import_expands_to_counts_towards_the_rate() {
+    let (server, ann) = limited(json!({ "bytes_per_second": 10_000 })).await;
+    // A few hundred bytes that expand to half a million spaces.
+    let body = include_bytes!("../../files/testdata/spaces.gz").repeat(5);
+    let mut client = Client::connect(&server);
+    client.send(&format!(
+        "POST /v1/kv/import HTTP/1.1\r\nauthorization: Bearer {ann}\r\ncontent-length: 9999\r\n"
+    ));
+    client.0.write_all(&body).unwrap();
+    let (account, env) = (account_of(server.state(), &ann), &server.state().parts.env);
+    until("the user is in debt", || account.pause(env.now()).as_secs() >= 10).await;
+    drop(client);
+    server.stop(false).await;
+}
+
 /// Regression: it wrote after every read, which doubled the p99 of other clients.
 #[actix_web::test]
 async fn a_throttled_import_still_writes_large_batches() {

@@ -81,8 +81,7 @@ pub(super) async fn export(
     to: Option<&Path>,
     format: OutputFormat,
 ) -> Result<(), CliError> {
-    let mut kind = file_type(to)?;
-    kind.delimiter = kind.delimiter.or((format == OutputFormat::Csv).then_some(b','));
+    let kind = file_type(to, format)?;
     let lines = lines(client.stream(request).await?);
     let mut output = ExportFile::new(output(to)?, to, kind)?;
     let ended = copy(lines, &mut output).await;

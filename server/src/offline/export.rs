@@ -1,7 +1,7 @@
 //! `troupe data export`: writes one keyspace in the format of `troupe kv export`.
 use super::rows::{Rows, key_name, keyspace_name};
 use super::{Findings, latest, open_replayed};
-use crate::cli::{DataExportArgs, SpaceName};
+use crate::cli::{DataExportArgs, OutputFormat, SpaceName};
 use crate::error::CliError;
 use crate::output::{ExportFile, Progress, file_type, output_error};
 use std::fs::File;
@@ -13,8 +13,8 @@ use troupe_types::command::RawChecksum;
 use troupe_types::key::{PREFIX_LEN, prefix_end, raw_range, txn_range};
 use troupe_types::{KeyRange, UnixMillis};
 
-pub(super) fn run(args: &DataExportArgs) -> Result<(), CliError> {
-    let (range, kind) = (range(args)?, file_type(args.to.as_deref())?);
+pub(super) fn run(args: &DataExportArgs, format: OutputFormat) -> Result<(), CliError> {
+    let (range, kind) = (range(args)?, file_type(args.to.as_deref(), format)?);
     let (stopped, replayed, mut problems) = open_replayed(&args.data)?;
     let rows = Rows::of(&stopped)?;
     let mut output = ExportFile::new(output(args)?, args.to.as_deref(), kind)?;

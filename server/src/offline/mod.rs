@@ -38,7 +38,7 @@ pub fn run(command: &DataCommand, format: OutputFormat) -> Result<(), CliError> 
     match command {
         DataCommand::Inspect { data } => inspect::run(data, format),
         DataCommand::Verify { data } => verify::run(data, format),
-        DataCommand::Export(args) => export::run(args),
+        DataCommand::Export(args) => export::run(args, format),
     }
 }
 

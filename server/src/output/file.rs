@@ -1,5 +1,6 @@
 //! Writes the lines of an export in the format that the file's name asks for.
 use super::output_error;
+use crate::cli::OutputFormat;
 use crate::error::CliError;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -8,10 +9,15 @@ use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::path::Path;
 use troupe_files::export::{Columns, FileType};
 
-/// Returns the format for the file at `path`, or for stdout.
-pub(crate) fn file_type(path: Option<&Path>) -> Result<FileType, CliError> {
+/// Returns the format for the file at `path`, or for stdout. The name decides unless `-o` does.
+pub(crate) fn file_type(path: Option<&Path>, format: OutputFormat) -> Result<FileType, CliError> {
     let name = path.and_then(Path::file_name).unwrap_or_default().to_string_lossy();
-    FileType::of(&name).map_err(|error| CliError::Usage(error.to_string()))
+    let kind = match format {
+        OutputFormat::Table => FileType::of(&name),
+        OutputFormat::Json | OutputFormat::Ndjson => Ok(FileType::json_lines(&name)),
+        OutputFormat::Csv => FileType::csv(&name),
+    };
+    kind.map_err(|error| CliError::Usage(error.to_string()))
 }
 
 enum Sink {

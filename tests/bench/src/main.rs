@@ -89,6 +89,9 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode, CliError> {
+    if cli.output == OutputFormat::Csv {
+        return Err(CliError::Usage("benchmarks have no -o csv; use -o json".to_owned()));
+    }
     match cli.command {
         Command::Run(args) => in_runtime(run_matrix(&args, cli.output)),
         Command::Split(args) => {
@@ -193,6 +196,6 @@ fn print(result: &RunResult, format: OutputFormat) -> Result<(), CliError> {
             write_stdout(report::goal_lines(&groups::groups(result)).as_bytes())
         }
         OutputFormat::Json => write_line(&format!("{:#}", json())),
-        OutputFormat::Ndjson => write_line(&json().to_string()),
+        OutputFormat::Ndjson | OutputFormat::Csv => write_line(&json().to_string()),
     }
 }

@@ -96,7 +96,7 @@ pub async fn run(args: &QueryArgs, format: OutputFormat) -> Result<(), CliError>
     write_line(&match format {
         OutputFormat::Table => results.markdown(),
         OutputFormat::Json => format!("{:#}", json!(results)),
-        OutputFormat::Ndjson => json!(results).to_string(),
+        OutputFormat::Ndjson | OutputFormat::Csv => json!(results).to_string(),
     })
 }
 

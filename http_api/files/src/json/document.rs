@@ -1,7 +1,7 @@
 //! Makes a row of a JSON document, whose key is among its fields.
 use super::syntax::{compact, member, members, string};
 use crate::error::{Cause, Error, MAX_LISTED, listed, quoted};
-use crate::keys::ROW_NUMBER;
+use crate::keys::{ROW_NUMBER, join};
 use crate::reader::Context;
 
 pub(super) fn row(json: &str, line: u64, context: &mut Context) -> Result<String, Error> {
@@ -10,8 +10,8 @@ pub(super) fn row(json: &str, line: u64, context: &mut Context) -> Result<String
         ROW_NUMBER => Ok(keys.row_number()),
         field => key_part(json, field).map_err(|it| Error::new(line, Cause::Option("key"), it)),
     };
-    let parts = settings.key.iter().map(part).collect::<Result<Vec<_>, _>>()?;
-    let key = string(&keys.add(&parts, line, notes)?);
+    let key = join(settings.key.iter().map(part), line, settings.max_record_bytes)?;
+    let key = string(&keys.add(key, line, notes)?);
     Ok(format!(r#"{{"key":{key},"value":{{"json":{}}}}}"#, compact(json)))
 }
 

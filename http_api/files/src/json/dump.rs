@@ -1,5 +1,5 @@
 //! Makes rows of the dumps of etcd and Consul. Both encode values in base64, and etcd also its keys.
-use super::syntax::{check, member, string};
+use super::syntax::{check, member, members, string};
 use crate::error::{Cause, Error};
 use crate::notes::Notes;
 use serde::Deserialize;
@@ -16,7 +16,7 @@ impl Envelope {
     pub(super) fn name(&mut self, json: &[u8], line: u64) -> Result<(), Error> {
         let name = check(json, line)?.trim_matches('"');
         self.is_at = ["header", "kvs", "more", "count"].into_iter().find(|known| *known == name);
-        self.is_at.map(|_| ()).ok_or_else(|| not_a_dump(line))
+        self.is_at.map(|_| ()).ok_or_else(|| not_a_dump(line, "etcd"))
     }
 
     pub(super) fn value(&mut self, json: &[u8], line: u64, notes: &mut Notes) -> Result<(), Error> {
@@ -25,7 +25,7 @@ impl Envelope {
             (Some("more"), "true") => {
                 notes.add("more", line, || "etcd had more keys than this dump holds".to_owned());
             }
-            (Some("kvs"), list) if list != "null" => return Err(not_a_dump(line)),
+            (Some("kvs"), list) if list != "null" => return Err(not_a_dump(line, "etcd")),
             _ => {}
         }
         Ok(())
@@ -38,13 +38,15 @@ impl Envelope {
     }
 
     pub(super) fn close(&mut self, line: u64) -> Result<(), Error> {
-        if std::mem::take(&mut self.is_dump) { Ok(()) } else { Err(not_a_dump(line)) }
+        if std::mem::take(&mut self.is_dump) { Ok(()) } else { Err(not_a_dump(line, "etcd")) }
     }
 }
 
-fn not_a_dump(line: u64) -> Error {
-    let message = "this is neither a row nor a dump of etcd; to import documents, name their key \
-                   field with --key";
+fn not_a_dump(line: u64, source: &str) -> Error {
+    let message = format!(
+        "this is neither a row nor a dump of {source}; to import documents, name their key field \
+         with --key"
+    );
     Error::new(line, Cause::Option("key"), message)
 }
 
@@ -86,14 +88,28 @@ pub(super) fn etcd_row(json: &str, line: u64, notes: &mut Notes) -> Result<Strin
     Ok(entry.row(&format!(r#"{{"b64":{}}}"#, string(&entry.key))))
 }
 
-/// Returns whether the first record of a file comes from Consul. A row never has flags.
+/// Returns whether a record has all the members that Consul writes, and no others.
 pub(super) fn is_consul(record: &[u8]) -> bool {
-    let has = |json: &str, names: [&str; 2]| names.iter().any(|it| member(json, it).is_some());
-    let names = [["flags", "Flags"], ["key", "Key"], ["value", "Value"]];
-    std::str::from_utf8(record).is_ok_and(|json| names.into_iter().all(|it| has(json, it)))
+    const REQUIRED: [[&str; 2]; 3] = [["flags", "Flags"], ["key", "Key"], ["value", "Value"]];
+    const OPTIONAL: [&str; 6] =
+        ["LockIndex", "CreateIndex", "ModifyIndex", "Session", "Namespace", "Partition"];
+    // A row has no flags, and need not be parsed here.
+    if memchr::memmem::find(record, b"lags\"").is_none() {
+        return false;
+    }
+    let (mut found, mut has_others) = ([false; REQUIRED.len()], false);
+    let visit = |name: String, _| match REQUIRED.iter().position(|it| it.contains(&name.as_str())) {
+        Some(at) => found[at] = true,
+        None => has_others |= !OPTIONAL.iter().any(|it| it.eq_ignore_ascii_case(&name)),
+    };
+    let is_object = std::str::from_utf8(record).is_ok_and(|json| members(json, visit));
+    is_object && !has_others && !found.contains(&false)
 }
 
 pub(super) fn consul_row(json: &str, line: u64, notes: &mut Notes) -> Result<String, Error> {
+    if !is_consul(json.as_bytes()) {
+        return Err(not_a_dump(line, "Consul"));
+    }
     let entry = Entry::parse(json, line, "Consul")?;
     if entry.flags.is_some_and(|flags| flags != 0) {
         notes.add("flags", line, || "Consul's flags were not imported".to_owned());

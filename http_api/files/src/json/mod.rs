@@ -9,6 +9,7 @@ pub(crate) mod syntax;
 use self::scanner::Scanner;
 use crate::error::{Cause, Error, quoted};
 use crate::reader::{Context, Format, Step};
+use crate::text::line_ends;
 use bytes::Bytes;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -31,6 +32,8 @@ pub(crate) struct Json {
     /// `None` until the first record tells rows from a dump of Consul.
     pub(crate) format: Option<Format>,
     expect: Expect,
+    /// Whether a record or a bracket has been read.
+    has_begun: bool,
     /// Present within a record.
     scanner: Option<Scanner>,
     envelope: dump::Envelope,
@@ -41,14 +44,10 @@ impl Json {
         Self {
             format,
             expect: Expect::TopLevel,
+            has_begun: false,
             scanner: None,
             envelope: dump::Envelope::default(),
         }
-    }
-
-    /// Returns whether the current record will be passed on without being parsed.
-    pub(crate) fn only_splits(&self) -> bool {
-        self.format == Some(Format::Rows) && !self.scanner.is_some_and(|it| it.has_line_feed)
     }
 
     pub(crate) fn step(&mut self, context: &mut Context) -> Result<Step, Error> {
@@ -67,7 +66,19 @@ impl Json {
             let error = syntax::early_error(&text.bytes()[..max], line);
             return Err(error.unwrap_or_else(|| Error::long_record(line, length)));
         }
-        if end.is_none() && !text.has_ended {
+        let mut is_complete = end.is_some();
+        if is_complete && self.expect == Expect::TopLevel && !scanner.is_cut {
+            // A line with junk after its record must have no effect.
+            let next = scanner.skip_spaces(text.bytes());
+            if next > max {
+                return Err(Error::long_record(line, next));
+            }
+            match text.bytes().get(next) {
+                Some(byte) => check_follower(&text.bytes()[..length], *byte, line)?,
+                None => is_complete = false,
+            }
+        }
+        if !is_complete && !text.has_ended {
             self.scanner = Some(scanner);
             return Ok(Step::NeedsInput);
         }
@@ -125,7 +136,9 @@ impl Json {
                 }
             }
             let byte = text.bytes()[0];
-            let Some(expect) = self.after(byte, text.line)? else { return Ok(None) };
+            let expect = self.after(byte, text.line)?;
+            self.has_begun = true;
+            let Some(expect) = expect else { return Ok(None) };
             self.expect = expect;
             text.skip(1);
             if byte != b',' {
@@ -140,6 +153,11 @@ impl Json {
         let wrong = |message: String| Err(Error::new(line, Cause::Json, message));
         Ok(Some(match (self.expect, byte) {
             (Expect::TopLevel, b'{') if is_etcd => Expect::Name,
+            (Expect::TopLevel, b'[') if self.has_begun => {
+                let message = "an array must be the whole file; to import one array per line, \
+                               wrap each in an object";
+                return wrong(message.to_owned());
+            }
             (Expect::TopLevel, b'[') if !is_etcd => Expect::FirstElement,
             (Expect::FirstElement | Expect::AfterElement, b']') if is_etcd => Expect::AfterMember,
             (Expect::FirstElement | Expect::AfterElement, b']') => Expect::TopLevel,
@@ -185,4 +203,16 @@ impl Json {
         };
         Ok(row.into())
     }
+}
+
+/// Checks the first `byte` after the spaces behind a `record` that is not in an array.
+fn check_follower(record: &[u8], byte: u8, line: u64) -> Result<(), Error> {
+    let message = match byte {
+        b'\r' | b'\n' | b'{' => return Ok(()),
+        _ if byte == BYTE_ORDER_MARK[0] => return Ok(()),
+        b',' => "trailing comma",
+        _ => "there is more text after the closing bracket",
+    };
+    syntax::check(record, line)?;
+    Err(Error::new(line + line_ends(record, false), Cause::Json, message))
 }

@@ -4,6 +4,7 @@
 #[derive(Clone, Copy, Default)]
 pub(super) struct Scanner {
     position: usize,
+    end: Option<usize>,
     depth: usize,
     is_in_string: bool,
     pub(super) has_line_feed: bool,
@@ -15,6 +16,21 @@ impl Scanner {
     /// Returns the length of the value that `text` starts with, or `None` if it needs more text. The
     /// text must not start with whitespace, a comma or a closing bracket.
     pub(super) fn find_end(&mut self, text: &[u8]) -> Option<usize> {
+        if self.end.is_none() {
+            self.end = self.scan(text);
+            self.position = self.end.unwrap_or(self.position);
+        }
+        self.end
+    }
+
+    /// Returns the position after the spaces that follow the value, whose end must be known.
+    pub(super) fn skip_spaces(&mut self, text: &[u8]) -> usize {
+        let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\x0c');
+        self.position += text[self.position..].iter().take_while(is_space).count();
+        self.position
+    }
+
+    fn scan(&mut self, text: &[u8]) -> Option<usize> {
         if !matches!(text[0], b'{' | b'[' | b'"') {
             let is_end = |byte: &u8| matches!(byte, b',' | b']' | b'}' | b'\r' | b'\n');
             let from = std::mem::replace(&mut self.position, text.len());

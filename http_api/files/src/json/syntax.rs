@@ -101,3 +101,13 @@ pub(crate) fn member<'a>(json: &'a str, name: &str) -> Option<&'a str> {
 pub(crate) fn string(text: &str) -> String {
     serde_json::to_string(text).expect("invariant: any text is a JSON string")
 }
+
+/// Returns the length of [`string`]'s result without building it.
+pub(crate) fn string_bytes(text: &str) -> usize {
+    let escaped = |byte: u8| match byte {
+        b'"' | b'\\' | b'\x08' | b'\t' | b'\n' | b'\x0c' | b'\r' => 2,
+        0..0x20 => 6,
+        _ => 1,
+    };
+    text.bytes().map(escaped).sum::<usize>() + 2
+}

@@ -5,8 +5,8 @@ use super::number::{self, Decimal};
 use super::records::{Record, Splitter};
 use crate::error::{Cause, Error, listed, quoted};
 use crate::export::{EXPIRY_COLUMN, KEY_COLUMN, VALUE_COLUMN, bytes_json, unguarded};
-use crate::json::syntax::string;
-use crate::keys::{Keys, ROW_NUMBER};
+use crate::json::syntax::{string, string_bytes};
+use crate::keys::{Keys, ROW_NUMBER, join};
 use crate::notes::Notes;
 use crate::options::Settings;
 use std::borrow::Cow;
@@ -58,7 +58,7 @@ impl Layout {
             }
         };
         let text = settings.text.iter().map(|name| find("text", name));
-        let text = text.collect::<Result<Vec<_>, _>>()?;
+        let text = text.collect::<Result<BTreeSet<_>, _>>()?;
         let is_export = names[0] == KEY_COLUMN && key == [Some(0)];
 
         let rows = &sample.rows[header.map_or(0, |at| at + 1)..];
@@ -82,11 +82,12 @@ impl Layout {
         Ok((Self { splitter, columns, width, key, is_export, bytes }, end))
     }
 
-    /// Converts a record that starts on `line`. Returns `None` if it holds no data.
+    /// Converts a record that starts on `line`. Returns `None` if it holds no data. Escapes and
+    /// names make a row longer than its record, so its fields must fit `max` too.
     pub(super) fn row(
         &mut self,
         record: &Record,
-        line: u64,
+        (line, max): (u64, usize),
         keys: &mut Keys,
         notes: &mut Notes,
     ) -> Result<Option<String>, Error> {
@@ -98,8 +99,9 @@ impl Layout {
             Some(at) => self.key_part(cell(at), at, line),
             None => Ok(keys.row_number()),
         };
-        let parts = self.key.iter().map(part).collect::<Result<Vec<_>, _>>()?;
-        let key = keys.add(&parts, line, notes)?;
+        let key = join(self.key.iter().map(part), line, max)?;
+        let key = keys.add(key, line, notes)?;
+        self.check_size(record, line, max)?;
         let (mut fields, mut whole, mut expiry) = (String::new(), "", String::new());
         let place = (line, self.splitter.delimiter);
         for (column, cell) in self.columns.iter_mut().zip(&record.cells) {
@@ -120,6 +122,11 @@ impl Layout {
             };
             let json = match unguarded(&cell) {
                 text if self.is_export && text.len() < cell.len() => string(text),
+                // Troupe writes numbers and booleans as JSON does, so other spellings were text.
+                _ if self.is_export && column.decimal == Some(Decimal::Point) => {
+                    let json = column.json(&cell, place, notes)?;
+                    if json == cell { json } else { string(&cell) }
+                }
                 _ => column.json(&cell, place, notes)?,
             };
             let comma = if fields.is_empty() { "" } else { "," };
@@ -135,6 +142,15 @@ impl Layout {
             }
         };
         Ok(Some(format!(r#"{{"key":{key},"value":{value}{expiry}}}"#)))
+    }
+
+    fn check_size(&self, record: &Record, line: u64, max: usize) -> Result<(), Error> {
+        let fields = self.columns.iter().zip(&record.cells).filter(|(_, cell)| !cell.is_empty());
+        let bytes = fields.map(|(column, cell)| string_bytes(&column.name) + string_bytes(cell));
+        match bytes.sum::<usize>() {
+            bytes if bytes > max => Err(Error::long_record(line, bytes)),
+            _ => Ok(()),
+        }
     }
 
     /// Checks the shape of a record.

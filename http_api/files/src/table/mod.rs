@@ -30,9 +30,9 @@ impl Table {
     pub(crate) fn is_next_step_long(&self, text: &Text) -> bool {
         const LONG_SAMPLE_BYTES: usize = 4 << 10;
         const LONG_RECORD_BYTES: usize = 64 << 10;
-        match self.layout {
+        match &self.layout {
             None => text.bytes().len() > LONG_SAMPLE_BYTES,
-            Some(_) => self.retry_at > LONG_RECORD_BYTES,
+            Some(layout) => self.retry_at + layout.bytes > LONG_RECORD_BYTES,
         }
     }
 
@@ -78,7 +78,7 @@ impl Table {
             Some(_) | None => return Err(Error::long_record(line, length)),
         };
         text.skip(record.bytes);
-        let row = layout.row(&record, line, keys, notes)?;
+        let row = layout.row(&record, (line, max), keys, notes)?;
         Ok(row.map_or(Step::Skipped, |json| Step::Row { line, json: json.into() }))
     }
 

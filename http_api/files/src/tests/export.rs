@@ -43,3 +43,27 @@ fn text_in_a_result_never_becomes_a_formula() {
     );
     assert_eq!(csv_line(b"[null]").unwrap(), "\"\"\n");
 }
+
+#[test]
+fn a_chosen_format_overrides_the_name_or_is_refused() {
+    assert_eq!(FileType::json_lines("x.csv"), FileType::default());
+    assert!(FileType::json_lines("x.csv.gz").is_gzip);
+    for name in ["", "x.txt", "x.csv.gz"] {
+        assert_eq!(FileType::csv(name).unwrap().delimiter, Some(b','));
+    }
+    for name in ["x.tsv", "x.ndjson.gz", "x.xlsx"] {
+        assert!(FileType::csv(name).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn text_that_resembles_a_number_comes_back_as_text() {
+    let values = ["1", "2.50", "true", r#""1,234""#, r#"".5""#, r#""TRUE""#];
+    let lines = Vec::from_iter(
+        values
+            .iter()
+            .enumerate()
+            .map(|(at, value)| super::document(&format!("k{at}"), &format!(r#"{{"x":{value}}}"#))),
+    );
+    assert_eq!(super::rows(table(&lines, b','), crate::Options::default()), lines);
+}

@@ -16,10 +16,12 @@ fn a_row_on_one_line_is_passed_on_unchanged() {
 
 #[test]
 fn indented_and_joined_files_are_read() {
-    let file = "{\n  \"key\": \"a b\",\n  \"value\": \"1\"\n}\n\u{feff}[]\n[{\"key\":\"c\",\"value\":\"\"}]";
+    let file =
+        "[{\n  \"key\": \"a b\",\n  \"value\": \"1\"\n}]\n\u{feff}{\"key\":\"c\",\n\"value\":\"\"}";
     let expected = [r#"{"key":"a b","value":"1"}"#, r#"{"key":"c","value":""}"#];
     assert_eq!(rows(file, Options::default()), expected);
     assert_eq!(rows("", Options::default()), [""; 0]);
+    assert_eq!(rows("[]", Options::default()), [""; 0]);
 }
 
 #[test]
@@ -76,4 +78,48 @@ fn documents_are_not_mistaken_for_dumps() {
     }
     let json = r#"{"key":"a","flags":0,"value":"ZGIx"}"#;
     assert_eq!(rows(format!("[{json}]"), by("key")), [document("a", json)]);
+}
+
+#[test]
+fn a_line_with_junk_after_its_row_yields_nothing() {
+    let row = r#"{"key":"a","value":"1"}"#;
+    for (junk, message) in [(",\n", "trailing comma"), (" junk", "more text"), ("}", "more text")] {
+        let read = read(format!("{row}{junk}"), Options::default());
+        let error = read.error.unwrap();
+        assert!(read.rows.is_empty() && error.line == 1 && error.message.contains(message));
+    }
+    assert_eq!(rows(format!("{row} \t\n{row}{row} "), Options::default()), [row; 3]);
+}
+
+#[test]
+fn a_row_waits_for_the_end_of_its_line_and_no_longer() {
+    let mut reader = Reader::new(Options::default().check(MAX_RECORD).unwrap());
+    let mut after = |chunk: &'static str| {
+        reader.push(Some(chunk.into()));
+        std::iter::repeat_with(|| reader.step().unwrap()).find(|it| *it != Step::Working).unwrap()
+    };
+    assert_eq!(after(r#"{"key":"a","value":"1"} "#), Step::NeedsInput);
+    assert!(matches!(after("\n"), Step::Row { line: 1, .. }));
+}
+
+#[test]
+fn lines_of_arrays_are_not_flattened() {
+    for file in ["[1,2]\n[3,4]\n", "{}\n[3,4]\n"] {
+        fails(file, by("@row"), &["line 2:", "one array per line"]);
+    }
+}
+
+#[test]
+fn a_document_with_flags_is_not_a_dump_of_consul() {
+    let json = r#"{"key":"a","value":"blue","flags":0,"owner":"x"}"#;
+    let alone = read(json, Options::default());
+    assert_eq!((alone.format, alone.rows), (Format::Rows, vec![json.to_owned()]));
+    let entry = r#"{"LockIndex":0,"Key":"a","Flags":0,"Value":"","CreateIndex":1,"ModifyIndex":1}"#;
+    fails(format!("[{entry},\n{json}]"), Options::default(), &["line 2:", "Consul", "--key"]);
+}
+
+/// The gateway answers `BAD_JSON` for this cause.
+#[test]
+fn one_word_is_bad_json() {
+    assert_eq!(read("x", Options::default()).error.unwrap().cause, crate::Cause::Json);
 }

@@ -89,7 +89,6 @@ fn a_long_line_is_freed_while_the_import_goes_on() {
     assert!(line.is_unique());
 }
 
-/// A paused import cannot be evicted.
 #[test]
 fn blank_lines_are_reported_and_hold_no_memory() {
     let mut reader = Reader::new(Options::default().check(MAX_RECORD).unwrap());
@@ -100,4 +99,72 @@ fn blank_lines_are_reported_and_hold_no_memory() {
         assert_eq!((step, reader.line()), (Some(Step::Skipped), line));
     }
     assert_eq!(reader.held_bytes(), 0);
+}
+
+#[test]
+fn lists_of_names_are_bounded() {
+    let names = |count: usize| vec!["a"; count].join(",");
+    assert!(by(&names(16)).check(MAX_RECORD).is_ok());
+    assert_eq!(by(&names(17)).check(MAX_RECORD).unwrap_err().cause, Cause::Option("key"));
+    let text = Options { text: Some(&names(1025)), ..by("a") }.check(MAX_RECORD);
+    assert_eq!(text.unwrap_err().cause, Cause::Option("text"));
+}
+
+/// Returns a table whose short record makes a row of `columns` KB.
+fn wide_table(columns: usize) -> String {
+    let names: String = (0..columns).map(|at| format!(",c{at:0999}")).collect();
+    format!("id{names}\n1{}\n", ",x".repeat(columns))
+}
+
+#[test]
+fn a_record_cannot_grow_into_a_row_above_the_limit() {
+    let (plain, escaped) = ("x".repeat(400_000), "\u{1}".repeat(200_000));
+    for (file, key) in [
+        (format!("id,x\n1,a\n2,{escaped}\n"), "id"),
+        (format!("_key,_value\na,a\nb,{escaped}\n"), "_key"),
+        (format!("id,x\n1,a\n{plain},a\n"), "id,id,id"),
+        (format!("{{\"id\":1}}\n\n{{\"id\":\"{plain}\"}}"), "id,id,id"),
+    ] {
+        let (read, _) = read_in_chunks(file.as_bytes(), by(key).check(MAX_RECORD).unwrap(), 4096);
+        let error = read.error.unwrap();
+        assert!(matches!(error.cause, Cause::LongRecord(_)) && error.line == 3, "{error}");
+    }
+    let file = wide_table(100);
+    let (read, _) = read_in_chunks(file.as_bytes(), by("id").check(100_400).unwrap(), 4096);
+    assert!(matches!(read.error.unwrap(), Error { line: 2, cause: Cause::LongRecord(_), .. }));
+}
+
+/// Returns the reader after the file's last row, and whether that row's step was announced as long.
+fn after_last_row(file: Vec<u8>, options: Options<'_>) -> (Reader, bool) {
+    let (mut reader, mut was_long) = (Reader::new(options.check(MAX_RECORD).unwrap()), false);
+    reader.push(Some(file.into()));
+    reader.push(None);
+    loop {
+        let is_long = reader.has_long_step();
+        match reader.step().unwrap() {
+            Step::Row { .. } => was_long = is_long,
+            Step::End => return (reader, was_long),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn long_steps_are_announced() {
+    let long = "x".repeat(300_000);
+    let row = format!("{{\"key\":\"a\",\"value\":\"\"}}\n{{\"value\":\"{long}\"}}\n");
+    assert!(after_last_row(row.into(), Options::default()).1);
+    assert!(after_last_row(wide_table(100).into(), by("id")).1);
+    assert!(!after_last_row(wide_table(2).into(), by("id")).1);
+}
+
+#[test]
+fn expansion_is_reported() {
+    let added = |file: Vec<u8>, options| after_last_row(file, options).0.added_bytes();
+    let rows = "{\"key\":\"a\",\"value\":\"b\"}\n".repeat(1000);
+    let compressed = gzip(rows.as_bytes());
+    let expected = (rows.len() - compressed.len()) as u64;
+    assert_eq!(added(compressed, Options::default()), expected);
+    assert_eq!(added(rows.into(), Options::default()), 0);
+    assert!(added((wide_table(1) + &"1,x\n".repeat(100)).into(), by("@row")) > 100_000);
 }
