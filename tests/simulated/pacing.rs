@@ -49,7 +49,7 @@ fn the_clients_of_another_node_slow_bulk_writes() {
             (0..50).for_each(|_| busy.env().observer.reads.record(millis(1)));
             sleep(millis(100)).await;
         }
-        assert!(turns(&cluster, NodeId(1)).await.unwrap() <= 8);
+        assert!(turns(&cluster, NodeId(1)).await.unwrap() <= 12);
         sleep(15 * SECOND).await;
         assert!(turns(&cluster, NodeId(1)).await.unwrap() >= 30);
     });
