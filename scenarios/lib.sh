@@ -20,6 +20,9 @@ set -Eeuo pipefail
 : "${TROUPE_URLS:?run me with: troupe scenario run}"
 read -r -a NODE_URLS <<<"$TROUPE_URLS"
 export PYTHONDONTWRITEBYTECODE=1
+# Scenarios in Python can `import troupe`.
+PYTHONPATH=$(realpath -m "$(dirname "${BASH_SOURCE[0]}")/../http_api/python")${PYTHONPATH:+:$PYTHONPATH}
+export PYTHONPATH
 BASE=${NODE_URLS[0]}
 STATUS=
 BODY=

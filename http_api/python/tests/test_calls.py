@@ -1,0 +1,113 @@
+"""What each call does when no message is lost."""
+
+import random
+import unittest
+from itertools import islice
+
+from cluster import DOWN, URLS
+from troupe import Client, LockLost, OutcomeUnknown, Refused, Row, TimedOut
+
+
+class Calls(unittest.TestCase):
+    def setUp(self):
+        self.db = Client([DOWN, *URLS])
+        self.addCleanup(self.db.close)
+        self.key = f"calls/{self._testMethodName}/"
+
+    def refused(self, code, call, *args, **options):
+        with self.assertRaises(Refused) as raised:
+            call(*args, **options)
+        self.assertEqual(raised.exception.code, code)
+
+    def test_any_bytes_come_back_from_gets_scans_and_watches(self):
+        seeded, prefix = random.Random(1), self.key.encode() + b"\xff&+%"
+        rows = {prefix + seeded.randbytes(size): seeded.randbytes(size) for size in range(40)}
+        rows[prefix + "é/../?".encode()] = b'{"b64":"AA=="}'
+        watch = self.db.watch(prefix)
+        version = self.db.txn([{"put": {"key": key, "value": value}} for key, value in rows.items()]).version
+        expected = [Row(key, value, version) for key, value in sorted(rows.items())]
+        self.assertEqual([self.db.get(row.key) for row in expected], expected)
+        self.assertEqual(list(self.db.scan(prefix, page_size=7)), expected)
+        self.assertEqual(list(self.db.scan(start=prefix, end=expected[9].key, reverse=True)), expected[8::-1])
+        self.assertEqual(self.db.transact(lambda txn: list(txn.scan(prefix, page_size=7))), expected)
+        self.assertEqual([Row(it.key, it.value, it.version) for it in islice(watch, len(rows))], expected)
+
+    def test_old_versions_can_be_read_and_watched(self):
+        first = self.db.put(self.key, "één", ttl=600)
+        self.db.delete(self.key)
+        self.assertIsNone(self.db.get(self.key))
+        self.assertEqual(self.db.get(self.key, at=first).value.decode(), "één")
+        watch = self.db.watch(key=self.key, after=first, initial=True, old=True)
+        events = [(it.type, it.value, it.old) for it in islice(watch, 2)]
+        self.assertEqual(events, [("row", "één".encode(), None), ("delete", None, "één".encode())])
+        watch.stop()
+        self.assertEqual(list(watch), [])
+
+    def test_bad_input_is_refused_and_has_no_effect(self):
+        put = {"put": {"key": self.key, "value": "1"}}
+        self.refused("UNKNOWN_FIELD", self.db.txn, [put, {"delete": {"kye": "a"}}])
+        self.refused("ALREADY_EXISTS", self.db.txn, [put, {"insert": put["put"]}], idempotency_key=self.key)
+        self.refused("TOO_LARGE", self.db.put, self.key, "x" * (25 << 20))
+        self.refused("BAD_RANGE", list, self.db.scan(start="b", end="a"))
+        self.refused("BAD_PARAMETER", next, self.db.watch(self.key, after="yesterday"))
+        self.refused("NOT_AN_INTEGER", self.db.transact, lambda txn: (txn.put(self.key, "a"), txn.add(self.key, 1)))
+        self.assertRaises(TypeError, self.db.put, self.key, {1})
+        self.assertRaises(ValueError, Client, "ftp://127.0.0.1:1")
+        self.assertIsNone(self.db.get(self.key))
+
+    def test_a_write_that_reached_no_node_is_known_to_have_failed(self):
+        down = Client(DOWN, timeout=0.1)
+        self.assertRaises(TimedOut, down.put, self.key, "1")
+        # An earlier call with the same key may have got through.
+        self.assertRaises(OutcomeUnknown, down.put, self.key, "1", idempotency_key=self.key)
+
+    def test_a_conflict_runs_the_work_again(self):
+        self.db.put(self.key, "1")
+        seen = []
+
+        def double(txn):
+            seen.append(int(txn.get(self.key).value))
+            if len(seen) == 1:
+                self.db.put(self.key, "10")
+            txn.put(self.key, str(2 * seen[-1]))
+            return seen[-1]
+
+        self.assertEqual(self.db.transact(double), 10)
+        self.assertEqual((seen, self.db.get(self.key).value), ([1, 10], b"20"))
+
+    def test_an_exception_rolls_back(self):
+        begun = []
+
+        def fail(txn):
+            begun.append(txn.id)
+            txn.put(self.key, "1")
+            raise KeyError
+
+        self.assertRaises(KeyError, self.db.transact, fail, mode="pessimistic")
+        self.assertEqual([self.db.request("GET", f"/v1/txns/{txn}")["state"] for txn in begun], ["rolled_back"])
+        self.assertIsNone(self.db.get(self.key))
+
+    def test_a_lock_keeps_others_out_until_its_block_ends(self):
+        with self.assertRaises(KeyError), self.db.lock(self.key, ttl=600) as first:
+            self.assertTrue(first.held)
+            self.db.transact(first.guard)
+            with self.assertRaises(TimedOut), self.db.lock(self.key, wait=0.1):
+                self.fail("two holders")
+            raise KeyError
+        self.assertFalse(first.held)
+        with self.db.lock(self.key, wait=60) as second:
+            self.assertGreater(second.token, first.token)
+
+    def test_a_lock_that_changes_hands_stops_a_guarded_commit(self):
+        def write(txn):
+            lock.guard(txn)
+            self.db.put(lock.key, "another holder")
+            txn.put(self.key, "1")
+
+        checked = False
+        with self.assertRaisesRegex(LockLost, "before its block ended"), self.db.lock(self.key + "lock") as lock:
+            self.assertRaises(LockLost, self.db.transact, write)
+            checked = True
+        self.assertTrue(checked)
+        self.assertIsNone(self.db.get(self.key))
+        self.assertEqual(self.db.get(lock.key).value, b"another holder")

@@ -1,0 +1,173 @@
+"""The entry point: reads, writes and transactions in the transactional space."""
+
+import os
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal, TypeVar
+from urllib.parse import quote
+
+from .encoding import Data, Json, duration, given, to_bytes, with_bytes
+from .lock import Lock, hold
+from .nodes import Nodes
+from .retries import Sender
+from .rows import Row, Scan, found, version_of
+from .transaction import Transaction, run, settle
+from .watch import Watch
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class TxnResult:
+    succeeded: bool
+    """Whether the conditions held, so that `then` ran."""
+    version: int | None
+    """The version of everything that the transaction wrote."""
+    results: list[Json]
+    """One result for each step, as in the JSON API, with keys and values as `bytes`."""
+
+
+class Client:
+    """A client for a cluster. Threads may share it. All durations are in seconds.
+
+    `urls`, `token` and `certs` default to TROUPE_URL, TROUPE_TOKEN and TROUPE_CERTS, as on the command line.
+    A request is retried for `timeout`. A node gets `attempt_timeout` to answer before the next is tried.
+    """
+
+    def __init__(
+        self,
+        urls: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        certs: str | os.PathLike[str] | None = None,
+        timeout: float = 30,
+        attempt_timeout: float = 10,
+    ) -> None:
+        if not (timeout > 0 and attempt_timeout > 0):
+            raise ValueError("timeout and attempt_timeout must be positive")
+        if urls is None:
+            urls = os.environ.get("TROUPE_URL") or "127.0.0.1"
+        certs = certs or os.environ.get("TROUPE_CERTS")
+        nodes = Nodes(
+            urls.split(",") if isinstance(urls, str) else urls,
+            token or os.environ.get("TROUPE_TOKEN"),
+            Path(certs) if certs else None,
+        )
+        self._sender = Sender(nodes, timeout, attempt_timeout)
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        self._sender.nodes.close()
+
+    def get(self, key: Data, *, at: int | None = None) -> Row | None:
+        """Reads a key, now or as of the version `at`."""
+        return found(self._get(key, at)["items"][0])
+
+    def put(self, key: Data, value: Data, *, ttl: float | None = None, idempotency_key: str | None = None) -> int:
+        """Writes a key, and returns its new version."""
+        put = given(key=key, value=value, ttl=duration(ttl))
+        return int(self._sender.keyed("/v1/txn", {"then": [{"put": put}]}, idempotency_key)["version"])
+
+    def delete(self, key: Data, *, idempotency_key: str | None = None) -> None:
+        self.txn([{"delete": {"key": key}}], idempotency_key=idempotency_key)
+
+    def txn(
+        self,
+        then: Sequence[Json],
+        *,
+        if_: Sequence[Json] = (),
+        else_: Sequence[Json] = (),
+        idempotency_key: str | None = None,
+    ) -> TxnResult:
+        """Runs steps of the JSON API in one request, which takes effect once however often it is resent.
+
+        Pass your own `idempotency_key` to extend that to later calls, also by other processes, for 24 hours.
+        """
+        body = {"if": list(if_), "then": list(then), "else": list(else_)}
+        reply = self._sender.keyed("/v1/txn?enc=b64", body, idempotency_key)
+        return TxnResult(reply["succeeded"], version_of(reply), with_bytes(reply["results"]))
+
+    def transact(
+        self,
+        work: Callable[[Transaction], T],
+        *,
+        mode: Literal["optimistic", "pessimistic"] = "optimistic",
+        isolation: Literal["snapshot", "serializable"] = "snapshot",
+        ttl: float | None = None,
+    ) -> T:
+        """Calls `work` in a transaction, commits, and returns the result. An exception rolls it back.
+
+        After a conflict or a node's failure, `work` is called again, so it should have no other effects. At
+        most one of the calls commits. The transaction expires if `work` sends no step for `ttl`, by default 30 s.
+        """
+        return run(self._sender, work, given(mode=mode, isolation=isolation, ttl=duration(ttl)))
+
+    def settle(self, txn: str) -> bool:
+        """Returns whether the transaction of an `OutcomeUnknown` has committed. If it has not, it never will."""
+        return settle(self._sender, quote(txn, safe=""))
+
+    def scan(
+        self,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        reverse: bool = False,
+        at: int | None = None,
+        page_size: int = 1000,
+    ) -> Scan:
+        """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`."""
+        body = given(prefix=prefix, start=start, end=end, reverse=reverse, at=_text(at), limit=page_size, enc="b64")
+        return Scan(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor)))
+
+    def watch(
+        self,
+        prefix: Data | None = None,
+        *,
+        key: Data | None = None,
+        after: int | str | None = None,
+        initial: bool = False,
+        old: bool = False,
+    ) -> Watch:
+        """Iterates over the changes of `prefix` or `key` after this call, or `after` a version or `Watch.position`.
+
+        With `initial`, the rows that exist at that point come first. With `old`, events have the previous value.
+        """
+        if prefix is not None and key is not None:
+            raise ValueError("give either a prefix or a key")
+        if initial and after is not None and not str(after).isdigit():
+            raise ValueError("with initial=True, `after` must be a version")
+        # With a fixed start, a connection that breaks before its first event leaves no gap.
+        start = str(self._sender.repeatable("GET", "/v1/ts")["ts"] if after is None else after)
+        rows = None
+        if initial:
+            # Unlike the rows of the server's own `initial`, a scan can continue on another node.
+            rows = self.scan(prefix, at=int(start)) if key is None else Scan(lambda _: self._get(key, int(start)))
+        query = {name: to_bytes(data).hex() for name, data in given(prefix=prefix, key=key).items()}
+        return Watch(self._sender, query | {"old": str(old).lower()}, start, rows)
+
+    def lock(self, key: Data, *, ttl: float = 15, wait: float | None = None) -> AbstractContextManager[Lock]:
+        """Holds a lock for a `with` block. If this process dies, the lock is freed after `ttl`.
+
+        Raises `TimedOut` if others hold it for `wait`, and `LockLost` at the end of a block during which it was
+        lost. Waiters are not served in order, and the lock is not reentrant.
+        """
+        return hold(self._sender, key, ttl, wait)
+
+    def request(self, method: str, path: str, body: Json | None = None, *, repeatable: bool = False) -> Json:
+        """Calls any endpoint that speaks JSON. After a lost reply, only a GET or a `repeatable` request is resent."""
+        send = self._sender.repeatable if repeatable or method == "GET" else self._sender.once
+        return send(method, path, body)
+
+    def _get(self, key: Data, at: int | None) -> Json:
+        return self._read("/v1/kv/get?enc=b64", given(keys=[key], at=_text(at)))
+
+    def _read(self, path: str, body: Json) -> Json:
+        reply: Json = with_bytes(self._sender.repeatable("POST", path, body))
+        return reply
+
+
+def _text(version: int | None) -> str | None:
+    return None if version is None else str(version)

@@ -1,0 +1,136 @@
+"""Interactive transactions, and the loop that runs one until it has committed exactly once.
+
+Steps are never resent after a lost reply, because they could run twice: the work starts over in a new
+transaction. A commit whose reply is lost is followed by a rollback, which either reports the commit or
+rules it out for good. Only then may the work start over.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeVar
+
+from .encoding import Data, Json, duration, given, with_bytes
+from .errors import Error, OutcomeUnknown, Refused, TimedOut
+from .retries import Backoff, Sender, is_transient
+from .rows import Row, Scan, found
+
+T = TypeVar("T")
+
+# The transaction has ended without committing.
+ENDED_CODES = {"TXN_EXPIRED", "TXN_NOT_FOUND", "TXN_ROLLED_BACK"}
+
+
+class Aborted(Error):
+    """Unwinds the caller's function, so that `Client.transact` can call it again."""
+
+
+class Transaction:
+    """One attempt at the work of `Client.transact`. Its reads see its own writes."""
+
+    def __init__(self, sender: Sender, txn: str) -> None:
+        self.id = txn
+        self._sender = sender
+        # Remembered, because the caller's function may catch `Aborted`.
+        self._failure: Error | None = None
+
+    def get(self, key: Data, *, for_update: bool = False) -> Row | None:
+        """Reads a key. With `for_update`, the transaction commits only if nobody else changes it."""
+        return found(self.step({"get": {"key": key, "for_update": for_update}}))
+
+    def put(self, key: Data, value: Data, *, ttl: float | None = None) -> None:
+        self.step({"put": given(key=key, value=value, ttl=duration(ttl))})
+
+    def delete(self, key: Data) -> None:
+        self.step({"delete": {"key": key}})
+
+    def add(self, key: Data, by: int) -> int:
+        """Adds to a decimal integer, and returns the sum. A missing key counts as 0."""
+        return int(self.step({"add": {"key": key, "by": by}})["value"])
+
+    def scan(
+        self,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        reverse: bool = False,
+        page_size: int = 1000,
+    ) -> Scan:
+        """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`."""
+        fields = given(prefix=prefix, start=start, end=end, reverse=reverse, limit=page_size)
+        return Scan(lambda cursor: self.step({"scan": fields | given(cursor=cursor)}))
+
+    def step(self, step: Json) -> Json:
+        """Runs any step of the JSON API, such as `{"take": {"prefix": "jobs/"}}`, and returns its result."""
+        if self._failure is None:
+            try:
+                reply = self._sender.once("POST", f"/v1/txns/{self.id}/ops?enc=b64", {"ops": [step]})
+                result: Json = with_bytes(reply["results"][0])
+                return result
+            except Error as error:
+                if not _may_start_over(error):
+                    raise
+                self._failure = error
+        raise Aborted(f"transaction {self.id} must start over: {self._failure}") from self._failure
+
+    def _commit(self) -> None:
+        """Commits, or sets `_failure` if the transaction will never commit."""
+        try:
+            self._sender.once("POST", f"/v1/txns/{self.id}/commit")
+        except OutcomeUnknown as unknown:
+            if not settle(self._sender, self.id):
+                cause = unknown.__cause__
+                self._failure = cause if isinstance(cause, Refused) else TimedOut(f"the commit was lost: {cause}")
+        except Error as error:
+            self._abandon()
+            self._failure = error
+
+    def _abandon(self) -> None:
+        """Frees the locks early. If that fails, the transaction expires."""
+        with suppress(Error):
+            settle(replace(self._sender, timeout=min(self._sender.timeout, self._sender.attempt_timeout)), self.id)
+
+
+def _may_start_over(error: Error) -> bool:
+    return is_transient(error) or (isinstance(error, Refused) and error.code in ENDED_CODES)
+
+
+def settle(sender: Sender, txn: str) -> bool:
+    """Returns whether the transaction has committed. If it has not, it never will."""
+    try:
+        sender.repeatable("DELETE", f"/v1/txns/{txn}")
+    except Error as error:
+        code = error.code if isinstance(error, Refused) else None
+        if code == "TXN_COMMITTED":
+            return True
+        if code not in ENDED_CODES:
+            raise OutcomeUnknown(f"transaction {txn} may have committed: {error}", txn=txn) from error
+    return False
+
+
+def run(sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
+    """Calls `work` in new transactions until one commits, and returns the result of that call."""
+    backoff = Backoff(sender.timeout)
+    while True:
+        # If a reply is lost, the extra transaction holds no locks, and expires.
+        txn = Transaction(sender, sender.repeatable("POST", "/v1/txns", settings)["txn"])
+        try:
+            result = work(txn)
+        except BaseException as error:
+            txn._abandon()
+            if txn._failure is None or not isinstance(error, Exception):
+                raise
+        else:
+            if txn._failure is None:
+                txn._commit()
+            else:
+                txn._abandon()
+        failure = txn._failure
+        if failure is None:
+            return result
+        if not _may_start_over(failure):
+            raise failure
+        if not backoff.wait(failure):
+            message = f"no transaction committed within {sender.timeout:g} s; the last one failed with {failure}"
+            raise TimedOut(message) from failure

@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# title: The Python client's transfers, watches, scans and locks stay right while replies are lost and nodes are killed
+# nodes: 3
+# regions: 4
+# timeout: 5m
+# parallel: yes
+# shellcheck source=scenarios/lib.sh
+source "$(dirname "$0")/lib.sh"
+cd "$(dirname "$0")/../http_api/python/tests"
+
+step "use every call, and lose chosen requests and replies in a proxy"
+python3 -m unittest test_calls test_lost_messages
+
+step "kill nodes during transfers, a watch, a scan and a lock"
+python3 -m unittest test_kills
+step "done"
