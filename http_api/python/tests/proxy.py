@@ -27,6 +27,12 @@ def bad_gateway(exchange):
     exchange.send_error(502)
 
 
+def spoil(exchange):
+    """Makes the node refuse the request for good."""
+    exchange.headers["Kv-Consistency"] = "unheard-of"
+    forward(exchange)
+
+
 def stay_silent(exchange):
     lose_reply(exchange)
     exchange.rfile.read()

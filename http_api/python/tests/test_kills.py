@@ -73,7 +73,7 @@ class Kills(unittest.TestCase):
 
         scan_accounts(1)
         tasks = [*(pool.submit(self.transfer, kind) for kind in self.transfers), pool.submit(self.follow, watch)]
-        with self.db.lock("leader", ttl=6) as lock:
+        with self.db.lock("leader") as lock:
             for node in 1, 2:
                 self.wait_for_progress(tasks)
                 shell(f"kill_node {node}")

@@ -5,7 +5,15 @@ from contextlib import suppress
 from itertools import islice
 
 from cluster import URLS, wait_until
-from proxy import Proxy, bad_gateway, cut_after, lose_reply, lose_request, stay_silent
+from proxy import (
+    Proxy,
+    bad_gateway,
+    cut_after,
+    lose_reply,
+    lose_request,
+    spoil,
+    stay_silent,
+)
 from troupe import Client, Error, LockLost, OutcomeUnknown, TimedOut
 
 TXN, OPS, COMMIT, ROLLBACK = "POST /v1/txn$", "/ops$", "/commit$", "DELETE /v1/txns/"
@@ -34,12 +42,11 @@ class LostMessages(unittest.TestCase):
         return int(row.value) if row else 0
 
     def begin_and_lose(self, fault):
-        """Returns the id of a transaction whose commit meets `fault`, after which no node answers."""
+        """Returns the id of a transaction whose commit meets `fault`, and whose rollback is refused."""
         self.proxy.once(COMMIT, fault)
-        self.proxy.always(ROLLBACK, lose_request)
+        self.proxy.once(ROLLBACK, lose_request, spoil)
         with self.assertRaises(OutcomeUnknown) as raised:
-            Client(self.proxy.url, timeout=2).transact(self.increment)
-        self.proxy.heal()
+            self.db.transact(self.increment)
         return raised.exception.txn
 
     def test_a_resent_write_is_applied_once(self):
@@ -135,7 +142,7 @@ class LostMessages(unittest.TestCase):
         self.assertEqual([(it.type, it.key.decode(), it.value.decode()) for it in events], expected)
 
     def test_a_watch_continues_after_it_has_timed_out(self):
-        watch = Client(self.proxy.url, timeout=2).watch(self.key, after=self.direct.put(self.key, "0"))
+        watch = Client(self.proxy.url, timeout=0.2).watch(self.key, after=self.direct.put(self.key, "0"))
         version = self.direct.put(self.key, "1")
         self.proxy.always("/watch", lose_request)
         self.assertRaises(TimedOut, next, watch)
@@ -151,11 +158,16 @@ class LostMessages(unittest.TestCase):
         self.assertIsNone(self.direct.get(self.key))
 
     def test_a_holder_that_is_cut_off_knows_before_its_successor_begins(self):
-        seen = None
+        seen, key = None, self.key + "lock"
         # The first lock is older and has the same ttl, so only its keepalives let it outlive the second.
         with self.direct.lock(self.key + "renewed", ttl=6) as renewed:
             self.proxy.always("/keepalive", lose_request)
-            with self.assertRaises(LockLost), self.db.lock(self.key, ttl=6) as old, self.direct.lock(self.key) as new:
+            with (
+                self.assertLogs("troupe", "WARNING"),
+                self.assertRaises(LockLost),
+                self.db.lock(key, ttl=6) as old,
+                self.direct.lock(key) as new,
+            ):
                 seen = old.held, [self.direct.txn(self.add, if_=[it.condition]).succeeded for it in (old, new)]
             wait_until("the other lock is renewed", lambda: renewed.held)
         self.assertEqual(seen, (False, [False, True]))

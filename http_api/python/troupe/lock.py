@@ -57,7 +57,7 @@ class Lease:
             except Error as error:
                 if isinstance(error, Refused) and error.code == "LEASE_NOT_FOUND":
                     self._ended.set()
-                else:
+                elif not self._ended.is_set():
                     log.warning("cannot renew lease %s: %s", self.id, error)
 
 
