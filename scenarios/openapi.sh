@@ -6,23 +6,8 @@
 # timeout: 10m
 #
 # Set FUZZ_SECONDS=600 FUZZ_SEED=7 to fuzz for longer and with different requests.
-source "$(dirname "$0")/lib.sh"
-HERE="$(cd "$(dirname "$0")" && pwd)/openapi"
+source "$(dirname "$0")/openapi/lib.sh"
 FUZZ_SECONDS=${FUZZ_SECONDS:-60}
-
-# Prints the path of a virtual environment for a requirements file. It is cached between runs.
-virtual_environment() {
-    local version folder
-    version=$(cat "$1" <(python3 --version) | sha256sum)
-    folder="${XDG_CACHE_HOME:-$HOME/.cache}/troupe/python-${version:0:16}"
-    if [ ! -e "$folder/complete" ]; then
-        rm -rf "$folder"
-        python3 -m venv "$folder" >&2
-        "$folder/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$1" >&2
-        touch "$folder/complete"
-    fi
-    printf '%s' "$folder"
-}
 
 step "install the generator and schemathesis"
 VENV=$(virtual_environment "$HERE/requirements.txt")

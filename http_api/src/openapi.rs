@@ -16,7 +16,9 @@ use utoipa::openapi::path::{
     HttpMethod, OperationBuilder, ParameterBuilder, ParameterIn, PathItem, PathsBuilder,
 };
 use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
-use utoipa::openapi::schema::{ComponentsBuilder, ObjectBuilder, SchemaType, Type};
+use utoipa::openapi::schema::{
+    ComponentsBuilder, KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type,
+};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{
     ContentBuilder, InfoBuilder, License, OpenApi, OpenApiBuilder, Ref, RefOr, Required, Response,
@@ -245,7 +247,12 @@ fn content(
         Content::Json(schema) => vec![("application/json", of(schema(schemas)))],
         Content::Document => vec![("application/json", of(ObjectBuilder::new().into()))],
         Content::Lines(schema) => vec![("application/x-ndjson", of(schema(schemas)))],
-        Content::Bytes => vec![("application/octet-stream", of(text()))],
+        Content::Bytes => {
+            // Without the format, openapi-python-client asks for a string that it cannot send.
+            let format = SchemaFormat::KnownFormat(KnownFormat::Binary);
+            let string = ObjectBuilder::new().schema_type(SchemaType::new(Type::String));
+            vec![("application/octet-stream", of(string.format(Some(format)).into()))]
+        }
         Content::Text(media) => vec![(media, of(text()))],
         Content::OneOf(forms) => {
             forms.iter().flat_map(|form| self::content(*form, schemas)).collect()

@@ -160,6 +160,15 @@ fn every_body_has_its_schema() {
     }
 }
 
+/// Regression: a client from openapi-python-client failed on every PUT of a key.
+#[test]
+fn a_value_is_described_as_binary() {
+    let document = json();
+    let body = &document["paths"]["/v1/kv/keys/{key}"]["put"]["requestBody"];
+    let expected = serde_json::json!({"type": "string", "format": "binary"});
+    assert_eq!(body["content"]["application/octet-stream"]["schema"], expected);
+}
+
 #[test]
 fn an_operation_with_a_body_lists_the_errors_of_reading_it() {
     let document = json();

@@ -215,7 +215,8 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "kv",
         about: "The body is the value, regardless of content type. The status is 200 even for a new key, because \
                 an unconditional write does not read the key first. With `created` or `If-None-Match: *`, \
-                a new key returns 201.",
+                a new key returns 201. A client that sends every body as JSON stores a string with its quotes; \
+                give openapi-fetch `bodySerializer: (body) => body`.",
         params: &[
             KEY,
             KENC,
