@@ -51,6 +51,7 @@ class Calls(unittest.TestCase):
         self.refused("BAD_RANGE", list, self.db.scan(start="b", end="a"))
         self.refused("BAD_PARAMETER", next, self.db.watch(self.key, after="yesterday"))
         self.refused("NOT_AN_INTEGER", self.db.transact, lambda txn: (txn.put(self.key, "a"), txn.add(self.key, 1)))
+        self.assertRaises(ValueError, self.db.watch, self.key, after="-5s")
         self.assertRaises(TypeError, self.db.put, self.key, {1})
         self.assertRaises(ValueError, Client, "ftp://127.0.0.1:1")
         self.assertIsNone(self.db.get(self.key))

@@ -1,8 +1,11 @@
 """Requests and replies are lost at chosen points. Nothing may be applied twice, skipped or misreported."""
 
+import json
+import time
 import unittest
 from contextlib import suppress
 from itertools import islice
+from unittest import mock
 
 from cluster import URLS, wait_until
 from proxy import (
@@ -15,6 +18,7 @@ from proxy import (
     stay_silent,
 )
 from troupe import Client, Error, LockLost, OutcomeUnknown, TimedOut
+from troupe.lock import _now
 
 TXN, OPS, COMMIT, ROLLBACK = "POST /v1/txn$", "/ops$", "/commit$", "DELETE /v1/txns/"
 
@@ -40,6 +44,16 @@ class LostMessages(unittest.TestCase):
     def count(self):
         row = self.direct.get(self.key)
         return int(row.value) if row else 0
+
+    def advance(self, name, clock, seconds):
+        """Moves one of the client's clocks forward for the rest of the test."""
+        patch = mock.patch(name, lambda: clock() + seconds)
+        patch.start()
+        self.addCleanup(patch.stop)
+
+    def lose_reply_until_timeout(self, exchange):
+        lose_reply(exchange)
+        self.advance("time.monotonic", time.monotonic, 60)
 
     def begin_and_lose(self, fault):
         """Returns the id of a transaction whose commit meets `fault`, and whose rollback is refused."""
@@ -76,6 +90,22 @@ class LostMessages(unittest.TestCase):
         self.proxy.once(TXN, lose_reply)
         self.assertRaises(OutcomeUnknown, self.db.request, "POST", "/v1/txn", {"then": self.add})
         self.assertEqual(self.count(), 1)
+
+    def test_a_reply_that_ends_within_its_headers_is_lost(self):
+        self.proxy.once(TXN, cut_after(b"200 OK\r\n"))
+        self.assertEqual(self.db.txn(self.add).results[0]["value"], b"1")
+
+    def test_a_repeatable_write_is_unknown_unless_an_attempt_succeeds(self):
+        def put(value, *faults):
+            self.proxy.once("/v1/kv/put", *faults)
+            self.db.request("POST", "/v1/kv/put", {"items": [{"key": self.key, "value": value}]}, repeatable=True)
+
+        put("1", lose_request)
+        self.assertEqual(self.count(), 1)
+        self.assertRaises(OutcomeUnknown, put, "2", lose_reply, spoil)
+        self.assertEqual(self.count(), 2)
+        self.assertRaises(OutcomeUnknown, put, "3", self.lose_reply_until_timeout)
+        self.assertEqual(self.count(), 3)
 
     def test_a_lost_step_starts_the_work_over(self):
         self.proxy.once("POST /v1/txns$", lose_reply)
@@ -157,17 +187,49 @@ class LostMessages(unittest.TestCase):
             self.proxy.once(TXN, lose_reply)
         self.assertIsNone(self.direct.get(self.key))
 
+    def test_a_lock_that_is_lost_before_its_reply_arrives_is_not_entered(self):
+        def outlast_lease(exchange):
+            lose_reply(exchange)
+            self.advance("troupe.lock._now", _now, 600)
+            self.direct.request("DELETE", "/v1/leases/" + json.loads(exchange.body)["then"][0]["put"]["lease"])
+            self.direct.put(self.key, "another holder")
+
+        self.proxy.once(TXN, outlast_lease)
+        db = Client(self.proxy.url, timeout=120, attempt_timeout=60)
+        with self.assertRaisesRegex(TimedOut, "another client"), db.lock(self.key, ttl=600, wait=0):
+            self.fail("two holders")
+
+    def test_a_lock_whose_reply_is_late_is_entered_if_its_lease_lives(self):
+        def delay(exchange):
+            self.advance("troupe.lock._now", _now, 600)
+            lose_reply(exchange)
+
+        self.proxy.once(TXN, delay)
+        with self.db.lock(self.key, ttl=600, wait=0) as lock:
+            self.assertTrue(lock.held)
+
+    def test_a_failed_release_does_not_disown_a_finished_block(self):
+        with self.assertLogs("troupe", "WARNING"), self.db.lock(self.key, ttl=600):
+            self.proxy.once(TXN, spoil)
+        wait_until("the lease takes the lock with it", lambda: self.direct.get(self.key) is None)
+        with self.assertRaisesRegex(LockLost, "may have been lost"), self.db.lock(self.key, ttl=600):
+            self.proxy.once(TXN, lose_request, spoil)
+            self.advance("troupe.lock._now", _now, 600)
+
+    def test_revoking_a_long_lease_keeps_to_the_timeout(self):
+        self.proxy.once("DELETE /v1/leases/", self.lose_reply_until_timeout)
+        self.proxy.always("DELETE /v1/leases/", lambda exchange: (lose_request(exchange), spoil(exchange)))
+        with self.db.lock(self.key, ttl=600):
+            pass
+        self.assertEqual(self.proxy.withheld, [])
+
     def test_a_holder_that_is_cut_off_knows_before_its_successor_begins(self):
         seen, key = None, self.key + "lock"
         # The first lock is older and has the same ttl, so only its keepalives let it outlive the second.
         with self.direct.lock(self.key + "renewed", ttl=6) as renewed:
-            self.proxy.always("/keepalive", lose_request)
-            with (
-                self.assertLogs("troupe", "WARNING"),
-                self.assertRaises(LockLost),
-                self.db.lock(key, ttl=6) as old,
-                self.direct.lock(key) as new,
-            ):
-                seen = old.held, [self.direct.txn(self.add, if_=[it.condition]).succeeded for it in (old, new)]
+            with self.assertLogs("troupe", "WARNING"), self.assertRaises(LockLost), self.db.lock(key, ttl=6) as old:
+                self.proxy.always("/keepalive", lose_request)
+                with self.direct.lock(key) as new:
+                    seen = old.held, [self.direct.txn(self.add, if_=[it.condition]).succeeded for it in (old, new)]
             wait_until("the other lock is renewed", lambda: renewed.held)
         self.assertEqual(seen, (False, [False, True]))

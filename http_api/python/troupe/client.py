@@ -105,7 +105,10 @@ class Client:
         return run(self._sender, work, given(mode=mode, isolation=isolation, ttl=duration(ttl)))
 
     def settle(self, txn: str) -> bool:
-        """Returns whether the transaction of an `OutcomeUnknown` has committed. If it has not, it never will."""
+        """Returns whether the transaction of an `OutcomeUnknown` has committed. If it has not, it never will.
+
+        Call it as the user who began the transaction: other users cannot see its commit.
+        """
         return settle(self._sender, quote(txn, safe=""))
 
     def scan(
@@ -137,6 +140,9 @@ class Client:
         """
         if prefix is not None and key is not None:
             raise ValueError("give either a prefix or a key")
+        if str(after).startswith("-"):
+            # An age would mean a later start on each reconnection.
+            raise ValueError(f"`after` must be a version or a position, not {after!r}")
         if initial and after is not None and not str(after).isdigit():
             raise ValueError("with initial=True, `after` must be a version")
         # With a fixed start, a connection that breaks before its first event leaves no gap.
@@ -151,15 +157,16 @@ class Client:
     def lock(self, key: Data, *, ttl: float = 15, wait: float | None = None) -> AbstractContextManager[Lock]:
         """Holds a lock for a `with` block. If this process dies, the lock is freed after `ttl`.
 
-        Raises `TimedOut` if others hold it for `wait`, and `LockLost` at the end of a block during which it was
-        lost. Waiters are not served in order, and the lock is not reentrant.
+        Raises `TimedOut` if others hold it for `wait`, and `LockLost` at the end of a block during which it may
+        have been lost. Waiters are not served in order, and the lock is not reentrant.
         """
         return hold(self._sender, key, ttl, wait)
 
     def request(self, method: str, path: str, body: Json | None = None, *, repeatable: bool = False) -> Json:
         """Calls any endpoint that speaks JSON. After a lost reply, only a GET or a `repeatable` request is resent."""
-        send = self._sender.repeatable if repeatable or method == "GET" else self._sender.once
-        return send(method, path, body)
+        if method == "GET":
+            return self._sender.repeatable(method, path, body)
+        return self._sender.write(method, path, body, repeatable=repeatable)
 
     def _get(self, key: Data, at: int | None) -> Json:
         return self._read("/v1/kv/get?enc=b64", given(keys=[key], at=_text(at)))

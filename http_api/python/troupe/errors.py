@@ -36,4 +36,4 @@ class OutcomeUnknown(Error):
 
 
 class LockLost(Error):
-    """The lock is no longer held. Another client may have it."""
+    """The lock is lost, or may be. Another client may have it."""

@@ -32,7 +32,8 @@ class Lease:
     def __init__(self, sender: Sender, ttl: float) -> None:
         self._ttl = ttl
         # A silent node must leave time to try another.
-        self._sender = replace(sender, timeout=ttl / 3, attempt_timeout=min(sender.attempt_timeout, ttl / 6))
+        timeout, attempt_timeout = min(sender.timeout, ttl / 3), min(sender.attempt_timeout, ttl / 6)
+        self._sender = replace(sender, timeout=timeout, attempt_timeout=attempt_timeout)
         self._ended = threading.Event()
         self._renewed_at = _now()
         self.id: str = sender.repeatable("POST", "/v1/leases", {"ttl": duration(ttl)})["lease"]
@@ -40,6 +41,17 @@ class Lease:
 
     def is_certain(self) -> bool:
         return not self._ended.is_set() and _now() < self._renewed_at + self._ttl * (1 - MAX_DRIFT) - MARGIN
+
+    def confirm(self, timeout: float) -> bool:
+        """Returns whether the lease is alive, renewing it if that is in doubt."""
+        backoff = Backoff(timeout)
+        while not self.is_certain():
+            if self._ended.is_set():
+                return False
+            if not backoff.wait():
+                raise TimedOut(f"lease {self.id} could not be renewed within {timeout:g} s")
+            self._renew()
+        return True
 
     def end(self) -> None:
         """Revokes the lease. If that fails, it expires."""
@@ -49,16 +61,19 @@ class Lease:
 
     def _keep_alive(self) -> None:
         while not self._ended.wait(max(MAX_PAUSE, self._renewed_at + self._ttl / 3 - _now())):
-            # The lease counts from when the keepalive was sent, not from its reply.
-            sent_at = _now()
-            try:
-                self._sender.repeatable("POST", f"/v1/leases/{self.id}/keepalive")
-                self._renewed_at = sent_at
-            except Error as error:
-                if isinstance(error, Refused) and error.code == "LEASE_NOT_FOUND":
-                    self._ended.set()
-                elif not self._ended.is_set():
-                    log.warning("cannot renew lease %s: %s", self.id, error)
+            self._renew()
+
+    def _renew(self) -> None:
+        # The lease counts from when the keepalive was sent, not from its reply.
+        sent_at = _now()
+        try:
+            self._sender.repeatable("POST", f"/v1/leases/{self.id}/keepalive")
+            self._renewed_at = max(self._renewed_at, sent_at)
+        except Error as error:
+            if isinstance(error, Refused) and error.code == "LEASE_NOT_FOUND":
+                self._ended.set()
+            elif not self._ended.is_set():
+                log.warning("cannot renew lease %s: %s", self.id, error)
 
 
 class Lock:
@@ -96,12 +111,25 @@ def hold(sender: Sender, key: Data, ttl: float, wait: float | None) -> Iterator[
             raise TimedOut(f"another client still holds the lock {key!r} after {wait} s")
     try:
         yield lock
-        # If the key is unchanged, nobody else has held the lock in the meantime.
-        release = {"if": [lock.condition], "then": [{"delete": {"key": key}}]}
-        if not sender.keyed("/v1/txn", release, None)["succeeded"]:
-            raise LockLost(f"the lock {key!r} was lost before its block ended")
+        _release(sender, lock)
     finally:
         lock._lease.end()
+
+
+def _release(sender: Sender, lock: Lock) -> None:
+    """Raises only `LockLost`. Other errors would tell the caller that the block has not run."""
+    was_held = lock.held
+    # If the key is unchanged, nobody else has held the lock in the meantime.
+    release = {"if": [lock.condition], "then": [{"delete": {"key": lock.key}}]}
+    try:
+        is_released = sender.keyed("/v1/txn", release, None)["succeeded"]
+    except Error as error:
+        if not (was_held or lock.held):
+            raise LockLost(f"the lock {lock.key!r} may have been lost before its block ended: {error}") from error
+        log.warning("cannot release the lock %r, which ends with its lease: %s", lock.key, error)
+        return
+    if not is_released:
+        raise LockLost(f"the lock {lock.key!r} was lost before its block ended")
 
 
 def _try_acquire(sender: Sender, key: Data, ttl: float) -> Lock | None:
@@ -112,7 +140,8 @@ def _try_acquire(sender: Sender, key: Data, ttl: float) -> Lock | None:
     put = {"key": key, "value": f"{socket.gethostname()}:{os.getpid()}", "lease": lease.id}
     try:
         reply = sender.keyed("/v1/txn", {"if": [{"key": key, "exists": False}], "then": [{"put": put}]}, None)
-        if reply["succeeded"]:
+        # A late or replayed reply reports success even if the lease has expired since.
+        if reply["succeeded"] and lease.confirm(sender.timeout):
             lock = Lock(key, int(reply["version"]), lease)
     except Refused as refused:
         if refused.code != "LEASE_NOT_FOUND":

@@ -100,7 +100,8 @@ class Nodes:
     def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Json:
         """Returns the reply. Raises `NoReply`, or `Refused` for any problem, whatever its outcome."""
         with self._exchange(method, path, body, headers, timeout) as response:
-            return _parse(response.read() or b"{}")
+            # A reply that breaks off within its headers also reads as empty, but has no length.
+            return {} if response.length == 0 else _parse(response.read())
 
     def stream(self, path: str, timeout: float) -> Generator[Json, None, None]:
         """Yields the lines of an endless reply, and `{}` for an empty line. Ends by raising, like `send`."""

@@ -68,7 +68,7 @@ class Sender:
     attempt_timeout: float
 
     def repeatable(self, method: str, path: str, body: Json | None = None) -> Json:
-        """Sends a request that does no harm if it runs twice."""
+        """Sends a request that does no harm if it runs twice. An error does not rule out an effect."""
         backoff, data = Backoff(self.timeout), None if body is None else dumps(body)
         while True:
             try:
@@ -79,19 +79,25 @@ class Sender:
                 if not backoff.wait(failure):
                     raise self._timed_out(failure) from failure
 
-    def once(self, method: str, path: str, body: Json | None = None) -> Json:
-        """Sends a request again only while it is certain that no attempt has had an effect."""
-        backoff, data = Backoff(self.timeout), None if body is None else dumps(body)
+    def write(self, method: str, path: str, body: Json | None = None, *, repeatable: bool = False) -> Json:
+        """Unless the request is `repeatable`, resends it only while no attempt can have had an effect."""
+        backoff, data, in_doubt = Backoff(self.timeout), None if body is None else dumps(body), False
         while True:
             try:
                 return self._attempt(backoff, method, path, data, {})
             except (NoReply, Refused) as failure:
-                if failure.was_sent if isinstance(failure, NoReply) else _outcome(failure) in ("unknown", "applied"):
+                if isinstance(failure, NoReply):
+                    in_doubt |= failure.was_sent
+                else:
+                    in_doubt |= _outcome(failure) in ("unknown", "applied")
+                is_final = _is_final(path, failure)
+                if (repeatable or not in_doubt) and not is_final and backoff.wait(failure):
+                    continue
+                if in_doubt:
                     raise OutcomeUnknown(f"{method} {path} may have taken effect: {failure}") from failure
-                if _is_final(path, failure):
+                if is_final:
                     raise
-                if not backoff.wait(failure):
-                    raise self._timed_out(failure) from failure
+                raise self._timed_out(failure) from failure
 
     def keyed(self, path: str, body: Json, idempotency_key: str | None) -> Json:
         """Posts the same bytes under one Idempotency-Key until a node reports the outcome."""

@@ -65,7 +65,7 @@ class Transaction:
         """Runs any step of the JSON API, such as `{"take": {"prefix": "jobs/"}}`, and returns its result."""
         if self._failure is None:
             try:
-                reply = self._sender.once("POST", f"/v1/txns/{self.id}/ops?enc=b64", {"ops": [step]})
+                reply = self._sender.write("POST", f"/v1/txns/{self.id}/ops?enc=b64", {"ops": [step]})
                 result: Json = with_bytes(reply["results"][0])
                 return result
             except Error as error:
@@ -77,7 +77,7 @@ class Transaction:
     def _commit(self) -> None:
         """Commits, or sets `_failure` if the transaction will never commit."""
         try:
-            self._sender.once("POST", f"/v1/txns/{self.id}/commit")
+            self._sender.write("POST", f"/v1/txns/{self.id}/commit")
         except OutcomeUnknown as unknown:
             if not settle(self._sender, self.id):
                 cause = unknown.__cause__
