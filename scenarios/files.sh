@@ -66,7 +66,7 @@ put /v1/kv/keys/cli/people.csv/3 '{"id":3,"name":"=1+1","age":-1}'
 troupe kv import "$FILES/long-keys.jsonl"
 for prefix in /tenants/ cli/people.csv/; do
     for name in out.ndjson.gz out.tsv.gz out.csv; do
-        troupe kv export --prefix "$prefix" --to "$name"
+        "$TROUPE_BIN" --url "$BASE" kv export --prefix "$prefix" --to "$name"
         [[ $name != *.gz ]] || gzip --test "$name"
         troupe kv import "$name" --prefix "$name/"
         expect_json .rows 3

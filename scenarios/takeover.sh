@@ -77,7 +77,7 @@ step "a keyspace whose id is taken stops a restore before its first row"
 new_cluster
 troupe auth role set shop --write kv:
 at_pd post $KEYSPACES '{"name": "mine"}'
-fails_with "for others: orders" restore all --name refused
+fails_with "for others: orders" --url "$BASE" restore all --name refused
 troupe job delete refused --yes
 # This needs an empty cluster.
 troupe restore all --at "$began" --data-only
