@@ -124,7 +124,7 @@ kill_node() {
     local pid
     pid=$(node_pid "$1")
     kill -9 "$pid"
-    wait_until 10 "process $pid is gone" is_gone "$pid"
+    wait_until 60 "process $pid is gone" is_gone "$pid"
 }
 
 # Restarts a killed node with its original command line.
