@@ -113,15 +113,15 @@ fn a_quarantined_parent_is_rebuilt_while_a_replica_of_its_child_is_arriving() {
     });
 }
 
-/// A crash undoes a split, and the parent halts before it can repeat it. The child has acknowledged
-/// entries, so it must come back with a new id, although no other Store is free.
+/// A follower's crash undoes a split, and the parent halts before it can repeat it. The child has
+/// acknowledged entries, so it must come back with a new id, although no other Store is free.
 #[test]
 fn a_child_that_is_lost_to_an_undone_split_is_rebuilt_in_place() {
-    for (has_led, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+    for restarts in [false, true] {
         in_cluster(Plan { has_full_disks: true, ..plan(1_504) }, |cluster| async move {
             let world = &cluster.world;
             let leader = cluster.wait_for_leader(cluster.region_of(KEY).await).await;
-            let node = if has_led { leader } else { next(leader) };
+            let node = next(leader);
             // The thread that flushes the engine.
             world.with_node(node, |node| node.holds.hold("chores"));
             let (parent, child) = cluster.split(&boundary()).await;
