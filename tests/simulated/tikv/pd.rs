@@ -265,7 +265,7 @@ fn long_keys_are_split_at_and_scattered() {
 #[test]
 fn an_interrupted_split_pins_nothing_even_during_an_upgrade() {
     use troupe_types::pd::{PdReply, PdRequest};
-    for outdated in [Vec::new(), vec![NodeId(3)]] {
+    for outdated in [Vec::new(), vec![NodeId(1)]] {
         in_cluster(troupe_tests::sim::plan::Plan { outdated, ..plan(1) }, |cluster| async move {
             let (wire, key) = (Wire::new(&cluster, TikvApi::V2), raw_key(1, &[10]));
             // This leaves no time to wait for the split.
