@@ -32,6 +32,17 @@ step "the same from the command line"
 "$TROUPE_BIN" --url "$(url 3)" query --group-by json.category --agg count --order-by 'count desc' --limit 3 >"$TROUPE_SCRATCH/table"
 grep -Eq "^Lo +$(jq '.rows[0][1]' <<<"$BODY")\$" "$TROUPE_SCRATCH/table" || fail "unexpected table: $(cat "$TROUPE_SCRATCH/table")"
 
+step "the command line follows the cursor, and prints notices on stderr"
+digits=("$TROUPE_BIN" --url "$(url 3)" query --where 'json.category == "Nd"' --select json.name)
+for format in table csv; do
+    for order in key 'json.name desc'; do
+        "${digits[@]}" -o "$format" --order-by "$order" >"$TROUPE_SCRATCH/whole"
+        "${digits[@]}" -o "$format" --order-by "$order" --page-size 300 | cmp - "$TROUPE_SCRATCH/whole" || fail "the pages differ from the whole"
+    done
+done
+"${digits[@]}" --select json.nmae --page-size 300 2>"$TROUPE_SCRATCH/notes" >/dev/null
+[ "$(grep -c '^note: .*json.nmae' "$TROUPE_SCRATCH/notes")" = 1 ] || fail "unexpected notices: $(cat "$TROUPE_SCRATCH/notes")"
+
 step "groups, top-N, regular expressions and exact sums equal python3's, on leaders and on followers"
 python3 "$HERE/query.py" "$(url 2)/v1/query" "$(url 3)/v1/query?consistency=follower" || fail "a result differs"
 

@@ -1,6 +1,7 @@
 //! The keys and decoded fields of one batch, packed for the column cache. Reading and parsing
 //! documents is most of a query's work, and the next query often uses the same fields.
-use crate::expr::Input;
+use crate::expr::{Columns, Input, Inputs};
+use crate::notice::NotJson;
 use crate::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,10 @@ const FIELD_OVERHEAD_BYTES: usize = 128;
 pub(crate) struct PackedBatch {
     keys: Vec<u8>,
     key_lengths: Vec<u32>,
-    /// Encoded, because a [`Value`] takes about eight times the memory.
+    /// Whether any document has the field, and its column. Encoded, because a [`Value`] takes about
+    /// eight times the memory.
     fields: BTreeMap<String, Arc<[u8]>>,
+    not_json: NotJson,
     /// The key at which the next batch starts.
     pub(crate) next: Option<Key>,
     /// What the scan cost. A cached batch counts the same, so that limits do not depend on the cache.
@@ -29,15 +32,19 @@ impl PackedBatch {
             keys: Vec::from_iter(rows.iter().map(|row| row.key)).concat(),
             key_lengths: rows.iter().map(|row| row.key.len() as u32).collect(),
             fields: BTreeMap::new(),
+            not_json: NotJson::default(),
             next,
             scanned_bytes: rows.iter().map(RowRef::bytes).sum(),
             skipped_rows,
         }
     }
 
-    pub(crate) fn add(&mut self, input: &Input, column: &[Value]) {
-        if let Input::Field(name) = input {
-            self.fields.insert(name.clone(), codec::encode(&column).into());
+    pub(crate) fn add(&mut self, inputs: &Inputs, columns: &Columns) {
+        self.not_json = columns.not_json.clone();
+        for (input, column) in inputs.iter().zip(columns.has_field.iter().zip(&columns.values)) {
+            if let Input::Field(name) = input {
+                self.fields.insert(name.clone(), codec::encode(&column).into());
+            }
         }
     }
 
@@ -67,10 +74,17 @@ impl PackedBatch {
         self.key_lengths.iter().map(row).collect()
     }
 
-    pub(crate) fn column(&self, input: &Input) -> Option<Vec<Value>> {
+    /// Returns `None` if one of `inputs` is missing.
+    pub(crate) fn columns(&self, inputs: &Inputs) -> Option<Columns> {
+        let (has_field, values) = inputs.iter().map(|it| self.column(it)).collect::<Option<_>>()?;
+        Some(Columns { values, has_field, not_json: self.not_json.clone() })
+    }
+
+    fn column(&self, input: &Input) -> Option<(bool, Vec<Value>)> {
         match input {
             Input::Key => {
-                Some(self.rows().iter().map(|row| Value::Text(row.user_key().to_vec())).collect())
+                let key = |row: &RowRef<'_>| Value::Text(row.user_key().to_vec());
+                Some((false, self.rows().iter().map(key).collect()))
             }
             Input::Field(name) => codec::decode(self.fields.get(name)?).ok(),
             Input::Value | Input::Document => None,

@@ -12,7 +12,21 @@ use std::fmt;
 
 /// Returns the value of a document, or null if it is not valid JSON.
 pub(crate) fn parse(document: &[u8]) -> Value {
-    serde_json::from_slice(document).map_or(Value::Null, value_of)
+    try_parse(document).unwrap_or(Value::Null)
+}
+
+pub(crate) fn try_parse(document: &[u8]) -> Option<Value> {
+    serde_json::from_slice(document).ok().map(value_of)
+}
+
+pub(crate) fn is_valid(document: &[u8]) -> bool {
+    serde_json::from_slice::<&RawValue>(document).is_ok()
+}
+
+/// Skips the mark that some editors put before UTF-8, as RFC 8259 allows.
+#[must_use]
+pub fn without_byte_order_mark(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
 /// Converts valid JSON. A number with too many digits and a string with half a surrogate pair are null.

@@ -2,6 +2,8 @@
 use crate::error::{Fault, QueryError};
 use crate::expr::Fuel;
 use crate::index::Position;
+use crate::notice::{Notice, Observations, Watch};
+use crate::page::Window;
 use crate::partial::{Partial, TaskOutput};
 use crate::plan::{Layout, Plan};
 use crate::profile::{Executor, Profile, Stopwatch};
@@ -23,9 +25,11 @@ pub struct Merger {
     ready_bytes: u64,
     /// How many more rows may become ready. Zero once the result is complete.
     wanted: usize,
-    /// How many rows will be found again after starting over.
+    /// How many rows to drop, because they were returned on earlier pages or before starting over.
     repeated: usize,
     profile: Profile,
+    watches: Vec<Watch>,
+    observed: Observations,
 }
 
 impl Merger {
@@ -34,7 +38,7 @@ impl Merger {
     /// # Errors
     /// `PLAN_INVALID`.
     pub fn new(plan: &Plan, modules: ModulesByName, max_bytes: u64) -> Result<Self, QueryError> {
-        let Program { layout, .. } = Program::compile(plan, modules)?;
+        let Program { layout, watches, .. } = Program::compile(plan, modules)?;
         Ok(Self {
             wanted: layout.limit,
             repeated: 0,
@@ -44,7 +48,28 @@ impl Merger {
             ready: VecDeque::new(),
             ready_bytes: 0,
             profile: Profile::default(),
+            watches,
+            observed: Observations::default(),
         })
+    }
+
+    /// Returns only `wanted` rows, after the first `skipped`.
+    pub(crate) fn skip(&mut self, skipped: u64, wanted: u64) {
+        let [skipped, wanted] = [skipped, wanted].map(|it| it.try_into().unwrap_or(usize::MAX));
+        self.layout.limit = usize::saturating_add(skipped, wanted);
+        (self.repeated, self.wanted) = (skipped, self.layout.limit - skipped);
+    }
+
+    /// Returns only the rows in `window`, and keeps the columns that only serve for sorting.
+    pub(crate) fn narrow(&mut self, window: Window) {
+        window.apply(&mut self.layout);
+        (self.layout.width, self.wanted) = (self.layout.expressions.len(), self.layout.limit);
+    }
+
+    /// Returns the notices about the rows that the added outputs cover.
+    #[must_use]
+    pub fn notices(&self) -> Vec<Notice> {
+        self.observed.notices(&self.watches)
     }
 
     /// Returns whether rows become ready as outputs are added. If so, outputs must be added in key order.
@@ -83,9 +108,12 @@ impl Merger {
     /// The task's failure, or `PLAN_TOO_COSTLY` if the result has grown too large.
     pub fn add(&mut self, output: &[u8], clock: &dyn Fn() -> Moment) -> Result<(), QueryError> {
         let mut watch = Stopwatch::start(clock);
-        let output =
-            codec::decode(output).map_err(|_| QueryError::malformed("the output of a task"))?;
-        let TaskOutput { partial, profile, failure } = output;
+        let (TaskOutput { mut partial, profile, failure }, mut rest) = codec::decode_first(output)
+            .map_err(|_| QueryError::malformed("the output of a task"))?;
+        // An older Store reports no observations, and knows no pages.
+        let observed = codec::take(&mut rest);
+        self.observed.merge(observed.unwrap_or_else(|_| Observations::unknown(&self.watches)));
+        partial.drop_earlier_pages(&self.layout);
         self.profile.merge(profile);
         if self.is_streaming() {
             watch.lap(Executor::Merge, self.release(partial)?);
@@ -112,6 +140,7 @@ impl Merger {
     /// Forgets all outputs, so that the query can read its rows another way. Rows that are final are not repeated.
     pub fn start_over(&mut self) {
         (self.partial, self.repeated) = (Partial::default(), self.layout.limit - self.wanted);
+        self.observed = Observations::default();
     }
 
     /// Completes the rows or groups that sort before `position`. The outputs for all index entries up to

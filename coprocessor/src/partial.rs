@@ -26,7 +26,7 @@ pub(crate) struct Partial {
     bytes: u64,
 }
 
-/// What a task sends to the gateway.
+/// What a task sends to the gateway. Its [observations](crate::notice::Observations) may follow.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TaskOutput {
     pub(crate) partial: Partial,
@@ -39,8 +39,16 @@ impl Partial {
     /// Drops the rows that cannot be within the limit.
     pub(crate) fn of_rows(rows: Vec<Row>, layout: &Layout) -> Self {
         let mut partial = Self { bytes: rows.iter().map(row_bytes).sum(), rows, ..Self::default() };
+        partial.drop_earlier_pages(layout);
         partial.apply_limit(layout);
         partial
+    }
+
+    pub(crate) fn drop_earlier_pages(&mut self, layout: &Layout) {
+        if !layout.after.is_empty() {
+            let earlier = self.rows.extract_if(.., |row| !layout.is_after(row));
+            self.bytes -= earlier.map(|row| row_bytes(&row)).sum::<u64>();
+        }
     }
 
     pub(crate) fn of_groups(groups: Groups) -> Self {

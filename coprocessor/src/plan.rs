@@ -3,7 +3,7 @@ use crate::aggregate::Function;
 use crate::error::{QueryError, shortened};
 use crate::expr::module_names;
 use crate::user_code::UserAggregate;
-use crate::value::Row;
+use crate::value::{Row, Value};
 use crate::wasm::Digest;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum total length of a plan's expressions. Each task parses them.
 const MAX_TEXT_BYTES: usize = 16 << 10;
 /// Maximum number of columns, and of columns to sort by.
-const MAX_COLUMNS: usize = 64;
+pub(crate) const MAX_COLUMNS: usize = 64;
 /// Maximum number of modules in a plan. A task may have to carry the code of them all.
 const MAX_MODULES: usize = 4;
 
@@ -76,6 +76,8 @@ pub(crate) struct Layout {
     /// Columns to sort by, and whether in descending order. Unless this is empty, no two rows tie.
     order: Vec<(usize, bool)>,
     pub(crate) limit: usize,
+    /// Only rows that sort after these values of `order` count. Empty if all do.
+    pub(crate) after: Row,
 }
 
 impl Aggregate {
@@ -167,6 +169,15 @@ impl Plan {
             width,
             order,
             limit,
+            after: Row::new(),
+        })
+    }
+
+    /// Returns the position of `key` in `select`, and adds it if necessary.
+    pub(crate) fn select_key(&mut self) -> usize {
+        self.select.iter().position(|it| it == "key").unwrap_or_else(|| {
+            self.select.push("key".to_owned());
+            self.select.len() - 1
         })
     }
 
@@ -217,9 +228,23 @@ impl Layout {
         self.order.first().copied().filter(|(column, _)| *column < self.expressions.len())
     }
 
+    pub(crate) fn sort_columns(&self) -> impl Iterator<Item = usize> {
+        self.order.iter().map(|(column, _)| *column)
+    }
+
     pub(crate) fn compare(&self, a: &Row, b: &Row) -> Ordering {
-        let mut orders = self.order.iter().map(|&(column, descending)| {
-            let ascending = a[column].cmp(&b[column]);
+        self.compare_with(a, self.sort_columns().map(|column| &b[column]))
+    }
+
+    /// Returns whether `row` sorts after [`Layout::after`], which must not be empty.
+    pub(crate) fn is_after(&self, row: &Row) -> bool {
+        self.compare_with(row, self.after.iter()).is_gt()
+    }
+
+    /// `values` has one value for each column to sort by.
+    fn compare_with<'a>(&self, row: &Row, values: impl Iterator<Item = &'a Value>) -> Ordering {
+        let mut orders = self.order.iter().zip(values).map(|(&(column, descending), value)| {
+            let ascending = row[column].cmp(value);
             if descending { ascending.reverse() } else { ascending }
         });
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)

@@ -1,7 +1,8 @@
 //! A compiled plan, which turns a batch of rows into a partial result.
 use crate::aggregate::Function;
 use crate::error::{Fault, QueryError, shortened};
-use crate::expr::{Column, Compiler, Expr, Fuel, Input, Inputs, Patterns, Scope};
+use crate::expr::{Column, Columns, Compiler, Expr, Fuel, Input, Inputs, Patterns, Scope};
+use crate::notice::{Marks, Observations, Watch};
 use crate::partial::{Groups, Partial, new_states};
 use crate::plan::{Layout, Plan};
 use crate::profile::{Executor, Stopwatch};
@@ -14,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) struct Program {
     pub(crate) layout: Layout,
     pub(crate) inputs: Inputs,
+    pub(crate) watches: Vec<Watch>,
     patterns: Patterns,
     /// A row is in the sample if the hash of its key is at most this value.
     max_hash: Option<u64>,
@@ -29,8 +31,7 @@ pub(crate) struct Decoded<'a> {
     /// The number of rows before sampling.
     pub(crate) scanned_rows: usize,
     pub(crate) rows: Vec<RowRef<'a>>,
-    /// One column for each of [`Program::inputs`].
-    pub(crate) inputs: Vec<Vec<Value>>,
+    pub(crate) inputs: Columns,
 }
 
 impl Program {
@@ -65,8 +66,9 @@ impl Program {
             }
         }
         let max_hash = plan.sample.map(|fraction| (fraction * u64::MAX as f64) as u64);
-        let Compiler { inputs, patterns, .. } = compiler;
-        Ok(Self { layout, inputs, patterns, max_hash, filter, columns, arguments })
+        let Compiler { inputs, patterns, watches, .. } = compiler;
+        let watches = watches.into_iter().collect();
+        Ok(Self { layout, inputs, watches, patterns, max_hash, filter, columns, arguments })
     }
 
     pub(crate) fn needs_values(&self) -> bool {
@@ -104,13 +106,31 @@ impl Program {
         &self,
         batch: &Decoded<'_>,
         watch: &mut Stopwatch<'_>,
+    ) -> Result<(Partial, Observations), Fault> {
+        let marks = vec![Marks::default(); self.watches.len()];
+        for (watched, marks) in self.watches.iter().zip(&marks) {
+            if let Watch::Field { input: Some(input), .. } = watched
+                && !batch.rows.is_empty()
+            {
+                marks.note_field(batch.inputs.has_field[*input]);
+            }
+        }
+        let partial = self.evaluate(batch, &marks, watch)?;
+        Ok((partial, Observations::new(batch.inputs.not_json.clone(), &marks)))
+    }
+
+    fn evaluate(
+        &self,
+        batch: &Decoded<'_>,
+        marks: &[Marks],
+        watch: &mut Stopwatch<'_>,
     ) -> Result<Partial, Fault> {
         // Only a single row can fail for lack of fuel, and that must not depend on earlier rows.
         if batch.scanned_rows == 1 {
             self.patterns.reset();
         }
         let (mut rows, fuel) = (batch.rows.clone(), Fuel::for_rows(batch.scanned_rows));
-        let mut scope = Scope::new(&batch.inputs, rows.len(), &fuel);
+        let mut scope = Scope::new(&batch.inputs.values, rows.len(), &fuel, marks);
         if let Some(filter) = &self.filter {
             let matching = filter.filter(&scope)?;
             scope = scope.select(&matching);

@@ -5,12 +5,14 @@ pub use crate::cache::DataVersion;
 use crate::cache::{Cache, CacheKey, Entry};
 use crate::columns::PackedBatch;
 use crate::error::{Fault, QueryError};
+use crate::expr::Columns;
+use crate::notice::Observations;
+use crate::page::{Window, append};
 use crate::partial::TaskOutput;
 use crate::plan::Plan;
 use crate::profile::{Clock, Executor, Profile, Stopwatch};
 use crate::program::{Decoded, Program};
 use crate::user_code::ModulesByName;
-use crate::value::Value;
 use crate::wasm::ModuleCache;
 use bytes::Bytes;
 use std::time::Duration;
@@ -59,8 +61,9 @@ impl Coprocessor {
         task: &QueryTask,
         clock: &dyn Fn() -> Moment,
     ) -> Result<ReadReply, StorageError> {
-        let plan = codec::decode::<Plan>(&task.plan).map_err(|_| QueryError::malformed("the plan"));
-        let is_cacheable = task.keys.is_none() && plan.as_ref().is_ok_and(|it| !it.skips_cache);
+        let plan = decode_plan(&task.plan).map_err(|_| QueryError::malformed("the plan"));
+        let is_cacheable =
+            task.keys.is_none() && plan.as_ref().is_ok_and(|(it, _)| !it.skips_cache);
         let version = version.filter(|_| is_cacheable);
         let key = version.map(|version| CacheKey {
             version,
@@ -75,7 +78,7 @@ impl Coprocessor {
         // A scan would evict the blocks that other requests need.
         let uncached = snapshot.uncached().filter(|_| task.keys.is_none());
         let mut runner = TaskRunner::new(task, clock);
-        match plan.and_then(|plan| self.compile(&plan, task)) {
+        match plan.and_then(|(plan, window)| self.compile(&plan, window, task)) {
             Ok(Some(program)) => {
                 let uses_columns = program.reads_only_fields() && !task.calls_modules;
                 runner.columns = version.filter(|_| uses_columns).map(|it| (&self.columns, it));
@@ -107,15 +110,30 @@ impl Coprocessor {
     }
 
     /// Returns `None` if a module is neither in the task nor in the cache.
-    fn compile(&self, plan: &Plan, task: &QueryTask) -> Result<Option<Program>, QueryError> {
+    fn compile(
+        &self,
+        plan: &Plan,
+        window: Option<Window>,
+        task: &QueryTask,
+    ) -> Result<Option<Program>, QueryError> {
         let sent = task.code.iter().map(|code| self.modules.compile(code));
         let sent: Vec<_> = sent.collect::<Result<_, _>>()?;
         let modules = plan.modules.iter().map(|(name, digest)| {
             let module = sent.iter().find(|it| it.digest() == *digest).cloned();
             Some((name.clone(), module.or_else(|| self.modules.get(digest))?))
         });
-        modules.collect::<Option<ModulesByName>>().map(|it| Program::compile(plan, it)).transpose()
+        let Some(modules) = modules.collect::<Option<ModulesByName>>() else { return Ok(None) };
+        let mut program = Program::compile(plan, modules)?;
+        if let Some(window) = window {
+            window.apply(&mut program.layout);
+        }
+        Ok(Some(program))
     }
+}
+
+fn decode_plan(encoded: &[u8]) -> Result<(Plan, Option<Window>), codec::CodecError> {
+    let (plan, mut rest) = codec::decode_first(encoded)?;
+    Ok((plan, if rest.is_empty() { None } else { Some(codec::take(&mut rest)?) }))
 }
 
 struct TaskRunner<'a> {
@@ -124,6 +142,7 @@ struct TaskRunner<'a> {
     /// The column cache and the version of the snapshot, if this task can use them.
     columns: Option<(&'a Cache<PackedBatch>, DataVersion)>,
     output: TaskOutput,
+    observed: Observations,
     /// The range after the rows that `output` covers.
     rest: Option<KeyRange>,
     lock: Option<Box<LockInfo>>,
@@ -144,6 +163,7 @@ impl<'a> TaskRunner<'a> {
             clock,
             columns: None,
             output: TaskOutput::default(),
+            observed: Observations::default(),
             rest: Some(task.range.clone()),
             lock: None,
             scanned_bytes: 0,
@@ -167,7 +187,7 @@ impl<'a> TaskRunner<'a> {
             let is_added = cached.as_ref().is_some_and(|it| self.add_cached(it, program));
             if !is_added {
                 self.fill(&mut batch, &range)?;
-                let (rows, mut inputs) = (batch.rows(), Vec::new());
+                let (rows, mut inputs) = (batch.rows(), Columns::default());
                 if let Some(next) = rows.get(self.process(&rows, program, until, &mut inputs)) {
                     self.advance(Some(next.key.to_vec().into()));
                     break;
@@ -196,9 +216,7 @@ impl<'a> TaskRunner<'a> {
         let mut watch = Stopwatch::start(self.clock);
         let (batch, rows) = (&cached.value, cached.value.rows());
         if !rows.is_empty() {
-            let Some(inputs) = program.inputs.iter().map(|it| batch.column(it)).collect() else {
-                return false;
-            };
+            let Some(inputs) = batch.columns(&program.inputs) else { return false };
             // `explain` counts only the documents that were parsed.
             watch.lap(Executor::Decode, 0);
             if self
@@ -219,13 +237,11 @@ impl<'a> TaskRunner<'a> {
         &self,
         batch: &Batch<'_>,
         program: &Program,
-        inputs: &[Vec<Value>],
+        inputs: &Columns,
         earlier: Option<&Entry<PackedBatch>>,
     ) -> Entry<PackedBatch> {
         let mut value = PackedBatch::new(&batch.rows(), batch.next.clone(), batch.skipped);
-        for (input, column) in program.inputs.iter().zip(inputs) {
-            value.add(input, column);
-        }
+        value.add(&program.inputs, inputs);
         if let Some(earlier) = earlier {
             value.inherit(&earlier.value);
         }
@@ -253,7 +269,7 @@ impl<'a> TaskRunner<'a> {
         rows: &[RowRef<'_>],
         program: &Program,
         until: Moment,
-        inputs: &mut Vec<Vec<Value>>,
+        inputs: &mut Columns,
     ) -> usize {
         let mut done = 0;
         while let Some(batch) = rows[done..].chunks(self.batch_rows).next() {
@@ -290,13 +306,14 @@ impl<'a> TaskRunner<'a> {
         program: &Program,
         mut watch: Stopwatch<'_>,
     ) -> Result<(), Rejected> {
-        let partial = program.run(batch, &mut watch).map_err(Rejected::Fault)?;
+        let (partial, observed) = program.run(batch, &mut watch).map_err(Rejected::Fault)?;
         if self.output.partial.bytes() + self.output.partial.growth(&partial) > self.task.max_bytes
         {
             return Err(Rejected::Full(partial.bytes()));
         }
         let merged = self.output.partial.merge(partial, &program.layout);
         merged.expect("invariant: both results are from one program");
+        self.observed.merge(observed);
         self.output.profile.merge(watch.profile);
         self.output.profile.add(Executor::Scan, batch.scanned_rows as u64, Duration::ZERO);
         Ok(())
@@ -308,7 +325,12 @@ impl<'a> TaskRunner<'a> {
     }
 
     fn page(&self) -> QueryPage {
-        let encoded = codec::encode(&self.output).into_boxed_slice();
+        let mut encoded = codec::encode(&self.output);
+        let observed_bytes = codec::encoded_bytes(&self.observed);
+        // Appending alone would double the capacity.
+        encoded.reserve_exact(observed_bytes);
+        append(&self.observed, &mut encoded);
+        let encoded = encoded.into_boxed_slice();
         QueryPage {
             memory_bytes: self.output.partial.bytes().max(encoded.len() as u64),
             output: encoded.into(),

@@ -3,6 +3,8 @@ mod cache;
 mod documents;
 mod expressions;
 mod indexes;
+mod notices;
+mod pages;
 mod tasks;
 mod user_code;
 

@@ -1,10 +1,12 @@
 //! Translates CEL's syntax tree.
 use super::functions::{self, Binary, Unary};
 use super::inputs::{Input, Inputs};
+use super::names::{member_access, name_of, quote_fields};
 use super::parse::{MAX_DEPTH, decimal, parse};
 use super::{Expr, Patterns};
 use crate::aggregate::Function;
 use crate::error::{QueryError, shortened};
+use crate::notice::Watch;
 use crate::number::Number;
 use crate::user_code::{ModulesByName, UserAggregate, UserFunction};
 use crate::value::Value;
@@ -12,6 +14,7 @@ use crate::wasm::Module;
 use cel::common::ast::{
     CallExpr, ComprehensionExpr, Expr as Syntax, IdedExpr, LiteralValue, SelectExpr, operators,
 };
+use indexmap::IndexSet;
 use std::sync::Arc;
 
 /// Maximum number of columns that a plan decodes. They cost memory before any fuel is burnt.
@@ -23,6 +26,9 @@ pub(crate) struct Compiler {
     pub(crate) inputs: Inputs,
     pub(crate) patterns: Patterns,
     pub(crate) modules: ModulesByName,
+    pub(crate) watches: IndexSet<Watch>,
+    /// The expression that is being compiled, as notices quote it.
+    quoted: String,
     /// The variables of the enclosing quantifiers, outermost first.
     variables: Vec<String>,
     depth: u16,
@@ -33,8 +39,21 @@ type Compiled<T = Expr> = Result<T, String>;
 
 impl Compiler {
     pub(crate) fn compile(&mut self, text: &str) -> Result<Expr, QueryError> {
+        self.quoted = shortened(text);
         let compiled = parse(text).and_then(|tree| self.translate(&tree));
-        compiled.map_err(|why| invalid(text, &why))
+        compiled.map_err(|why| invalid(text, &self.suggest_quotes(text).unwrap_or(why)))
+    }
+
+    /// Returns advice if `text` is invalid only because it has fields such as `json.first-name`.
+    fn suggest_quotes(&mut self, text: &str) -> Option<String> {
+        let (quoted, fields) = quote_fields(text);
+        if fields.is_empty() || parse(&quoted).and_then(|tree| self.translate(&tree)).is_err() {
+            return None;
+        }
+        Some(format!(
+            "a field needs quotes unless its name has only ASCII letters, digits and `_`; write `{}`",
+            shortened(&fields.join("` and `"))
+        ))
     }
 
     /// Compiles `wasm.MODULE.NAME(argument)` as an aggregate.
@@ -42,6 +61,7 @@ impl Compiler {
         &mut self,
         text: &str,
     ) -> Result<(UserAggregate, Expr), QueryError> {
+        self.quoted = shortened(text);
         let compiled = parse(text).and_then(|tree| {
             if let Syntax::Call(call) = &tree.expr
                 && let (Some(module), [argument]) = (self.module_of(call), &call.args[..])
@@ -117,7 +137,12 @@ impl Compiler {
             && !self.variables.contains(root)
         {
             match root.as_str() {
-                "json" => return self.input(Input::Field(name.to_owned())),
+                "json" => {
+                    let input = Input::Field(name.to_owned());
+                    let index = self.inputs.index_of(input.clone());
+                    self.watch_field(object, name, Some(index));
+                    return self.input(input);
+                }
                 "key" | "value" => {
                     return Err(format!(
                         "`{root}` is a string and has no fields; write `json.{}`",
@@ -127,8 +152,24 @@ impl Compiler {
                 _ => {}
             }
         }
-        let name = Expr::Constant(Value::Text(name.into()));
-        Ok(binary(functions::index, self.translate(object)?, name))
+        let translated = Box::new(self.translate(object)?);
+        Ok(Expr::Member(translated, name.to_owned(), self.watch_field(object, name, None)))
+    }
+
+    /// Returns the position of the watch. A member of a computed object has no name, and gets none.
+    fn watch_field(
+        &mut self,
+        object: &IdedExpr,
+        name: &str,
+        input: Option<usize>,
+    ) -> Option<usize> {
+        let name = shortened(&(name_of(object)? + &member_access(name)));
+        Some(self.watches.insert_full(Watch::Field { name, input }).0)
+    }
+
+    fn watch_comparison(&mut self, operands: [Option<&IdedExpr>; 2]) -> usize {
+        let operands = operands.map(|operand| Some(shortened(&name_of(operand?)?)));
+        self.watches.insert_full(Watch::Comparison { expression: self.quoted.clone(), operands }).0
     }
 
     fn call(&mut self, call: &CallExpr) -> Compiled {
@@ -171,6 +212,7 @@ impl Compiler {
                 Ok(Expr::InList(
                     constants.collect::<Compiled<_>>()?,
                     Box::new(self.translate(wanted)?),
+                    self.watch_comparison([Some(*wanted), None]),
                 ))
             }
             (operators::IN, [wanted, container]) => {
@@ -192,6 +234,10 @@ impl Compiler {
     fn function(&mut self, name: &str, operands: &[&IdedExpr]) -> Compiled {
         match (functions::unary(name), functions::binary(name), operands) {
             (Some(function), _, [a]) => Ok(unary(function, self.translate(a)?)),
+            (_, Some(function), [a, b]) if functions::is_comparison(name) => {
+                let operands = Box::new([self.translate(a)?, self.translate(b)?]);
+                Ok(Expr::Compare(function, operands, self.watch_comparison([Some(*a), Some(*b)])))
+            }
             (_, Some(function), [a, b]) => {
                 Ok(binary(function, self.translate(a)?, self.translate(b)?))
             }

@@ -3,6 +3,7 @@
 use super::{Expr, functions};
 use crate::document;
 use crate::error::Fault;
+use crate::notice::Marks;
 use crate::value::Value;
 use crate::wasm::Sandbox;
 use std::cell::{Cell, RefCell};
@@ -45,6 +46,8 @@ pub(crate) struct Scope<'a> {
     /// Invariant: not empty, and all levels have the same number of rows.
     levels: Vec<Level<'a>>,
     fuel: &'a Fuel,
+    /// One for each watch of the plan.
+    marks: &'a [Marks],
 }
 
 struct Level<'a> {
@@ -71,8 +74,13 @@ impl Column<'_> {
 }
 
 impl<'a> Scope<'a> {
-    pub(crate) fn new(inputs: &'a [Vec<Value>], rows: usize, fuel: &'a Fuel) -> Self {
-        Self { levels: vec![Level { columns: inputs, rows: (0..rows).collect() }], fuel }
+    pub(crate) fn new(
+        inputs: &'a [Vec<Value>],
+        rows: usize,
+        fuel: &'a Fuel,
+        marks: &'a [Marks],
+    ) -> Self {
+        Self { levels: vec![Level { columns: inputs, rows: (0..rows).collect() }], fuel, marks }
     }
 
     fn len(&self) -> usize {
@@ -85,7 +93,11 @@ impl<'a> Scope<'a> {
             columns: level.columns,
             rows: rows.iter().map(|row| level.rows[*row]).collect(),
         };
-        Self { levels: self.levels.iter().map(select).collect(), fuel: self.fuel }
+        Self {
+            levels: self.levels.iter().map(select).collect(),
+            fuel: self.fuel,
+            marks: self.marks,
+        }
     }
 
     fn rows_where(&self, holds: impl Fn(usize) -> bool) -> Vec<usize> {
@@ -136,6 +148,20 @@ impl Expr {
                 let (left, right) = (operands[0].eval(scope)?, operands[1].eval(scope)?);
                 scope.map(|row| function(left.get(row), right.get(row)))
             }
+            Self::Compare(function, operands, watch) => {
+                let (left, right) = (operands[0].eval(scope)?, operands[1].eval(scope)?);
+                scope.map(|row| {
+                    let result = function(left.get(row), right.get(row))?;
+                    if result.is_null() {
+                        scope.marks[*watch].note_comparison(left.get(row), right.get(row));
+                    }
+                    Ok(result)
+                })
+            }
+            Self::Member(object, name, watch) => {
+                let (object, marks) = (object.eval(scope)?, watch.map(|it| &scope.marks[it]));
+                scope.map(|row| Ok(member(object.get(row), name, marks)))
+            }
             Self::Wasm(function, arguments) => {
                 let arguments = Self::eval_all(arguments, scope)?;
                 scope.map(|row| function.call(arguments.iter().map(|it| it.get(row)), scope.fuel))
@@ -147,9 +173,17 @@ impl Expr {
                     None => Ok(Value::Null),
                 })
             }
-            Self::InList(constants, operand) => {
+            Self::InList(constants, operand, watch) => {
                 let operand = operand.eval(scope)?;
-                scope.map(|row| Ok(functions::is_among(operand.get(row), constants)))
+                scope.map(|row| {
+                    let result = functions::is_among(operand.get(row), constants);
+                    if result.is_null()
+                        && let Some(constant) = constants.last()
+                    {
+                        scope.marks[*watch].note_comparison(operand.get(row), constant);
+                    }
+                    Ok(result)
+                })
             }
             Self::In(operands) => {
                 let (wanted, container) = (operands[0].eval(scope)?, operands[1].eval(scope)?);
@@ -161,6 +195,19 @@ impl Expr {
         };
         computed.map(Column::Computed)
     }
+}
+
+fn member(object: &Value, name: &str, marks: Option<&Marks>) -> Value {
+    let found = match object {
+        // The object's own field gets the notice.
+        Value::Null => return Value::Null,
+        Value::Json(json) => document::member(json, name.as_bytes()),
+        Value::Bool(_) | Value::Number(_) | Value::Text(_) => None,
+    };
+    if let Some(marks) = marks {
+        marks.note_field(found.is_some());
+    }
+    found.map_or(Value::Null, document::value_of)
 }
 
 /// SQL's three-valued `OR` if `decisive` is true, otherwise its `AND`.

@@ -70,6 +70,13 @@ pub(super) fn binary(name: &str) -> Option<Binary> {
     })
 }
 
+/// Returns whether the function `name` compares two values, so that both must have one type.
+pub(super) fn is_comparison(name: &str) -> bool {
+    use operators::{EQUALS, GREATER, GREATER_EQUALS, LESS, LESS_EQUALS, NOT_EQUALS};
+    [EQUALS, NOT_EQUALS, LESS, LESS_EQUALS, GREATER, GREATER_EQUALS].contains(&name)
+        || ["contains", "startsWith", "endsWith"].contains(&name)
+}
+
 pub(super) fn is_null(value: &Value) -> Result<Value, Fault> {
     Ok(Value::Bool(value.is_null()))
 }

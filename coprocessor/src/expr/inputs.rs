@@ -1,5 +1,6 @@
 //! Decodes the parts of rows that a plan uses into columns. One pass over a document finds all fields.
 use crate::document;
+use crate::notice::NotJson;
 use crate::value::Value;
 use indexmap::IndexSet;
 use troupe_storage::mvcc::batch::RowRef;
@@ -14,6 +15,16 @@ pub(crate) enum Input {
     Document,
     /// A top-level field of the document.
     Field(String),
+}
+
+/// The inputs for one batch of rows.
+#[derive(Default)]
+pub(crate) struct Columns {
+    /// One column for each input.
+    pub(crate) values: Vec<Vec<Value>>,
+    /// For each input, whether any document has that field, even as null.
+    pub(crate) has_field: Vec<bool>,
+    pub(crate) not_json: NotJson,
 }
 
 /// The inputs of all expressions in a plan.
@@ -39,29 +50,40 @@ impl Inputs {
         self.all.iter()
     }
 
-    pub(crate) fn decode(&self, rows: &[RowRef<'_>]) -> Vec<Vec<Value>> {
-        let mut columns: Vec<_> = self.all.iter().map(|_| Vec::with_capacity(rows.len())).collect();
-        let mut found = vec![None; self.all.len()];
+    pub(crate) fn decode(&self, rows: &[RowRef<'_>]) -> Columns {
+        let mut values: Vec<_> = self.all.iter().map(|_| Vec::with_capacity(rows.len())).collect();
+        let (mut found, mut has_field) = (vec![None; self.all.len()], vec![false; self.all.len()]);
+        let needs_json = !self.fields.is_empty() || self.all.contains(&Input::Document);
+        let mut not_json = NotJson::default();
         for row in rows {
-            if !self.fields.is_empty()
-                && let Ok(json) = str::from_utf8(row.value)
-            {
-                self.find_fields(json, &mut found);
-            }
-            for ((input, column), field) in self.all.iter().zip(&mut columns).zip(&mut found) {
+            let text = document::without_byte_order_mark(row.value);
+            let mut is_json = !self.fields.is_empty()
+                && str::from_utf8(text).is_ok_and(|json| self.find_fields(json, &mut found));
+            let columns = values.iter_mut().zip(&mut found).zip(&mut has_field);
+            for (input, ((column, field), has_field)) in self.all.iter().zip(columns) {
                 column.push(match input {
                     Input::Key => Value::Text(row.user_key().to_vec()),
                     Input::Value => Value::Text(row.value.to_vec()),
-                    Input::Document => document::parse(row.value),
-                    Input::Field(_) => field.take().map_or(Value::Null, document::value_of_text),
+                    Input::Document => {
+                        let parsed = document::try_parse(text);
+                        is_json |= parsed.is_some();
+                        parsed.unwrap_or(Value::Null)
+                    }
+                    Input::Field(_) => {
+                        *has_field |= field.is_some();
+                        field.take().map_or(Value::Null, document::value_of_text)
+                    }
                 });
             }
+            if needs_json && !is_json && !document::is_valid(text) {
+                not_json.add(row.user_key());
+            }
         }
-        columns
+        Columns { values, has_field, not_json }
     }
 
-    /// Puts the text of each field into `found`, if `json` is a valid object.
-    fn find_fields<'a>(&self, json: &'a str, found: &mut [Option<&'a str>]) {
+    /// Returns whether `json` is a valid object, and if so puts the text of each field into `found`.
+    fn find_fields<'a>(&self, json: &'a str, found: &mut [Option<&'a str>]) -> bool {
         let is_plain = document::visit_plain_members(json, |name, value| {
             if let Some(index) = self.field(name) {
                 found[index] = json.get(value);
@@ -76,6 +98,7 @@ impl Inputs {
         if !is_object {
             found.fill(None);
         }
+        is_object
     }
 
     #[inline]

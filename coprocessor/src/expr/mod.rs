@@ -3,6 +3,7 @@
 //! | file | subject |
 //! |---|---|
 //! | `parse`, `compile` | from text to [`Expr`] |
+//! | `names` | how fields are written |
 //! | `inputs` | the columns that expressions read from rows |
 //! | `eval` | evaluates an expression for many rows at once |
 //! | `functions`, `pattern` | operators and functions; regular expressions |
@@ -10,12 +11,14 @@ mod compile;
 mod eval;
 mod functions;
 mod inputs;
+mod names;
 mod parse;
 mod pattern;
 
 pub(crate) use compile::{Compiler, constant, string};
 pub(crate) use eval::{Column, Fuel, Scope};
-pub(crate) use inputs::{Input, Inputs};
+pub(crate) use inputs::{Columns, Input, Inputs};
+pub(crate) use names::member_access;
 pub(crate) use parse::{module_names, parse};
 pub(crate) use pattern::Patterns;
 
@@ -35,10 +38,14 @@ pub(crate) enum Expr {
     },
     Unary(Unary, Box<Expr>),
     Binary(Binary, Box<[Expr; 2]>),
+    /// A function that needs operands of one type, and the position of its watch.
+    Compare(Binary, Box<[Expr; 2]>, usize),
+    /// A member of an object other than the document, and the position of its watch if it has one.
+    Member(Box<Expr>, String, Option<usize>),
     Wasm(UserFunction, Vec<Expr>),
     Matches(Rc<Pattern>, Box<Expr>),
-    /// `in` with a list of constants.
-    InList(BTreeSet<Value>, Box<Expr>),
+    /// `in` with a list of constants, and the position of its watch.
+    InList(BTreeSet<Value>, Box<Expr>, usize),
     /// `in` with an array or object.
     In(Box<[Expr; 2]>),
     /// `||` if `decisive` is true, otherwise `&&`. An operand with that value decides the result.

@@ -1,6 +1,6 @@
 //! Finds the parts of a filter that compare a field with constants. Ignoring a part is always safe.
 use super::entry::{MAX_SORT_KEY_BYTES, sort_key};
-use crate::expr::{constant, parse, string};
+use crate::expr::{constant, member_access, parse, string};
 use crate::value::Value;
 use cel::common::ast::{Expr as Syntax, IdedExpr, operators};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,17 +17,7 @@ pub fn parse_field(text: &str) -> Option<FieldPath> {
 /// Returns an expression for the field at `path`.
 #[must_use]
 pub fn field_name(path: &[String]) -> String {
-    let step = |name: &String| {
-        let is_word = name.starts_with(|c: char| !c.is_ascii_digit())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-            && !["in", "null", "true", "false"].contains(&name.as_str());
-        if is_word {
-            format!(".{name}")
-        } else {
-            format!("[{}]", serde_json::Value::from(name.as_str()))
-        }
-    };
-    format!("json{}", path.iter().map(step).collect::<String>())
+    format!("json{}", path.iter().map(|name| member_access(name)).collect::<String>())
 }
 
 fn path(tree: &IdedExpr) -> Option<FieldPath> {

@@ -31,6 +31,7 @@ pub fn entry_keys(indexes: &[&Index], key: &[u8], document: &[u8]) -> Vec<Key> {
     let mut sort_keys: BTreeMap<_, _> =
         paths.map(|path| (&path[..], sort_key(&Value::Null))).collect();
     let wanted = sort_keys.iter_mut().map(|(path, sort_key)| (*path, sort_key)).collect();
+    let document = document::without_byte_order_mark(document);
     find_fields(str::from_utf8(document).unwrap_or_default(), wanted);
     let entry = |index: &&Index| {
         let mut entry = index.entries().start.to_vec();

@@ -47,6 +47,8 @@ pub struct IndexScan {
     pub position: Option<Position>,
     /// The field that the result is sorted by, if the entries are too.
     sorted_field: Option<usize>,
+    /// The start that all entries share, and the number of fields in it.
+    fixed: (Key, usize),
     /// Two for each field that must equal a constant, and one for a range.
     score: usize,
 }
@@ -113,6 +115,32 @@ impl IndexScan {
         self.sorted_field.is_some()
     }
 
+    /// Drops the entries that come before `value`, if entries are in the order of the result.
+    pub(crate) fn skip_to_value(&mut self, value: &Value) {
+        if self.is_sorted() {
+            let ties = join(&self.fixed.0, &encode_ordered(&sort_key(value)));
+            self.keep(&if self.reverse {
+                KeyRange::new(Key::new(), prefix_end(&ties))
+            } else {
+                KeyRange::new(ties, Key::new())
+            });
+        }
+    }
+
+    /// Drops the entries of the documents before `key`, if entries are in key order.
+    pub(crate) fn skip_to_key(&mut self, key: &Key) {
+        let definition = &self.index.definition;
+        if self.fixed.1 == definition.fields.len()
+            && let Some(suffix) = key.strip_prefix(&definition.prefix[..])
+        {
+            self.keep(&KeyRange::new(join(&self.fixed.0, suffix), Key::new()));
+        }
+    }
+
+    fn keep(&mut self, entries: &KeyRange) {
+        self.ranges = self.ranges.iter().filter_map(|range| range.intersect(entries)).collect();
+    }
+
     /// Records that `entries` were read from the first range, which leaves `rest` of it. Returns the keys
     /// of their documents.
     ///
@@ -173,6 +201,9 @@ impl Planner<'_> {
         let is_fixed =
             |field: &&FieldPath| self.conditions.points.get(*field).is_some_and(|it| it.len() == 1);
         let fixed = fields.iter().take_while(is_fixed).count();
+        let points = fields[..fixed].iter().flat_map(|field| &self.conditions.points[field]);
+        let shared =
+            points.fold(index.entries().start, |start, it| join(&start, &encode_ordered(it)));
         let order = self.order.as_ref().filter(|(field, _)| fields.get(fixed) == Some(field));
         let reverse = order.is_some_and(|(_, descending)| *descending);
         let mut ranges: Vec<_> =
@@ -201,6 +232,7 @@ impl Planner<'_> {
             needs_all_keys: self.layout.is_streaming() && !is_in_order,
             position: None,
             sorted_field: order.map(|_| fixed),
+            fixed: (shared, fixed),
             score,
         })
     }

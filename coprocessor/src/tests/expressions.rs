@@ -47,6 +47,7 @@ fn fields_are_read_from_documents() {
         &b"{\"n\": 7, \"s\": \"\xff\"}"[..],
         "json.n => null \n json => null \n size(value) => 18",
     );
+    check("\u{feff}{\"n\": 7}", "json.n => 7 \n json => {\"n\":7} \n size(value) => 9");
     check(" 12.50 ", "json * 2 => 25 \n json.n => null");
 }
 
@@ -148,6 +149,23 @@ fn mistakes_are_explained() {
         key.matches(r'\pL{999}') => invalid regular expression: heap usage during NFA compilation exceeded limit of 262144
         0.12345678901234567890123 => 0.12345678901234567890123 has too many digits for a literal; write decimal('0.12345678901234567890123')
     "#,
+    );
+}
+
+#[test]
+fn a_field_that_needs_quotes_is_shown_with_them() {
+    let advice =
+        "a field needs quotes unless its name has only ASCII letters, digits and `_`; write";
+    check(
+        "{}",
+        &format!(
+            "json.first-name => {advice} `json['first-name']`
+            json.größe => {advice} `json['größe']`
+            json.user.first-name.startsWith('A') => {advice} `json.user['first-name']`
+            json.check-in > json.a-json.2nd => {advice} `json['check-in']` and `json['2nd']`
+            json.a-1 > age => unknown name `age`; write `json.age` for a field, or `'age'` for a string
+            json.a-json.b => null"
+        ),
     );
 }
 

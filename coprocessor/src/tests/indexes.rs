@@ -30,6 +30,7 @@ fn entries_sort_like_their_values() {
     assert!(values.split(' ').map(entry).is_sorted_by(|a, b| a < b));
     assert_eq!(entry("10"), entry("1.0e1"));
     assert_eq!(entry("null"), entry("not JSON"));
+    assert_eq!(entry("5"), entry_key(&index("a"), &key(0), "\u{feff}{\"a\":5}".as_bytes()));
 }
 
 #[test]

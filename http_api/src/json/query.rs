@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::QueryStats;
 use troupe_coprocessor::{
-    Aggregate, Executor, Function, IndexChoice, Number, Order, Plan, Row, Value,
+    Aggregate, Executor, Function, IndexChoice, Notice, NoticeKind, Number, Order, Plan, Row, Value,
 };
 use troupe_types::Code;
 use utoipa::ToSchema;
@@ -42,6 +42,11 @@ pub struct QueryBody {
     /// Maximum number of rows to return.
     #[schema(minimum = 1)]
     pub limit: Option<u64>,
+    /// Return the result in pages of at most this many rows. `limit` then applies to all pages together.
+    #[schema(minimum = 1)]
+    pub page_size: Option<u64>,
+    /// The `next_cursor` of the previous page of the same query. All pages read one snapshot.
+    pub cursor: Option<String>,
     /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
     #[schema(value_type = Option<Time>)]
     pub at: Option<String>,
@@ -175,6 +180,13 @@ pub struct QueryResult {
     /// Timestamp of the snapshot.
     #[schema(value_type = String)]
     pub read_ts: Decimal,
+    /// Signs that the result may not be what was meant. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub notices: Vec<QueryNotice>,
+    /// With `page_size`: the `cursor` for the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_cursor: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explain: Option<Explanation>,
 }
@@ -202,8 +214,35 @@ pub struct QueryEnd {
     pub done: bool,
     /// Number of rows.
     pub rows: u64,
+    /// Signs that the result may not be what was meant. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub notices: Vec<QueryNotice>,
+    /// With `page_size`: the `cursor` for the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_cursor: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explain: Option<Explanation>,
+}
+
+/// Something surprising about the rows that a query has read.
+#[derive(Serialize, ToSchema)]
+pub struct QueryNotice {
+    /// `not_json`, `missing_field` or `type_mismatch`.
+    #[schema(value_type = String)]
+    pub kind: NoticeKind,
+    /// The first key whose value is not JSON, the field, or the expression. At most 100 characters are quoted.
+    pub subject: String,
+    /// For `not_json`: the number of such values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    pub message: String,
+}
+
+impl From<Notice> for QueryNotice {
+    fn from(Notice { kind, subject, count, message }: Notice) -> Self {
+        Self { kind, subject, count, message }
+    }
 }
 
 /// One value for each column. Numbers are exact, and may have more digits than a float can hold. A

@@ -5,6 +5,7 @@ use crate::json::decode_error;
 use crate::json::objects::{AsJson, DecodeState, FIELDS_PER_ELEMENT};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
+use troupe_coprocessor::without_byte_order_mark;
 use troupe_types::Code;
 
 /// Minimum similarity (0 to 1) for a name to be suggested.
@@ -30,6 +31,7 @@ pub fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
 /// # Errors
 /// `BAD_JSON`, `UNKNOWN_FIELD` or `TOO_LARGE`.
 pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<(T, u64), Problem> {
+    let body = without_byte_order_mark(body);
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(Problem::new(
             Code::BadJson,

@@ -1,4 +1,7 @@
 //! `/v1/query`: filters, sorts and aggregates documents on the Stores that hold them.
+mod paging;
+
+use self::paging::Paging;
 use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::MAX_STALENESS;
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
@@ -9,7 +12,7 @@ use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
 use crate::json::lines::QueryLine;
 use crate::json::query::{
-    QueryBody, QueryEnd, QueryHead, QueryProgress, QueryRange, QueryResult, ResultRow,
+    QueryBody, QueryEnd, QueryHead, QueryNotice, QueryProgress, QueryRange, QueryResult, ResultRow,
 };
 use crate::json::reply::Decimal;
 use crate::range::{Bounds, BoundsIn};
@@ -37,7 +40,9 @@ pub const OPERATIONS: &[Operation] = &[Operation {
             snapshot, `read_ts`. A missing field or a value of the wrong type is null, as in SQL. Numbers are \
             exact. With `Accept: application/x-ndjson`, the result is a stream: a line with \
             `columns`, one array per row, and `{\"done\":true,\"rows\":…}`, or `{\"error\":{…}}` if the query \
-            failed. While no rows are found, a line with `rows_scanned` is sent every second.",
+            failed. While no rows are found, a line with `rows_scanned` is sent every second. With `page_size`, \
+            pass `next_cursor` back as `cursor` until a page has none. `notices` reports values that are not \
+            JSON, fields that no document has, and comparisons between different types.",
     params: &[MAX_STALENESS],
     body: BodyKind::Json,
     takes: Content::Json(schema::<QueryBody>),
@@ -52,6 +57,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     errors: &[
         Code::BadJson,
         Code::BadRange,
+        Code::BadCursor,
         Code::BadEncoding,
         Code::TooLarge,
         Code::PlanInvalid,
@@ -72,6 +78,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
 struct Request {
     range: KeyRange,
     plan: Plan,
+    paging: Option<Paging>,
     at: Option<Timestamp>,
     explain: bool,
 }
@@ -85,8 +92,17 @@ impl Request {
     ) -> Result<Query, ServiceError> {
         let limits = &call.state.parts.config.limits;
         let max_cost = ScanCost { rows: limits.query_rows, bytes: limits.query_bytes.bytes() };
-        call.service().query(self.range.clone(), self.plan.clone(), max_cost, at, options).await
+        let (range, page) = (self.range.clone(), self.paging.as_ref().map(|it| it.page.clone()));
+        call.service().query_page(range, self.plan.clone(), page, max_cost, at, options).await
     }
+
+    fn next_cursor(&self, query: &Query) -> Option<String> {
+        self.paging.as_ref()?.next_cursor(query)
+    }
+}
+
+fn notices(query: &Query) -> Vec<QueryNotice> {
+    query.notices().into_iter().map(QueryNotice::from).collect()
 }
 
 async fn query(http: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -94,8 +110,13 @@ async fn query(http: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let plan = body.take_plan()?;
     let QueryRange { prefix, start, end } = body.from;
     let range = Bounds::from_body(BoundsIn { prefix, start, end })?.stored(&call, Space::Txn)?;
-    let at = moment::optional(&call, "at", body.at.as_deref(), &call.options()).await?;
-    let request = Request { range, plan, at, explain: body.explain };
+    let paging = Paging::read(&call, body.page_size, body.cursor.as_deref(), &range, &plan)?;
+    // An age such as `-5s` would name another snapshot on each page.
+    let at = match paging.as_ref().and_then(|it| it.read_ts) {
+        Some(read_ts) => Some(read_ts),
+        None => moment::optional(&call, "at", body.at.as_deref(), &call.options()).await?,
+    };
+    let request = Request { range, plan, paging, at, explain: body.explain };
     if accepts(&http, NDJSON) {
         respond_with_stream(call, request).await
     } else {
@@ -108,11 +129,13 @@ async fn respond(call: &Call, request: Request) -> HandlerResult {
     let run = async |at, options: CallOptions| {
         let mut query = request.prepare(call, at, &options).await?;
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        while !query.is_done() {
+        let is_paged = request.paging.is_some();
+        // A page of large rows ends early instead of failing.
+        while !(query.is_done() || (is_paged && bytes > max_bytes / 2)) {
             let more = service.query_rows(&mut query, &options).await?;
             bytes += more.iter().map(row_bytes).sum::<u64>();
             rows.extend(more);
-            if bytes > max_bytes {
+            if bytes > max_bytes && !is_paged {
                 return Ok(Err(too_large(max_bytes)));
             } else if options.memory.grow(bytes).is_err() {
                 return Ok(Err(call.state.admission.refuse_bytes()));
@@ -123,19 +146,27 @@ async fn respond(call: &Call, request: Request) -> HandlerResult {
     let (query, rows) = call.read_at(request.at, run).await?.0?;
     let (columns, read_ts, explain) =
         (request.plan.columns(), query.read_ts(), request.explain.then(|| query.stats().into()));
+    let (notices, next_cursor) = (notices(&query), request.next_cursor(&query));
     let mut reply = HttpResponse::Ok();
     reply.insert_header((READ_TS.clone(), decimal(read_ts)));
     let show = move |rows: Vec<Row>| {
         let rows = rows.into_iter().map(ResultRow).collect();
-        QueryResult { columns, rows, read_ts: Decimal(read_ts.get()), explain }
+        QueryResult {
+            columns,
+            rows,
+            read_ts: Decimal(read_ts.get()),
+            notices,
+            next_cursor,
+            explain,
+        }
     };
     json_rows(call, reply, rows, show).await
 }
 
 fn too_large(limit: u64) -> Problem {
     let detail = format!(
-        "the result has more than {limit} bytes (limits.read-bytes); set `limit`, or stream it with \
-         `Accept: {NDJSON}`"
+        "the result has more than {limit} bytes (limits.read-bytes); set `limit` or `page_size`, or \
+         stream it with `Accept: {NDJSON}`"
     );
     Problem::new(Code::TooLarge, detail).with("what", "result_bytes").with("limit", limit)
 }
@@ -158,13 +189,8 @@ async fn respond_with_stream(call: Call, request: Request) -> HandlerResult {
         &mut head,
         &QueryHead { columns: request.plan.columns(), read_ts: Decimal(query.read_ts().get()) },
     )?;
-    let mut results = ResultStream {
-        call,
-        query: Mutex::new(query),
-        explain: request.explain,
-        rows: 0,
-        is_done: false,
-    };
+    let mut results =
+        ResultStream { call, query: Mutex::new(query), request, rows: 0, is_done: false };
     let first = results.render(head, rows).await?;
     let rest = stream::unfold(results, async |mut results| {
         if results.is_done {
@@ -183,7 +209,7 @@ struct ResultStream {
     call: Call,
     /// A stale read retries through a shared reference.
     query: Mutex<Query>,
-    explain: bool,
+    request: Request,
     rows: u64,
     is_done: bool,
 }
@@ -220,8 +246,14 @@ impl ResultStream {
         let query = self.query.get_mut();
         self.is_done = query.is_done();
         if self.is_done {
-            let explain = self.explain.then(|| query.stats().into());
-            line(&mut lines, &QueryEnd { done: true, rows: self.rows, explain })?;
+            let end = QueryEnd {
+                done: true,
+                rows: self.rows,
+                notices: notices(query),
+                next_cursor: self.request.next_cursor(query),
+                explain: self.request.explain.then(|| query.stats().into()),
+            };
+            line(&mut lines, &end)?;
         }
         // Copy to drop spare capacity, which would go unaccounted for while a slow client reads.
         Ok(Bytes::copy_from_slice(&lines))

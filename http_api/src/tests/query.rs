@@ -1,8 +1,15 @@
 //! `/v1/query`: its JSON, its stream and its errors.
+mod notices;
+mod pages;
+mod plans;
+
 use super::access::Gateway;
 use super::fake::{app, gateway, request, send};
 use serde_json::{Value, json};
 use troupe_config::{ByteSize, Config};
+use troupe_types::Timestamp;
+use troupe_types::key::txn_key;
+use troupe_types::pd::indexes::{Index, IndexDefinition, IndexState};
 
 const NDJSON: (&str, &str) = ("accept", "application/x-ndjson");
 const ORDERS: &str = r#"{"key":"order/1","value":{"json":{"day":"mon","total":0.10}}}
@@ -34,6 +41,35 @@ fn filler(rows: usize) -> String {
     (0..rows)
         .map(|i| format!("{}\n", json!({ "key": format!("a{i:05}"), "value": "x".repeat(1000) })))
         .collect()
+}
+
+/// Returns a gateway with `documents` under `d/0000` and so on, and with indexes `n` and `m` on those fields.
+async fn indexed(config: Config, documents: impl Iterator<Item = Value>) -> Gateway {
+    let (state, fake) = gateway(config);
+    let index = |(id, name): (u64, &str)| Index {
+        id,
+        definition: IndexDefinition {
+            name: name.to_owned(),
+            prefix: txn_key(0, b"d/"),
+            fields: vec![vec![name.to_owned()]],
+        },
+        state: IndexState::Ready { since: Timestamp(1) },
+    };
+    fake.catalog.lock().unwrap().indexes = [(1, "n"), (2, "m")].map(index).into();
+    let row = |(i, document): (usize, Value)| {
+        format!("{}\n", json!({ "key": format!("d/{i:04}"), "value": { "json": document } }))
+    };
+    let (gateway, rows) = (Gateway::of(state).await, documents.enumerate().map(row));
+    let import = gateway.send("", "POST /v1/kv/import", rows.collect::<String>()).await;
+    assert_eq!(lines(&import.body).pop().unwrap()["done"], true, "{}", text(&import.body));
+    gateway
+}
+
+/// Runs a query over the documents of [`indexed`].
+async fn explained(gateway: &Gateway, body: &Value) -> Value {
+    let mut body = body.clone();
+    (body["from"], body["explain"]) = (json!({ "prefix": "d/" }), json!(true));
+    gateway.ok("", "POST /v1/query", body).await
 }
 
 #[actix_web::test]
@@ -147,6 +183,11 @@ async fn invalid_queries_are_client_errors() {
         (json!({ "order_by": "2" }), "cannot sort or group by the constant `2`"),
         (json!({ "group_by": "1" }), "cannot sort or group by the constant `1`"),
         (json!({ "sample": 0 }), "`sample` must be above 0"),
+        (json!({ "page_size": 0 }), "`page_size` must be at least 1"),
+        (json!({ "cursor": "x" }), "`cursor` needs `page_size`"),
+        (json!({ "cursor": "x", "page_size": 1 }), "the cursor cannot be used"),
+        (json!({ "select": "json.first-name" }), "write `json['first-name']`"),
+        (json!({ "select": "json.größe" }), "write `json['größe']`"),
         (json!({ "limit": 0 }), "`limit` must be at least 1"),
         (json!({ "from": { "start": "b", "end": "a" } }), "`start` must sort before `end`"),
     ];

@@ -88,6 +88,7 @@ export function Query() {
             <${Curl} request=${{ ...request, body: body.replace(/\n\s*/g, "") }} />
             <div><button class="primary" disabled=${isBusy}>Run</button></div>
             <${Problem} problem=${problem} />
+            ${data?.notices?.map((notice) => html`<p role="status">Note: ${notice.message}.</p>`)}
           </form>
         <//>
         ${data?.explain && html`<${Cost} explain=${data.explain} />`}

@@ -40,6 +40,9 @@ pub struct QueryArgs {
     /// Maximum number of rows
     #[arg(long)]
     pub limit: Option<u64>,
+    /// Fetch the result in pages of this many rows, all from one snapshot
+    #[arg(long, value_name = "ROWS", conflicts_with = "explain")]
+    pub page_size: Option<u64>,
     /// Look only at this fraction of the rows, e.g. 0.01
     #[arg(long, value_name = "FRACTION")]
     pub sample: Option<f64>,

@@ -1,6 +1,9 @@
 //! `troupe query`: sends one query and prints its result. Numbers are never converted, because a
 //! float would lose digits.
-use crate::api::{ApiRequest, Client, curl_line};
+mod notices;
+
+use self::notices::Notices;
+use crate::api::{ApiRequest, Body, Client, curl_line};
 use crate::cli::{ClientArgs, OutputFormat, QueryArgs};
 use crate::error::CliError;
 use crate::kv::stream::{lines, parse, stopped};
@@ -23,13 +26,17 @@ pub async fn run(client: &ClientArgs, args: &QueryArgs) -> Result<(), CliError> 
         return write_line(&curl_line(client, &request));
     }
     let connection = Client::new(client)?;
+    let mut notices = Notices::default();
     match client.output {
         OutputFormat::Ndjson | OutputFormat::Csv => {
-            print_stream(&connection, &request, client.output).await
+            print_stream(&connection, request, client.output, &mut notices).await?;
         }
-        OutputFormat::Json => write_stdout(&connection.send(&request).await?.body),
-        OutputFormat::Table => print_table(&connection.send(&request).await?.body),
+        OutputFormat::Json | OutputFormat::Table => {
+            print_pages(&connection, request, client.output, &mut notices).await?;
+        }
     }
+    notices.messages().for_each(|message| eprintln!("note: {message}"));
+    Ok(())
 }
 
 fn request(args: &QueryArgs) -> ApiRequest {
@@ -50,6 +57,7 @@ fn request(args: &QueryArgs) -> ApiRequest {
         ("agg", args.agg.iter().map(|call| aggregate(call)).collect()),
         ("order_by", args.order_by.iter().map(|column| order(column, &args.agg)).collect()),
         ("limit", json!(args.limit)),
+        ("page_size", json!(args.page_size)),
         ("at", json!(args.at)),
         ("index", if args.no_index { json!(false) } else { json!(args.index) }),
         ("cache", json!(args.no_cache.then_some(false))),
@@ -93,64 +101,131 @@ fn order(text: &str, aggregates: &[String]) -> Value {
     if is_descending { json!({ "desc": column }) } else { json!(column) }
 }
 
-#[derive(Deserialize)]
-struct QueryResult<'a> {
+/// Makes `request` ask for the next page. Returns false if there is no `cursor`.
+fn follow(request: &mut ApiRequest, cursor: Option<&str>) -> bool {
+    let (Body::Json(body), Some(cursor)) = (&mut request.body, cursor) else { return false };
+    body["cursor"] = json!(cursor);
+    true
+}
+
+#[derive(Default, Deserialize)]
+struct QueryResult {
     columns: Vec<Value>,
-    #[serde(borrow)]
-    rows: Vec<Vec<&'a RawValue>>,
+    rows: Vec<Vec<Box<RawValue>>>,
+    #[serde(default)]
+    notices: Value,
+    next_cursor: Option<String>,
     explain: Option<Value>,
 }
 
-fn print_table(body: &[u8]) -> Result<(), CliError> {
-    let result: QueryResult<'_> =
-        serde_json::from_slice(body).map_err(|error| CliError::BadResponse(error.to_string()))?;
-    write_stdout(table(&result).as_bytes())?;
+/// Prints each page as JSON, or all of them as one table.
+async fn print_pages(
+    client: &Client,
+    mut request: ApiRequest,
+    format: OutputFormat,
+    notices: &mut Notices,
+) -> Result<(), CliError> {
+    let mut whole = QueryResult::default();
+    loop {
+        let body = client.send(&request).await?.body;
+        let page: QueryResult = serde_json::from_slice(&body)
+            .map_err(|error| CliError::BadResponse(error.to_string()))?;
+        notices.add_page(&page.notices);
+        if format == OutputFormat::Json {
+            write_stdout(&body)?;
+        } else {
+            (whole.columns, whole.explain) = (page.columns, page.explain);
+            whole.rows.extend(page.rows);
+        }
+        if !follow(&mut request, page.next_cursor.as_deref()) {
+            return if format == OutputFormat::Json { Ok(()) } else { print_table(&whole) };
+        }
+    }
+}
+
+fn print_table(result: &QueryResult) -> Result<(), CliError> {
+    write_stdout(table(result).as_bytes())?;
     let Some(explain) = &result.explain else { return Ok(()) };
     write_line("")?;
     print_object(OutputFormat::Table, explain)
 }
 
-fn table(result: &QueryResult<'_>) -> String {
-    let text = |json: &&RawValue| match serde_json::from_str(json.get()) {
+fn table(result: &QueryResult) -> String {
+    let text = |json: &RawValue| match serde_json::from_str(json.get()) {
         Ok(text) => cell(&Value::String(text)),
         Err(_) => json.get().replace(char::is_control, "\u{fffd}"),
     };
-    let rows = result.rows.iter().map(|row| row.iter().map(text).collect());
+    let rows = result.rows.iter().map(|row| row.iter().map(|json| text(json)).collect());
     grid(result.columns.iter().map(cell).collect(), rows.collect())
 }
 
-/// Prints the server's lines as they arrive, and fails unless the last one says `done`.
+/// Prints the lines of all pages as one stream, which has one first line and one closing line.
 async fn print_stream(
     client: &Client,
-    request: &ApiRequest,
+    mut request: ApiRequest,
     format: OutputFormat,
+    notices: &mut Notices,
 ) -> Result<(), CliError> {
-    let lines = lines(client.stream(request).await?);
-    pin_mut!(lines);
-    let (mut output, mut rows) = (BufWriter::new(std::io::stdout().lock()), 0);
-    while let Some(line) = lines.next().await {
-        let line = line?;
-        let written = if format == OutputFormat::Csv {
-            output.write_all(as_csv(&line)?.as_bytes())
-        } else {
-            output.write_all(&line).and_then(|()| output.write_all(b"\n"))
-        };
-        written.map_err(output_error)?;
-        if line.starts_with(b"[") {
-            rows += 1;
-            continue;
-        }
-        output.flush().map_err(output_error)?;
-        let object = parse(&line)?;
-        if let Some(error) = object.get("error") {
-            return Err(stopped(error, &format!("{rows} rows were printed"), rows));
-        } else if object.get("done").is_some() {
-            return Ok(());
+    let mut output = Printer { to: BufWriter::new(std::io::stdout().lock()), format, rows: 0 };
+    loop {
+        let mut end = output.copy_page(client, &request).await?;
+        notices.add_page(&end["notices"]);
+        if !follow(&mut request, end["next_cursor"].as_str()) {
+            end["rows"] = json!(output.rows);
+            notices.replace_in(&mut end);
+            return output.print(end.to_string().as_bytes());
         }
     }
-    Err(CliError::Partial(format!(
-        "the server closed the connection before the closing line, after {rows} rows"
-    )))
+}
+
+struct Printer<W> {
+    to: W,
+    format: OutputFormat,
+    rows: u64,
+}
+
+impl<W: Write> Printer<W> {
+    /// Prints the server's lines as they arrive. Returns the closing line, and fails if there is none.
+    async fn copy_page(
+        &mut self,
+        client: &Client,
+        request: &ApiRequest,
+    ) -> Result<Value, CliError> {
+        let lines = lines(client.stream(request).await?);
+        pin_mut!(lines);
+        let is_first = self.rows == 0;
+        while let Some(line) = lines.next().await {
+            let line = line?;
+            if line.starts_with(b"[") {
+                self.print(&line)?;
+                self.rows += 1;
+                continue;
+            }
+            let object = parse(&line)?;
+            if object.get("done").is_some() {
+                return Ok(object);
+            } else if is_first || object.get("columns").is_none() {
+                self.print(&line)?;
+            }
+            if let Some(error) = object.get("error") {
+                return Err(stopped(error, &format!("{} rows were printed", self.rows), self.rows));
+            }
+        }
+        Err(CliError::Partial(format!(
+            "the server closed the connection before the closing line, after {} rows",
+            self.rows
+        )))
+    }
+
+    fn print(&mut self, line: &[u8]) -> Result<(), CliError> {
+        let written = if self.format == OutputFormat::Csv {
+            self.to.write_all(as_csv(line)?.as_bytes())
+        } else {
+            self.to.write_all(line).and_then(|()| self.to.write_all(b"\n"))
+        };
+        written.map_err(output_error)?;
+        if line.starts_with(b"[") { Ok(()) } else { self.to.flush().map_err(output_error) }
+    }
 }
 
 /// Converts the columns or a row. Other lines have no place in a table, so `explain` goes to stderr.

@@ -42,3 +42,31 @@ fn csv_has_only_the_columns_and_the_rows() {
     let csv = lines.map(|line| as_csv(line.as_bytes()).unwrap()).concat();
     assert_eq!(csv, "a,\"sum(b, c)\"\n'=1,-0.12345678901234567890123\n");
 }
+
+#[test]
+fn the_next_page_is_the_same_request_with_a_cursor() {
+    let Command::Query(args) = Cli::parse_from(["troupe", "query", "--page-size", "5"]).command
+    else {
+        panic!("not a query")
+    };
+    let mut request = request(&args);
+    assert!(follow(&mut request, Some("a")) && follow(&mut request, Some("b")));
+    assert!(!follow(&mut request, None));
+    let Body::Json(body) = request.body else { panic!("not JSON") };
+    assert_eq!(body, json!({ "from": {}, "page_size": 5, "cursor": "b" }));
+}
+
+#[test]
+fn a_notice_is_printed_once_and_a_field_must_be_missing_from_every_page() {
+    let missing = |name: &str| json!({ "kind": "missing_field", "message": name });
+    let mismatch = json!({ "kind": "type_mismatch", "message": "\u{1b}" });
+    let mut notices = Notices::default();
+    notices.add_page(&json!([missing("a"), missing("b")]));
+    notices.add_page(&json!([mismatch, missing("b"), missing("c")]));
+    notices.add_page(&json!([mismatch, missing("b")]));
+    assert_eq!(Vec::from_iter(notices.messages()), ["b", "\\u{1b}"]);
+    notices.add_page(&Value::Null);
+    let mut end = json!({ "done": true });
+    notices.replace_in(&mut end);
+    assert_eq!(end, json!({ "done": true, "notices": [mismatch] }));
+}

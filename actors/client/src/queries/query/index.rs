@@ -1,7 +1,8 @@
 //! Decides which index a query uses, and reads its entries.
 //!
-//! There are no statistics. The query tries each candidate for some 15,000 entries. If that is not
-//! enough, it moves on to the next, and finally scans its range.
+//! There are no statistics on values. The query reads a candidate's entries while looking up their
+//! documents would cost less than [scanning its range](super::size), up to some 15,000. If that is not
+//! enough, it moves on to the next candidate, and finally scans.
 use super::core::Parts;
 use super::cost::SKIPPED_ROW_BYTES;
 use super::{Queries, Query, ScanCost};
@@ -22,7 +23,9 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 /// The memory for the keys that are looked up together. It starts small, for a query that stops early.
 const MIN_CHUNK_BYTES: u64 = 8 << 10;
 const MAX_CHUNK_BYTES: u64 = 2 << 20;
-/// The cost of one lookup, in scanned rows.
+/// This many lookups cost less than measuring the range.
+const FEW_ENTRIES: u64 = 128;
+/// The cost of one lookup in scanned rows, with a margin for PD's estimates.
 const LOOKUP_COST: u64 = 20;
 /// A query stops trying indexes once it has stepped over this many deleted entries.
 const MAX_DELETED_ENTRIES: u64 = 8 * MAX_SKIPPED;
@@ -33,7 +36,8 @@ const PAGE_ROWS: u64 = 1024;
 pub(super) struct Indexes {
     /// `None` if the query scans its range.
     pub(super) current: Option<IndexScan>,
-    /// The memory for all keys that `current` has provided.
+    /// The number of keys that `current` has provided, and the memory for them all.
+    keys: u64,
     key_bytes: u64,
     max_chunk_bytes: u64,
     /// The memory for the rows that were not final after the last chunk, because they tie.
@@ -51,6 +55,7 @@ impl Indexes {
             candidates.into_iter().rev().filter(|it| it.when != Use::IfOutOfMemory).collect();
         Self {
             current: untried.pop(),
+            keys: 0,
             key_bytes: 0,
             max_chunk_bytes: MAX_CHUNK_BYTES,
             tied_bytes: 0,
@@ -87,7 +92,7 @@ impl Query {
     }
 
     fn start_over(&mut self, index: Option<IndexScan>) {
-        (self.indexes.current, self.indexes.key_bytes) = (index, 0);
+        (self.indexes.current, self.indexes.keys, self.indexes.key_bytes) = (index, 0, 0);
         self.parts = Parts::new(self.parts.is_streaming);
         self.merger.lock().start_over();
     }
@@ -133,8 +138,14 @@ impl Queries {
     ) -> Result<(), ServiceError> {
         let context = self.reader.context(query.read_ts);
         while let Some(mut scan) = query.indexes.current.clone() {
-            if let Some(keys) = self.next_keys(&mut scan, query, options).await? {
+            let keys = match scan.when {
+                Use::IfFewMatch => self.all_keys(&mut scan, query, options).await?,
+                _ => self.next_keys(&mut scan, query, options).await?,
+            };
+            if let Some(mut keys) = keys {
+                query.indexes.keys += keys.len() as u64;
                 query.indexes.key_bytes += keys.footprint();
+                keys.retain(|key| query.rest().contains(key));
                 query.indexes.tied_bytes = query.merger.lock().bytes();
                 query.indexes.current = Some(scan);
                 query.parts.look_up(keys, context);
@@ -143,38 +154,74 @@ impl Queries {
             let next = query.indexes.untried.pop();
             query.start_over(next);
         }
-        query.parts.scan(&query.range, context);
+        let rest = query.rest().clone();
+        query.parts.scan(&rest, context);
         query.needs_estimate = !query.merger.lock().may_stop_early();
         Ok(())
     }
 
-    /// Returns the next documents to look up, or `None` if `scan` turns out not to be worth it.
+    /// Reads all entries before any document, and returns `None` if too many match. It may leave a
+    /// rest that is known to be small.
+    async fn all_keys(
+        &self,
+        scan: &mut IndexScan,
+        query: &Query,
+        options: &CallOptions,
+    ) -> Result<Option<Vec<Key>>, ServiceError> {
+        let (mut keys, until) = (Vec::new(), self.client.half_time(options));
+        while !scan.ranges.is_empty() {
+            let more = self.affordable_entries(keys.len() as u64, query, options).await;
+            if more == 0 {
+                return Ok(None);
+            }
+            let max = ScanCost { rows: keys.len() as u64 + more, bytes: MAX_CHUNK_BYTES };
+            self.read_entries(scan, &mut keys, max, query, options).await?;
+            if keys.footprint() >= MAX_CHUNK_BYTES
+                || query.has_skipped_too_much(scan)
+                || self.client.now() >= until
+            {
+                if !self.few_remain(scan, &query.range, options).await {
+                    return Ok(None);
+                }
+                break;
+            }
+        }
+        scan.when = Use::Always;
+        Ok(Some(keys))
+    }
+
+    /// Returns the next documents to look up, or `None` if the limit turns out to be too far away.
     async fn next_keys(
         &self,
         scan: &mut IndexScan,
         query: &Query,
         options: &CallOptions,
     ) -> Result<Option<Vec<Key>>, ServiceError> {
-        let (is_probe, so_far) = (scan.when == Use::IfFewMatch, query.indexes.key_bytes);
-        let max_bytes = if is_probe {
-            MAX_CHUNK_BYTES
-        } else {
-            (3 * so_far).clamp(MIN_CHUNK_BYTES, query.indexes.max_chunk_bytes)
-        };
-        let is_limit_far = scan.when == Use::IfLimitIsNear
-            && (so_far >= MAX_CHUNK_BYTES || query.has_skipped_too_much(scan));
-        let keys = if is_limit_far {
-            Vec::new()
-        } else {
-            self.read_entries(scan, max_bytes, query, options).await?
-        };
-        if is_probe || is_limit_far {
-            if !self.few_remain(scan, &query.range, options).await {
-                return Ok(None);
-            }
+        let (mut keys, so_far) = (Vec::new(), query.indexes.key_bytes);
+        let rows = if scan.when != Use::IfLimitIsNear {
+            u64::MAX
+        } else if so_far < MAX_CHUNK_BYTES && !query.has_skipped_too_much(scan) {
+            self.affordable_entries(query.indexes.keys, query, options).await
+        } else if self.few_remain(scan, &query.range, options).await {
             scan.when = Use::Always;
+            u64::MAX
+        } else {
+            0
+        };
+        if rows == 0 {
+            return Ok(None);
         }
+        let bytes = (3 * so_far).clamp(MIN_CHUNK_BYTES, query.indexes.max_chunk_bytes);
+        self.read_entries(scan, &mut keys, ScanCost { rows, bytes }, query, options).await?;
         Ok(Some(keys))
+    }
+
+    /// Returns how many entries may follow the first `read` before the query reconsiders its index.
+    async fn affordable_entries(&self, read: u64, query: &Query, options: &CallOptions) -> u64 {
+        if read < FEW_ENTRIES {
+            return FEW_ENTRIES;
+        }
+        self.affordable_lookups(4 * read, query, options).await.saturating_sub(read)
     }
 
     /// Returns whether the rest of `scan` is known to cost less than scanning `range`.
@@ -192,21 +239,26 @@ impl Queries {
         (1..documents / LOOKUP_COST).contains(&max_entries)
     }
 
-    /// Advances `scan`, and returns about `max_bytes` of document keys.
+    /// Advances `scan`, and adds the keys of documents until `keys` reaches about `max`.
     async fn read_entries(
         &self,
         scan: &mut IndexScan,
-        max_bytes: u64,
+        keys: &mut Vec<Key>,
+        max: ScanCost,
         query: &Query,
         options: &CallOptions,
-    ) -> Result<Vec<Key>, ServiceError> {
+    ) -> Result<(), ServiceError> {
         let (began, until) = (self.client.now(), self.client.half_time(options));
-        let (mut keys, mut bytes, mut context) =
-            (Vec::new(), 0, self.reader.context(query.read_ts));
+        let (before, mut bytes) = (keys.len(), keys.footprint());
+        let mut context = self.reader.context(query.read_ts);
         let (held, mut causes) = (query.bytes(), Causes::default());
         let key_bytes = ITEM_BYTES + scan.index.definition.prefix.len() as u64;
-        while let Some(range) = scan.ranges.front().filter(|_| bytes < max_bytes) {
-            let limit = (max_bytes - bytes).div_ceil(key_bytes).min(PAGE_ROWS) as u32;
+        while bytes < max.bytes
+            && (keys.len() as u64) < max.rows
+            && let Some(range) = scan.ranges.front()
+        {
+            let room = (max.bytes - bytes).div_ceil(key_bytes).min(max.rows - keys.len() as u64);
+            let limit = room.min(PAGE_ROWS) as u32;
             let wanted = ScanOptions {
                 limit,
                 max_bytes: SMALL_READ,
@@ -244,10 +296,10 @@ impl Queries {
         }
         query.stats.lock().profile.add(
             Executor::IndexScan,
-            keys.len() as u64,
+            (keys.len() - before) as u64,
             self.client.now().since(began),
         );
-        Ok(keys)
+        Ok(())
     }
 }
 

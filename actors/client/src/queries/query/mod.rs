@@ -8,12 +8,14 @@
 mod core;
 mod cost;
 mod index;
+mod size;
 mod tasks;
 
 pub use cost::ScanCost;
 
 use self::core::Parts;
 use self::index::Indexes;
+use self::size::Sizes;
 use crate::access::Caller;
 use crate::memory::MemoryShare;
 use crate::offload::{FairOffload, Offload};
@@ -30,7 +32,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_coprocessor::index::IndexScan;
 use troupe_coprocessor::wasm::Digest;
-use troupe_coprocessor::{Merger, ModulesByName, Plan, Profile, QueryError, Row};
+use troupe_coprocessor::{
+    Bookmark, Merger, ModulesByName, Notice, Page, Pager, Plan, Profile, QueryError, Row,
+};
 use troupe_runtime::env::Priority;
 use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
 use troupe_types::{Code, KeyRange, RegionId, Timestamp, codec, to_millis};
@@ -52,6 +56,7 @@ pub struct Query {
     plan: Bytes,
     modules: ModulesByName,
     indexes: Indexes,
+    pager: Option<Pager>,
     max_cost: ScanCost,
     needs_estimate: bool,
     parts: Parts,
@@ -101,6 +106,18 @@ impl Query {
         merger.is_complete() && !merger.has_rows()
     }
 
+    /// Returns where the page after the rows so far starts, if the query is for a page and more may follow.
+    #[must_use]
+    pub fn next_page(&self) -> Option<&Bookmark> {
+        self.pager.as_ref()?.next(self.is_done())
+    }
+
+    /// Returns the notices about the rows that have been read so far.
+    #[must_use]
+    pub fn notices(&self) -> Vec<Notice> {
+        self.merger.lock().notices()
+    }
+
     /// Returns the number of rows that the merged tasks have scanned.
     #[must_use]
     pub fn scanned_rows(&self) -> u64 {
@@ -114,6 +131,15 @@ impl Query {
         stats.index = self.indexes.current.as_ref().map(|it| it.index.definition.name.clone());
         stats.profile.merge(self.merger.lock().profile().clone());
         stats
+    }
+
+    /// Returns the range without the keys of earlier pages.
+    fn rest(&self) -> &KeyRange {
+        self.pager.as_ref().map_or(&self.range, Pager::rest)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.merger.lock().is_complete()
     }
 
     /// Returns whether another round must run before rows are ready.
@@ -134,6 +160,7 @@ pub(crate) struct Queries {
     reader: Arc<SnapshotReader>,
     catalog: Arc<CatalogCache>,
     modules: Arc<Modules>,
+    sizes: Sizes,
     /// Compiles, merges and sorts.
     merge_threads: Offload,
     /// The same for queries that call modules, which thus delay only each other.
@@ -161,6 +188,7 @@ impl Queries {
             reader: reader.clone(),
             catalog: catalog.clone(),
             modules: modules.clone(),
+            sizes: Sizes::default(),
             merge_threads: Offload::new(Priority::Low, "merge", MERGE_THREADS),
             module_threads: Offload::new(Priority::Low, "merge-wasm", MERGE_THREADS),
             penalty_threads: Offload::new(Priority::Idle, "merge-penalty", MERGE_THREADS),
@@ -173,6 +201,7 @@ impl Queries {
         &self,
         range: KeyRange,
         mut plan: Plan,
+        page: Option<Page>,
         max_cost: ScanCost,
         read_ts: Timestamp,
         options: &CallOptions,
@@ -187,16 +216,23 @@ impl Queries {
         let indexes = self.readable_indexes(&plan.index, &range, read_ts, options).await?;
         let (keys, called, max_bytes) = (range.clone(), modules.clone(), self.client.read_bytes);
         let compile = move || {
-            let scans = IndexScan::choose(&mut plan, &keys, &indexes)?;
-            Ok((scans, Merger::new(&plan, called, max_bytes)?, codec::encode(&plan)))
+            let pager = page.map(|page| Pager::new(&mut plan, &keys, page)).transpose()?;
+            let mut scans = IndexScan::choose(&mut plan, &keys, &indexes)?;
+            let mut merger = Merger::new(&plan, called, max_bytes)?;
+            let encoded = match &pager {
+                Some(pager) => pager.seek(&plan, &mut merger, &mut scans),
+                None => codec::encode(&plan),
+            };
+            Ok((pager, scans, merger, encoded))
         };
-        let (scans, merger, plan) = self.offload(&modules, options, compile).await?;
+        let (pager, scans, merger, plan) = self.offload(&modules, options, compile).await?;
         Ok(Query {
             range,
             read_ts,
             plan: plan.into(),
             modules,
             indexes: Indexes::new(scans),
+            pager,
             max_cost,
             needs_estimate: false,
             parts: Parts::new(merger.is_streaming()),
@@ -221,7 +257,10 @@ impl Queries {
             self.merge(query, options).await.or_else(|error| query.start_over_in_order(error))?;
             self.check_cost(query, options).await?;
         }
-        let rows = query.merger.lock().take(PAGE_BYTES);
+        let mut rows = query.merger.lock().take(PAGE_BYTES);
+        if let Some(pager) = &mut query.pager {
+            pager.trim(&mut rows);
+        }
         query.memory.hold(query.bytes());
         Ok(rows)
     }
@@ -232,7 +271,7 @@ impl Queries {
         query: &mut Query,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
-        if query.merger.lock().is_complete() {
+        if query.is_complete() {
             return Ok(());
         }
         if std::mem::take(&mut query.needs_estimate) {
