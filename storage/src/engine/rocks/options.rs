@@ -69,6 +69,12 @@ impl RocksOptions {
         MAX_WRITE_BUFFERS as u64 * self.write_buffer_bytes
     }
 
+    /// Returns how many compactions can run at once. RocksDB gives a quarter of the jobs to flushes.
+    pub(super) fn compactions(&self) -> u64 {
+        let jobs = u64::from(self.max_background_jobs.max(2));
+        jobs - (jobs / 4).max(1)
+    }
+
     /// Returns the database-wide options.
     pub(super) fn database(&self) -> Result<Options, rocksdb::Error> {
         let mut env = Env::new()?;
@@ -82,8 +88,8 @@ impl RocksOptions {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        // Apply threads take turns at the memtable. With one of them, concurrent writes only add overhead.
-        options.set_allow_concurrent_memtable_write(false);
+        // Concurrent inserts only add overhead, unless there are cores to spare, as for more jobs.
+        options.set_allow_concurrent_memtable_write(self.max_background_jobs > 2);
         options.set_paranoid_checks(true);
         options.set_max_open_files(i32::try_from(self.max_open_files).unwrap_or(i32::MAX));
         options.set_max_background_jobs(i32::from(self.max_background_jobs.max(2)));

@@ -74,9 +74,12 @@ impl RocksEngine {
         space_of(self.db.path()).map_or(u64::MAX, |(_, free)| free)
     }
 
-    /// Returns whether there is space for twice the usual maximum of level 0 plus the level below.
+    /// Returns whether there is space for twice the usual maximum of level 0 plus the level below,
+    /// and for the compactions that may run beside theirs.
     pub(super) fn has_plenty_of_space(&self) -> bool {
-        self.free_bytes() >= 2 * (36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES)
+        let first = 36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES;
+        let further = (self.options.compactions() - 1) * compaction_bytes(u64::MAX);
+        self.free_bytes() >= 2 * (first + further)
     }
 
     /// Returns whether the next compaction lacks space, and how many bytes should be free.
@@ -95,7 +98,7 @@ impl RocksEngine {
         let taken: u64 = passing.into_values().sum();
         let memtables = self.property_sum(SIZE_ALL_MEM_TABLES)?;
         // Merging level 0 may be cheap, but RocksDB continues with the levels below it.
-        let next = largest_compaction(&levels);
+        let next = concurrent_compactions(&levels, self.options.compactions());
         let lacks_room = next > 0 && free + taken < next + memtables;
         // Memtable data needs space twice: once to be flushed and once to be compacted.
         let spare = 2 * memtables + self.options.memtable_bytes();
@@ -126,6 +129,12 @@ pub(super) fn next_compaction(levels: &Levels) -> u64 {
         bytes + below.map_or(0, |(_, bytes)| *bytes)
     });
     merged.max().unwrap_or_default()
+}
+
+/// Returns the bytes that `count` compactions may need at once. No two of them read the same file.
+pub(super) fn concurrent_compactions(levels: &Levels, count: u64) -> u64 {
+    let total: u64 = levels.values().sum();
+    total.min(largest_compaction(levels) + (count - 1) * compaction_bytes(total))
 }
 
 /// Returns the bytes that the largest upcoming compaction in any column family may need: level 0

@@ -1,6 +1,8 @@
 //! Tests RocksDB on a full file system, using a small private tmpfs for each test.
 use super::*;
-use crate::engine::rocks::stalls::{Levels, largest_compaction, next_compaction};
+use crate::engine::rocks::stalls::{
+    Levels, concurrent_compactions, largest_compaction, next_compaction,
+};
 use crate::failure::tests::{CHILD, child_dir};
 use crate::mvcc::WriteRecord;
 use crate::space::space_of;
@@ -370,6 +372,18 @@ fn a_compaction_is_limited_to_the_space_kept_free_for_it() {
     let kept_free = largest_compaction(&levels(&[("default", 5, 1), ("default", 6, 10_000)]));
     let limit = format!("max_compaction_bytes={kept_free}\n");
     assert_eq!(latest_options(folder.path()).matches(&limit).count(), Cf::ALL.len());
+}
+
+#[test]
+fn space_is_kept_free_for_all_compactions_that_can_run_at_once() {
+    let needed = |max_background_jobs, of: &[(&str, i32, u64)]| {
+        let options = RocksOptions { max_background_jobs, ..RocksOptions::default() };
+        concurrent_compactions(&levels(of), options.compactions()) / MIB
+    };
+    let large = [("default", 0, 100), ("default", 6, 10_000)];
+    assert_eq!([1, 2, 8].map(|jobs| needed(jobs, &large)), [356, 356, 356 + 5 * 256]);
+    assert_eq!(needed(8, &[("default", 0, 10), ("write", 0, 20)]), 30);
+    assert_eq!(needed(8, &[]), 0);
 }
 
 /// Counts the column families with compactions disabled in the latest options file.
