@@ -1,13 +1,13 @@
 //! The actor shell around [`SplitCore`], and the handle through which a Store feeds it.
 use super::Meter;
-use super::core::{Activity, Input, Output, Precision, SplitCore, SplitOptions};
+use super::core::{Activity, Input, Output, Precision, SplitCore, SplitOptions, Usage};
 use crate::region_peer::core::Delegate;
 use crate::region_peer::{PeerMessage, Waiter};
 use crate::router::Router;
 use crate::store::StoreMessage;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use troupe_runtime::cell::Delivery::{self, Must};
@@ -70,6 +70,9 @@ pub struct SplitCheckParts {
     pub options: SplitOptions,
 }
 
+/// Returns the node's usage since the last call. May block.
+pub type Gauge = Arc<dyn Fn() -> Usage + Send + Sync>;
+
 /// The Regions whose meters were used since the last tick.
 type Used = Arc<Mutex<BTreeSet<RegionId>>>;
 
@@ -79,6 +82,7 @@ struct Shared {
     router: Arc<Router>,
     engine: Arc<dyn KvEngine>,
     options: watch::Sender<SplitOptions>,
+    gauge: Arc<OnceLock<Gauge>>,
     _child: ChildHandle,
 }
 
@@ -93,17 +97,31 @@ pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
     let SplitCheckParts { env, router, engine, .. } = parts.clone();
     let (name, shared) = (format!("store-{}/split-check", parts.store), used.clone());
     let (options, mut latest) = watch::channel(parts.options);
+    let gauge = Arc::<OnceLock<Gauge>>::default();
+    let shared_gauge = gauge.clone();
     let child = start_service(&env, (parent, name), slot.clone(), move |_| {
         let core = SplitCore::new(*latest.borrow_and_update(), parts.env.now());
-        SplitChecker { core, parts: parts.clone(), used: shared.clone(), options: latest.clone() }
+        SplitChecker {
+            core,
+            parts: parts.clone(),
+            used: shared.clone(),
+            options: latest.clone(),
+            gauge: shared_gauge.clone(),
+            is_gauging: false,
+        }
     });
-    SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, options, _child: child }))
+    SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, options, gauge, _child: child }))
 }
 
 impl SplitCheckHandle {
     /// Applies changed limits from the next tick on.
     pub fn configure(&self, options: SplitOptions) {
         self.0.options.send_replace(options);
+    }
+
+    /// Makes splits for load depend on what `gauge` measures. Later calls have no effect.
+    pub fn set_gauge(&self, gauge: Gauge) {
+        let _ = self.0.gauge.set(gauge);
     }
 
     /// Records a read that is about to be served.
@@ -197,6 +215,8 @@ pub struct SplitChecker {
     parts: SplitCheckParts,
     used: Used,
     options: watch::Receiver<SplitOptions>,
+    gauge: Arc<OnceLock<Gauge>>,
+    is_gauging: bool,
 }
 
 impl SplitChecker {
@@ -250,6 +270,21 @@ impl SplitChecker {
                 Err(error) => tracing::debug!(%region, %error, "PD did not accept a split"),
                 Ok(_) => {}
             }
+        });
+    }
+
+    /// Measuring takes a system call for each thread, so a node without busy Regions counts as idle.
+    fn read_gauge(&mut self, cx: &mut Cx<'_, Self>) {
+        let Some(gauge) = self.gauge.get().filter(|_| !self.is_gauging).cloned() else { return };
+        if !self.core.take_wants_usage() {
+            return self.core.note_usage(Usage::default());
+        }
+        self.is_gauging = true;
+        let (reply, usage) = ReplyTo::<Usage>::channel();
+        self.parts.worker.run(Box::new(move || reply.send(gauge())));
+        cx.spawn(usage, |checker, usage, _| {
+            checker.is_gauging = false;
+            checker.core.note_usage(usage.unwrap_or_default());
         });
     }
 
@@ -333,6 +368,7 @@ impl ActorBehavior for SplitChecker {
             let options = *self.options.borrow_and_update();
             self.step(Input::Configure(options), cx);
         }
+        self.read_gauge(cx);
         self.step(Input::Tick(self.read_meters()), cx);
         cx.wake_after(self.parts.options.tick, TICK);
     }

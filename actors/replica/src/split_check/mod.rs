@@ -11,15 +11,15 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: when to survey, report and split; `core/load.rs` picks the key for a busy Region, and `core/queue.rs` the next survey |
+//! | [`core`] | pure: when to survey, report and split; `core/load.rs` picks the key for a busy Region, `core/relief.rs` says whether splitting it helps, and `core/queue.rs` picks the next survey |
 //! | [`meter`] | counts and samples requests, on any thread |
 //! | [`actor`] | the shell, its messages, and the handle that the Store's other parts use |
 pub mod actor;
 pub mod core;
 pub mod meter;
 
-pub use actor::{SplitCheckHandle, SplitCheckParts, start};
-pub use core::SplitOptions;
+pub use actor::{Gauge, SplitCheckHandle, SplitCheckParts, start};
+pub use core::{SplitOptions, Usage};
 pub use meter::Meter;
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::core::{
     Activity, BUSY_TICKS, FIRST_SURVEY_GAP, FIRST_SURVEYS_AT_ONCE, Figures, Input, MAX_SURVEY_AGE,
     Output, REGIONS_PER_STEP, Sample, SplitCore, Written,
 };
-use super::{Meter, SplitOptions};
+use super::{Meter, SplitOptions, Usage};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::engine::{RangeSize, Survey};

@@ -16,11 +16,14 @@
 //! A restart surveys every Region, so the first survey of a range may be [rough](Precision).
 mod load;
 mod queue;
+mod relief;
 
 pub use load::Sample;
+pub use relief::Usage;
 
 use load::Busy;
 use queue::{Priority, Queue};
+use relief::Relief;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_storage::engine::{RangeSize, Survey};
@@ -75,11 +78,6 @@ impl SplitOptions {
         load_for: Duration::from_secs(10),
         tick: Duration::from_millis(500),
     };
-
-    fn is_busy(&self, load: RegionLoad) -> bool {
-        let exceeds = |value, limit| limit > 0 && value > limit;
-        exceeds(load.reads + load.writes, self.requests) || exceeds(load.bytes, self.traffic)
-    }
 
     /// Returns whether the change is worth a report ahead of time.
     fn differ_much(&self, a: &Figures, b: &Figures) -> bool {
@@ -169,6 +167,14 @@ pub struct Activity {
     pub written: Written,
     /// Oldest first.
     pub samples: Vec<Sample>,
+}
+
+impl Activity {
+    fn load(&self, elapsed: Duration) -> RegionLoad {
+        let rate = |count: u64| count.saturating_mul(1000).div_ceil(to_millis(elapsed).max(1));
+        let bytes = rate(self.read_bytes + self.written.bytes);
+        RegionLoad { reads: rate(self.reads), writes: rate(self.writes), bytes }
+    }
 }
 
 /// What a leader reports to PD about `range`.
@@ -288,6 +294,7 @@ pub struct SplitCore {
     last_tick: Moment,
     /// When the first surveys so far would be over, at one per [`FIRST_SURVEY_GAP`].
     first_surveys_end: Moment,
+    relief: Relief,
 }
 
 impl SplitCore {
@@ -304,6 +311,7 @@ impl SplitCore {
             worker: Worker::IdleFrom(now),
             last_tick: now,
             first_surveys_end: now,
+            relief: Relief::default(),
         }
     }
 
@@ -339,6 +347,17 @@ impl SplitCore {
             Input::Wake => self.handle_activity(now, REGIONS_PER_STEP, out),
         }
         self.start_survey(now, out);
+    }
+
+    /// Returns whether a busy Region has made the node's usage worth measuring since the last call.
+    pub fn take_wants_usage(&mut self) -> bool {
+        std::mem::take(&mut self.relief.wants_usage)
+    }
+
+    /// Takes note of the node's usage in one tick. From the first call on, a Region is split for
+    /// load only if that would relieve a thread or the node.
+    pub fn note_usage(&mut self, usage: Usage) {
+        self.relief.note(usage);
     }
 
     /// Returns the precision for an [`Output::Survey`] of `region`.
@@ -460,6 +479,12 @@ impl SplitCore {
     ) {
         self.handle_activity(now, usize::MAX, out);
         let elapsed = now.since(std::mem::replace(&mut self.last_tick, now));
+        let loads = activities.values().map(|it| it.load(elapsed));
+        self.relief.store_load = loads.fold(RegionLoad::default(), |sum, it| RegionLoad {
+            reads: sum.reads.saturating_add(it.reads),
+            writes: sum.writes.saturating_add(it.writes),
+            bytes: sum.bytes.saturating_add(it.bytes),
+        });
         for region in std::mem::take(&mut self.active) {
             activities.entry(region).or_default();
         }
@@ -506,11 +531,8 @@ impl SplitCore {
         out: &mut Vec<Output>,
     ) {
         let Some(led) = self.regions.get_mut(&region) else { return };
-        let millis = to_millis(elapsed).max(1);
-        let rate = |count: u64| count.saturating_mul(1000).div_ceil(millis);
-        let Activity { reads, read_bytes, writes, written, samples } = activity;
-        let bytes = rate(read_bytes + written.bytes);
-        let load = RegionLoad { reads: rate(reads), writes: rate(writes), bytes };
+        let (millis, load) = (to_millis(elapsed).max(1), activity.load(elapsed));
+        let Activity { reads, writes, samples, .. } = activity;
         let average = &mut led.figures.load;
         average.reads = decayed(average.reads, load.reads, millis);
         average.writes = decayed(average.writes, load.writes, millis);
@@ -520,7 +542,7 @@ impl SplitCore {
             *average = load;
         }
         led.publish(region, &self.options, out);
-        if self.options.is_busy(load) && region != SYSTEM_REGION {
+        if region != SYSTEM_REGION && self.relief.calls_for_split(load, &self.options) {
             let every = ((reads + writes) / SAMPLES_PER_TICK).max(1);
             out.push(Output::SampleEvery(region, every));
             let busy = led.busy.get_or_insert_with(|| Busy::new(now));

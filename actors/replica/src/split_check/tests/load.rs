@@ -71,6 +71,50 @@ fn load_that_a_split_would_not_spread_is_left_alone() {
     assert_eq!(first_key(wide), None, "each request would become two");
 }
 
+const SATURATED_THREAD: Usage =
+    Usage { thread_percent: 95, node_percent: 30, actor_threads: 1, stores: 3 };
+
+/// Sends 4,000 requests a second to a Region and `elsewhere` to another, on a node that is measured
+/// as the actor does it. Returns whether the Region is split.
+fn is_split(limit: u64, usage: Usage, elsewhere: u64) -> bool {
+    let mut rig = Rig::leading(REGION, Survey::default());
+    rig.step(Input::Configure(SplitOptions { requests: limit, traffic: 30 << 20, ..OPTIONS }));
+    for _ in 0..15 {
+        let measured = if rig.core.take_wants_usage() { usage } else { Usage::default() };
+        rig.core.note_usage(measured);
+        (0..4000).for_each(|n| spread(&rig.meter, n));
+        let other = Activity { reads: elsewhere, ..Activity::default() };
+        rig.now = rig.now.after(TICK);
+        rig.step(Input::Tick([(REGION, rig.meter.take()), (RegionId(7), other)].into()));
+    }
+    !rig.splits.is_empty()
+}
+
+#[test]
+fn a_busy_region_is_split_only_if_something_is_saturated() {
+    let relaxed = Usage { thread_percent: 50, ..SATURATED_THREAD };
+    assert!(!is_split(3000, relaxed, 0));
+    assert!(is_split(3000, SATURATED_THREAD, 0));
+    assert!(is_split(3000, Usage { node_percent: 90, ..relaxed }, 0));
+    assert!(!is_split(5000, SATURATED_THREAD, 0), "below the limit");
+    assert!(is_split(2999, relaxed, 0), "a lowered limit asks for splits");
+}
+
+#[test]
+fn a_busy_region_is_split_only_if_its_load_can_go_elsewhere() {
+    let alone = Usage { stores: 1, ..SATURATED_THREAD };
+    assert!(!is_split(3000, alone, 0));
+    assert!(is_split(3000, Usage { actor_threads: 4, ..alone }, 0));
+    assert!(!is_split(3000, Usage { actor_threads: 4, node_percent: 90, ..alone }, 0));
+}
+
+#[test]
+fn a_small_part_of_a_saturated_store_is_not_split() {
+    assert!(is_split(3000, SATURATED_THREAD, 8000));
+    assert!(!is_split(3000, SATURATED_THREAD, 16_000));
+    assert!(is_split(3000, Usage { actor_threads: 8, ..SATURATED_THREAD }, 16_000));
+}
+
 #[test]
 fn two_streams_of_appends_are_separated() {
     let found = first_key(|meter, n| get(meter, &[n % 2 * 500_000 + n]));
