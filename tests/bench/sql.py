@@ -1,0 +1,401 @@
+#!/usr/bin/env python3
+"""Runs SQL workloads through TiDB on Troupe, an older Troupe and TiKV in turn, and prints Markdown tables.
+
+Each run gets three fresh nodes with three replicas, equal memory, synced writes and automatic splits.
+Supply fully optimised binaries. This also needs sysbench and the client of MySQL or MariaDB.
+
+A transaction of TPC-C is a new order, with its share of the other kinds; one of TPC-H is a query.
+"""
+import argparse
+import contextlib
+import dataclasses
+import http.client
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from changes import head, row
+
+HOST = "127.0.0.1"
+NODES = 3
+# Troupe's port for TiDB lies this far above its gRPC port.
+TIDB_PORT_OFFSET = 1040
+START_SECONDS = 300
+SYSBENCH = ["oltp_point_select", "oltp_write_only", "oltp_read_write"]
+WORKLOADS = [*SYSBENCH, "tpcc", "tpch"]
+QUICK = {"runs": 1, "seconds": 10, "warm_up": 3, "tables": 2, "rows": 10_000, "warehouses": 1}
+
+Process = subprocess.Popen[bytes]
+
+
+def output_of(*command: object) -> str:
+    ended = subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    if ended.returncode != 0:
+        raise SystemExit(f"{command[0]} failed:\n{ended.stdout[-2000:]}")
+    return ended.stdout
+
+
+def get_json(port: int, path: str) -> Any:
+    with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=10)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        if response.status != 200:
+            raise http.client.HTTPException(f"{path}: {response.status}")
+        return json.load(response)
+
+
+def accepts(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+class Cluster(contextlib.ExitStack):
+    """The processes of one run. Leaving the context kills them and deletes their data."""
+
+    def __init__(self, parent: Path) -> None:
+        super().__init__()
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent))).resolve()
+        self.processes: dict[str, Process] = {}
+        self.taken: set[int] = set()
+        self.sql_port = self.port()
+
+    def port(self) -> int:
+        """Returns a free port below the ephemeral ones. The one for TiDB above it is free too."""
+        while True:
+            port = random.randrange(22_000, 31_000)
+            both = {port, port + TIDB_PORT_OFFSET}
+            with contextlib.suppress(OSError):
+                for each in both:
+                    socket.create_server((HOST, each)).close()
+                if not both & self.taken:
+                    self.taken |= both
+                    return port
+
+    def start(self, name: str, *command: object) -> None:
+        # The user's variables must not point a node at real data or another cluster.
+        variables = {key: value for key, value in os.environ.items() if not key.startswith("TROUPE_")}
+        with open(self.folder / f"{name}.log", "wb") as log:
+            process = subprocess.Popen(list(map(str, command)), stdout=log, stderr=log, cwd=self.folder, env=variables)
+        self.processes[name] = process
+        self.callback(process.wait)
+        self.callback(process.kill)
+
+    def log_of(self, name: str) -> str:
+        return (self.folder / f"{name}.log").read_text(errors="replace")[-2000:]
+
+    def check_alive(self) -> None:
+        for name, process in self.processes.items():
+            if process.poll() is not None:
+                raise SystemExit(f"{name} has exited:\n{self.log_of(name)}")
+
+    def wait_until(self, what: str, holds: Callable[[], object]) -> None:
+        deadline = time.monotonic() + START_SECONDS
+        while time.monotonic() < deadline:
+            self.check_alive()
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                if holds():
+                    return
+            time.sleep(0.5)
+        raise SystemExit(f"timed out waiting until {what}:\n{self.log_of(list(self.processes)[-1])}")
+
+    def sql(self, text: str) -> str:
+        return output_of("mysql", "--no-defaults", f"-h{HOST}", f"-P{self.sql_port}", "-uroot", "-N", "-e", text)
+
+
+def start_troupe(cluster: Cluster, binary: str, options: argparse.Namespace, settings: list[str]) -> int:
+    """Returns the port that stands for PD."""
+    keys = output_of(binary, "sample-config")
+    has_tidb_port = "#tikv-listeners =" in keys
+    own = ["cluster.tikv-listeners=tidb" if has_tidb_port else "cluster.tikv-api=v1-txn", f"cluster.bootstrap-stores={NODES}"]
+    own += [f"storage.block-cache={cache_mib(options)}MiB"]
+    if "#memory =" in keys:
+        own += [f"node.memory={options.memory}MiB", f"node.cores={options.cores}"]
+    ports = [(cluster.port(), cluster.port()) for _ in range(NODES)]
+    first = ports[0][0]
+    for number, (api, grpc) in enumerate(ports, 1):
+        flags = ["--data", f"store-{number}", "--http", f"{HOST}:{api}", "--grpc", f"{HOST}:{grpc}"]
+        flags += [f"--join={HOST}:{first}"] if number > 1 else []
+        cluster.start(f"store-{number}", binary, "start", *flags, *(f"--set={it}" for it in own + settings))
+
+    def is_replicated() -> bool:
+        regions = get_json(first, "/v1/regions")["items"]
+        voters = [sum(peer["role"] == "voter" for peer in it["peers"]) for it in regions]
+        return all(get_json(api, "/readyz") for api, _ in ports) and min(voters, default=0) >= NODES
+
+    cluster.wait_until("all Regions have three replicas", is_replicated)
+    return ports[0][1] + (TIDB_PORT_OFFSET if has_tidb_port else 0)
+
+
+def start_tikv(cluster: Cluster, options: argparse.Namespace) -> int:
+    """Returns PD's port. TiKV syncs its Raft log and keeps three replicas by default."""
+    port = cluster.port()
+    urls = [f"--client-urls=http://{HOST}:{port}", f"--peer-urls=http://{HOST}:{cluster.port()}"]
+    cluster.start("pd", options.pd, "--name=pd", "--data-dir=pd", *urls)
+    cluster.wait_until("PD has a leader", lambda: get_json(port, "/pd/api/v1/leader"))
+    config = cluster.folder / "tikv.toml"
+    config.write_text(
+        f'memory-usage-limit = "{options.memory}MiB"\n'
+        '[storage]\nreserve-space = "512MiB"\n'
+        f'[storage.block-cache]\ncapacity = "{cache_mib(options)}MiB"\n'
+    )
+    for number in range(1, NODES + 1):
+        addresses = [f"--addr={HOST}:{cluster.port()}", f"--status-addr={HOST}:{cluster.port()}", f"--pd-endpoints={HOST}:{port}"]
+        cluster.start(f"store-{number}", options.tikv, f"--config={config}", f"--data-dir=store-{number}", *addresses)
+
+    def is_replicated() -> bool:
+        regions = get_json(port, "/pd/api/v1/regions")["regions"] or []
+        return min((len(it["peers"]) for it in regions), default=0) >= NODES
+
+    cluster.wait_until("all Regions have three replicas", is_replicated)
+    return port
+
+
+def cache_mib(options: argparse.Namespace) -> int:
+    """Returns the size of the block cache, which is the same for all contenders."""
+    return int(options.memory * 0.45)
+
+
+def start_tidb(cluster: Cluster, binary: str, pd_port: int) -> None:
+    status = cluster.port()
+    addresses = ["--host", HOST, "-P", cluster.sql_port, "--status-host", HOST, "--status", status]
+    files = ["--temp-dir", cluster.folder / "tidb", "--socket", "tidb.sock", "--log-slow-query", "tidb-slow.log"]
+    cluster.start("tidb", binary, "--store", "tikv", "--path", f"{HOST}:{pd_port}", "-L", "warn", *addresses, *files)
+    cluster.wait_until("TiDB accepts connections", lambda: get_json(status, "/status") and accepts(cluster.sql_port))
+    # Each workload is analysed once. Later analyses would fall into some measurements and not others.
+    cluster.sql("SET GLOBAL tidb_enable_auto_analyze = OFF; CREATE DATABASE sbtest")
+
+
+def number_in(pattern: str, text: str) -> float:
+    found = re.search(pattern, text, re.MULTILINE)
+    if not found or float(found[1]) == 0:
+        raise SystemExit(f"the load generator completed no transactions:\n{text[-2000:]}")
+    return float(found[1])
+
+
+@dataclasses.dataclass
+class Driver:
+    """Runs the load generators."""
+
+    cluster: Cluster
+    options: argparse.Namespace
+
+    def sysbench(self, workload: str, *arguments: str) -> str:
+        server = [f"--mysql-host={HOST}", f"--mysql-port={self.cluster.sql_port}", "--mysql-user=root", "--db-driver=mysql"]
+        data = [f"--tables={self.options.tables}", f"--table-size={self.options.rows}", "--auto-inc=off", "--rand-type=uniform"]
+        return output_of("sysbench", workload, *server, *data, *arguments)
+
+    def go_tpc(self, workload: str, *arguments: str) -> str:
+        size = f"--warehouses={self.options.warehouses}" if workload == "tpcc" else f"--sf={self.options.scale}"
+        server = [f"--host={HOST}", f"--port={self.cluster.sql_port}", f"--db={workload}"]
+        text = output_of(self.options.go_tpc, workload, *arguments, size, *server)
+        # It exits with 0 even if a worker has given up.
+        if re.search(r"(execute|check) \w+ failed", text):
+            raise SystemExit(f"go-tpc failed:\n{text[-2000:]}")
+        return text
+
+    def prepare(self, workload: str) -> None:
+        database = "sbtest" if workload in SYSBENCH else workload
+        list_tables = f"SELECT table_name FROM information_schema.tables WHERE table_schema = '{database}' AND table_type = 'BASE TABLE'"
+        if self.cluster.sql(list_tables).strip():
+            return
+        if workload in SYSBENCH:
+            self.sysbench(workload, f"--threads={min(self.options.tables, 8)}", "prepare")
+        else:
+            self.go_tpc(workload, "prepare", "--threads=8")
+        for table in self.cluster.sql(list_tables).split():
+            self.cluster.sql(f"ANALYZE TABLE {database}.{table} ALL COLUMNS")
+
+    def run(self, workload: str, seconds: int) -> float:
+        """Returns the number of transactions. TPC-H runs each query once, however long that takes."""
+        threads = f"--threads={self.options.threads}"
+        if workload in SYSBENCH:
+            return number_in(r"transactions:\s+(\d+)", self.sysbench(workload, threads, f"--time={seconds}", "run"))
+        if workload == "tpcc":
+            text = self.go_tpc(workload, "run", threads, f"--time={seconds}s")
+            return number_in(r"^\[Summary\] NEW_ORDER - .*?Count: (\d+)", text)
+        queries = self.options.queries.split(",")
+        text = self.go_tpc(workload, "run", "--threads=1", f"--queries={self.options.queries}", f"--count={len(queries)}")
+        if len(re.findall(r"^\[Summary\] Q\d+:", text, re.MULTILINE)) != len(set(queries)):
+            raise SystemExit(f"not all queries completed:\n{text[-2000:]}")
+        return len(queries)
+
+
+def cpu_seconds(stat: Path) -> float:
+    fields = stat.read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+class Meter:
+    """Measures one process from now on."""
+
+    def __init__(self, process: Process) -> None:
+        self.proc = Path(f"/proc/{process.pid}")
+        # Resets the peak of resident memory.
+        (self.proc / "clear_refs").write_text("5")
+        self.cpu_before = cpu_seconds(self.proc / "stat")
+        self.threads_before = self.threads()
+
+    def threads(self) -> dict[tuple[str, str], float]:
+        """Returns CPU seconds by id and name."""
+        found = {}
+        for task in (self.proc / "task").iterdir():
+            # The thread may have ended.
+            with contextlib.suppress(OSError):
+                found[task.name, (task / "comm").read_text().strip()] = cpu_seconds(task / "stat")
+        return found
+
+    def cpu(self) -> float:
+        return cpu_seconds(self.proc / "stat") - self.cpu_before
+
+    def busiest_thread(self) -> tuple[float, str]:
+        """Returns its share of the process's CPU time, and its name."""
+        used = {key: seconds - self.threads_before.get(key, 0) for key, seconds in self.threads().items()}
+        busiest = max(used, key=used.__getitem__)
+        # A bar in the name would end the table's cell.
+        name = "main" if busiest[0] == self.proc.name else busiest[1].partition("|")[0]
+        return used[busiest] / max(self.cpu(), 0.01), name
+
+    def peak_mib(self) -> float:
+        return int((self.proc / "status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+@dataclasses.dataclass
+class Result:
+    per_second: float
+    store_cpu_us: float
+    tidb_cpu_us: float
+    peak_mib: float
+    busiest_share: float
+    busiest_name: str
+
+
+def measure(driver: Driver, workload: str) -> Result:
+    cluster, options = driver.cluster, driver.options
+    driver.prepare(workload)
+    if options.warm_up:
+        driver.run(workload, options.warm_up)
+    os.sync()
+    cluster.check_alive()
+    stores = {name: Meter(process) for name, process in cluster.processes.items()}
+    tidb, began = stores.pop("tidb"), time.monotonic()
+    count = driver.run(workload, options.seconds)
+    seconds = time.monotonic() - began
+    cluster.check_alive()
+    # On a node with little to do, the share says nothing about a bottleneck.
+    busiest = max((it for name, it in stores.items() if name != "pd"), key=Meter.cpu)
+    cpu, peak = sum(it.cpu() for it in stores.values()), sum(it.peak_mib() for it in stores.values())
+    return Result(count / seconds, cpu / count * 1e6, tidb.cpu() / count * 1e6, peak, *busiest.busiest_thread())
+
+
+def report(workload: str, results: dict[str, list[Result]]) -> None:
+    def median(runs: list[Result], field: str) -> float:
+        return float(statistics.median(getattr(it, field) for it in runs))
+
+    print(f"\n## {workload}\n")
+    head("", "transactions/s [min..max]", "stores' CPU µs each", "TiDB's CPU µs each", "stores' peak MiB", "busiest thread")
+    for name, runs in results.items():
+        rates = [it.per_second for it in runs]
+        digits = 0 if min(rates) >= 100 else 3
+        rate = f"{median(runs, 'per_second'):,.{digits}f} [{min(rates):,.{digits}f}..{max(rates):,.{digits}f}]"
+        figures = (f"{median(runs, it):,.0f}" for it in ("store_cpu_us", "tidb_cpu_us", "peak_mib"))
+        row(name, rate, *figures, f"{median(runs, 'busiest_share'):.0%} ({statistics.mode(it.busiest_name for it in runs)})")
+
+
+def program(name: str) -> str:
+    found = shutil.which(name) or shutil.which(f"./{name}")
+    if not found:
+        raise argparse.ArgumentTypeError(f"cannot find the program {name}")
+    return os.path.abspath(found)
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("dir", type=Path, help="where to put the data, and sql.json with the figures of each run")
+    parser.add_argument("workloads", nargs="*", help=f"of {', '.join(WORKLOADS)}; by default, all that can run")
+    parser.add_argument("--tidb", type=program, required=True, help="tidb-server")
+    parser.add_argument("--troupe", type=program, help="the build to measure")
+    parser.add_argument("--old", type=program, help="an older Troupe")
+    parser.add_argument("--tikv", type=program, help="tikv-server; needs --pd")
+    parser.add_argument("--pd", type=program, help="pd-server")
+    parser.add_argument("--go-tpc", type=program, help="the load generator for tpcc and tpch")
+    parser.add_argument("--quick", action="store_true", help="change the defaults to one short run with little data")
+    counts = {
+        "runs": (3, "runs of each contender"),
+        "seconds": (60, "length of a measurement"),
+        "warm-up": (30, "seconds of load before it; 0 also skips TPC-H's first pass"),
+        "threads": (32, "clients of sysbench and TPC-C"),
+        "tables": (8, "sysbench's tables"),
+        "rows": (100_000, "rows in each"),
+        "warehouses": (10, "size of TPC-C"),
+        "scale": (1, "scale factor of TPC-H"),
+        "memory": (4096, "MiB for each node, of which the block cache gets 45%%"),
+        "cores": (0, "size Troupe's nodes for this many cores; 0 for all, as TiKV does"),
+    }
+    for name, (default, meaning) in counts.items():
+        parser.add_argument(f"--{name}", type=int, default=default, help=f"{meaning} (%(default)s)")
+    parser.add_argument("--queries", default=",".join(f"q{it}" for it in range(1, 23)), help="TPC-H's queries, such as q1,q6")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for the nodes of --troupe")
+    if parser.parse_intermixed_args().quick:
+        parser.set_defaults(**QUICK)
+    options = parser.parse_intermixed_args()
+    options.workloads = list(dict.fromkeys(options.workloads or (WORKLOADS if options.go_tpc else SYSBENCH)))
+    for name in counts:
+        least = {"warm-up": 0, "cores": 0, "memory": 256}.get(name, 1)
+        if getattr(options, name.replace("-", "_")) < least:
+            parser.error(f"--{name} must be at least {least}")
+    if not set(options.workloads) <= set(WORKLOADS):
+        parser.error(f"the workloads are {', '.join(WORKLOADS)}")
+    if not re.fullmatch(r"(q(2[0-2]|1\d|[1-9]),)+", options.queries + ","):
+        parser.error("--queries takes names from q1 to q22, separated by commas")
+    if not options.go_tpc and set(options.workloads) - set(SYSBENCH):
+        parser.error("tpcc and tpch need --go-tpc")
+    if bool(options.tikv) != bool(options.pd):
+        parser.error("--tikv and --pd need each other")
+    if not (options.troupe or options.old or options.tikv):
+        parser.error("name a contender with --troupe, --old or --tikv")
+    for tool in ["mysql", "sysbench"] if set(options.workloads) & set(SYSBENCH) else ["mysql"]:
+        if not shutil.which(tool):
+            parser.error(f"cannot find the program {tool}")
+    return options
+
+
+def main() -> None:
+    options = parse_options()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    contenders: dict[str, Callable[[Cluster], int]] = {}
+    if options.troupe:
+        contenders["Troupe"] = lambda cluster: start_troupe(cluster, options.troupe, options, options.set)
+    if options.old:
+        contenders["older Troupe"] = lambda cluster: start_troupe(cluster, options.old, options, [])
+    if options.tikv:
+        contenders["TiKV and PD"] = lambda cluster: start_tikv(cluster, options)
+    options.dir.mkdir(parents=True, exist_ok=True)
+    results: dict[str, dict[str, list[Result]]] = {it: {name: [] for name in contenders} for it in options.workloads}
+    for run in range(options.runs):
+        # The order alternates, so that drift in the machine's speed favours nobody.
+        for name in reversed(contenders) if run % 2 else contenders:
+            with Cluster(options.dir) as cluster:
+                start_tidb(cluster, options.tidb, contenders[name](cluster))
+                for workload in options.workloads:
+                    result = measure(Driver(cluster, options), workload)
+                    results[workload][name].append(result)
+                    print(f"run {run + 1}, {name}, {workload}: {result.per_second:,.2f} a second", file=sys.stderr, flush=True)
+                    (options.dir / "sql.json").write_text(json.dumps(results, default=dataclasses.asdict, indent=1))
+    for workload, by_contender in results.items():
+        report(workload, by_contender)
+
+
+if __name__ == "__main__":
+    main()
