@@ -113,30 +113,52 @@ fn a_quarantined_parent_is_rebuilt_while_a_replica_of_its_child_is_arriving() {
     });
 }
 
-/// A follower's crash undoes a split, and the parent halts before it can repeat it. The child has
-/// acknowledged entries, so it must come back with a new id, although no other Store is free.
+/// A crash undoes a split, and the parent halts before it can repeat it. Returns the node, the child,
+/// which sleeps, and its lost replica.
+async fn lose_child(cluster: &Cluster, has_led: bool) -> (NodeId, RegionId, Peer) {
+    let world = &cluster.world;
+    let leader = cluster.wait_for_leader(cluster.region_of(KEY).await).await;
+    let node = if has_led { leader } else { next(leader) };
+    // The thread that flushes the engine, and passes reports on to PD.
+    world.with_node(node, |node| node.holds.hold("chores"));
+    let (parent, child) = cluster.split(&boundary()).await;
+    cluster.put(leader, RIGHT, 1).await;
+    sleep(SECOND).await;
+    assert_eq!(cluster.probe(node, child).applied(RIGHT), 1);
+    assert_eq!(cluster.wait_for_leader(child).await, leader);
+    assert!(cluster.probes(child).iter().all(|it| it.view.is_asleep()));
+    assert_eq!(cluster.region_of(RIGHT).await, if has_led { parent } else { child });
+    let old = cluster.peer(node, child);
+    world.crash(node, 0);
+    assert!(!cluster.holds(node, child), "the crash must undo the split");
+    world.with_node(node, |node| {
+        node.holds.release_all();
+        node.planted.plan(FaultPoint::Apply, parent, 2);
+    });
+    world.start(node);
+    (node, child, old)
+}
+
+#[test]
+fn a_child_that_gets_no_requests_replaces_a_lost_replica() {
+    for has_led in [false, true] {
+        let plan = Plan { has_full_disks: true, check_interval: 3600 * SECOND, ..plan(1_504) };
+        in_cluster(plan, |cluster| async move {
+            let (node, child, old) = lose_child(&cluster, has_led).await;
+            until_replaced(&cluster, child, old).await;
+            cluster.converge().await;
+            assert_eq!(cluster.probe(node, child).applied(RIGHT), 1);
+        });
+    }
+}
+
+/// The child has acknowledged entries, so it must come back with a new id, although no other Store is free.
 #[test]
 fn a_child_that_is_lost_to_an_undone_split_is_rebuilt_in_place() {
-    for restarts in [false, true] {
+    for (has_led, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         in_cluster(Plan { has_full_disks: true, ..plan(1_504) }, |cluster| async move {
             let world = &cluster.world;
-            let leader = cluster.wait_for_leader(cluster.region_of(KEY).await).await;
-            let node = next(leader);
-            // The thread that flushes the engine.
-            world.with_node(node, |node| node.holds.hold("chores"));
-            let (parent, child) = cluster.split(&boundary()).await;
-            cluster.put(leader, RIGHT, 1).await;
-            sleep(SECOND).await;
-            assert_eq!(cluster.probe(node, child).applied(RIGHT), 1);
-            assert_eq!(cluster.wait_for_leader(child).await, leader);
-            let old = cluster.peer(node, child);
-            world.crash(node, 0);
-            assert!(!cluster.holds(node, child), "the crash must undo the split");
-            world.with_node(node, |node| {
-                node.holds.release_all();
-                node.planted.plan(FaultPoint::Apply, parent, 2);
-            });
-            world.start(node);
+            let (node, child, old) = lose_child(&cluster, has_led).await;
             cluster.put(next(node), RIGHT, 2).await;
 
             let row = || world.with_node(node, |it| read_replica_state(&*it.disk.engine, child));

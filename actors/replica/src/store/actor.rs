@@ -1,5 +1,6 @@
 //! The Store actor. See `mod.rs` for an overview, `messages.rs` for its messages, `core.rs` for its
 //! logic and `chores.rs` for its disk work.
+mod absent;
 mod expiry;
 mod garbage;
 mod hand_over;
@@ -12,6 +13,7 @@ mod votes;
 
 use super::chores;
 use super::collector::Collector;
+use super::core::absent::AbsentReplicas;
 use super::core::log_growth::LogGrowth;
 use super::core::{Chore, EarlyMessages, LeaderTransfers, LostReplicas, Timetable, one_call};
 use super::messages::StoreMessage;
@@ -77,6 +79,7 @@ pub struct Store {
     empty: BTreeMap<RegionId, EmptyReplica>,
     early: EarlyMessages,
     lost: LostReplicas,
+    absent: AbsentReplicas,
     /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
     /// that log, so it is deleted only after the next flush.
     absorbed: BTreeSet<RegionId>,
@@ -145,6 +148,7 @@ impl Store {
             empty: BTreeMap::new(),
             early: EarlyMessages::default(),
             lost: LostReplicas::default(),
+            absent: AbsentReplicas::default(),
             absorbed: BTreeSet::new(),
             wakes,
             audited: RegionId(0),
@@ -510,6 +514,7 @@ impl ActorBehavior for Store {
             StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),
             StoreMessage::PeerStarting { region, replica } => {
                 self.starting.insert(region, replica);
+                self.watch_start(region, replica.0, cx.now());
             }
             StoreMessage::PeerEnded { region, verdict } => self.on_peer_ended(region, verdict, cx),
             StoreMessage::ReleaseReplica { region, reply } => self.release(region, reply, cx),
@@ -541,6 +546,7 @@ impl ActorBehavior for Store {
             tracing::warn!(%store, count, %first, "replicas are still quarantined; see `troupe ctl region release`");
         }
         self.find_bare_votes();
+        self.find_absent(cx.now());
         for region in std::mem::take(&mut self.parts.replicas) {
             self.start_asleep(region, Origin::Stored, cx);
         }

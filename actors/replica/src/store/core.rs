@@ -1,4 +1,5 @@
 //! A Store's pure decision logic.
+pub mod absent;
 pub mod governor;
 pub mod log_growth;
 

@@ -1,5 +1,5 @@
 //! Routes incoming messages to the replicas on this node's Stores. Runs on the network threads.
-use super::core::{Addressee, addressee};
+use super::core::{Addressee, absent, addressee};
 use super::{StoreHandle, StoreMessage};
 use crate::region_peer::PeerMessage;
 use crate::router::PeerHandle;
@@ -79,6 +79,9 @@ fn route(store: &StoreHandle, envelope: RaftEnvelope) {
     if envelope.cluster != store.cluster || envelope.to.store != store.id {
         return;
     }
+    if absent::is_notice(&envelope) {
+        return heed_notice(store, &envelope);
+    }
     // The Store answers a reminder for a replica that has been replaced since.
     let is_reminder = matches!(envelope.note, PledgeNote::Reminder(_));
     let handle = store.router.get(envelope.region);
@@ -88,6 +91,17 @@ fn route(store: &StoreHandle, envelope: RaftEnvelope) {
     };
     if !is_left_asleep(store, &handle) {
         deliver(&handle, envelope);
+    }
+}
+
+/// Makes a replica look for its leader, or a leader for its follower, if that is absent from its Store.
+fn heed_notice(store: &StoreHandle, notice: &RaftEnvelope) {
+    let Some(handle) = store.router.get(notice.region) else { return };
+    let Some(delegate) = handle.view.delegate() else { return };
+    if absent::concerns(handle.peer.id, &delegate, notice.from.store)
+        && !is_left_asleep(store, &handle)
+    {
+        let _ = handle.mailbox.tell(PeerMessage::LeaderSought);
     }
 }
 

@@ -101,6 +101,7 @@ impl Store {
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_, Self>) {
         self.relieve_disk();
         self.announce_quarantines();
+        self.announce_absent(cx.now());
         let stats = self.stats(cx.now());
         self.parts.stats.store(stats.into());
         let request = PdRequest::StoreHeartbeat {
