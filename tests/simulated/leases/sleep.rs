@@ -102,6 +102,23 @@ fn idle_regions_send_nothing_and_a_read_wakes_nobody() {
     });
 }
 
+/// A round is a message to each follower, and its answer.
+#[test]
+fn writes_with_short_pauses_need_only_one_last_round_of_heartbeats() {
+    for writes in [1, 20] {
+        asleep(1, |cluster, region, leader| async move {
+            let messages = cluster.count_messages();
+            for value in 0..writes {
+                cluster.write_at(leader, region, (KEY, 2 + value)).await.unwrap();
+                sleep(millis(70)).await;
+            }
+            cluster.until("sleep", 5 * SECOND, || cluster.is_asleep()).await;
+            assert_eq!(messages.load(Ordering::Relaxed), 4 * (writes + 1));
+            assert!(cluster.probes(region).iter().all(|it| it.applied(KEY) == 1 + writes));
+        });
+    }
+}
+
 /// Regression test: these rows were read on the actors' thread, where a hung disk stopped the node.
 #[test]
 fn rows_that_are_not_cached_are_read_on_the_pool() {
@@ -278,14 +295,32 @@ fn a_replica_that_crashes_as_it_wakes_restarts_alone() {
     });
 }
 
+/// Crashes the leader of [`KEY`]. Its restart waits for the write of 2 to be applied.
+async fn stop_leader(cluster: &Cluster, region: RegionId, leader: NodeId) {
+    cluster.world.with_node(leader, |node| node.holds.hold("apply"));
+    assert!(cluster.try_put(leader, (KEY, 2), SECOND).await.is_err());
+    cluster.world.with_node(leader, |node| node.planted.plan(FaultPoint::PeerTick, region, 1));
+}
+
+#[test]
+fn a_leader_that_cannot_restart_is_replaced_without_a_client() {
+    asleep(11, |cluster, region, leader| async move {
+        stop_leader(&cluster, region, leader).await;
+        let next = cluster.wait_for_other_leader(region, leader).await;
+        assert_eq!(cluster.read(next).await, 2);
+    });
+}
+
 /// Regression: gateways asked only the stopped leader, so its followers never had doubts.
 #[test]
 fn a_leader_that_cannot_restart_is_replaced_when_a_client_needs_it() {
     asleep(11, |cluster, region, leader| async move {
-        // The restart waits for the write to be applied.
-        cluster.world.with_node(leader, |node| node.holds.hold("apply"));
-        assert!(cluster.try_put(leader, (KEY, 2), SECOND).await.is_err());
-        cluster.world.with_node(leader, |node| node.planted.plan(FaultPoint::PeerTick, region, 1));
+        // The Store's notices are addressed to no replica.
+        cluster.world.net.add_filter(|seen| match seen.to.id.get() {
+            0 => Verdict::Drop,
+            _ => Verdict::Deliver,
+        });
+        stop_leader(&cluster, region, leader).await;
         let others = cluster.others(leader);
         let are_asleep = || others.iter().all(|node| cluster.awake_on(*node).is_empty());
         cluster.until("the followers to sleep", 10 * SECOND, are_asleep).await;

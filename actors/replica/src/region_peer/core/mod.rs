@@ -16,6 +16,9 @@
 //! | file | subject |
 //! |---|---|
 //! | `io.rs` | [`Input`] and [`Output`] |
+//! | `options.rs` | limits and timeouts |
+//! | `tick.rs` | what happens with each tick |
+//! | `receive.rs` | which Raft messages reach raft-rs |
 //! | `propose.rs` | batching writes into entries, tracking proposals |
 //! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
 //! | `ready.rs` | turning raft-rs's Ready into outputs |
@@ -25,6 +28,7 @@
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
+//! | `truncate.rs` | how much of the log is kept |
 //! | `halted.rs` | a replica that cannot apply an entry |
 //! | `plausible.rs` | rejecting messages that no correct replica would send |
 //! | `backlog.rs`, `memory.rs` | committed entries waiting for Apply; the memory budget for entries |
@@ -47,6 +51,7 @@ mod halted;
 mod heard;
 mod log_reader;
 mod node;
+mod options;
 mod outline;
 mod plausible;
 mod pledges;
@@ -54,14 +59,18 @@ mod propose;
 mod ranges;
 mod read;
 mod ready;
+mod receive;
 mod recording;
 mod report;
 mod room;
 mod serde_raft;
 mod snapshots;
+mod tick;
+mod truncate;
 
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
 pub use log_reader::LogRead;
+pub use options::CoreOptions;
 pub(super) use plausible::MISSED_COMMIT;
 
 use crate::support::SupportView;
@@ -84,80 +93,12 @@ use sleep::Rest;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 use storage::{DurableState, PeerStorage};
 use troupe_storage::raft_log::RaftLog;
-use troupe_types::support::PledgeNote;
 use troupe_types::{
-    Key, LogIndex, Merge, Moment, Peer, PeerId, RAFT_INIT_TERM, Region, RegionEpoch, RegionError,
-    StoreId, Term,
+    Key, LogIndex, Moment, Peer, PeerId, RAFT_INIT_TERM, Region, RegionEpoch, RegionError, StoreId,
+    Term,
 };
-
-/// A replica's limits and timeouts.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CoreOptions {
-    /// Interval between ticks.
-    pub tick: Duration,
-    /// Ticks between heartbeats.
-    pub heartbeat_ticks: u64,
-    /// Minimum ticks without a leader before an election; randomised up to twice this value.
-    pub election_ticks: u64,
-    /// Lease duration; capped at 90% of (minimum election timeout - one tick).
-    pub lease: Duration,
-    /// Maximum size of a Raft entry.
-    pub max_entry_bytes: u64,
-    /// Maximum size of an append message.
-    pub max_message_bytes: u64,
-    /// Maximum append messages in flight to one replica.
-    pub max_inflight_messages: usize,
-    /// Maximum bytes proposed but not yet committed.
-    pub max_uncommitted_bytes: u64,
-    /// Maximum commands batched into one entry.
-    pub batch_commands: usize,
-    /// Maximum bytes of commands batched into one entry.
-    pub batch_bytes: usize,
-    /// Writes wait for the entry in flight only while commits take less than this.
-    pub batch_wait: Duration,
-    /// Maximum writes in flight.
-    pub proposals: usize,
-    /// Applied entries kept for slow followers.
-    pub log_keep_entries: u64,
-    /// Bytes of applied entries kept for slow followers.
-    pub log_keep_bytes: u64,
-    /// Bytes of entries kept after a snapshot until its receiver has caught up.
-    pub log_after_snapshot: u64,
-    /// Memory budget in bytes for the entries of all replicas on a Store.
-    pub log_memory: u64,
-    /// How long a replica may be silent before it is reported as down.
-    pub down_after: Duration,
-    /// Interval between reports to PD when nothing changes.
-    pub report_interval: Duration,
-    /// How long a replica must be idle before it sleeps.
-    pub sleep_after: Duration,
-}
-
-impl CoreOptions {
-    /// Returns the effective lease duration. Invariant: it is shorter than the time for which a
-    /// replica withholds its vote after acknowledging the leader, even though that replica's
-    /// election clock may be almost one tick ahead.
-    #[must_use]
-    pub fn lease_length(&self) -> Duration {
-        let ticks = u32::try_from(self.election_ticks.saturating_sub(1)).unwrap_or(u32::MAX);
-        self.lease.min(self.tick * ticks * 9 / 10)
-    }
-
-    /// Returns the time between a leader's heartbeats.
-    #[must_use]
-    pub fn heartbeat_interval(&self) -> Duration {
-        self.tick * u32::try_from(self.heartbeat_ticks).unwrap_or(u32::MAX)
-    }
-
-    /// Returns the minimum time before a silent leader can be replaced.
-    #[must_use]
-    pub fn election_timeout(&self) -> Duration {
-        self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX)
-    }
-}
 
 /// The deterministic state machine of one replica.
 #[derive(Serialize, Deserialize)]
@@ -385,119 +326,6 @@ impl<W> RegionCore<W> {
         }
     }
 
-    fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
-        if self.has_left() && self.snapshots.installing.is_none() {
-            // The replica applied its own removal, but crashed before it was destroyed.
-            return self.destroy(out);
-        }
-        self.set_priority();
-        self.campaign_early();
-        self.repeat_vote_requests();
-        self.follow_support(out);
-        if self.is_leader() {
-            if !self.rest_as_leader() {
-                self.node.tick();
-            }
-        } else {
-            self.rest_as_follower();
-            if self.may_campaign()
-                && (self.binding_pledge().is_none() || planted!(PledgedCampaigns))
-            {
-                self.node.tick();
-            } else {
-                // Keep the election clock running so that this replica can still vote for another.
-                self.node.raft.election_elapsed += 1;
-            }
-            self.send_notes(out);
-        }
-        self.expire_reads(out);
-        if self.is_leader() {
-            self.tick_leader(out);
-        } else {
-            self.forget_silent_leader();
-        }
-        if self.node.raft.leader_id != raft::INVALID_ID {
-            self.leader_known = self.now;
-        }
-    }
-
-    fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
-        // PD's replies drive the steps of a merge.
-        let is_merging = self.region().merge != Merge::None;
-        if is_merging || self.now.since(self.last_report) >= self.options.report_interval {
-            self.report_due = true;
-        }
-        match self.node.raft.lead_transferee {
-            Some(target) => self.resend_timeout_now(target),
-            None if self.lease.is_forfeited() => self.end_term(),
-            None if self.must_step_down() => self.step_aside(false, out),
-            None if self.needs_timed_lease() && !self.node.raft.has_pending_conf() => {
-                self.forfeit_lease(out);
-                self.end_term();
-            }
-            None => self.renew_idle_lease(),
-        }
-    }
-
-    fn on_message(
-        &mut self,
-        from: Peer,
-        epoch: RegionEpoch,
-        (message, note): (Message, PledgeNote),
-        out: &mut Vec<Output<W>>,
-    ) {
-        if self.region().peer(from.id).is_none() {
-            let is_older = epoch.conf_ver < self.region().epoch.conf_ver;
-            if is_older && !self.region().peers.is_empty() && is_campaign(&message) {
-                out.push(Output::Tombstone(from));
-                return;
-            }
-            self.unknown_peers.insert(from.id, from);
-        }
-        let term = Term(message.term);
-        let is_leader_message =
-            matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);
-        if self.is_leader() && message.get_msg_type() == MessageType::MsgRequestPreVote {
-            // The candidate may not know of this leader, which sends no heartbeats while it rests.
-            self.ping();
-        }
-        self.step_message(message, out);
-        if is_leader_message {
-            self.after_leader_message(from, term, note);
-        }
-    }
-
-    fn step_message(&mut self, message: Message, out: &mut Vec<Output<W>>) {
-        let Some(mut message) = self.filter_vote_request(message, out) else { return };
-        let is_refused = is_vote_request(&message) && !self.may_vote()
-            || message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign()
-            || self.would_abandon_leader(&message)
-            || self.lacks_memory_for(&message);
-        if is_refused {
-            return;
-        }
-        if self.halted && !self.filter_while_halted(&mut message) {
-            return;
-        }
-        if !self.halted && self.is_overrun() {
-            message.mut_entries().clear();
-        }
-        // Only the leader's own contexts confirm reads (see `read.rs`). Snapshots arrive with their
-        // files as a separate input.
-        if matches!(
-            message.get_msg_type(),
-            MessageType::MsgReadIndex | MessageType::MsgPropose | MessageType::MsgSnapshot
-        ) {
-            return;
-        }
-        if message.get_msg_type() == MessageType::MsgTimeoutNow {
-            self.received_lead_from = Some((PeerId(message.from), Term(message.term).next()));
-        }
-        // No response is needed if raft-rs rejects the message (unknown sender, stale term, or the
-        // empty message sent for a quarantined replica).
-        let _ = self.node.step(message);
-    }
-
     fn on_unreachable(&mut self, store: StoreId) {
         if let Some(peer) = self.region().peer_on(store) {
             self.node.report_unreachable(peer.id.get());
@@ -512,37 +340,6 @@ impl<W> RegionCore<W> {
         if is_newer && has_replayed && !self.is_leader() {
             self.destroy(out);
         }
-    }
-
-    fn on_cut_log(&mut self, durable: LogIndex, is_nearly_full: bool, out: &mut Vec<Output<W>>) {
-        let durable = durable.min(self.applied);
-        let kept = self.kept_after(durable);
-        self.node.mut_store().shorten_retention(false);
-        let for_snapshots = if is_nearly_full { 0 } else { self.options.log_after_snapshot };
-        let oldest = self.node.store().before_last(for_snapshots, durable);
-        let needed = self.needed_after_snapshots(kept, oldest, out);
-        let needed = needed.filter(|_| !planted!(SnapshotsOutrun)).unwrap_or(durable);
-        let through = durable.min(self.held_by_all().max(kept)).min(needed);
-        // A frozen replica must not need a snapshot: its target may be about to absorb it.
-        let frozen = self.region().merge.handover().map(|it| LogIndex(it.frozen_at.get() - 1));
-        let through = frozen.map_or(through, |last| through.min(last));
-        let (truncated, _) = self.node.store().truncated();
-        if through > truncated && self.node.mut_store().compact(through).is_ok() {
-            out.push(Output::Compact(self.node.store().truncated()));
-        }
-    }
-
-    /// Returns the index after which entries up to `end` are kept for slow replicas.
-    fn kept_after(&self, end: LogIndex) -> LogIndex {
-        let CoreOptions { log_keep_entries, log_keep_bytes, .. } = self.options;
-        self.node.store().keeping(log_keep_entries, log_keep_bytes, end)
-    }
-
-    /// Returns the last entry that every replica is known to have.
-    fn held_by_all(&self) -> LogIndex {
-        // Only the leader knows which entries the others lack, and this replica may lead next.
-        let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min();
-        LogIndex(matched.filter(|_| self.is_leader()).unwrap_or(0))
     }
 
     /// Returns the Region's start key if `message` may be the first that its receiver's Store gets,
@@ -598,8 +395,4 @@ fn is_response(message: &Message) -> bool {
             | MessageType::MsgRequestVoteResponse
             | MessageType::MsgRequestPreVoteResponse
     )
-}
-
-fn is_campaign(message: &Message) -> bool {
-    is_vote_request(message) || message.get_msg_type() == MessageType::MsgTimeoutNow
 }

@@ -176,6 +176,8 @@ pub(super) struct Rest {
     pub(super) last_used: Moment,
     /// On a leader: when it announced that it will rest, and its last index at the time.
     announced: Option<(Moment, u64)>,
+    /// On a leader: its last index at the previous tick.
+    ticked_index: u64,
     /// On a follower: the leader's latest message said that it rests, and whether every replica
     /// has every entry.
     leader_rests: Option<bool>,
@@ -326,26 +328,40 @@ impl<W> RegionCore<W> {
         self.node.ping();
     }
 
-    /// Moves a leader towards rest. Returns whether it rests, and so needs no tick.
-    pub(super) fn rest_as_leader(&mut self) -> bool {
-        let is_settled = self.now.since(self.rest.last_used) >= self.options.heartbeat_interval()
-            && self.is_quiet()
+    /// Moves a leader towards rest with a tick. Returns whether its followers need heartbeats, which
+    /// they do not if they have just had an append or the announcement of rest.
+    pub(super) fn needs_heartbeats(&mut self) -> bool {
+        let last = self.node.raft.raft_log.last_index();
+        let has_appended = std::mem::replace(&mut self.rest.ticked_index, last) != last;
+        let had_announced = self.announcement().is_some();
+        if !self.rest_as_leader() {
+            return true;
+        }
+        let has_just_announced = !had_announced && self.announcement().is_some();
+        !(self.rest.is_resting || has_appended || has_just_announced)
+    }
+
+    /// Moves a leader towards rest. Returns whether it has nothing to replicate.
+    fn rest_as_leader(&mut self) -> bool {
+        let is_settled = self.is_quiet()
             // Without a lease it must keep ticking, or it would never step down and free its voters.
             && (self.is_backed() || planted!(LapsedLeaderSleeps) && self.lease.backing.is_some())
             && !self.must_step_down()
             && self.no_follower_needs_leader(|peer| self.has_all_entries(peer));
-        if !is_settled {
+        // The announcement carries the last commit, so it comes no later than a heartbeat would.
+        let pause = self.options.heartbeat_interval().saturating_sub(self.options.tick);
+        let is_idle = is_settled && self.now.since(self.rest.last_used) >= pause;
+        if !is_idle {
             self.rest.announced = None;
         } else if self.announcement().is_none() {
             self.rest.announced = Some((self.now, self.node.raft.raft_log.last_index()));
             self.node.ping();
         }
-        self.rest.is_resting =
-            is_settled && self.no_follower_needs_leader(|it| self.is_current(it));
+        self.rest.is_resting = is_idle && self.no_follower_needs_leader(|it| self.is_current(it));
         if self.rest.is_resting {
             self.count_support_as_contact();
         }
-        self.rest.is_resting
+        is_settled
     }
 
     /// A resting leader hears nothing from its followers, and relies on their Stores instead.
