@@ -49,7 +49,8 @@ fn the_clients_of_another_node_slow_bulk_writes() {
             (0..50).for_each(|_| busy.env().observer.reads.record(millis(1)));
             sleep(millis(100)).await;
         }
-        assert!(turns(&cluster, NodeId(1)).await.unwrap() <= 12);
+        // At a fifth of the time, a write begins every 250 ms.
+        assert_eq!(turns(&cluster, NodeId(1)).await, Ok(9));
         sleep(15 * SECOND).await;
         assert!(turns(&cluster, NodeId(1)).await.unwrap() >= 30);
     });
