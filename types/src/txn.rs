@@ -13,6 +13,7 @@
 //! | [`deadlock`] | lock waits and deadlock detection |
 //! | `hints` | a TiKV client's preferences for a command |
 //! | [`gc`] | safe points |
+//! | [`patch`] | changes to the fields of documents, and tests on them |
 //! | [`session`] | operations, conditions and whole transactions submitted by gateways |
 //!
 //! A write takes one form at each boundary that it crosses:
@@ -36,6 +37,7 @@ pub mod deadlock;
 pub mod error;
 pub mod gc;
 mod hints;
+pub mod patch;
 pub mod session;
 
 pub use command::{

@@ -24,6 +24,10 @@ pub enum Feature {
     ClockChecks,
     /// Data is ingested, dropped, backed up and restored in bulk.
     BulkData,
+    /// Commits enforce unique indexes, and the catalog records failed builds.
+    UniqueIndexes,
+    /// The owner of an interactive transaction runs patches.
+    Patches,
 }
 
 impl Feature {
@@ -33,13 +37,14 @@ impl Feature {
         match self {
             Self::ClientHints | Self::Restrictions | Self::ClockChecks => ClusterVersion(1),
             Self::BulkData => ClusterVersion(2),
+            Self::UniqueIndexes | Self::Patches => ClusterVersion(3),
         }
     }
 }
 
 impl ClusterVersion {
     /// The highest version that this build supports.
-    pub const LATEST: Self = Self(2);
+    pub const LATEST: Self = Self(3);
 
     /// Returns the version of a cluster with exactly these `members`, or 0 if there are none.
     pub fn of<'a>(members: impl IntoIterator<Item = &'a NodeInfo>) -> Self {

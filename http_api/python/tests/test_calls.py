@@ -1,11 +1,22 @@
 """What each call does when no message is lost."""
 
+import json
 import random
+import threading
 import unittest
 from itertools import islice
 
 from cluster import DOWN, URLS
-from troupe import Client, LockLost, OutcomeUnknown, Refused, Row, TimedOut
+from troupe import (
+    Client,
+    Error,
+    Folder,
+    LockLost,
+    OutcomeUnknown,
+    Refused,
+    Row,
+    TimedOut,
+)
 
 
 class Calls(unittest.TestCase):
@@ -61,6 +72,47 @@ class Calls(unittest.TestCase):
         self.assertRaises(TimedOut, down.put, self.key, "1")
         # An earlier call with the same key may have got through.
         self.assertRaises(OutcomeUnknown, down.put, self.key, "1", idempotency_key=self.key)
+
+    def test_patches_change_fields_alone_and_in_transactions(self):
+        sell = [{"op": "test", "path": "/stock", "ge": 1}, {"op": "increment", "path": "/stock", "value": -1}]
+        self.refused("KEY_NOT_FOUND", self.db.patch, self.key, sell)
+        self.assertEqual(self.db.patch(self.key, {"id": 10**20, "stock": 2}, create=True), self.db.get(self.key))
+        self.assertEqual(self.db.patch(self.key, sell).value, b'{"id":100000000000000000000,"stock":1}')
+        self.assertIn(b'"stock":0', self.db.transact(lambda txn: txn.patch(self.key, sell)).value)
+        self.refused("CAS_MISMATCH", self.db.patch, self.key, sell)
+        self.assertRaises(TypeError, self.db.patch, self.key, {"name": b"pen"})
+
+    def test_a_listing_has_rows_and_folders_in_order(self):
+        self.db.txn([{"put": {"key": self.key + name, "value": "1"}} for name in ("a/1", "a/2", "b", "c/d/e", "f")])
+        listed = [(type(it), it.key.decode().removeprefix(self.key)) for it in self.db.listing(self.key, page_size=3)]
+        self.assertEqual(listed, [(Folder, "a/"), (Row, "b"), (Folder, "c/"), (Row, "f")])
+
+    def test_a_query_follows_its_cursor_and_logs_notices(self):
+        self.db.txn([{"put": {"key": f"{self.key}{n}", "value": json.dumps({"n": n})}} for n in range(5)])
+        query = {"from": {"prefix": self.key}, "select": ["json.n", "json.typo"]}
+        with self.assertLogs("troupe", "WARNING") as logs:
+            rows = list(self.db.query(query, page_size=2))
+        self.assertEqual(rows, [{"json.n": n, "json.typo": None} for n in range(5)])
+        self.assertEqual(len(logs.output), 1)
+
+    def test_a_unique_index_is_ready_or_names_its_duplicate(self):
+        self.db.txn([{"put": {"key": self.key + name, "value": '{"n":1}'}} for name in "ab"])
+        with self.assertRaisesRegex(Error, self.key + "b"):
+            self.db.create_index("calls", self.key, ["json.n"], unique=True)
+        self.db.patch(self.key + "b", {"n": 2})
+        self.db.create_index("calls", self.key, ["json.n"], unique=True)
+        self.addCleanup(self.db.request, "DELETE", "/v1/indexes/calls")
+        self.refused("ALREADY_EXISTS", self.db.patch, self.key + "b", {"n": 1})
+
+    def test_a_take_waits_for_a_job(self):
+        self.assertEqual(self.db.take(self.key, wait=0.05), [])
+        producer = threading.Timer(0.2, self.db.put, (self.key + "1", "job"))
+        producer.start()
+        self.assertEqual([row.value for row in self.db.take(self.key, wait=120)], [b"job"])
+        producer.join()
+        self.db.put(self.key + "2", "next")
+        self.assertEqual([row.value for row in self.db.transact(lambda txn: txn.take(self.key, limit=5))], [b"next"])
+        self.assertEqual(list(self.db.scan(self.key)), [])
 
     def test_a_conflict_runs_the_work_again(self):
         self.db.put(self.key, "1")

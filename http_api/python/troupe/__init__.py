@@ -3,7 +3,7 @@
 from .client import Client, TxnResult
 from .errors import Error, LockLost, OutcomeUnknown, Refused, TimedOut
 from .lock import Lock
-from .rows import Row, Scan
+from .rows import Folder, Row, Scan
 from .transaction import Transaction
 from .watch import Event, Watch
 
@@ -11,6 +11,7 @@ __all__ = [
     "Client",
     "Error",
     "Event",
+    "Folder",
     "Lock",
     "LockLost",
     "OutcomeUnknown",

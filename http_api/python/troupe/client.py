@@ -1,22 +1,26 @@
 """The entry point: reads, writes and transactions in the transactional space."""
 
 import os
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, TypeVar
 from urllib.parse import quote
 
-from .encoding import Data, Json, duration, given, to_bytes, with_bytes
+from .encoding import Data, Json, duration, given, patch_step, to_bytes, with_bytes
+from .errors import Error
 from .lock import Lock, hold
 from .nodes import Nodes
-from .retries import Sender
-from .rows import Row, Scan, found, version_of
+from .retries import Sender, log
+from .rows import Folder, Row, Scan, found, pages, rows_of, version_of
 from .transaction import Transaction, run, settle
 from .watch import Watch
 
 T = TypeVar("T")
+
+INDEX_POLL = 0.5
 
 
 @dataclass(frozen=True)
@@ -73,6 +77,16 @@ class Client:
     def delete(self, key: Data, *, idempotency_key: str | None = None) -> None:
         self.txn([{"delete": {"key": key}}], idempotency_key=idempotency_key)
 
+    def patch(
+        self, key: Data, changes: Json | Sequence[Json], *, create: bool = False, idempotency_key: str | None = None
+    ) -> Row:
+        """Merges a dict into a JSON document, or applies a list of operations to it. Returns the new row.
+
+        A failed `test` raises `Refused` with the code CAS_MISMATCH. With `create`, a missing key counts as `{}`.
+        """
+        done = self.txn([patch_step(key, changes, create)], idempotency_key=idempotency_key)
+        return Row(to_bytes(key), done.results[0]["value"], done.version)
+
     def txn(
         self,
         then: Sequence[Json],
@@ -124,6 +138,53 @@ class Client:
         """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`."""
         body = given(prefix=prefix, start=start, end=end, reverse=reverse, at=_text(at), limit=page_size, enc="b64")
         return Scan(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor)))
+
+    def listing(self, prefix: Data = "", *, delimiter: Data = "/", page_size: int = 1000) -> Iterator[Row | Folder]:
+        """Iterates over one level below `prefix`, in key order. Keys with a further `delimiter` form folders."""
+        body = given(prefix=prefix or None, delimiter=delimiter, limit=page_size, enc="b64")
+        for page in pages(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor))):
+            entries: list[Row | Folder] = [*rows_of(page), *map(Folder, page["folders"])]
+            yield from sorted(entries, key=lambda entry: entry.key)
+
+    def query(self, query: Json, *, page_size: int = 1000) -> Iterator[Json]:
+        """Iterates over the result of a query of the JSON API, as dicts by column. Notices are logged as warnings."""
+        body, warned = {"page_size": page_size} | query, set()
+        for page in pages(lambda cursor: self._sender.repeatable("POST", "/v1/query", body | given(cursor=cursor))):
+            for notice in page.get("notices", []):
+                if (about := (notice["kind"], notice["subject"])) not in warned:
+                    warned.add(about)
+                    log.warning("query: %s", notice["message"])
+            yield from (dict(zip(page["columns"], row, strict=True)) for row in page["rows"])
+
+    def create_index(self, name: str, prefix: Data, fields: Sequence[str], *, unique: bool = False) -> None:
+        """Creates an index on `fields`, such as `["json.email"]`, unless it exists, and waits until it is ready.
+
+        Raises `Error` if the index is `unique` and two documents already have the same value.
+        """
+        path = f"/v1/indexes/{quote(name, safe='')}"
+        # Older nodes reject `unique`, even if it is false.
+        body = given(prefix=prefix, fields=fields, unique=unique or None)
+        index = self._sender.write("PUT", path, body, repeatable=True)
+        while index["state"] == "building":
+            time.sleep(INDEX_POLL)
+            index = self._sender.repeatable("GET", path)
+        if index["state"] != "ready":
+            raise Error(f"index {name} could not be built: {index.get('duplicate', 'it was dropped')}")
+
+    def take(self, prefix: Data, *, limit: int = 1, wait: float = 0, idempotency_key: str | None = None) -> list[Row]:
+        """Deletes and returns the first rows with `prefix`. If there are none, waits up to `wait` for one.
+
+        A lost reply loses no rows, but a crash of this process does: `Transaction.take` prevents that.
+        With your own `idempotency_key`, the call waits for at most half of `attempt_timeout`.
+        """
+        deadline = time.monotonic() + wait
+        # A long wait is split up, so that a silent node is still noticed.
+        longest = min(self._sender.attempt_timeout, self._sender.timeout) / 2
+        while True:
+            path = f"/v1/kv/take?enc=b64&wait={duration(max(0, min(longest, deadline - time.monotonic())))}"
+            rows = rows_of(with_bytes(self._sender.keyed(path, {"prefix": prefix, "limit": limit}, idempotency_key)))
+            if rows or idempotency_key is not None or time.monotonic() >= deadline:
+                return rows
 
     def watch(
         self,

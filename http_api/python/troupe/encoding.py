@@ -3,6 +3,7 @@
 import base64
 import json
 import math
+from collections.abc import Sequence
 from typing import Any
 
 Data = str | bytes
@@ -31,6 +32,13 @@ def with_bytes(reply: Any) -> Any:
     if "b64" in reply:
         return base64.b64decode(reply["b64"])
     return {name: with_bytes(field) for name, field in reply.items()}
+
+
+def patch_step(key: Data, changes: Json | Sequence[Json], create: bool) -> Json:
+    """Returns the step for fields to merge, or for a list of operations."""
+    # Raises TypeError for bytes, which `dumps` would turn into an object inside the document.
+    json.dumps(changes)
+    return {"patch": {"key": key, "merge" if isinstance(changes, dict) else "ops": changes, "create": create}}
 
 
 def to_bytes(data: Data) -> bytes:

@@ -1,4 +1,4 @@
-"""Rows, and the iterator that reads them page by page."""
+"""Rows, and the iterators that read them page by page."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -15,8 +15,25 @@ class Row:
     """The commit timestamp; None for a transaction's own writes."""
 
 
+@dataclass(frozen=True)
+class Folder:
+    key: bytes
+    """The prefix that the folder's keys share, including the delimiter."""
+
+
 def found(item: Json) -> Row | None:
     return None if item.get("missing") else Row(item["key"], item["value"], version_of(item))
+
+
+def rows_of(page: Json) -> list[Row]:
+    return [Row(item["key"], item["value"], version_of(item)) for item in page["items"] if not item.get("missing")]
+
+
+def pages(read_page: Callable[[str | None], Json]) -> Iterator[Json]:
+    """Follows `next_cursor` from the first page to the last."""
+    yield (page := read_page(None))
+    while "next_cursor" in page:
+        yield (page := read_page(page["next_cursor"]))
 
 
 def version_of(item: Json) -> int | None:
@@ -36,7 +53,7 @@ class Scan(Iterator[Row]):
         # An empty page need not be the last.
         while not self._rows and self._has_more:
             page = self._read_page(self._cursor)
-            self._rows.extend(filter(None, map(found, page["items"])))
+            self._rows.extend(rows_of(page))
             self._cursor = page.get("next_cursor")
             self._has_more = self._cursor is not None
         if not self._rows:

@@ -5,15 +5,15 @@ transaction. A commit whose reply is lost is followed by a rollback, which eithe
 rules it out for good. Only then may the work start over.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
-from .encoding import Data, Json, duration, given, with_bytes
+from .encoding import Data, Json, duration, given, patch_step, with_bytes
 from .errors import Error, OutcomeUnknown, Refused, TimedOut
 from .retries import Backoff, Sender, is_transient
-from .rows import Row, Scan, found
+from .rows import Row, Scan, found, rows_of
 
 T = TypeVar("T")
 
@@ -47,6 +47,15 @@ class Transaction:
     def add(self, key: Data, by: int) -> int:
         """Adds to a decimal integer, and returns the sum. A missing key counts as 0."""
         return int(self.step({"add": {"key": key, "by": by}})["value"])
+
+    def patch(self, key: Data, changes: Json | Sequence[Json], *, create: bool = False) -> Row:
+        """Like `Client.patch`. After `Refused`, the transaction continues without the patch."""
+        result = self.step(patch_step(key, changes, create))
+        return Row(result["key"], result["value"], None)
+
+    def take(self, prefix: Data, *, limit: int = 1) -> list[Row]:
+        """Deletes and returns the first unlocked rows with `prefix`. They come back unless the transaction commits."""
+        return rows_of(self.step({"take": {"prefix": prefix, "limit": limit}}))
 
     def scan(
         self,

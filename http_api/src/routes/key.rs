@@ -1,4 +1,4 @@
-//! `/v1/{kv,raw}/keys/{key}`: a single key. The body is the value, regardless of content type.
+//! `/v1/{kv,raw}/keys/{key}`: a single key. The body is the value; see [`crate::rows::unquoted`].
 //!
 //! Both spaces share the handler for reads. Writes have one handler per space: a raw write is a
 //! single command to a Region, whereas a transactional write is a transaction of its own.
@@ -14,18 +14,20 @@ use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{Decimal, Hex64, KeyWritten, RowOut};
+use crate::json::txn::patch::{KvPatched, PatchBody};
 use crate::json::txn::row::{KvRow, KvWritten, RowStyle};
 use crate::json::txn::when::WallTime;
 use crate::precondition::Precondition;
 use crate::rows::{expiry, key_in_path, mismatch, new_ttl_ms, not_found, ttl_ms};
 use crate::space::{Row, Space};
-use crate::txn::steps::leased;
-use crate::txn::{idempotency, moment};
+use crate::txn::steps::{Steps, check_size, leased};
+use crate::txn::{idempotency, moment, patch};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use troupe_actors::client::kv_service::ServedBy;
 use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::raw_value::value_hash;
+use troupe_types::txn::patch::Patch;
 use troupe_types::txn::session::{
     Condition, Idempotency, OneShot, OneShotOutcome, TxnCompare, TxnOp, TxnOpResult,
 };
@@ -66,6 +68,7 @@ const RAW_IF_MATCH: Param = header_like(
 );
 
 const KV_WRITE_ERRORS: &[Code] = &[
+    Code::AlreadyExists,
     Code::CasMismatch,
     Code::LeaseNotFound,
     Code::BadEncoding,
@@ -77,9 +80,12 @@ const KV_WRITE_ERRORS: &[Code] = &[
     Code::TxnOutcomeUnknown,
     Code::PdUnavailable,
 ];
-/// The write errors, plus `KEY_NOT_FOUND` because the key must exist.
-const KV_TOUCH_ERRORS: &[Code] = &[
+/// The write errors, plus those of a key that is missing or does not fit the patch.
+const KV_PATCH_ERRORS: &[Code] = &[
+    Code::BadJson,
     Code::KeyNotFound,
+    Code::AssertionFailed,
+    Code::AlreadyExists,
     Code::CasMismatch,
     Code::LeaseNotFound,
     Code::BadEncoding,
@@ -103,7 +109,7 @@ const PUT: Operation = Operation {
     verb: Verb::Put,
     summary: "Write a key",
     body: BodyKind::Value,
-    takes: Content::Bytes,
+    takes: Content::OneOf(&[Content::Bytes, Content::Text(crate::rows::QUOTED_TEXT)]),
     writes: true,
     data: true,
     audience: Audience::Users,
@@ -213,7 +219,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: KV_PATH,
         name: "kv_key_put",
         tag: "kv",
-        about: "The body is the value, regardless of content type. The status is 200 even for a new key, because \
+        about: "The body is the value, unless its type is `application/vnd.troupe.text+json`: then it is the value \
+                as a JSON string. The status is 200 even for a new key, because \
                 an unconditional write does not read the key first. With `created` or `If-None-Match: *`, \
                 a new key returns 201. A client that sends every body as JSON stores a string with its quotes; \
                 give openapi-fetch `bodySerializer: (body) => body`.",
@@ -248,7 +255,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: RAW_PATH,
         name: "raw_key_put",
         tag: "raw",
-        about: "The body is the value, regardless of content type. The status is 200 even for a new key, because \
+        about: "The body is the value, unless its type is `application/vnd.troupe.text+json`: then it is the value \
+                as a JSON string. The status is 200 even for a new key, because \
                 an unconditional write does not read the key first. With `If-None-Match: *`, it is 201.",
         params: &[
             KEY,
@@ -298,12 +306,33 @@ pub const OPERATIONS: &[Operation] = &[
         path: KV_PATH,
         name: "kv_key_touch",
         tag: "kv",
-        about: "The value is kept and need not be sent. The key gets a new version, as with any other write.",
-        params: &[KEY, KENC, NEW_TTL, NEW_LEASE, KV_IF_MATCH, IDEMPOTENCY],
-        replies: &[Reply::json::<KvWritten>(200, "Updated.")],
-        errors: KV_TOUCH_ERRORS,
-        curl: "curl -X PATCH 'localhost:20180/v1/kv/keys/session/42?ttl=30m'",
-        route: || web::to(kv_touch),
+        summary: "Change fields of a document, or the time to live of a key",
+        about: "An object in the body is a JSON Merge Patch (RFC 7396). An array is a JSON Patch (RFC 6902), which \
+                may also `increment` numbers and `test` them with comparisons. The change is atomic, and the server \
+                retries conflicts. Other fields keep their exact text. A failed `test` gives 412; a value that is \
+                not JSON, a missing field or a wrong type gives 409. Without a body, only `ttl` is set. \
+                The key gets a new version, as with any other write.",
+        params: &[
+            KEY,
+            KENC,
+            Param {
+                about: "New time to live, measured from now, e.g. `30s`, or `none` for no expiry. Required \
+                        without a body. By default, a patch keeps the expiry.",
+                ..NEW_TTL
+            },
+            NEW_LEASE,
+            query("create", ParamType::Switch, "Patch a missing key as if it were `{}`."),
+            query("keys_only", ParamType::Switch, "Do not return the new document."),
+            ENC,
+            KV_IF_MATCH,
+            IDEMPOTENCY,
+        ],
+        body: BodyKind::Value,
+        takes: Content::Json(schema::<PatchBody>),
+        replies: &[Reply::json::<KvPatched>(200, "Updated.")],
+        errors: KV_PATCH_ERRORS,
+        curl: "curl -X PATCH 'localhost:20180/v1/kv/keys/user/42?create' -d '{\"city\":\"London\"}'",
+        route: || web::to(kv_patch),
         ..TOUCH
     },
     Operation {
@@ -361,6 +390,7 @@ async fn get(request: HttpRequest, space: Space, call: Call) -> HandlerResult {
 }
 
 async fn raw_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let body = crate::rows::unquoted(&request, body)?;
     let key = key_in_path(&request, &call)?;
     let expires_at = ttl(&call)?.map(|ttl_ms| expiry(&call, ttl_ms));
     let expect = Precondition::of_write(Space::Raw, &request)?;
@@ -427,6 +457,7 @@ fn raw_reply(
 }
 
 async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let body = crate::rows::unquoted(&request, body)?;
     let key = key_in_path(&request, &call)?;
     let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl(&call)?);
     let reads_first = call.query.switch("created")?;
@@ -451,6 +482,47 @@ async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
     let then = vec![TxnOp::Delete { key: stored.clone() }];
     let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
     kv_reply(&call, HttpResponse::Ok(), key, outcome.commit_ts)
+}
+
+async fn kv_patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let (ttl, create) = (call.query.get("ttl"), call.query.switch("create")?);
+    // Many HTTP libraries send `{}` when there is nothing to send.
+    match body.0.trim_ascii() {
+        b"" if create || ttl.is_none() => {
+            let detail =
+                "give fields or operations in the body, or only a `ttl` such as 30s or `none`";
+            return Err(Problem::bad_parameter(if create { "body" } else { "ttl" }, detail));
+        }
+        b"" | b"{}" if ttl.is_some() && !create => return kv_touch(request, call).await,
+        _ => {}
+    }
+    let key = key_in_path(&request, &call)?;
+    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl.map(new_ttl_ms).transpose()?);
+    let (enc, keys_only) = (call.enc()?.or_auto(), call.query.switch("keys_only")?);
+    let idempotency = idempotency::of_request(&request, &body.0)?;
+    let condition = Precondition::of_write(Space::Txn, &request)?;
+    let patch = Patch { ops: patch::of_body(&request, &call, body).await?, create };
+    let ops = std::iter::once(TxnOp::Patch { key: stored.clone(), patch, keys_only })
+        .chain(ttl_ms.map(|ttl_ms| TxnOp::Touch { key: stored.clone(), ttl_ms }))
+        .map(|op| leased(op, call.query.get("lease")));
+    let then = Steps { ops: ops.collect::<Result<_, _>>()?, asked: Vec::new() };
+    check_size(&call, &[], &[&then])?;
+    let outcome = kv_write(&call, &key, guarded(stored, condition, then.ops, idempotency)).await?;
+    let (at, shift) = (outcome.commit_ts, call.shift());
+    let mut reply = put_reply(Space::Txn, false, at.get());
+    insert_version(&mut reply, at);
+    let show = move |outcome: OneShotOutcome| KvPatched {
+        value: match outcome.results.into_iter().next() {
+            Some(TxnOpResult::Value(Some(row))) if !keys_only => {
+                Some(BytesOut::value(&key, row.value, enc))
+            }
+            _ => None,
+        },
+        key: BytesOut::key(key, enc),
+        version: Decimal(at.get()),
+        committed_at: WallTime::from(at).dated(shift),
+    };
+    json_rows(&call, reply, outcome, show).await
 }
 
 async fn kv_touch(request: HttpRequest, call: Call) -> HandlerResult {
@@ -502,11 +574,15 @@ async fn kv_write(call: &Call, key: &Key, txn: OneShot) -> Result<OneShotOutcome
     }
 }
 
-fn kv_reply(call: &Call, mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
+fn insert_version(reply: &mut HttpResponseBuilder, at: Timestamp) {
     let version = decimal(at);
     reply
         .insert_header((VERSION.clone(), version.clone()))
         .insert_header((COMMIT_TS.clone(), version));
+}
+
+fn kv_reply(call: &Call, mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
+    insert_version(&mut reply, at);
     let (key, version) = (BytesOut::key(key, Enc::Auto), Decimal(at.get()));
     json_with(
         reply,

@@ -11,6 +11,7 @@
 //! | [`key`] | `/v1/{kv,raw}/keys/{key}` |
 //! | [`batch`] | `/v1/{kv,raw}/{get,put,delete,touch}` |
 //! | [`scan`] | `/v1/{kv,raw}/scan`, also as a stream (export) |
+//! | [`take`] | `/v1/kv/take` |
 //! | [`query`] | `/v1/query` |
 //! | [`indexes`] | `/v1/indexes` |
 //! | [`import`] | `/v1/{kv,raw}/import` |
@@ -70,6 +71,7 @@ pub mod schedulers;
 pub mod settings;
 pub mod stream;
 pub mod system;
+pub mod take;
 pub mod traces;
 pub mod txn;
 pub mod txns;
@@ -108,6 +110,7 @@ pub fn all() -> Vec<&'static Operation> {
         key::OPERATIONS,
         batch::OPERATIONS,
         scan::OPERATIONS,
+        take::OPERATIONS,
         query::OPERATIONS,
         indexes::OPERATIONS,
         modules::OPERATIONS,

@@ -31,6 +31,8 @@ pub(super) const TXN_ERRORS: &[Code] = &[
     Code::LockWaitTimeout,
     Code::AlreadyExists,
     Code::AssertionFailed,
+    Code::CasMismatch,
+    Code::KeyNotFound,
     Code::CommitTsExpired,
     Code::TxnRolledBack,
     Code::NotAnInteger,

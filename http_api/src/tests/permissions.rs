@@ -60,6 +60,7 @@ fn step(&(a, b, form): &Draw) -> Value {
         json!({"lock": {"keys": [a, b]}}),
         json!({"take": {"prefix": a, "limit": 2}}),
         json!({"touch": {"key": a, "ttl": "1h"}}),
+        json!({"patch": {"key": a, "ops": [{"op": "increment", "path": "", "value": 1}]}}),
     ];
     steps[form % steps.len()].clone()
 }
@@ -90,6 +91,7 @@ fn sample(operation: &routes::Operation, draw: &Draw) -> (String, String) {
         "keep_together_delete" => (format!("prefix={a}"), String::new()),
         _ => (String::new(), match name {
             "batch_get" | "batch_delete" => json!({ "keys": [a, b] }).to_string(),
+            "take" => json!({ "prefix": a, "limit": 2 }).to_string(),
             "batch_put" => json!({ "items": [row(a), row(b)] }).to_string(),
             "touch" => json!({ "keys": [a, b], "ttl": "1h" }).to_string(),
             "import" => format!("{}\n{}\n", row(a), row(b)),

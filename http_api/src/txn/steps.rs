@@ -1,4 +1,5 @@
 //! Decodes a transaction's steps and conditions and checks them against the limits.
+use super::patch;
 use super::settings::wait_ms;
 use crate::cursor::{self, ListingParams, flags};
 use crate::error::Problem;
@@ -8,11 +9,13 @@ use crate::json::strict::in_range;
 use crate::json::txn::lease;
 use crate::json::txn::numbers::{BareOr, DecimalIn, IntegerIn};
 use crate::json::txn::outcome::StepInfo;
+use crate::json::txn::patch::PatchStep;
 use crate::json::txn::request::{CompareIn, ScanStep, StepIn, TakeStep, ValueIs, VersionIs};
 use crate::range::{Bounds, BoundsIn};
 use crate::rows;
 use crate::space::Space;
 use troupe_types::key::keyspace_of;
+use troupe_types::txn::patch::Patch;
 use troupe_types::txn::session::{Comparison, Condition, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, Timestamp};
 
@@ -47,7 +50,8 @@ impl Steps {
     }
 }
 
-/// Returns how many steps `op` counts as: one per key for a lock, one per row for a take.
+/// Returns how many steps `op` counts as: one per key for a lock, per row for a take, and per
+/// operation for a patch.
 fn keys_of(op: &TxnOp) -> usize {
     match op {
         TxnOp::Lock { keys, .. } => keys.len(),
@@ -59,7 +63,8 @@ fn keys_of(op: &TxnOp) -> usize {
         | TxnOp::Delete { .. }
         | TxnOp::Add { .. }
         | TxnOp::Touch { .. } => 1,
-        TxnOp::Leased { .. } => 2,
+        TxnOp::Patch { patch, .. } => patch.ops.len().max(1),
+        TxnOp::Leased { op, .. } => keys_of(op) + 1,
     }
 }
 
@@ -140,6 +145,7 @@ fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, StepInfo), Problem> {
             let ttl_ms = rows::new_ttl_ms(&touch.ttl)?;
             leased(TxnOp::Touch { key: key_of(touch.key)?, ttl_ms }, touch.lease.as_deref())?
         }
+        StepIn::Patch(patch) => patch_of(call, patch)?,
     };
     let asked = step_info(&op);
     Ok((op, asked))
@@ -165,11 +171,24 @@ fn step_info(op: &TxnOp) -> StepInfo {
         | TxnOp::Insert { key, .. }
         | TxnOp::Delete { key }
         | TxnOp::Add { key, .. } => StepInfo { key: key.clone(), ..StepInfo::default() },
+        TxnOp::Patch { key, keys_only, .. } => {
+            StepInfo { key: key.clone(), keys_only: *keys_only, ..StepInfo::default() }
+        }
         TxnOp::Touch { key, .. } => StepInfo { key: key.clone(), keys_only: true, scan: None },
         TxnOp::Scan { .. } | TxnOp::Lock { .. } | TxnOp::Take { .. } | TxnOp::Leased { .. } => {
             StepInfo::default()
         }
     }
+}
+
+fn patch_of(call: &Call, step: PatchStep) -> Result<TxnOp, Problem> {
+    if step.ops.is_none() && step.merge.is_none() {
+        return Err(Problem::bad_parameter("ops", "`patch` needs `ops` or `merge`"));
+    }
+    let key = rows::stored_key(call, Space::Txn, step.key)?;
+    let ops = patch::ops(step.ops.unwrap_or_default(), step.merge)?;
+    let patch = Patch { ops, create: step.create };
+    leased(TxnOp::Patch { key, patch, keys_only: step.keys_only }, step.lease.as_deref())
 }
 
 fn scan_of(call: &Call, scan: ScanStep) -> Result<(TxnOp, StepInfo), Problem> {
@@ -231,6 +250,12 @@ pub fn conditions(call: &Call, compares: Vec<CompareIn>) -> Result<Vec<TxnCompar
         compare.exists.map(Condition::Exists).into_iter().for_each(&mut add);
         values(call, compare.value)?.into_iter().for_each(&mut add);
         versions(compare.version)?.into_iter().for_each(&mut add);
+        if compare.fields.as_ref().is_some_and(Vec::is_empty) {
+            return Err(Problem::bad_parameter("fields", "`fields` needs at least one field"));
+        }
+        for field in compare.fields.into_iter().flatten() {
+            patch::conditions(field)?.into_iter().for_each(&mut add);
+        }
         if all.len() == before {
             let detail = "a condition needs `exists`, `value` or `version`, with a comparison";
             return Err(Problem::bad_parameter("if", detail));

@@ -11,6 +11,7 @@ mod lease;
 mod module;
 mod node;
 mod offline;
+mod patch;
 mod placement;
 mod query;
 mod recover;
@@ -32,12 +33,13 @@ pub use index::IndexCommand;
 pub use job::{ArchiveArgs, BackupCommand, JobCommand, JobName, JobsCommand, NewJobArgs};
 pub use kv::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, ImportOptions, KvArgs,
-    KvCommand, PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
+    KvCommand, PutArgs, RangeArgs, ScanArgs, SpaceName, TakeArgs, TouchArgs,
 };
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use module::{ModuleArgs, ModuleCommand};
 pub use node::{CloneArgs, DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use offline::{DataCommand, DataExportArgs, MigrateArgs};
+pub use patch::PatchArgs;
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use query::QueryArgs;
 pub use recover::{RecoverArgs, RecoverCommand};

@@ -2,6 +2,7 @@
 use super::TxnRow;
 use super::deadlock::LockWait;
 use super::error::TxnError;
+use super::patch::{FieldTest, Patch};
 use crate::error::Code;
 use crate::ids::{StoreId, Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
@@ -122,6 +123,15 @@ pub enum TxnOp {
         #[serde(deserialize_with = "crate::codec::not_nested")]
         op: Box<TxnOp>,
     },
+    /// Changes fields of a JSON document and keeps its expiry. Returns [`TxnOpResult::Value`] with the
+    /// new document. Fails with `KEY_NOT_FOUND`, with `CAS_MISMATCH` if a test fails, and with
+    /// `ASSERTION_FAILED` if the value is not JSON or a field is missing or has the wrong type.
+    Patch {
+        key: Key,
+        patch: Patch,
+        /// Omit the document from the result.
+        keys_only: bool,
+    },
 }
 
 impl TxnOp {
@@ -139,7 +149,8 @@ impl TxnOp {
             | Self::Insert { key, .. }
             | Self::Delete { key }
             | Self::Add { key, .. }
-            | Self::Touch { key, .. } => Some(key),
+            | Self::Touch { key, .. }
+            | Self::Patch { key, .. } => Some(key),
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Lock { .. }
@@ -162,6 +173,7 @@ impl TxnOp {
             Self::Scan { range, .. } | Self::Take { range, .. } => {
                 range.start.len() + range.end.len()
             }
+            Self::Patch { key, patch, .. } => key.len() + patch.approximate_bytes(),
             Self::Lock { keys, .. } => keys.iter().map(Key::len).sum(),
             // The lease binding stores the key a second time.
             Self::Leased { op, .. } => op.approximate_bytes() * 2,
@@ -220,8 +232,8 @@ pub enum Comparison {
     Ge,
 }
 
-/// A test on a key. A missing key has version 0; otherwise it satisfies only [`Condition::Exists`]
-/// with `false` and [`Condition::Value`] with [`Comparison::Ne`].
+/// A test on a key. A missing key has version 0 and no fields; otherwise it satisfies only
+/// [`Condition::Exists`] with `false` and [`Condition::Value`] with [`Comparison::Ne`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     Exists(bool),
@@ -231,6 +243,9 @@ pub enum Condition {
     Int(Comparison, i64),
     /// Compares the commit timestamp, which is 0 for a missing key.
     Version(Comparison, Timestamp),
+    /// Tests the field at a JSON Pointer. Fails with `ASSERTION_FAILED` if the value is not JSON, or
+    /// the field cannot be ordered against the operand.
+    Field(String, FieldTest),
 }
 
 /// A condition on one key.
@@ -246,6 +261,7 @@ impl TxnCompare {
     pub fn approximate_bytes(&self) -> usize {
         match &self.condition {
             Condition::Value(_, value) => self.key.len() + value.len(),
+            Condition::Field(path, test) => self.key.len() + path.len() + test.approximate_bytes(),
             Condition::Exists(_) | Condition::Int(..) | Condition::Version(..) => self.key.len(),
         }
     }
@@ -282,6 +298,7 @@ impl OneShot {
             | TxnOp::Add { .. }
             | TxnOp::Take { .. }
             | TxnOp::Touch { .. }
+            | TxnOp::Patch { .. }
             | TxnOp::Leased { .. } => false,
         })
     }

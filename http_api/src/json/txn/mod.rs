@@ -6,6 +6,7 @@
 //! | [`when`] | points in time: timestamps, RFC 3339 and ages |
 //! | [`id`] | ids of interactive transactions |
 //! | [`request`] | request bodies |
+//! | [`patch`] | patches, and conditions on fields |
 //! | [`row`] | rows and writes in replies |
 //! | [`outcome`] | transaction outcomes in replies |
 //! | [`lease`] | leases |
@@ -16,6 +17,7 @@ pub mod lease;
 pub mod locks;
 pub mod numbers;
 pub mod outcome;
+pub mod patch;
 pub mod refusal;
 pub mod request;
 pub mod row;

@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum StepOut {
-    /// A row or a missing key. For `add`, the row holds the sum.
+    /// A row or a missing key. For `add`, the row holds the sum; for `patch`, the new document.
     Row(KvItem),
     /// Rows returned by a scan.
     Rows {

@@ -46,6 +46,11 @@ pub fn detail(error: &TxnError) -> String {
             format!("another transaction changed key {} first; begin again", named(key))
         }
         TxnError::AlreadyExists { key, .. } => format!("key {} already exists", named(key)),
+        TxnError::Duplicate { index, key, owner } => format!(
+            "key {} would have the same value as key {} in the unique index {index}",
+            named(key),
+            named(owner)
+        ),
         TxnError::LockNotFound { key, .. } => {
             format!(
                 "the transaction was rolled back because its lock on key {} expired; begin again",
@@ -127,6 +132,11 @@ pub fn facts(error: &TxnError) -> Facts {
             }
             facts
         }
+        TxnError::Duplicate { index, key: at, owner } => vec![
+            ("key", Fact::Json(key(at))),
+            ("index", Fact::Text(index.clone())),
+            ("owner", Fact::Json(key(owner))),
+        ],
         TxnError::TxnNotFound { start_ts, primary } => {
             vec![("start_ts", ts(*start_ts)), ("primary", Fact::Json(key(primary)))]
         }

@@ -1,5 +1,6 @@
 //! Request bodies for the transactional space.
 use super::numbers::{BareOr, DecimalIn, IntegerIn};
+use super::patch::{FieldIs, PatchStep};
 use crate::json::bytes::BytesIn;
 use crate::json::formats::{Duration, Time};
 use serde::Deserialize;
@@ -35,6 +36,8 @@ pub struct KvScanBody {
     /// Return keys without values.
     #[serde(default)]
     pub keys_only: bool,
+    /// Group the keys that have this after the prefix into `folders`, e.g. `/`.
+    pub delimiter: Option<BytesIn>,
     /// `next_cursor` of the previous page. The other fields must stay the same.
     pub cursor: Option<String>,
     /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now. All
@@ -104,8 +107,8 @@ pub struct OpsBody {
     pub ops: Vec<StepIn>,
 }
 
-/// A condition on a key. Specify at least one of `exists`, `value` and `version`; all specified
-/// tests must hold.
+/// A condition on a key. Specify at least one of `exists`, `value`, `version` and `fields`; all
+/// specified tests must hold.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompareIn {
@@ -118,6 +121,9 @@ pub struct CompareIn {
     /// The expected version, or an object of comparisons. A missing key has version 0.
     #[schema(value_type = Option<VersionTest>)]
     pub version: Option<BareOr<VersionIs>>,
+    /// Conditions on the fields of a JSON document. A missing key has no fields.
+    #[schema(min_items = 1)]
+    pub fields: Option<Vec<FieldIs>>,
 }
 
 /// A condition on a value.
@@ -211,6 +217,8 @@ pub enum StepIn {
     Take(TakeStep),
     /// Set a key's time to live without changing its value.
     Touch(TouchStep),
+    /// Change and test fields of a JSON document.
+    Patch(PatchStep),
 }
 
 /// Reads a key.

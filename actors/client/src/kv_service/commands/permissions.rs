@@ -92,6 +92,7 @@ fn check_step(step: &TxnOp, caller: &Caller) -> Result<(), ServiceError> {
         | TxnOp::Insert { key, .. }
         | TxnOp::Delete { key }
         | TxnOp::Add { key, .. }
+        | TxnOp::Patch { key, .. }
         | TxnOp::Touch { key, .. } => caller.check(Need::Key(Level::Write, key)),
         TxnOp::Lock { keys, .. } => caller.check_keys(Level::Write, keys),
         TxnOp::Take { range, .. } => caller.check(Need::Range(Level::Write, range)),

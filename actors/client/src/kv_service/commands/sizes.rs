@@ -56,6 +56,7 @@ impl RowLimits {
             TxnOp::Get { key, .. }
             | TxnOp::Delete { key }
             | TxnOp::Add { key, .. }
+            | TxnOp::Patch { key, .. }
             | TxnOp::Touch { key, .. } => self.check(key, 0),
             TxnOp::Lock { keys, .. } => keys.iter().try_for_each(|key| self.check(key, 0)),
             TxnOp::Scan { .. } | TxnOp::Take { .. } => Ok(()),

@@ -8,7 +8,8 @@ use troupe_coprocessor::{Plan, Row};
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, OneShotOutcome, SessionReply, SessionRequest, TxnOp};
-use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
+use troupe_types::version::Feature;
+use troupe_types::{Code, Key, KeyRange, Timestamp, UnixMillis};
 
 /// Maximum number of rows that one transaction of a range deletion removes.
 const DELETE_ROWS: u32 = 1024;
@@ -103,11 +104,27 @@ impl KvService {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<Query, ServiceError> {
+        self.query_page(range, plan, None, max_cost, at, options).await
+    }
+
+    /// Like [`KvService::query`], but returns only `page`, if given. All pages need the same `at`.
+    ///
+    /// # Errors
+    /// Also `BAD_CURSOR`.
+    pub async fn query_page(
+        &self,
+        range: KeyRange,
+        plan: Plan,
+        page: Option<troupe_coprocessor::Page>,
+        max_cost: ScanCost,
+        at: Option<Timestamp>,
+        options: &CallOptions,
+    ) -> Result<Query, ServiceError> {
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("query", options);
         let ts = self.oracle.read_ts(at, options).await?;
         self.queries
-            .prepare(range, plan, max_cost, ts, options)
+            .prepare(range, plan, page, max_cost, ts, options)
             .await
             .map_err(|error| options.caller.censor(error))
     }
@@ -134,7 +151,8 @@ impl KvService {
     /// After `TXN_OUTCOME_UNKNOWN`, the transaction may have committed; after any other error it has
     /// not and never will. With an idempotency key, an earlier attempt may still commit unless the
     /// rejection is permanent (`ALREADY_EXISTS`, `ASSERTION_FAILED`, `NOT_AN_INTEGER`, `TOO_LARGE`,
-    /// `LEASE_NOT_FOUND`). A permanent rejection is recorded and returned to every attempt.
+    /// `LEASE_NOT_FOUND`, `KEY_NOT_FOUND`, `CAS_MISMATCH`). A permanent rejection is recorded and
+    /// returned to every attempt.
     pub async fn txn_once(
         &self,
         mut request: OneShot,
@@ -159,6 +177,7 @@ impl KvService {
     ) -> Result<SessionReply, ServiceError> {
         let options = &self.traced("session", options);
         self.authorize_session(&mut request, options).await?;
+        self.check_owner_understands(&request)?;
         let is_begin = matches!(request, SessionRequest::Begin { .. });
         let reply = self
             .gateway
@@ -169,6 +188,20 @@ impl KvService {
             self.payers.set(state.id, options);
         }
         Ok(with_callers_ids(reply, &options.caller))
+    }
+
+    /// The owner may be an older node. A one-shot transaction needs no such check: its steps stay here.
+    fn check_owner_understands(&self, request: &SessionRequest) -> Result<(), ServiceError> {
+        let (SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. }) = request
+        else {
+            return Ok(());
+        };
+        let is_patch = |op: &TxnOp| matches!(op.without_lease(), TxnOp::Patch { .. });
+        if self.cluster_version().allows(Feature::Patches) || !ops.iter().any(is_patch) {
+            return Ok(());
+        }
+        let detail = "an interactive transaction can patch only once all nodes are upgraded; use POST /v1/txn";
+        Err(ServiceError::new(Code::NotSupported, detail))
     }
 
     /// Deletes every row in `range`, in transactions of bounded size. Not atomic: rows written

@@ -16,6 +16,7 @@ mod locks;
 mod many_locks;
 mod oracle;
 mod owner;
+mod patch;
 mod range_changes;
 mod session_client;
 mod sessions;

@@ -20,8 +20,9 @@ use crate::transactions::resolver::{lock_backoff, resolve_command};
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
-use troupe_types::txn::session::{Idempotency, SessionError, TxnOpResult};
+use troupe_types::txn::session::{Idempotency, SessionError, TxnOp, TxnOpResult};
 use troupe_types::txn::{TxnError, TxnRow, TxnValue};
 use troupe_types::{Code, Key, ReadCommand, ReadReply, Timestamp, UnixMillis, codec};
 
@@ -55,6 +56,8 @@ pub(super) fn is_permanent(code: Code) -> bool {
         code,
         Code::AlreadyExists
             | Code::AssertionFailed
+            | Code::CasMismatch
+            | Code::KeyNotFound
             | Code::NotAnInteger
             | Code::TooLarge
             | Code::LeaseNotFound
@@ -156,7 +159,7 @@ pub(super) fn still_running(error: ServiceError) -> ServiceError {
 ///
 /// # Errors
 /// `TOO_LARGE` if its steps have read too much.
-pub(super) fn check_reads(results: &[TxnOpResult]) -> Result<(), ServiceError> {
+pub(super) fn check_reads(ops: &[TxnOp], results: &[TxnOpResult]) -> Result<(), ServiceError> {
     // Count the size on disk, not in memory.
     let row_bytes = |row: &TxnRow| (row.key.len() + row.value.len()) as u64;
     let read = |result: &TxnOpResult| match result {
@@ -164,7 +167,13 @@ pub(super) fn check_reads(results: &[TxnOpResult]) -> Result<(), ServiceError> {
         TxnOpResult::Rows { rows, .. } => rows.iter().map(row_bytes).sum(),
         TxnOpResult::Done | TxnOpResult::Value(None) | TxnOpResult::Taken { .. } => 0,
     };
-    let bytes: u64 = results.iter().map(read).sum();
+    // The request writes each patched document anyway, so one copy of it does not count.
+    let mut patched = BTreeSet::new();
+    let counted = ops.iter().zip(results).filter(|(op, _)| match op.without_lease() {
+        TxnOp::Patch { key, keys_only: false, .. } => !patched.insert(key.clone()),
+        _ => true,
+    });
+    let bytes: u64 = counted.map(|(_, result)| read(result)).sum();
     if bytes <= RECORD_READ_BYTES {
         return Ok(());
     }

@@ -10,6 +10,7 @@
 //! | [`core`] | pure logic: write buffer, read set, conditions, commit plans |
 //! | `transaction` | a transaction's state between its steps |
 //! | `steps` | runs the steps |
+//! | `patch` | changes and tests the fields of documents |
 //! | `pessimistic`, `heartbeat` | acquires locks before the prewrite, and keeps them alive |
 //! | `take`, `reclaim` | takes the first unlocked rows of a range; frees the rows of dead workers |
 //! | `bindings` | binds written keys to leases |
@@ -28,6 +29,7 @@ mod heartbeat;
 mod idempotency;
 mod indexing;
 mod one_shot;
+mod patch;
 mod pessimistic;
 mod prewrite;
 mod reclaim;
@@ -68,8 +70,10 @@ pub(crate) struct Coordinator {
     resolver: Arc<LockResolver>,
     reader: Arc<SnapshotReader>,
     catalog: Arc<CatalogCache>,
-    /// Finds the indexed fields of large documents.
+    /// Patches large documents, and finds their indexed fields.
     pub(crate) parser: Offload,
+    /// The size that a patch may give a document.
+    max_value_bytes: usize,
     reclaimer: Arc<Reclaimer>,
     cleanup_limits: CleanupLimits,
     pub(crate) retry_queues: Arc<RetryQueues>,
@@ -82,6 +86,7 @@ impl Coordinator {
         resolver: &Arc<LockResolver>,
         reader: &Arc<SnapshotReader>,
         catalog: &Arc<CatalogCache>,
+        max_value_bytes: usize,
     ) -> Arc<Self> {
         Arc::new(Self {
             client: client.clone(),
@@ -90,6 +95,7 @@ impl Coordinator {
             reader: reader.clone(),
             catalog: catalog.clone(),
             parser: Offload::new(Priority::Normal, "index", 2),
+            max_value_bytes,
             reclaimer: Reclaimer::new(client, resolver),
             cleanup_limits: CleanupLimits::default(),
             retry_queues: Arc::default(),

@@ -7,6 +7,7 @@ use super::idempotency::{
     RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, record_key, still_running,
     store_record,
 };
+use super::patch::ParseBudget;
 use super::retry_queue::HeldTurn;
 use super::steps::{check_keys, not_an_integer};
 use super::transaction::Transaction;
@@ -19,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::{
-    CommittedBy, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode, TxnOp,
-    TxnOpResult,
+    CommittedBy, Condition, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode,
+    TxnOp, TxnOpResult,
 };
 use troupe_types::{Code, Key, Moment, Timestamp};
 
@@ -33,9 +34,13 @@ const MAX_TURN_DURATION: Duration = Duration::from_millis(500);
 /// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
 
+/// Decides from the results of its steps whether a transaction commits.
+type Commits = fn(&[TxnOpResult]) -> bool;
+
 /// The inputs of one attempt.
 struct Attempt<'a> {
     request: &'a OneShot,
+    commits: Commits,
     /// If set, this attempt only records the rejection.
     rejection: Option<&'a SessionError>,
     number: u32,
@@ -56,7 +61,17 @@ impl Coordinator {
     /// disconnect, it no longer waits for locks or retries.
     pub(crate) async fn run_one_shot(
         self: &Arc<Self>,
+        request: OneShot,
+        options: &CallOptions,
+    ) -> Result<OneShotOutcome, ServiceError> {
+        self.run_one_shot_if(request, |_| true, options).await
+    }
+
+    /// Like [`Self::run_one_shot`], but rolls back unless `commits` accepts the results.
+    pub(super) async fn run_one_shot_if(
+        self: &Arc<Self>,
         mut request: OneShot,
+        commits: Commits,
         options: &CallOptions,
     ) -> Result<OneShotOutcome, ServiceError> {
         check_keys(&request.conditions, request.then.iter().chain(&request.otherwise))?;
@@ -69,7 +84,8 @@ impl Coordinator {
         let caller_guard = Arc::new(());
         let caller = Arc::downgrade(&caller_guard);
         let (this, options) = (self.clone(), options.clone());
-        let attempts = async move { this.run_attempts(request, caller, &options, sender).await };
+        let attempts =
+            async move { this.run_attempts(request, commits, caller, &options, sender).await };
         self.client.spawn(attempts);
         receiver.await.unwrap_or_else(|_| {
             let detail = "the task running the transaction crashed";
@@ -80,6 +96,7 @@ impl Coordinator {
     async fn run_attempts(
         self: &Arc<Self>,
         request: OneShot,
+        commits: Commits,
         caller: Weak<()>,
         options: &CallOptions,
         sender: oneshot::Sender<Result<OneShotOutcome, ServiceError>>,
@@ -90,6 +107,7 @@ impl Coordinator {
         for number in 1_u32.. {
             let attempt = Attempt {
                 request: &request,
+                commits,
                 rejection: rejection.as_ref(),
                 number,
                 caller: &caller,
@@ -223,6 +241,10 @@ impl Coordinator {
                 let outcome = Ok(stored.map(|done| response(done, commit_ts, None)));
                 Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
             }
+            Ok(Execution::Fresh(Ok(done))) if !(attempt.commits)(&done.1) => {
+                let outcome = Ok(Ok(response(done, start_ts, Some(CommittedBy::Nothing))));
+                Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
+            }
             Ok(Execution::Fresh(stored)) => {
                 // Boxed, because it would make the whole task larger, which is copied when it is spawned.
                 let Finished { outcome: committed, cleanup } =
@@ -271,8 +293,8 @@ impl Coordinator {
             None => Ok(self.run_branches(txn, request, options).await?),
         };
         if let Some(idempotency) = &request.idempotency {
-            if let Ok((_, results)) = &stored {
-                check_reads(results)?;
+            if let Ok((succeeded, results)) = &stored {
+                check_reads(if *succeeded { &request.then } else { &request.otherwise }, results)?;
             }
             store_record(txn, idempotency, &stored);
         }
@@ -293,7 +315,7 @@ impl Coordinator {
             Vec::new()
         };
         let mut prefetched = self.prefetch(txn, &both, &request.conditions, options).await?;
-        let mut succeeded = true;
+        let (mut succeeded, mut budget) = (true, ParseBudget::default());
         for compare in &request.conditions {
             let row = txn.row(&compare.key, &prefetched);
             txn.buffer.guard(compare.key.clone());
@@ -302,8 +324,14 @@ impl Coordinator {
                 txn.reads.record_point(compare.key.clone(), row.as_ref());
                 txn.has_expiring_condition = true;
             }
-            succeeded &= eval::holds(&compare.condition, row.as_ref())
-                .map_err(|error| not_an_integer(error, &compare.key))?;
+            succeeded &= match &compare.condition {
+                Condition::Field(path, test) => {
+                    let (row, field) = ((&compare.key, row), (path.as_str(), test));
+                    Box::pin(self.field_holds(row, field, &mut budget, options)).await?
+                }
+                other => eval::holds(other, row.as_ref())
+                    .map_err(|error| not_an_integer(error, &compare.key))?,
+            };
         }
         let ops = if succeeded { &request.then } else { &request.otherwise };
         if !is_optimistic {

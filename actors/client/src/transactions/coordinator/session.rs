@@ -186,5 +186,12 @@ fn key_is_taken() -> ServiceError {
 /// Returns whether the error reveals stored data. If so, it counts as a read for a serializable
 /// transaction, even though the steps failed.
 fn reveals_stored_data(code: Code) -> bool {
-    matches!(code, Code::AlreadyExists | Code::NotAnInteger)
+    matches!(
+        code,
+        Code::AlreadyExists
+            | Code::AssertionFailed
+            | Code::CasMismatch
+            | Code::KeyNotFound
+            | Code::NotAnInteger
+    )
 }

@@ -12,6 +12,7 @@ use super::bindings::binding_of;
 use super::core::buffer::Occupied;
 use super::core::eval;
 use super::core::read_set::{RangeRead, versions};
+use super::patch::ParseBudget;
 use super::transaction::{Prefetched, Transaction};
 use crate::{CallOptions, ScanOptions, ServiceError};
 use std::collections::BTreeMap;
@@ -52,7 +53,10 @@ impl Coordinator {
         let (locked, free): (Vec<Key>, Vec<Key>) =
             keys.into_iter().partition(|key| txn.locked.contains_key(key));
         let is_about_value = |compare: &TxnCompare| {
-            matches!(compare.condition, Condition::Value(..) | Condition::Int(..))
+            matches!(
+                compare.condition,
+                Condition::Value(..) | Condition::Int(..) | Condition::Field(..)
+            )
         };
         let keys_only = !ops.iter().any(reads_value) && !conditions.iter().any(is_about_value);
         let mut prefetched = Prefetched::new();
@@ -80,8 +84,10 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Result<Vec<TxnOpResult>, ServiceError> {
         let (mut results, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        let mut budget = ParseBudget::default();
         for op in ops {
-            let result = self.run_step(txn, op.without_lease(), prefetched, options).await;
+            let result =
+                self.run_step(txn, op.without_lease(), prefetched, &mut budget, options).await;
             txn.bind(op);
             // Check the size first, because the reads of a rejected step may be kept too.
             txn.check_size(options)?;
@@ -107,18 +113,16 @@ impl Coordinator {
         txn: &mut Transaction,
         op: &TxnOp,
         prefetched: &Prefetched,
+        budget: &mut ParseBudget,
         options: &CallOptions,
     ) -> Result<TxnOpResult, ServiceError> {
         match op {
             TxnOp::Get { key, for_update, keys_only } => {
-                let mut row = txn.row(key, prefetched);
-                if let Some(row) = row.as_mut().filter(|_| *keys_only) {
-                    row.value.clear();
-                }
+                let row = txn.row(key, prefetched);
                 if *for_update {
                     txn.buffer.guard(key.clone());
                 }
-                Ok(TxnOpResult::Value(row))
+                Ok(value_result(row, *keys_only))
             }
             TxnOp::Scan { range, limit, reverse, keys_only } => {
                 let scan = ScanOptions {
@@ -127,7 +131,7 @@ impl Coordinator {
                     reverse: *reverse,
                     keys_only: *keys_only,
                 };
-                // `Scan` and `Take` are boxed, so that the futures of simple steps stay small.
+                // `Scan`, `Take` and `Patch` are boxed, so that the futures of simple steps stay small.
                 Box::pin(self.scan_step(txn, range.clone(), scan, options)).await
             }
             TxnOp::Put { key, value, ttl_ms } => {
@@ -171,6 +175,10 @@ impl Coordinator {
             TxnOp::Touch { key, ttl_ms } => {
                 let expires_at = txn.expiry(self.client.now(), *ttl_ms);
                 Ok(TxnOpResult::Value(txn.touch(key, prefetched, expires_at)))
+            }
+            TxnOp::Patch { key, patch, keys_only } => {
+                Box::pin(self.patch(txn, (key, patch), prefetched, budget, options)).await?;
+                Ok(value_result(txn.buffer.row(key), *keys_only))
             }
         }
     }
@@ -269,6 +277,13 @@ pub(super) fn check_keys<'a>(
     Err(ServiceError::new(Code::BadParameter, "a key is outside the transactional space"))
 }
 
+fn value_result(mut row: Option<TxnRow>, keys_only: bool) -> TxnOpResult {
+    if let Some(row) = row.as_mut().filter(|_| keys_only) {
+        row.value.clear();
+    }
+    TxnOpResult::Value(row)
+}
+
 fn is_txn_key(key: &Key) -> bool {
     KeyRange::txn_space().contains(key)
 }
@@ -280,6 +295,7 @@ fn is_txn_op(op: &TxnOp) -> bool {
         | TxnOp::Insert { key, .. }
         | TxnOp::Delete { key }
         | TxnOp::Add { key, .. }
+        | TxnOp::Patch { key, .. }
         | TxnOp::Touch { key, .. } => is_txn_key(key),
         TxnOp::Scan { range, .. } | TxnOp::Take { range, .. } => {
             KeyRange::txn_space().covers(range)
@@ -292,9 +308,10 @@ fn is_txn_op(op: &TxnOp) -> bool {
 /// Returns the keys for which `ops` need point reads.
 fn keys_to_read(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
     let key = |op: &TxnOp| match op.without_lease() {
-        TxnOp::Get { key, .. } | TxnOp::Add { key, .. } | TxnOp::Touch { key, .. } => {
-            Some(key.clone())
-        }
+        TxnOp::Get { key, .. }
+        | TxnOp::Add { key, .. }
+        | TxnOp::Patch { key, .. }
+        | TxnOp::Touch { key, .. } => Some(key.clone()),
         // Checked under the lock if pessimistic, otherwise at prewrite.
         TxnOp::Insert { key, .. } => pessimistic.then(|| key.clone()),
         TxnOp::Scan { .. }
@@ -311,7 +328,7 @@ fn keys_to_read(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
 fn reads_value(op: &TxnOp) -> bool {
     match op.without_lease() {
         TxnOp::Get { keys_only, .. } => !keys_only,
-        TxnOp::Add { .. } | TxnOp::Touch { .. } => true,
+        TxnOp::Add { .. } | TxnOp::Patch { .. } | TxnOp::Touch { .. } => true,
         TxnOp::Insert { .. }
         | TxnOp::Scan { .. }
         | TxnOp::Put { .. }
@@ -330,6 +347,7 @@ fn keys_to_lock(ops: &[TxnOp]) -> Vec<Key> {
         | TxnOp::Insert { key, .. }
         | TxnOp::Put { key, .. }
         | TxnOp::Delete { key }
+        | TxnOp::Patch { key, .. }
         | TxnOp::Touch { key, .. } => vec![key.clone()],
         TxnOp::Lock { keys, wait_ms: None } => keys.clone(),
         TxnOp::Get { .. }

@@ -24,6 +24,9 @@ impl NotAnInteger {
 ///
 /// # Errors
 /// Fails if the condition compares integers and the value is not an integer.
+///
+/// # Panics
+/// For a condition on a field, which may take too long to evaluate here.
 pub fn holds(condition: &Condition, row: Option<&TxnRow>) -> Result<bool, NotAnInteger> {
     match condition {
         Condition::Exists(wanted) => Ok(row.is_some() == *wanted),
@@ -39,6 +42,7 @@ pub fn holds(condition: &Condition, row: Option<&TxnRow>) -> Result<bool, NotAnI
             let version = row.map_or(Timestamp::ZERO, |row| row.commit_ts);
             Ok(compares(version.cmp(wanted), *comparison))
         }
+        Condition::Field(..) => unreachable!("invariant: `Coordinator::field_holds` tests fields"),
     }
 }
 
