@@ -22,12 +22,14 @@
 //! | [`view`] | how locks affect a read at a timestamp; point reads |
 //! | `walk` | the newest change to each key in a range |
 //! | [`scan`] | paginated scans |
+//! | `dead` | how scans jump over runs of deleted keys |
 //! | [`batch`] | rows for queries |
 //! | [`ranges`] | rows for TiDB's requests |
 //! | [`duplicates`] | keys that an import has written twice |
 //! | `values` | the long values of a scan |
 //! | [`locks`], [`history`], [`expired`] | queries for cleanup and debugging |
 pub mod batch;
+mod dead;
 pub mod duplicates;
 pub mod expired;
 pub mod history;

@@ -10,9 +10,10 @@
 //! ```text
 //! key length u32 big endian | value length u32 big endian | key | value
 //! ```
+use super::dead::DeadSpans;
 use super::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, StagedFile, Visit,
-    WriteBatch, files,
+    Cf, Collected, DeadView, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, StagedFile,
+    Visit, WriteBatch, files,
 };
 use crate::error::StorageError;
 use crate::gc;
@@ -40,11 +41,17 @@ struct State {
     tail: Vec<WriteBatch>,
     gc_safe_point: Timestamp,
     fail_next_write: bool,
+    dead: Arc<DeadSpans>,
 }
 
 #[derive(Clone, Default)]
 struct Maps {
     cfs: [Arc<Map>; Cf::ALL.len()],
+}
+
+struct Snapshot {
+    maps: Maps,
+    dead: DeadView,
 }
 
 impl MemoryEngine {
@@ -67,6 +74,7 @@ impl MemoryEngine {
         state.tail.clear();
         state.now = state.durable.clone();
         state.gc_safe_point = Timestamp::ZERO;
+        state.dead = Arc::default();
     }
 
     /// Returns the number of batches that a crash would lose.
@@ -100,6 +108,7 @@ impl State {
             true => batch.resolve_conditions(|key| Ok(self.now.of(Cf::Write).contains_key(key)))?,
             false => batch,
         };
+        let _writing = self.dead.write(&batch);
         self.now.apply(&batch);
         self.tail.push(batch);
         Ok(())
@@ -184,6 +193,26 @@ impl KvSnapshot for Maps {
     }
 }
 
+impl KvSnapshot for Snapshot {
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.maps.get(cf, key)
+    }
+
+    fn scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.maps.scan(cf, range, reverse, visit)
+    }
+
+    fn dead_spans(&self) -> Option<&DeadView> {
+        Some(&self.dead)
+    }
+}
+
 impl KvEngine for MemoryEngine {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.state().now.get(cf, key)
@@ -194,7 +223,8 @@ impl KvEngine for MemoryEngine {
     }
 
     fn snapshot(&self) -> Arc<dyn KvSnapshot> {
-        Arc::new(self.state().now.clone())
+        let state = self.state();
+        Arc::new(Snapshot { dead: state.dead.view(), maps: state.now.clone() })
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
@@ -260,6 +290,8 @@ impl KvEngine for MemoryEngine {
         if state.tail.iter().flat_map(|buffered| &buffered.changes).any(overlaps) {
             state.sync();
         }
+        let dead = state.dead.clone();
+        let _writing = dead.ingest(file.cf);
         state.now.apply(&batch);
         state.durable.apply(&batch);
         Ok(())

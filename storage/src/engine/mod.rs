@@ -17,14 +17,19 @@ use troupe_types::command::TxnCf;
 use troupe_types::raft_message::SnapshotFile;
 use troupe_types::{KeyRange, Timestamp};
 
+mod dead;
 mod files;
 pub mod memory;
 pub mod rocks;
+mod seek;
 mod sorted;
 mod survey;
 
+pub use dead::DeadView;
+pub(crate) use dead::{DeadRun, without};
 pub(crate) use files::copy_content;
 pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
+pub use seek::{Move, Seeker};
 pub use sorted::{AddRow, FileRows, StagedFile};
 pub use survey::{RangeSize, Survey};
 
@@ -224,6 +229,18 @@ pub trait KvSnapshot: Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
 
+    /// Like [`KvSnapshot::scan`], but `visit` may jump ahead. It must also bound the scan, because
+    /// an [in-memory view](KvSnapshot::in_memory) does not limit its length.
+    fn seeking_scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Seeker<'_>,
+    ) -> Result<(), StorageError> {
+        seek::by_scans(self, cf, range, reverse, visit)
+    }
+
     /// Visits the commit records of `key` from `newest` down. Unlike a scan, this lets the engine
     /// skip the files that lack the key.
     fn scan_versions(
@@ -249,6 +266,11 @@ pub trait KvSnapshot: Send + Sync {
     /// Returns a view that does not fill the cache, for scanning rows that will not be needed again
     /// soon. Returns `None` if there is no cache.
     fn uncached(&self) -> Option<Box<dyn KvSnapshot + '_>> {
+        None
+    }
+
+    /// Returns the spans of deleted keys that a scan may jump over, if the engine remembers any.
+    fn dead_spans(&self) -> Option<&DeadView> {
         None
     }
 }

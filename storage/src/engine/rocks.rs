@@ -20,9 +20,10 @@
 //! exception is a full disk: RocksDB rejects writes, keeps its in-memory data, checks for free
 //! space every five seconds and resumes automatically. Until then, writes block and flushes return
 //! [`StorageError::DiskFull`].
+use super::dead::DeadSpans;
 use super::{
-    Cf, Collected, Cursor, Durability, ExportedFile, FileRows, KvEngine, KvSnapshot, Modify,
-    StagedFile, Survey, Visit, WriteBatch,
+    Cf, Collected, Cursor, DeadView, Durability, ExportedFile, FileRows, KvEngine, KvSnapshot,
+    Modify, StagedFile, Survey, Visit, WriteBatch,
 };
 use crate::error::StorageError;
 use crate::failure::StorageCall;
@@ -50,6 +51,7 @@ mod ingest;
 mod layout;
 mod options;
 mod reclaim;
+mod seek;
 mod shadow;
 mod snapshot;
 mod stalls;
@@ -63,12 +65,15 @@ const AFTER_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 
 /// A scan of more rows than this is too slow for a thread that must not block, even in memory.
 const MAX_ROWS_IN_MEMORY: usize = 256;
+/// So is a step over more tombstones and overwritten rows than this.
+const MAX_HIDDEN_ROWS_IN_MEMORY: u64 = 4096;
 
 /// A [`KvEngine`] backed by RocksDB, with the write-ahead log disabled.
 pub struct RocksEngine {
     db: Arc<DB>,
     options: RocksOptions,
     garbage: Arc<Garbage>,
+    dead: Arc<DeadSpans>,
     /// Number of background errors that RocksDB has recovered from.
     survived_errors: AtomicU64,
     /// See [`stalls`].
@@ -108,6 +113,7 @@ impl RocksEngine {
             db: Arc::new(db),
             options: options.clone(),
             garbage,
+            dead: Arc::default(),
             survived_errors: AtomicU64::new(0),
             stalls_lifted: Mutex::default(),
             layouts: Mutex::default(),
@@ -121,6 +127,10 @@ impl RocksEngine {
 
     fn cf(&self, cf: Cf) -> &ColumnFamily {
         handle(&self.db, cf)
+    }
+
+    fn owned_snapshot(&self) -> OwnedSnapshot {
+        OwnedSnapshot::new(Arc::clone(&self.db), self.dead.view())
     }
 
     /// Like [`RocksEngine::write_buffered`], for batches that depend on stored records.
@@ -150,6 +160,7 @@ impl RocksEngine {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
+        let _writing = self.dead.write(batch);
         self.db.write_opt(writes, &options).map_err(StorageError::engine)
     }
 
@@ -277,7 +288,7 @@ impl KvEngine for RocksEngine {
     }
 
     fn snapshot(&self) -> Arc<dyn KvSnapshot> {
-        Arc::new(OwnedSnapshot::new(Arc::clone(&self.db)))
+        Arc::new(self.owned_snapshot())
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
@@ -322,6 +333,7 @@ impl KvEngine for RocksEngine {
 
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
+        let _writing = self.dead.replace(range);
         files::replace(self, range, files)?;
         self.garbage.resample(range);
         Ok(())
@@ -350,6 +362,7 @@ impl KvEngine for RocksEngine {
         garbage: Option<KeyRange>,
     ) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
+        let _writing = self.dead.ingest(file.cf);
         self.ingest_sst(file)?;
         if let Some(records) = garbage {
             self.garbage.resample(&records);
@@ -359,6 +372,8 @@ impl KvEngine for RocksEngine {
 
     fn remove_range(&self, range: &KeyRange, changes: Vec<Modify>) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
+        // Dropping files may uncover rows for a moment.
+        let _writing = self.dead.replace(range);
         files::remove(self, range, changes)
     }
 
@@ -379,7 +394,7 @@ impl KvEngine for RocksEngine {
     }
 
     fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {
-        let snapshot = OwnedSnapshot::new(Arc::clone(&self.db));
+        let snapshot = self.owned_snapshot();
         Survey::take(range, |tally, rows| self.sample(&snapshot, tally, rows))
     }
 
@@ -387,7 +402,7 @@ impl KvEngine for RocksEngine {
         if self.approximate_bytes(&range.data_range()) < survey::MIN_ROUGH_BYTES {
             return self.survey(range);
         }
-        let snapshot = OwnedSnapshot::new(Arc::clone(&self.db));
+        let snapshot = self.owned_snapshot();
         Survey::take(range, |tally, rows| self.sample_roughly(&snapshot, tally, rows))
     }
 
@@ -455,6 +470,16 @@ impl KvSnapshot for OwnedSnapshot {
         View::new(self).scan(cf, range, reverse, visit)
     }
 
+    fn seeking_scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut super::Seeker<'_>,
+    ) -> Result<(), StorageError> {
+        View::new(self).seeking_scan(cf, range, reverse, visit)
+    }
+
     fn scan_versions(
         &self,
         key: &Ordered,
@@ -475,6 +500,10 @@ impl KvSnapshot for OwnedSnapshot {
     fn uncached(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         Some(Box::new(View { fills_cache: false, ..View::new(self) }))
     }
+
+    fn dead_spans(&self) -> Option<&DeadView> {
+        Some(&self.dead)
+    }
 }
 
 /// A view of a snapshot whose reads are restricted to `tier`.
@@ -493,6 +522,9 @@ impl<'a> View<'a> {
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
         options.fill_cache(self.fills_cache);
+        if self.tier == ReadTier::BlockCache {
+            options.set_max_skippable_internal_keys(MAX_HIDDEN_ROWS_IN_MEMORY);
+        }
         options
     }
 
@@ -544,6 +576,19 @@ impl KvSnapshot for View<'_> {
         self.scan_with(self.options(), cf, range, reverse, visit)
     }
 
+    fn seeking_scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut super::Seeker<'_>,
+    ) -> Result<(), StorageError> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        seek::scan(self.iterator(self.options(), cf, range), reverse, visit)
+    }
+
     fn scan_versions(
         &self,
         key: &Ordered,
@@ -553,6 +598,10 @@ impl KvSnapshot for View<'_> {
         let mut options = self.options();
         options.set_prefix_same_as_start(true);
         self.scan_with(options, Cf::Write, &key.versions(newest), false, visit)
+    }
+
+    fn dead_spans(&self) -> Option<&DeadView> {
+        Some(&self.of.dead)
     }
 }
 

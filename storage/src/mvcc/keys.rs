@@ -57,12 +57,12 @@ impl Ordered {
     /// Returns the first engine key after all versions.
     #[must_use]
     pub fn after_versions(&self) -> Bytes {
-        let mut row = Vec::with_capacity(self.0.len() + TS_LEN + 1);
-        row.extend_from_slice(&self.0);
-        row.resize(self.0.len() + TS_LEN, u8::MAX);
-        row.push(0);
-        row.into()
+        after_versions(&self.0)
     }
+}
+
+fn after_versions(ordered: &[u8]) -> Bytes {
+    [ordered, &[u8::MAX; TS_LEN], &[0]].concat().into()
 }
 
 /// Returns the engine key of the version at `ts`, using a single allocation.
@@ -107,6 +107,11 @@ pub(crate) fn append_stored_key(ordered: &[u8], key: &mut Vec<u8>) -> Result<(),
 pub fn rows_of(range: &KeyRange) -> KeyRange {
     let end = if range.end.is_empty() { Bytes::new() } else { encode_ordered(&range.end) };
     KeyRange { start: encode_ordered(&range.start), end }
+}
+
+/// Returns the engine keys of an encoded key's lock and versions.
+pub(crate) fn rows_of_key(ordered: &[u8]) -> KeyRange {
+    KeyRange::new(Bytes::copy_from_slice(ordered), after_versions(ordered))
 }
 
 fn not_a_row(row: &[u8]) -> StorageError {

@@ -20,7 +20,12 @@ pub fn scan_locks(
 ) -> Result<ReadReply, StorageError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(1);
     let (mut locks, mut left, mut passed, mut bytes) = (Vec::new(), None, 0, 0);
-    let rows = if range.is_empty() { KeyRange::new("z", "a") } else { rows_of(range) };
+    let mut rows = if range.is_empty() { KeyRange::new("z", "a") } else { rows_of(range) };
+    // The engine would step over the removed lock of each deleted key.
+    if let Some(dead) = snapshot.dead_spans().and_then(|it| it.around(&rows.start, Timestamp::MAX))
+    {
+        rows.start = dead.end;
+    }
     Reader::new(snapshot).scan(Cf::Lock, &rows, false, &mut |row, stored| {
         if locks.len() >= limit || passed >= MAX_SKIPPED || bytes >= SMALL_READ {
             left = Some(rest(range, false, &stored_key(row)?));

@@ -164,6 +164,10 @@ impl<'a> Reader<'a> {
         self.snapshot.get(Cf::Default, &key.at(start_ts))
     }
 
+    pub(crate) const fn snapshot(&self) -> &'a dyn KvSnapshot {
+        self.snapshot
+    }
+
     /// [`KvSnapshot::scan`] with a visitor that may fail.
     pub(crate) fn scan(
         &self,

@@ -1,18 +1,19 @@
 //! Paginated scans. One pass over the commit records fills a page. A second pass over the locks in
 //! the same range truncates the page at the first blocking lock.
+use super::dead::Skipper;
 use super::keys::{Ordered, rows_of, stored_key};
 use super::reader::{Reader, Version};
 use super::record::Lock;
 use super::values::Values;
 use super::view::{LockEffect, is_expired, lock_effect, locked_row};
 use super::walk::{Route, Sink, rest, walk};
-use crate::engine::{Cf, KvSnapshot};
+use crate::engine::{Cf, KvSnapshot, without};
 use crate::error::StorageError;
 use crate::read::first_too_long;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView, TxnRow, WriteKind};
-use troupe_types::{Key, KeyRange, ReadReply, UnixMillis};
+use troupe_types::{Key, KeyRange, ReadReply, Timestamp, UnixMillis};
 
 /// Bounds the work per page. A page ends after skipping this many deleted or expired keys, records
 /// or non-blocking locks.
@@ -43,6 +44,7 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
         rows: Vec::new(),
         bytes: 0,
         skipped: 0,
+        skipper: Skipper::new(snapshot.dead_spans().filter(|_| !scan.reverse), scan.view.ts),
     };
     let route = Route {
         range: scan.range,
@@ -51,10 +53,12 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
         max_rows: MAX_SKIPPED.saturating_add(max_rows as u64),
     };
     let left = walk(reader, &route, &mut filling)?;
+    let jumped = filling.skipper.finish(reader, left.as_ref())?;
+    let lockable = without(&rows_of(&covered(scan.range, scan.reverse, left.as_ref())), &jumped);
     let mut page = Page { rows: filling.rows, rest: left, lock: None };
     match scan.view.isolation {
-        ReadIsolation::Snapshot => check_locks(reader, scan, &mut page)?,
-        ReadIsolation::ReadCommitted => page.lock = passed_lock(reader, scan, &page)?,
+        ReadIsolation::Snapshot => check_locks(reader, scan, &lockable, &mut page)?,
+        ReadIsolation::ReadCommitted => page.lock = passed_lock(reader, scan, &lockable)?,
     }
     let fitting = fitting(&page.rows, scan.max_bytes).min(max_rows);
     if let Some(first_out) = page.rows.get(fitting) {
@@ -91,9 +95,18 @@ struct PageBuilder<'a> {
     rows: Vec<TxnRow>,
     bytes: u64,
     skipped: u64,
+    skipper: Skipper<'a>,
 }
 
 impl Sink for PageBuilder<'_> {
+    fn begin(&mut self, row: &Bytes) -> Option<Bytes> {
+        self.skipper.begin(row)
+    }
+
+    fn enter(&mut self, key: &[u8], newest: Timestamp) -> Option<Bytes> {
+        self.skipper.enter(key, newest)
+    }
+
     fn take(
         &mut self,
         key: &[u8],
@@ -103,6 +116,10 @@ impl Sink for PageBuilder<'_> {
             return Ok(ControlFlow::Break(()));
         }
         let Version { commit_ts, record } = newest;
+        match record.kind == WriteKind::Put {
+            true => self.skipper.live(),
+            false => self.skipper.deleted(key, commit_ts),
+        }
         if record.kind != WriteKind::Put || is_expired(record.expires_at, self.clock) {
             self.skipped += 1;
             return Ok(ControlFlow::Continue(()));
@@ -121,12 +138,15 @@ impl Sink for PageBuilder<'_> {
 }
 
 /// Truncates the page at the first blocking lock and merges in locks known to be committed.
-fn check_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(), StorageError> {
+fn check_locks(
+    reader: Reader<'_>,
+    scan: &Scan<'_>,
+    lockable: &[KeyRange],
+    page: &mut Page,
+) -> Result<(), StorageError> {
     let (mut passed, mut added) = (0, 0);
     let mut end: Option<(Key, Option<Lock>)> = None;
-    let stretch = covered(scan.range, scan.reverse, page.rest.as_ref());
-    reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
-        let lock = Lock::decode(stored)?;
+    visit_locks(reader, lockable, scan.reverse, |row, lock| {
         let lock_effect = lock_effect(&lock, scan.view);
         passed += 1;
         if lock_effect == LockEffect::Free && passed <= MAX_SKIPPED {
@@ -161,13 +181,11 @@ fn check_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(
 fn passed_lock(
     reader: Reader<'_>,
     scan: &Scan<'_>,
-    page: &Page,
+    lockable: &[KeyRange],
 ) -> Result<Option<Box<LockInfo>>, StorageError> {
     let view = ReadView { isolation: ReadIsolation::Snapshot, ..scan.view.clone() };
-    let stretch = covered(scan.range, scan.reverse, page.rest.as_ref());
     let (mut passed, mut found) = (0, None);
-    reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
-        let lock = Lock::decode(stored)?;
+    visit_locks(reader, lockable, scan.reverse, |row, lock| {
         passed += 1;
         if lock_effect(&lock, &view) == LockEffect::Free && passed <= MAX_SKIPPED {
             return Ok(ControlFlow::Continue(()));
@@ -176,6 +194,26 @@ fn passed_lock(
         Ok(ControlFlow::Break(()))
     })?;
     Ok(found)
+}
+
+/// Calls `visit` with each lock in `parts` and its encoded key. A reverse scan has at most one part.
+fn visit_locks(
+    reader: Reader<'_>,
+    parts: &[KeyRange],
+    reverse: bool,
+    mut visit: impl FnMut(&[u8], Lock) -> Result<ControlFlow<()>, StorageError>,
+) -> Result<(), StorageError> {
+    let mut flow = ControlFlow::Continue(());
+    for rows in parts {
+        reader.scan(Cf::Lock, rows, reverse, &mut |row, stored| {
+            flow = visit(row, Lock::decode(stored)?)?;
+            Ok(flow)
+        })?;
+        if flow.is_break() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the part of `range` that a page covers, given that `left` remains.

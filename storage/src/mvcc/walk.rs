@@ -3,7 +3,7 @@
 use super::keys::{Ordered, rows_of, split, stored_key};
 use super::reader::{MAX_STEPS_BEFORE_SEEK, Reader, Version, Walk};
 use super::record::WriteRecord;
-use crate::engine::Cf;
+use crate::engine::{Cf, Move};
 use crate::error::StorageError;
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -19,6 +19,16 @@ pub(crate) trait Sink {
 
     /// Sees each record that the walk visits. In a forward walk, that includes each key's newest.
     fn visit(&mut self, _commit_ts: Timestamp) {}
+
+    /// Sees the engine key at which a forward walk begins. May return a later one to begin at.
+    fn begin(&mut self, _row: &Bytes) -> Option<Bytes> {
+        None
+    }
+
+    /// Sees an encoded key's newest record in a forward walk. May return an engine key to jump to.
+    fn enter(&mut self, _key: &[u8], _newest: Timestamp) -> Option<Bytes> {
+        None
+    }
 }
 
 /// The parameters of a walk.
@@ -42,22 +52,26 @@ pub(crate) fn walk(
     let mut walker =
         Walker { reader, route, sink, key: Vec::new(), at: At::Done, rows: 0, steps: 0 };
     let mut rows = rows_of(route.range);
-    loop {
-        let mut stop = None;
-        reader.scan(Cf::Write, &rows, route.reverse, &mut |row, stored| {
-            stop = walker.step(row, stored)?;
-            Ok(if stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        match stop {
-            Some(Stop::Jump(to)) if route.reverse => rows.end = to,
-            Some(Stop::Jump(to)) => rows.start = to,
-            Some(Stop::Before(key)) => return Ok(Some(left(route, &key))),
-            None => {
-                let end = walker.finish()?;
-                return Ok(end.map(|key| left(route, &key)));
-            }
-        }
+    if !route.reverse
+        && let Some(to) = walker.sink.begin(&rows.start)
+    {
+        rows.start = to;
     }
+    let mut end = None;
+    reader.snapshot().seeking_scan(Cf::Write, &rows, route.reverse, &mut |row, stored| {
+        Ok(match walker.step(row, stored)? {
+            None => Move::Next,
+            Some(Stop::Jump(to)) => Move::Seek(to),
+            Some(Stop::Before(key)) => {
+                end = Some(key);
+                Move::Stop
+            }
+        })
+    })?;
+    if end.is_none() {
+        end = walker.finish()?;
+    }
+    Ok(end.map(|key| left(route, &key)))
 }
 
 /// Returns the remaining range if the walk stops before `key`.
@@ -120,6 +134,11 @@ impl Walker<'_, '_> {
             self.key.clear();
             self.key.extend_from_slice(key);
             (self.at, self.steps) = (At::Searching, 0);
+            if !self.route.reverse
+                && let Some(to) = self.sink.enter(key, commit_ts)
+            {
+                return Ok(Some(Stop::Jump(to)));
+            }
         }
         self.steps += 1;
         if self.route.reverse {

@@ -3,6 +3,7 @@
 //! The binding's snapshot borrows the database, but ours must move between threads and outlive the
 //! call that created it.
 #![allow(unsafe_code, reason = "a snapshot and the database it borrows live in one struct")]
+use crate::engine::DeadView;
 use rocksdb::{DB, SnapshotWithThreadMode};
 use std::sync::Arc;
 
@@ -10,16 +11,17 @@ use std::sync::Arc;
 pub(super) struct OwnedSnapshot {
     snapshot: SnapshotWithThreadMode<'static, DB>,
     db: Arc<DB>,
+    pub(super) dead: DeadView,
 }
 
 impl OwnedSnapshot {
     /// Takes a snapshot of the current state.
-    pub(super) fn new(db: Arc<DB>) -> Self {
+    pub(super) fn new(db: Arc<DB>, dead: DeadView) -> Self {
         // SAFETY: the database is heap-allocated, so it does not move, and it lives at least as
         // long as `db`, which `Self` holds and drops after the snapshot. The `'static` lifetime
         // never escapes this module: `get` shortens it to the borrow of `self`.
         let forever: &'static DB = unsafe { &*Arc::as_ptr(&db) };
-        Self { snapshot: forever.snapshot(), db }
+        Self { snapshot: forever.snapshot(), db, dead }
     }
 
     /// Returns the snapshot, with its lifetime tied to `self`.
