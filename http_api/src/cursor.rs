@@ -54,12 +54,16 @@ pub mod flags {
 }
 
 impl ListingParams {
-    fn hash(&self) -> u64 {
+    fn hash(&self, more: &[u8]) -> u64 {
         let mut bytes = Vec::with_capacity(self.range.start.len() + self.range.end.len() + 9);
         bytes.put_u8(self.flags);
         bytes.put_u64(self.range.start.len() as u64);
         bytes.put_slice(&self.range.start);
         bytes.put_slice(&self.range.end);
+        if !more.is_empty() {
+            bytes.put_slice(more);
+            bytes.put_u64(more.len() as u64);
+        }
         value_hash(&bytes)
     }
 }
@@ -84,6 +88,16 @@ impl Place {
 /// Encodes a cursor that resumes at `place`.
 #[must_use]
 pub fn encode(cluster: ClusterId, question: &ListingParams, place: &Place) -> String {
+    encode_with(cluster, question, &[], place)
+}
+
+/// Like [`encode`], but also binds the cursor to `more` parameters.
+pub(crate) fn encode_with(
+    cluster: ClusterId,
+    question: &ListingParams,
+    more: &[u8],
+    place: &Place,
+) -> String {
     let Place { rest, read_ts } = place;
     let mut bytes = Vec::new();
     bytes.put_u8(VERSION);
@@ -92,7 +106,7 @@ pub fn encode(cluster: ClusterId, question: &ListingParams, place: &Place) -> St
     bytes.put_u64(read_ts.get());
     bytes.put_slice(&rest.start);
     bytes.put_slice(&rest.end);
-    bytes.put_u64(question.hash());
+    bytes.put_u64(question.hash(more));
     let mac = mac(cluster, &bytes);
     bytes.put_u64(mac);
     URL_SAFE_NO_PAD.encode(bytes)
@@ -110,6 +124,16 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> u64 {
 /// # Errors
 /// `BAD_CURSOR` if it was modified, or was issued by another cluster or for other parameters.
 pub fn decode(cluster: ClusterId, question: &ListingParams, text: &str) -> Result<Place, Problem> {
+    decode_with(cluster, question, &[], text)
+}
+
+/// Decodes a cursor produced by [`encode_with`].
+pub(crate) fn decode_with(
+    cluster: ClusterId,
+    question: &ListingParams,
+    more: &[u8],
+    text: &str,
+) -> Result<Place, Problem> {
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| bad("it is malformed"))?;
     if bytes.len() < HEAD_LEN + 2 * HASH_LEN {
         return Err(bad("it is too short"));
@@ -125,7 +149,7 @@ pub fn decode(cluster: ClusterId, question: &ListingParams, text: &str) -> Resul
     if version != VERSION || start_len > keys.len() {
         return Err(bad("it was issued by a different server version"));
     }
-    if flags != question.flags || asked.get_u64() != question.hash() {
+    if flags != question.flags || asked.get_u64() != question.hash(more) {
         return Err(bad("it belongs to a request with different parameters"));
     }
     let (start, end) = keys.split_at(start_len);

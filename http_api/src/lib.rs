@@ -11,7 +11,7 @@
 //! | [`routes`] | operations and their handlers, by resource |
 //! | [`import`], [`export`] | streaming rows in and out |
 //! | [`space`] | the two key spaces, and how they differ |
-//! | [`rows`], [`scan`], [`precondition`] | rows, pagination and `If-Match`, for both spaces |
+//! | [`rows`], [`scan`], [`folders`], [`precondition`] | rows, pagination, listing by delimiter and `If-Match`, for both spaces |
 //! | [`txn`] | building transactions from requests |
 //! | [`json`], [`range`], [`cursor`] | request and response formats |
 //! | [`pd`] | requests to the Placement Driver |
@@ -25,6 +25,7 @@ pub mod cursor;
 pub mod error;
 pub mod error_pages;
 pub mod export;
+pub mod folders;
 pub mod gate;
 pub mod import;
 pub mod json;

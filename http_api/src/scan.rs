@@ -1,6 +1,7 @@
 //! Scans a range page by page, and resumes a scan from a cursor.
 use crate::cursor::{self, ListingParams, Place, flags};
 use crate::error::Problem;
+use crate::folders::Folders;
 use crate::gate::call::Call;
 use crate::json::bytes::Enc;
 use crate::json::strict::in_range;
@@ -9,7 +10,7 @@ use crate::range::Bounds;
 use crate::space::{Page, Space};
 use crate::txn::moment;
 use troupe_actors::client::kv_service::ScanOptions;
-use troupe_types::{Code, Timestamp};
+use troupe_types::{Code, Key, Timestamp};
 
 /// Scan parameters other than the range.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub struct Scan {
     /// Maximum number of rows, if the request set one.
     pub limit: Option<u64>,
     pub enc: Enc,
+    /// Set for a listing by delimiter.
+    pub folders: Option<Folders>,
 }
 
 impl Scan {
@@ -47,18 +50,31 @@ impl Scan {
         bounds: &Bounds,
         params: ScanParams,
     ) -> Result<Self, Problem> {
+        Self::by_delimiter(call, space, bounds, params, None).await
+    }
+
+    /// Like [`Scan::new`], but groups keys into folders if there is a `delimiter`.
+    pub async fn by_delimiter(
+        call: &Call,
+        space: Space,
+        bounds: &Bounds,
+        params: ScanParams,
+        delimiter: Option<Key>,
+    ) -> Result<Self, Problem> {
+        let folders = delimiter.map(|it| Folders::new(call, space, bounds, it)).transpose()?;
         let flags = flags::of(params.reverse, params.keys_only);
         let listing = ListingParams { range: bounds.stored(call, space)?, flags };
         let place = match params.cursor {
             Some(text) => {
-                let place = cursor::decode(call.state.parts.cluster, &listing, &text)?;
+                let more = folders.as_ref().map(Folders::binding).unwrap_or_default();
+                let place = cursor::decode_with(call.state.parts.cluster, &listing, &more, &text)?;
                 let at = params.at.map(|at| moment::shifted(call, "at", at)).transpose()?;
                 check_moment(&place, at)?;
                 place
             }
             None => Place { rest: listing.range.clone(), read_ts: read_ts(call, params.at).await? },
         };
-        Ok(Self { space, place, listing, limit: params.limit, enc: params.enc })
+        Ok(Self { space, place, listing, limit: params.limit, enc: params.enc, folders })
     }
 
     /// Returns whether the scan is in descending key order.
@@ -78,29 +94,45 @@ impl Scan {
     /// # Errors
     /// `BAD_PARAMETER` if `limit` is out of range, or any error from the service layer.
     pub async fn first_page(&self, call: &Call) -> Result<Page, Problem> {
+        self.space.scan(call, &self.place, self.first_options(call)?).await
+    }
+
+    /// Like [`Scan::first_page`], and returns the stored folders if the scan has a delimiter.
+    pub async fn first_listing(&self, call: &Call) -> Result<(Page, Option<Vec<Key>>), Problem> {
+        let Some(folders) = &self.folders else { return Ok((self.first_page(call).await?, None)) };
+        let listing = folders.page(call, self.space, self.place.clone(), self.first_options(call)?);
+        // Boxed, so that other scans do not carry its state.
+        Box::pin(listing).await.map(|(page, folders)| (page, Some(folders)))
+    }
+
+    fn first_options(&self, call: &Call) -> Result<ScanOptions, Problem> {
         let limits = &call.state.parts.config.limits;
         let limit = match self.limit {
             Some(limit) => in_range("limit", Some(limit), 1, limits.scan_rows_max as u64)?,
             None => limits.scan_rows_default as u64,
         };
-        self.page(call, limit, limits.scan_bytes.bytes()).await
+        Ok(self.options(limit, limits.scan_bytes.bytes()))
     }
 
     /// Reads the page that starts at [`Scan::place`].
     pub async fn page(&self, call: &Call, limit: u64, max_bytes: u64) -> Result<Page, Problem> {
-        let options = ScanOptions {
+        self.space.scan(call, &self.place, self.options(limit, max_bytes)).await
+    }
+
+    fn options(&self, limit: u64, max_bytes: u64) -> ScanOptions {
+        ScanOptions {
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
             max_bytes,
             reverse: self.reverse(),
             keys_only: self.keys_only(),
-        };
-        self.space.scan(call, &self.place, options).await
+        }
     }
 
     /// Returns a cursor that resumes this scan at `place`.
     #[must_use]
     pub fn cursor(&self, call: &Call, place: &Place) -> String {
-        cursor::encode(call.state.parts.cluster, &self.listing, place)
+        let more = self.folders.as_ref().map(Folders::binding).unwrap_or_default();
+        cursor::encode_with(call.state.parts.cluster, &self.listing, &more, place)
     }
 }
 

@@ -67,6 +67,7 @@ pub struct HttpState {
     /// A large trace takes seconds and many times its size to render, so they take turns.
     pub(crate) trace_views: Arc<Semaphore>,
     pub(crate) profiles: Arc<Semaphore>,
+    pub(crate) waiting_takes: Semaphore,
     /// Becomes true when the server stops, which ends its streams.
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) to_gather: mpsc::Sender<Finished>,
@@ -101,6 +102,7 @@ impl HttpState {
             stream_bytes: Arc::new(Semaphore::new(crate::routes::stream::MAX_UNREAD_BYTES)),
             trace_views: Arc::new(Semaphore::new(1)),
             profiles: Arc::new(Semaphore::new(1)),
+            waiting_takes: Semaphore::new(crate::routes::take::max_waiting(&parts.config)),
             stopping: watch::Sender::new(false),
             to_gather,
             gather_queue: Mutex::new(Some(gather_queue)),

@@ -20,8 +20,9 @@ use actix_web::rt::net::TcpStream;
 use actix_web::{HttpMessage, HttpRequest};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Shutdown};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
@@ -75,6 +76,8 @@ pub struct Connection {
     pub(super) reader: AtomicWaker,
     /// Serves only probes, because all other connections were busy when it was accepted.
     is_extra: bool,
+    /// For a stream: whether the client has cancelled it.
+    is_reset: AtomicBool,
     /// `None` once the connection has been evicted.
     place: Mutex<Option<Slot>>,
 }
@@ -89,6 +92,7 @@ impl Connection {
             body_late: AtomicU64::new(Moment::NEVER.0),
             reader: AtomicWaker::new(),
             is_extra: false,
+            is_reset: AtomicBool::new(false),
             place: Mutex::new(place),
         }
     }
@@ -137,6 +141,20 @@ impl Connection {
 
     pub(super) fn client(&self) -> Option<IpAddr> {
         self.shared.address
+    }
+
+    pub(super) fn note_reset(&self) {
+        self.is_reset.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the client is known to have cancelled its stream or closed its side of the socket.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        // The socket does not block.
+        let is_closed = match self.shared.socket.peek(&mut [0]) {
+            Ok(length) => length == 0,
+            Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
+        };
+        is_closed || self.is_reset.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_evicted(&self) -> bool {

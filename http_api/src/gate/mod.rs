@@ -83,6 +83,8 @@ pub struct RequestContext {
     pub trace: RefCell<Option<(TraceParent, OpenSpan)>>,
     /// The age of the data that a stale read has returned.
     pub staleness: Cell<Option<std::time::Duration>>,
+    /// How long it has waited at its client's wish, which does not count as latency.
+    pub(crate) waited: Cell<std::time::Duration>,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
     pub credential: Credential,
@@ -100,6 +102,7 @@ impl RequestContext {
             admitted,
             trace,
             staleness,
+            waited: Cell::default(),
             memory,
             credential,
             audit: RefCell::default(),
@@ -262,7 +265,7 @@ fn operation_of<B>(response: &ServiceResponse<B>) -> Option<IndexedOp> {
 fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceResponse<BoxBody>) {
     let now = state.parts.env.now();
     let route = operation_of(response);
-    let total = now.since(context.started);
+    let total = now.since(context.started).saturating_sub(context.waited.get());
     let status = response.status();
     if let Some(pending) = context.audit.take() {
         pending.end(status);

@@ -9,7 +9,7 @@
 //! | [`formats`] | OpenAPI schemas for durations and times |
 //! | [`reply`] | common response types; responses for the raw space |
 //! | [`lines`] | OpenAPI schemas for streamed lines |
-//! | [`txn`] | requests and responses for the transactional space |
+//! | [`txn`], [`take`] | requests and responses for the transactional space |
 //! | [`query`] | queries and their results |
 //! | [`changes`], [`jobs`] | events and differences; backups, restores, feeds and flashbacks |
 //! | [`indexes`] | secondary indexes |
@@ -47,5 +47,6 @@ pub mod request;
 pub mod settings;
 pub mod stores;
 pub mod strict;
+pub mod take;
 pub mod trace;
 pub mod txn;

@@ -208,6 +208,9 @@ pub struct TouchedOut {
 pub struct PageOut {
     /// Rows, in scan order. A short or empty page is not necessarily the last.
     pub items: Vec<RowOut>,
+    /// With `delimiter`: the folders, in scan order. Each starts with the prefix and ends with the delimiter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folders: Option<Vec<BytesOut>>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
@@ -263,6 +266,9 @@ pub struct ExportRow {
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<BytesOut>,
+    /// With `enc=json`: the stored text, if `value` lacks some of its whitespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exact: Option<String>,
     /// When the row expires, in Unix milliseconds; absent if it never does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,

@@ -73,6 +73,8 @@ pub struct RowIn {
 pub struct ImportRow {
     pub key: BytesIn,
     pub value: BytesIn,
+    /// From an export: `value` with its original whitespace. Ignored if `value` has been edited.
+    pub exact: Option<String>,
     /// Time to live, e.g. `30s`. Cannot be combined with `expires_at_ms`.
     #[schema(value_type = Option<Duration>)]
     pub ttl: Option<String>,
@@ -112,6 +114,8 @@ pub struct ScanBody {
     /// Return keys without values.
     #[serde(default)]
     pub keys_only: bool,
+    /// Group the keys that have this after the prefix into `folders`, e.g. `/`.
+    pub delimiter: Option<BytesIn>,
     /// `next_cursor` of the previous page. The other fields must stay the same.
     pub cursor: Option<String>,
     /// Encoding of keys and values in the reply: `auto`, `utf8`, `b64`, `hex` or `json`.
@@ -121,8 +125,9 @@ pub struct ScanBody {
 
 impl From<ScanBody> for KvScanBody {
     fn from(body: ScanBody) -> Self {
-        let ScanBody { prefix, start, end, limit, reverse, keys_only, cursor, enc } = body;
-        Self { prefix, start, end, limit, reverse, keys_only, cursor, enc, at: None }
+        let ScanBody { prefix, start, end, limit, reverse, keys_only, delimiter, cursor, enc } =
+            body;
+        Self { prefix, start, end, limit, reverse, keys_only, delimiter, cursor, enc, at: None }
     }
 }
 

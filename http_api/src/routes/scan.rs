@@ -5,12 +5,13 @@ use super::operation::{
 };
 use super::params::{ENC, END, KEYS_ONLY, MAX_STALENESS, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
+use crate::error::Problem;
 use crate::export::{self, NDJSON};
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
-use crate::json::bytes::{ENCODINGS, Enc};
+use crate::json::bytes::{BytesIn, BytesOut, ENCODINGS, Enc};
 use crate::json::lines::ExportLine;
-use crate::json::reply::{Decimal, PageOut, RowOut};
+use crate::json::reply::{Decimal, PageOut, RowOut, user_part};
 use crate::json::request::ScanBody;
 use crate::json::strict::{in_range, not_one_of};
 use crate::json::txn::request::KvScanBody;
@@ -21,10 +22,15 @@ use crate::scan::{Scan, ScanParams};
 use crate::space::{Row, Space};
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_actors::client::kv_service::StoppedBy;
-use troupe_types::Code;
+use troupe_types::{Code, Key};
 
 const LIMIT: Param = query("limit", ParamType::Number, "Maximum number of rows.");
 const REVERSE: Param = query("reverse", ParamType::Switch, "Scan in descending key order.");
+const DELIMITER: Param = query(
+    "delimiter",
+    ParamType::Text,
+    "Group the keys that have this after the prefix into `folders`, e.g. `/`. Folders count towards `limit`.",
+);
 const AT: Param = query(
     "at",
     ParamType::Time,
@@ -117,6 +123,7 @@ pub const OPERATIONS: &[Operation] = &[
             LIMIT,
             REVERSE,
             KEYS_ONLY,
+            DELIMITER,
             AT,
             CURSOR,
             ENC,
@@ -140,6 +147,7 @@ pub const OPERATIONS: &[Operation] = &[
             LIMIT,
             REVERSE,
             KEYS_ONLY,
+            DELIMITER,
             CURSOR,
             ENC,
             MAX_STALENESS,
@@ -182,7 +190,8 @@ async fn by_query(request: HttpRequest, space: Space, call: Call) -> HandlerResu
         enc: call.enc()?,
         at: call.query.get("at").map(|text| When::parse("at", text)).transpose()?,
     };
-    let scan = Scan::new(&call, space, &Bounds::from_query(&call)?, params).await?;
+    let (bounds, delimiter) = (Bounds::from_query(&call)?, call.query_key("delimiter")?);
+    let scan = Scan::by_delimiter(&call, space, &bounds, params, delimiter).await?;
     respond(&request, call, scan).await
 }
 
@@ -198,15 +207,23 @@ async fn by_body(request: HttpRequest, space: Space, call: Call, body: Body) -> 
         at: body.at.as_deref().map(|text| When::parse("at", text)).transpose()?,
     };
     let bounds = BoundsIn { prefix: body.prefix, start: body.start, end: body.end };
-    let scan = Scan::new(&call, space, &Bounds::from_body(bounds)?, params).await?;
+    let (bounds, delimiter) =
+        (Bounds::from_body(bounds)?, body.delimiter.map(BytesIn::key).transpose()?);
+    let scan = Scan::by_delimiter(&call, space, &bounds, params, delimiter).await?;
     respond(&request, call, scan).await
 }
 
 async fn respond(request: &HttpRequest, call: Call, scan: Scan) -> HandlerResult {
     if accepts(request, NDJSON) {
+        if scan.folders.is_some() {
+            let detail = "an export has no folders; omit `delimiter`, or ask for pages of JSON";
+            return Err(Problem::bad_parameter("delimiter", detail));
+        }
         return export::respond(call, scan).await;
     }
-    let page = scan.first_page(&call).await?;
+    let (page, folders) = scan.first_listing(&call).await?;
+    let show_folder = |folder: &Key| BytesOut::key(user_part(folder), scan.enc);
+    let folders: Option<Vec<_>> = folders.map(|all| all.iter().map(show_folder).collect());
     let style = RowStyle { enc: scan.enc, keys_only: scan.keys_only(), now: scan.space.now(&call) };
     let next_cursor = page.next.map(|place| scan.cursor(&call, &place));
     let (mut reply, stopped_by) = (HttpResponse::Ok(), reason(page.stopped_by));
@@ -214,6 +231,7 @@ async fn respond(request: &HttpRequest, call: Call, scan: Scan) -> HandlerResult
         Space::Raw => {
             let show = move |rows: Vec<Row>| PageOut {
                 items: rows.into_iter().map(|row| RowOut::new(row.raw(), style)).collect(),
+                folders,
                 next_cursor,
                 stopped_by,
             };
@@ -224,6 +242,7 @@ async fn respond(request: &HttpRequest, call: Call, scan: Scan) -> HandlerResult
             let show = move |rows: Vec<Row>| KvPage {
                 items: rows.into_iter().map(|row| KvRow::new(row.txn(), style)).collect(),
                 read_ts: Decimal(page.read_ts.get()),
+                folders,
                 next_cursor,
                 stopped_by,
             };

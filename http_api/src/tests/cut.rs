@@ -69,6 +69,9 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
             ),
         ),
         "kv_key_touch" => (vec![ROWS], ("PATCH", "/v1/kv/keys/a?ttl=2h", "")),
+        "kv_take" => {
+            (vec![ROWS], ("POST", "/v1/kv/take?wait=1s", r#"{"start":"a","end":"zz","limit":2}"#))
+        }
         "kv_touch" => (vec![ROWS], ("POST", "/v1/kv/touch", TOUCH)),
         "raw_key_touch" => (vec![RAW_ROWS], ("PATCH", "/v1/raw/keys/a?ttl=2h", "")),
         "raw_touch" => (vec![RAW_ROWS], ("POST", "/v1/raw/touch", TOUCH)),

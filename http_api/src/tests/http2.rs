@@ -345,3 +345,16 @@ async fn with_tls_a_client_must_ask_for_http2_and_keeps_its_identity() {
     assert_eq!(response.status(), 200, "{}", json_of(&response));
     tls.0.stop(false).await;
 }
+
+#[actix_web::test]
+async fn a_take_stops_waiting_when_its_stream_is_reset() {
+    let server = server(|_| {});
+    let places = || server.state().waiting_takes.available_permits();
+    let (client, all) = (Client::connect(&server).await, places());
+    let (_response, mut stream) = client.open("POST /v1/kv/take?wait=1m", true).await;
+    stream.send_data(r#"{"prefix":"jobs/"}"#.into(), true).unwrap();
+    until("it waits", || places() < all).await;
+    stream.send_reset(h2::Reason::CANCEL);
+    until("it has left", || places() == all).await;
+    server.stop(false).await;
+}

@@ -12,7 +12,7 @@ use troupe_types::txn::session::Idempotency;
 pub const NAME: &str = "idempotency-key";
 const MAX_KEY_LEN: usize = 255;
 /// Parameters that change how a request is served or rendered, but not what it does.
-const IGNORED_PARAMS: &[&str] = &["timeout", "trace", "consistency", "enc"];
+const IGNORED_PARAMS: &[&str] = &["timeout", "trace", "consistency", "enc", "wait"];
 /// Headers that change what a request does.
 const FINGERPRINTED_HEADERS: &[&str] = &["if-match", "if-none-match"];
 

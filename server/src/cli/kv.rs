@@ -70,6 +70,9 @@ pub enum KvCommand {
     Del(DelArgs),
     /// List keys and values in order
     Scan(ScanArgs),
+    /// Delete and print the first free rows of a range, as a worker takes jobs from a queue
+    #[command(arg = only_in(SpaceName::Kv))]
+    Take(TakeArgs),
     /// Print the lock and all stored versions of a key
     #[command(arg = only_in(SpaceName::Kv))]
     History(HistoryArgs),
@@ -81,6 +84,9 @@ pub enum KvCommand {
     Cas(CasArgs),
     /// Set the time to live of keys without changing their values
     Touch(TouchArgs),
+    /// Change and test fields of a JSON document atomically
+    #[command(arg = only_in(SpaceName::Kv))]
+    Patch(super::PatchArgs),
     /// Import CSV, JSON, an export, or a dump of etcd or Consul
     Import {
         /// File to read, which may be compressed with gzip; - for stdin
@@ -205,6 +211,9 @@ pub struct WatchArgs {
     /// Print only these changes, separated by commas: put, delete or expire
     #[arg(long)]
     pub types: Option<String>,
+    /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
+    #[arg(long)]
+    pub enc: Option<String>,
     /// Print keys without values
     #[arg(long)]
     pub keys_only: bool,
@@ -256,6 +265,9 @@ pub struct ScanArgs {
     /// Print keys without values
     #[arg(long)]
     pub keys_only: bool,
+    /// List one level: group the keys that have this after the prefix into folders, e.g. /
+    #[arg(long)]
+    pub delimiter: Option<String>,
     /// Resume from the cursor printed by a previous scan
     #[arg(long)]
     pub cursor: Option<String>,
@@ -268,6 +280,29 @@ pub struct ScanArgs {
     /// With --consistency stale: how old the data may be, e.g. 5s
     #[arg(long, value_name = "TIME", requires = "consistency")]
     pub max_staleness: Option<String>,
+    /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
+    #[arg(long)]
+    pub enc: Option<String>,
+}
+
+/// Delete and print the first free rows of a range.
+#[derive(Debug, Args)]
+pub struct TakeArgs {
+    /// The range to take from.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Maximum number of rows [server default: 1]
+    #[arg(long)]
+    pub limit: Option<u64>,
+    /// If no row is free, wait this long for one, e.g. 30s
+    #[arg(long, value_name = "TIME")]
+    pub wait: Option<String>,
+    /// Take the rows in a new transaction with this idle timeout; they come back unless it commits
+    #[arg(long, value_name = "TIME", conflicts_with = "idempotency_key")]
+    pub hold: Option<String>,
+    /// Take effect only once, even if the command is repeated with the same idempotency key
+    #[arg(long, value_name = "KEY")]
+    pub idempotency_key: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
     #[arg(long)]
     pub enc: Option<String>,

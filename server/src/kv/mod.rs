@@ -3,6 +3,7 @@ mod changes;
 mod history;
 mod request;
 pub(crate) mod stream;
+mod take;
 
 pub(crate) use request::once;
 pub use request::request;
@@ -15,11 +16,14 @@ use crate::error::CliError;
 use crate::output::{
     Cell, Column, column, print_cursor, print_list, print_object, write_line, write_stdout,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{BufRead, IsTerminal};
 
 /// A failed `cas` comparison is a normal response, not a problem, so the CLI reports it itself.
 const NOT_AS_EXPECTED: &str = "the current value is not as expected; nothing was written";
+
+const ROW_COLUMNS: [Column; 2] =
+    [column("KEY", "/key", Cell::Plain), column("VALUE", "/value", Cell::Plain)];
 
 /// Runs a `troupe kv` command.
 pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
@@ -37,7 +41,10 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
         KvCommand::Export(export) => {
             return stream::export(&sender, &request, export.to.as_deref(), client.output).await;
         }
-        KvCommand::Scan(_) if client.output == OutputFormat::Ndjson => {
+        KvCommand::Take(take) => return take::run(client, take, &request).await,
+        KvCommand::Scan(ScanArgs { delimiter: None, .. })
+            if client.output == OutputFormat::Ndjson =>
+        {
             let rows = request.with_header("Accept", "application/x-ndjson");
             return stream::scan(&sender, &rows).await;
         }
@@ -47,6 +54,7 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
         | KvCommand::Scan(_)
         | KvCommand::History(_)
         | KvCommand::Cas(_)
+        | KvCommand::Patch(_)
         | KvCommand::Touch(_)
         | KvCommand::Checksum(_)
         | KvCommand::DeleteRange(_) => {}
@@ -72,8 +80,10 @@ fn print(format: OutputFormat, args: &KvArgs, reply: &Reply) -> Result<(), CliEr
         KvCommand::Put(_)
         | KvCommand::Del(_)
         | KvCommand::Touch(_)
+        | KvCommand::Patch(_)
         | KvCommand::Import { .. }
         | KvCommand::Export(_)
+        | KvCommand::Take(_)
         | KvCommand::Watch(_)
         | KvCommand::Diff(_)
         | KvCommand::Checksum(_)
@@ -137,14 +147,29 @@ fn print_values(
 }
 
 fn print_rows(format: OutputFormat, args: &ScanArgs, answer: &Value) -> Result<(), CliError> {
-    const COLUMNS: [Column; 2] =
-        [column("KEY", "/key", Cell::Plain), column("VALUE", "/value", Cell::Plain)];
-    let columns = if args.keys_only { &COLUMNS[..1] } else { &COLUMNS[..] };
-    print_list(format, answer, columns)?;
-    if format == OutputFormat::Table {
+    let columns = if args.keys_only { &ROW_COLUMNS[..1] } else { &ROW_COLUMNS[..] };
+    let has_folders = args.delimiter.is_some() && format != OutputFormat::Json;
+    if has_folders {
+        print_list(format, &with_folders(format, answer), columns)?;
+    } else {
+        print_list(format, answer, columns)?;
+    }
+    if has_folders || format == OutputFormat::Table {
         print_cursor(answer);
     }
     Ok(())
+}
+
+/// Lists a page's folders before its rows.
+fn with_folders(format: OutputFormat, answer: &Value) -> Value {
+    let all = |name: &str| answer[name].as_array().cloned().unwrap_or_default();
+    let row = |folder: Value| match format {
+        OutputFormat::Table => json!({ "key": folder, "value": "(folder)" }),
+        OutputFormat::Json | OutputFormat::Ndjson | OutputFormat::Csv => {
+            json!({ "folder": folder })
+        }
+    };
+    json!({ "items": Vec::from_iter(all("folders").into_iter().map(row).chain(all("items"))) })
 }
 
 /// Prompts for confirmation if the command is irreversible.

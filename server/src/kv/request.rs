@@ -2,7 +2,7 @@
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, ImportOptions, KvArgs, KvCommand,
-    PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
+    PatchArgs, PutArgs, RangeArgs, ScanArgs, SpaceName, TakeArgs, TouchArgs,
 };
 use crate::error::CliError;
 use reqwest::Method;
@@ -21,6 +21,7 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
         KvCommand::Put(put) => encoding.put(put),
         KvCommand::Del(del) => encoding.delete(del),
         KvCommand::Scan(scan) => Ok(encoding.scan(scan)),
+        KvCommand::Take(take) => Ok(encoding.take(take)),
         KvCommand::History(history) => Ok(encoding
             .key_request(Method::GET, "history", &history.key)
             .with_optional("cursor", history.cursor.as_deref())
@@ -32,7 +33,8 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
             .with_optional("until", watch.until.as_deref())
             .with_optional("initial", watch.initial.then_some(true))
             .with_optional("old", watch.old.then_some(true))
-            .with_optional("types", watch.types.as_deref())),
+            .with_optional("types", watch.types.as_deref())
+            .with_optional("enc", watch.enc.as_deref())),
         KvCommand::Diff(diff) => Ok(encoding
             .history("/v1/diff", &diff.range, diff.keys_only)
             .with_query("from", &diff.from)
@@ -45,6 +47,7 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
             insert(&mut body, "lease", touch.lease.as_deref());
             Ok(encoding.post("touch", body))
         }
+        KvCommand::Patch(patch) => Ok(encoding.patch(patch)),
         KvCommand::Export(export) => Ok(encoding.export(export)),
         KvCommand::Checksum(range) => Ok(encoding.post("checksum", encoding.range(range))),
         KvCommand::DeleteRange(delete) => encoding.delete_range(delete),
@@ -60,6 +63,8 @@ fn fits(space: SpaceName, command: &KvCommand) -> Result<(), CliError> {
                         transactional space ends with its checksum";
             return Err(CliError::Usage(hint.to_owned()));
         }
+        (SpaceName::Raw, KvCommand::Patch(_)) => ("patch", "a patch is a transaction"),
+        (SpaceName::Raw, KvCommand::Take(_)) => ("take", "raw keys cannot be locked"),
         (SpaceName::Raw, KvCommand::History(_)) => ("history", "raw keys have no versions"),
         (SpaceName::Raw, KvCommand::Get(GetArgs { at: Some(_), .. }))
         | (SpaceName::Raw, KvCommand::Scan(ScanArgs { at: Some(_), .. }))
@@ -181,6 +186,24 @@ impl Encoding {
         Ok(once(request, args.idempotency_key.as_deref()))
     }
 
+    fn patch(self, args: &PatchArgs) -> ApiRequest {
+        let body = match args.patch.as_str() {
+            "-" => Body::Stdin,
+            text => Body::Bytes(text.as_bytes().to_vec()),
+        };
+        let mut request = self
+            .key_request(Method::PATCH, "keys", &args.key)
+            .with_body(body)
+            .with_optional("create", args.create.then_some(true))
+            .with_optional("keys_only", args.keys_only.then_some(true))
+            .with_optional("ttl", args.ttl.as_deref())
+            .with_optional("lease", args.lease.as_deref());
+        if let Some(etag) = &args.if_match {
+            request = request.with_header("If-Match", quoted(etag));
+        }
+        once(request, args.idempotency_key.as_deref())
+    }
+
     fn delete(self, args: &DelArgs) -> Result<ApiRequest, CliError> {
         let request = match (args.keys.as_slice(), args.if_match.as_deref()) {
             ([key], None) => self.key_request(Method::DELETE, "keys", key),
@@ -216,12 +239,24 @@ impl Encoding {
         insert(&mut body, "limit", args.limit);
         insert(&mut body, "cursor", args.cursor.as_deref());
         insert(&mut body, "enc", args.enc.as_deref());
+        insert(&mut body, "delimiter", args.delimiter.as_deref().map(|text| self.bytes(text)));
         insert(&mut body, "reverse", args.reverse.then_some(true));
         insert(&mut body, "keys_only", args.keys_only.then_some(true));
         insert(&mut body, "at", args.at.as_deref());
         self.post("scan", body)
             .with_optional("consistency", args.consistency.as_deref())
             .with_optional("max_staleness", args.max_staleness.as_deref())
+    }
+
+    fn take(self, args: &TakeArgs) -> ApiRequest {
+        let mut body = self.range(&args.range);
+        insert(&mut body, "limit", args.limit);
+        insert(&mut body, "hold", args.hold.as_deref());
+        let request = self
+            .post("take", body)
+            .with_optional("wait", args.wait.as_deref())
+            .with_optional("enc", args.enc.as_deref());
+        once(request, args.idempotency_key.as_deref())
     }
 
     fn export(self, args: &ExportArgs) -> ApiRequest {

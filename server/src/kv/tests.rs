@@ -1,6 +1,6 @@
 //! Tests that each command's `--show-curl` output matches the documented API.
 use super::history::locked;
-use super::{print, request};
+use super::{print, request, with_folders};
 use crate::api::Reply;
 use crate::api::tests::check_curl;
 use crate::cli::{Cli, Command, KvArgs, OutputFormat};
@@ -38,7 +38,8 @@ fn invalid_arguments_are_rejected_before_sending() {
 
 #[test]
 fn space_specific_options_are_rejected_in_the_other_space() {
-    let only_kv: [&[&str]; 6] = [
+    let only_kv: [&[&str]; 7] = [
+        &["take", "--prefix", "jobs/"],
         &["get", "k", "--at", "-5s"],
         &["scan", "--at", "-5s"],
         &["export", "--at", "-5s"],
@@ -79,6 +80,14 @@ fn a_missing_key_sets_the_exit_code() {
     assert_eq!(exit(touch, json!({"touched": 2})), Exit::Ok);
     let items = json!({"items": [{"key": "a", "value": "1"}, {"key": "b", "missing": true}]});
     assert_eq!(exit(&["get", "a", "b"], items), Exit::NotFound);
+}
+
+#[test]
+fn a_listing_shows_its_folders() {
+    let page = json!({"items": [{"key": "a", "value": "1"}], "folders": ["b/"]});
+    let shown = with_folders(OutputFormat::Ndjson, &page);
+    assert_eq!(shown["items"], json!([{"folder": "b/"}, {"key": "a", "value": "1"}]));
+    assert_eq!(with_folders(OutputFormat::Table, &page)["items"][0]["key"], "b/");
 }
 
 #[test]

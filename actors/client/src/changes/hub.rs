@@ -5,6 +5,7 @@
 use super::History;
 use super::core::Subscribers;
 use super::history::{PAGE_IDS, POLL_BYTES};
+use super::waiter::Lines;
 use crate::CallOptions;
 use crate::memory::MemoryLimit;
 use crate::routing::Causes;
@@ -43,6 +44,7 @@ pub(crate) struct Hub {
     pub(super) turns: Semaphore,
     pub(super) retry_turns: Semaphore,
     pub(super) listings: Arc<MemoryLimit>,
+    pub(super) lines: Lines,
 }
 
 impl Hub {
@@ -55,6 +57,7 @@ impl Hub {
             turns: Semaphore::new(MAX_CATCHING_UP),
             retry_turns: Semaphore::new(MAX_CATCHING_UP),
             listings: MemoryLimit::new(CATCH_UP_BYTES, "watches"),
+            lines: Lines::default(),
         })
     }
 

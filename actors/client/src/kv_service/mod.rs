@@ -1,7 +1,7 @@
 //! The service layer: one async function per command, shared by all gateways.
 mod commands;
 
-pub use crate::changes::{ChangePage, ChangeReader, Watch, WatchEvents, WatchOptions};
+pub use crate::changes::{ChangePage, ChangeReader, Waiter, Watch, WatchEvents, WatchOptions};
 pub use crate::error::ServiceError;
 pub use crate::ingest::{CountedIngest, IngestOptions, Ingested};
 pub use crate::leases::{Lease, LeaseList, LeaseRounds, Revoked};

@@ -176,6 +176,11 @@ impl Session<'_> {
         }
         let env = &self.state.parts.env;
         let serve = async move {
+            tokio::select! {
+                biased;
+                _ = poll_fn(|cx| reply.poll_reset(cx)) => guard.stream.note_reset(),
+                () = &mut response => {}
+            }
             (&mut response).await;
             let response = Pin::new(&mut response).take_output();
             let mut response = response.expect("invariant: the future has completed");

@@ -124,6 +124,9 @@ impl KvItems {
 pub struct KvPage {
     /// Rows, in scan order. A short or empty page is not necessarily the last.
     pub items: Vec<KvRow>,
+    /// With `delimiter`: the folders, in scan order. Each starts with the prefix and ends with the delimiter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folders: Option<Vec<BytesOut>>,
     /// Timestamp of the snapshot; the same for all pages of a scan.
     #[schema(value_type = String)]
     pub read_ts: Decimal,

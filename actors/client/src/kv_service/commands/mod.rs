@@ -15,6 +15,7 @@
 //! | `sizes` | the limits on keys and values |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `changes` | watches, and other reads of the history of keys |
+//! | `queues` | takes that wait for rows |
 //! | `ingest` | bulk writes of sorted rows |
 //! | `leases` | keys that expire together |
 //! | `indexes`, `modules` | secondary indexes and WASM modules, for queries |
@@ -38,6 +39,7 @@ mod lost;
 mod modules;
 mod pacing;
 mod permissions;
+mod queues;
 mod raw_cas;
 mod raw_get;
 mod raw_range;
@@ -107,7 +109,8 @@ impl KvService {
         let resolver = LockResolver::new(&client, &oracle);
         let reader = SnapshotReader::new(&client, &oracle, &resolver);
         let catalog = CatalogCache::new(&client);
-        let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader, &catalog);
+        let coordinator =
+            Coordinator::new(&client, &oracle, &resolver, &reader, &catalog, limits.value_bytes);
         let modules = Modules::new(&client, &reader, &coordinator);
         let queries = Queries::new(&client, &resolver, &reader, &catalog, &modules);
         let ingester = Ingester::new(&client, &oracle, &resolver, &catalog);

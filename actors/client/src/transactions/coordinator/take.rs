@@ -19,16 +19,18 @@ use super::transaction::Transaction;
 use crate::routing::{Causes, CommandOutcome};
 use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ScanOptions, ServiceError};
+use std::sync::Arc;
 use troupe_types::command::SMALL_READ;
 use troupe_types::txn::command::LockedKey;
-use troupe_types::txn::session::{TakeStop, TxnOpResult};
+use troupe_types::txn::session::{OneShot, OneShotOutcome, TakeStop, TxnOpResult};
 use troupe_types::txn::{PessimisticLock, TxnCommand, TxnReply, TxnRow};
 use troupe_types::{Footprint, Key, KeyRange};
 
 /// Extra candidates fetched by the first scan. Each further scan doubles the number of candidates.
 const SPARE_KEYS: u32 = 32;
 const MAX_KEYS: u32 = 1024;
-/// Maximum number of scans per step. Each skips at most a few thousand deleted rows.
+/// Maximum number of scans per step. Each skips a few thousand deleted rows, and any that its Store
+/// has met before.
 const MAX_SCANS: u32 = 256;
 
 /// Rows taken so far.
@@ -62,6 +64,20 @@ impl Taken {
 }
 
 impl Coordinator {
+    /// Runs `request`, but commits only if a step has taken a row.
+    pub(crate) async fn run_if_taken(
+        self: &Arc<Self>,
+        request: OneShot,
+        options: &CallOptions,
+    ) -> Result<OneShotOutcome, ServiceError> {
+        let has_taken = |results: &[TxnOpResult]| {
+            results
+                .iter()
+                .any(|it| matches!(it, TxnOpResult::Taken { rows, .. } if !rows.is_empty()))
+        };
+        self.run_one_shot_if(request, has_taken, options).await
+    }
+
     /// See [`troupe_types::txn::session::TxnOp::Take`].
     pub(super) async fn take(
         &self,
