@@ -12,6 +12,7 @@ step "generate a Python client and use it"
 PATH=$(virtual_environment "$HERE/requirements.txt")/bin:$PATH
 openapi-python-client generate --path openapi.json --meta none --output-path troupe_client >generator.log 2>&1 ||
     fail "the generator failed: $(tail -n 30 generator.log)"
+PYTHONPATH=$PWD python3 "$HERE/put.py" "$BASE"
 PYTHONPATH=$PWD python3 "$HERE/basics.py" "$BASE"
 
 step "generate TypeScript types, check a program against them, and run it"

@@ -12,8 +12,9 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use troupe_types::UnixMillis;
+use serde_json::value::RawValue;
 use troupe_types::command::RawChecksum;
+use troupe_types::{Key, UnixMillis};
 
 /// The media type of newline-delimited JSON.
 pub const NDJSON: &str = "application/x-ndjson";
@@ -73,10 +74,9 @@ impl Export {
         self.call.pace().await?;
         let page = self.next_page().await?;
         let shift_ms = self.scan.space.shift_ms(&self.call);
-        let (mut sum, shown) = (
-            self.sum,
-            RowFormat { enc: self.scan.enc, keys_only: self.scan.keys_only(), shift_ms },
-        );
+        let max_exact = self.call.state.parts.config.limits.import_line.as_usize() / 4;
+        let (enc, keys_only) = (self.scan.enc, self.scan.keys_only());
+        let (mut sum, shown) = (self.sum, RowFormat { enc, keys_only, shift_ms, max_exact });
         let make = move |rows: Vec<Row>| {
             let mut lines = Vec::with_capacity(rows.len() * 64);
             for row in rows {
@@ -130,22 +130,46 @@ struct RowFormat {
     enc: Enc,
     keys_only: bool,
     shift_ms: u64,
+    /// A longer value that a line held twice could make it too long to import.
+    max_exact: usize,
 }
 
 impl RowFormat {
     fn row(self, row: Row) -> ExportRow {
         let key = user_part(&row.key);
-        let [key_enc, enc] = [&key, &row.value].map(|bytes| line_encoding(self.enc, bytes));
+        let key_enc = line_encoding(self.enc, &key);
+        let value = match row.value.len() <= self.max_exact {
+            true => line_value(&key, &row.value, self.enc),
+            false => BytesOut::value(&key, row.value.clone(), line_encoding(self.enc, &row.value)),
+        };
+        let is_exact = value.bytes.len() == row.value.len();
         ExportRow {
-            value: (!self.keys_only).then_some(BytesOut::value(&key, row.value, enc)),
+            exact: (!is_exact).then(|| String::from_utf8_lossy(&row.value).into_owned()),
+            value: (!self.keys_only).then_some(value),
             key: BytesOut::key(key, key_enc),
             expires_at_ms: row.expires_at.map(|UnixMillis(ms)| ms.saturating_sub(self.shift_ms)),
         }
     }
 }
 
+/// Renders the value of the user key `key` for a line of a stream.
+pub(crate) fn line_value(key: &Key, value: &Bytes, enc: Enc) -> BytesOut {
+    let needs_joining = enc == Enc::Json && !round_trips_inline(value);
+    match needs_joining.then(|| on_one_line(value)).flatten() {
+        Some(json) => BytesOut::value(key, json.into(), Enc::Json),
+        None => BytesOut::value(key, value.clone(), line_encoding(enc, value)),
+    }
+}
+
+/// Returns `value` without line breaks and surrounding whitespace, if it is JSON. That changes no meaning,
+/// because strings have only escaped line breaks.
+pub(crate) fn on_one_line(value: &[u8]) -> Option<String> {
+    let json = serde_json::from_slice::<&RawValue>(value).ok()?;
+    Some(json.get().replace(['\r', '\n'], ""))
+}
+
 /// Chooses an encoding in which `bytes` survive an export and import unchanged.
-pub(crate) fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
+fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
     match enc {
         Enc::Json if round_trips_inline(bytes) => Enc::JsonOrAuto,
         Enc::Json => Enc::Auto,

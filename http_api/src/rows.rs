@@ -1,15 +1,21 @@
 //! Decodes the keys, values and batches in requests and checks them against the limits.
 use crate::error::Problem;
+use crate::export::on_one_line;
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::bytes::{BytesIn, display_key, percent_decode};
 use crate::json::request::{ImportRow, RowIn};
 use crate::routes::ResourceOps;
 use crate::space::Space;
-use actix_web::HttpRequest;
+use actix_web::{HttpMessage, HttpRequest};
 use bytes::Bytes;
 use std::time::Duration;
 use troupe_types::command::RawRow;
 use troupe_types::{Code, Key, UnixMillis, to_millis};
+
+/// The media type of a value that is sent as a JSON string. Generated clients can send a string only as JSON,
+/// and `application/json` is stored as it is, quotes included.
+pub const QUOTED_TEXT: &str = "application/vnd.troupe.text+json";
 
 /// The maximum TTL: 100 years.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -77,7 +83,30 @@ pub fn imported(
     // They can also write the empty key, and an export that holds it must be accepted.
     let key = row.key.key()?;
     call.check_key_size(&key)?;
-    Ok(RawRow { key: space.key(call, &key), value: value(call, row.value)?, expires_at })
+    let given = match (row.value, row.exact) {
+        (BytesIn::Json(json), Some(exact))
+            if on_one_line(exact.as_bytes()).as_ref() == Some(&json) =>
+        {
+            BytesIn::Text(exact)
+        }
+        (given, _) => given,
+    };
+    Ok(RawRow { key: space.key(call, &key), value: value(call, given)?, expires_at })
+}
+
+/// Returns the value in the body of a PUT: the body itself, unless its type is [`QUOTED_TEXT`].
+///
+/// # Errors
+/// `BAD_ENCODING`.
+pub fn unquoted(request: &HttpRequest, body: Body) -> Result<Body, Problem> {
+    if !request.content_type().eq_ignore_ascii_case(QUOTED_TEXT) {
+        return Ok(body);
+    }
+    let text = serde_json::from_slice::<String>(&body.0).map_err(|_| {
+        let detail = format!("a body of type {QUOTED_TEXT} must be one JSON string");
+        Problem::new(Code::BadEncoding, detail)
+    })?;
+    Ok(Body(text.into()))
 }
 
 /// Converts a key from a request body to a stored key.

@@ -138,7 +138,8 @@ fn cells(line: &[u8]) -> Result<Vec<(String, String)>, Error> {
     let (mut key, mut value, mut expiry) = (None, None, None);
     let is_object = members(line, |name, json| match name.as_str() {
         "key" => key = Some(json),
-        "value" => value = Some(json),
+        // The latter follows, and is the same value with all of its whitespace.
+        "value" | "exact" => value = Some(json),
         "expires_at_ms" => expiry = Some(json),
         _ => {}
     });

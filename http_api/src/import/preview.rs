@@ -23,7 +23,7 @@ impl Preview {
             let (key, fits) = (user_part(&row.key), self.sum.bytes <= MAX_BYTES);
             let value = fits.then(|| BytesOut::value(&key, row.value, Enc::Auto));
             let key = BytesOut::key(key, Enc::Auto);
-            self.rows.push(ExportRow { key, value, expires_at_ms: None });
+            self.rows.push(ExportRow { key, value, exact: None, expires_at_ms: None });
         }
     }
 }

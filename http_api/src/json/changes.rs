@@ -3,7 +3,7 @@ use super::bytes::{BytesOut, Enc};
 use super::reply::{Decimal, user_part};
 use super::txn::numbers::digits;
 use crate::error::Problem;
-use crate::export::line_encoding;
+use crate::export::line_value;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
@@ -80,7 +80,7 @@ pub struct EventStyle {
 impl EventStyle {
     fn value(self, key: &Key, value: Option<&RawValue>) -> Option<BytesOut> {
         let value = &value.filter(|_| !self.keys_only)?.value;
-        Some(BytesOut::value(key, value.clone(), line_encoding(self.enc, value)))
+        Some(line_value(key, value, self.enc))
     }
 
     /// Describes a change, without its id.

@@ -286,6 +286,35 @@ async fn a_json_export_preserves_every_byte() {
     assert_eq!((&done["verified"], &done["rows"]), (&json!(true), &json!(values.len())), "{done}");
 }
 
+#[actix_web::test]
+async fn an_exported_document_is_json_whatever_its_whitespace_and_can_be_edited() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    send!(app, request("PUT", "/v1/kv/keys/e").set_payload("{\"total\":5}\n"));
+    let export = send!(app, request("GET", "/v1/kv/scan?enc=json").insert_header(NDJSON));
+    let line = std::str::from_utf8(&export.body).unwrap().lines().next().unwrap();
+    assert_eq!(line, r#"{"key":"e","value":{"json":{"total":5}},"exact":"{\"total\":5}\n"}"#);
+    send!(app, request("POST", "/v1/kv/import").set_payload(line.replacen('5', "6", 1)));
+    assert_eq!(send!(app, request("GET", "/v1/kv/keys/e?raw")).body, r#"{"total":6}"#);
+}
+
+#[actix_web::test]
+async fn only_one_media_type_marks_a_value_as_a_json_string() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let quoted = crate::rows::QUOTED_TEXT;
+    for path in ["/v1/kv/keys/k", "/v1/raw/keys/k"] {
+        let put = |media: &'static str, body: &'static str| {
+            request("PUT", path).insert_header(("content-type", media)).set_payload(body)
+        };
+        for (media, stored) in [("application/json", r#""a\n""#), (quoted, "a\n")] {
+            assert_eq!(send!(app, put(media, r#""a\n""#)).status, 200);
+            assert_eq!(send!(app, put(quoted, "bare")).code(), "BAD_ENCODING");
+            assert_eq!(send!(app, request("GET", &format!("{path}?raw"))).body, stored);
+        }
+    }
+}
+
 /// Regression test: when the second batch failed before the first, its line was reported, so
 /// resuming from that line lost rows.
 #[actix_web::test]

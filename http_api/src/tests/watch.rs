@@ -75,3 +75,23 @@ async fn watches_have_their_own_limit_and_end_with_their_permission() {
     }
     server.stop(false).await;
 }
+
+#[actix_web::test]
+async fn a_document_with_line_breaks_is_json_in_every_kind_of_read() {
+    let gateway = Gateway::new().await;
+    let start = text(&gateway.ok("", "PUT /v1/kv/keys/z", "text").await["version"]);
+    let end = gateway.ok("", "PUT /v1/kv/keys/e", "{\r\n  \"total\": 5\n}\n").await;
+    let (end, expected) = (text(&end["version"]), json!({"json": {"total": 5}}));
+    for (path, pointer) in [
+        ("kv/keys/e?".to_owned(), "/value"),
+        ("kv/scan?prefix=e&".to_owned(), "/items/0/value"),
+        (format!("watch?from={start}&until={end}&"), "/value"),
+        (format!("watch?key=e&initial&from={end}&until={end}&"), "/value"),
+        (format!("diff?from={start}&to={end}&"), "/value"),
+    ] {
+        let body = gateway.send("", &format!("GET /v1/{path}enc=json"), "").await.body;
+        let all = serde_json::Deserializer::from_slice(&body).into_iter::<Value>();
+        let found = all.map(Result::unwrap).find_map(|it| it.pointer(pointer).cloned());
+        assert_eq!(found.as_ref(), Some(&expected), "{path}");
+    }
+}

@@ -26,6 +26,7 @@ pub(super) fn run(args: &DataExportArgs, format: OutputFormat) -> Result<(), Cli
         let row = ExportRow {
             value: Some(BytesOut::value(&key, stored.value, Enc::Auto)),
             key: BytesOut::key(key, Enc::Auto),
+            exact: None,
             expires_at_ms: stored.expires_at.map(UnixMillis::get),
         };
         write_json(&mut output, &row)

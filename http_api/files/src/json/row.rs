@@ -3,7 +3,7 @@
 use super::syntax::{check, member, members};
 use crate::error::Error;
 
-const FIELDS: [&str; 4] = ["key", "value", "ttl", "expires_at_ms"];
+const FIELDS: [&str; 5] = ["key", "value", "exact", "ttl", "expires_at_ms"];
 
 /// What can be done about a row that is valid JSON.
 #[derive(Debug, PartialEq, Eq)]
