@@ -39,6 +39,18 @@ export function bytes(value, max = 60) {
   return text.length > max ? `${text.slice(0, max)}…` : text;
 }
 
+/** Formats sorted keys. A long one keeps its start, and the places where it first differs from its neighbours. */
+export function distinctKeys(keys, max = 100) {
+  const texts = keys.map((key) => [...bytes(key, Infinity)]);
+  return texts.map((text, row) => {
+    if (text.length <= max) return text.join("");
+    const forks = [texts[row - 1], texts[row + 1]].filter(Boolean).map((other) => text.findIndex((c, at) => c !== other[at]));
+    const places = [0, ...forks.map((at) => (at < 0 ? text.length : at))];
+    const isShown = (at) => places.some((place) => at >= place - 8 && at < place + 24);
+    return text.map((c, at) => (isShown(at) ? c : isShown(at - 1) ? "…" : "")).join("");
+  });
+}
+
 /** Percent-encodes a key from the API. */
 export const encodeKey = (key) =>
   typeof key === "string"

@@ -30,6 +30,17 @@ describe("a new cluster", () => {
     assert.equal(await page.getByRole("cell", { name: text, exact: true }).count(), 2);
   });
 
+  test("long keys can be told apart", async () => {
+    const tenant = "/tenants/3f2b8c1e-9d4a-4b7e-a1c2-5e6f7a8b9c0d/orders/";
+    const padding = "x".repeat(300);
+    const keys = [0, 1, 2].flatMap((n) => [`${tenant}${n}`, `/z${padding}${n}${padding}`]);
+    for (const key of keys) await cluster.request("PUT", `/v1/raw/keys/${encodeURIComponent(key)}`, "v");
+    const page = await open(cluster, "data?space=raw&prefix=/");
+    await page.getByRole("cell", { name: `${tenant}2`, exact: true }).waitFor();
+    assert.equal(new Set(await page.locator("tbody td:first-child").allTextContents()).size, keys.length);
+    assert.deepEqual(await flaws(page), []);
+  });
+
   test("every page opens", async () => {
     const page = await (await newWindow()).newPage();
     for (const route of LISTS) assert.deepEqual(await flaws(await show(page, cluster, route)), [], route);

@@ -1,6 +1,6 @@
 // Browses keys, and sends any request while showing its curl line.
 import { useState } from "../vendor/hooks.js";
-import { bytes, encodeKey } from "../format.js";
+import { bytes, distinctKeys, encodeKey } from "../format.js";
 import { send, useFetch } from "../live.js";
 import { Card, Choice, Curl, Field, Heading, Problem, Table, html } from "../parts.js";
 import { change, changed, query } from "../route.js";
@@ -58,6 +58,8 @@ export function Data({ params: { prefix, cursor, space } }) {
     setDraft({ ...draft, ...request });
     run(request);
   };
+  const names = distinctKeys(page.data?.items?.map((it) => it.key) ?? []);
+  const rows = page.data?.items?.map((it, at) => ({ ...it, name: names[at] }));
   const next = page.data?.next_cursor;
   return html`
     <${Heading} title=${prefix ? `Keys that start with ${prefix}` : "Browse and change your data"} lead="The kv space has transactions and versions. The raw space has neither, and is faster.">
@@ -66,10 +68,10 @@ export function Data({ params: { prefix, cursor, space } }) {
     <//>
     <div class="split halves">
       <${Card} title="Keys" footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>
-        <${Table} source=${page} rows=${page.data?.items} empty=${prefix ? "No key starts with this prefix." : "There is no data yet. Send the prepared request to write the first key."} columns=${[
-          ["Key", (it) => html`<code>${bytes(it.key, 40)}</code>`],
+        <${Table} source=${page} rows=${rows} empty=${prefix ? "No key starts with this prefix." : "There is no data yet. Send the prepared request to write the first key."} columns=${[
+          ["Key", (it) => html`<code>${it.name}</code>`],
           ["Value", (it) => html`<code class="soft">${bytes(it.value, 40)}</code>`],
-          ["", (it) => html`<button aria-label="Get ${bytes(it.key)}" onClick=${() => open(it)}>Get</button>`, "number"],
+          ["", (it) => html`<button aria-label="Get ${it.name}" onClick=${() => open(it)}>Get</button>`, "number"],
         ]} />
       <//>
       <${Console} draft=${draft} setDraft=${setDraft} reply=${reply} onSend=${run} />
