@@ -113,10 +113,20 @@ pub trait Spawner: Send + Sync + 'static {
     /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
 
-    /// Runs the future that `task` returns on one of the node's actor threads, which is always the
-    /// same for the same `key`. Must be called on the node's first actor thread.
-    fn spawn_on(&self, _key: u64, task: Task) {
+    /// Returns the number of actor threads. The last is the *main* thread, which starts the node.
+    fn actor_threads(&self) -> usize {
+        1
+    }
+
+    /// Runs the future that `task` returns on actor thread `thread`, counted from 0. Must be called
+    /// on the main thread.
+    fn spawn_at(&self, _thread: usize, task: Task) {
         self.spawn_local(task());
+    }
+
+    /// Like [`Spawner::spawn_at`], on a thread that is always the same for the same `key`.
+    fn spawn_on(&self, key: u64, task: Task) {
+        self.spawn_at(spread(key, self.actor_threads()), task);
     }
 
     /// Completes once every other actor thread has shown that it still runs.

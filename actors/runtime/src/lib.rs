@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`cell`] | the shell around every actor: mailbox, deadlines, flush, yield |
 //! | [`supervision`] | fence, drop, restart from disk, quarantine |
+//! | [`shard`] | dividing a busy actor among threads |
 //! | [`registry`] | a node's actors and their statistics |
 //! | [`trace`] | request tracing |
 //! | [`observe`] | live figures, slow requests and the log, for dashboards |
@@ -17,6 +18,7 @@ pub mod meter;
 pub mod observe;
 pub mod real_env;
 pub mod registry;
+pub mod shard;
 pub mod supervision;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

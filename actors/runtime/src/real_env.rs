@@ -1,7 +1,7 @@
 //! The production environment: system clocks, seeded generators and OS threads.
 use crate::env::{
     CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Priority, Rng, Rngs, Spawner, Task,
-    Worker, spread,
+    Worker,
 };
 use crate::registry::Registry;
 use crate::trace::TraceRing;
@@ -87,13 +87,44 @@ impl Rngs for SeededRngs {
 pub struct ThreadSpawner {
     /// The actor threads besides the one that starts the node.
     others: Vec<ArbiterHandle>,
+    /// `None` for those of the machine.
+    cores: Option<usize>,
 }
 
 impl ThreadSpawner {
-    /// Creates a spawner with `threads` actor threads, of which the caller's is the first.
+    /// Creates a spawner with `threads` actor threads, including the caller's. The others end with it.
     #[must_use]
     pub fn new(threads: usize) -> Self {
-        Self { others: (1..threads).map(|_| Arbiter::new().handle()).collect() }
+        let owned = Arbiters((1..threads).map(|_| Arbiter::new()).collect());
+        let others: Vec<_> = owned.0.iter().map(Arbiter::handle).collect();
+        if !others.is_empty() {
+            actix_rt::spawn(async move {
+                let _owned = owned;
+                std::future::pending::<()>().await;
+            });
+        }
+        Self { others, cores: None }
+    }
+
+    /// Makes [`Spawner::cores`] return `cores`.
+    #[must_use]
+    pub fn with_cores(mut self, cores: usize) -> Self {
+        self.cores = Some(cores);
+        self
+    }
+}
+
+/// Ends its threads when it is dropped. Their actors would otherwise write while the process exits.
+struct Arbiters(Vec<Arbiter>);
+
+impl Drop for Arbiters {
+    fn drop(&mut self) {
+        for arbiter in &self.0 {
+            arbiter.stop();
+        }
+        for arbiter in self.0.drain(..) {
+            let _ = arbiter.join();
+        }
     }
 }
 
@@ -155,15 +186,19 @@ impl Spawner for ThreadSpawner {
     }
 
     fn cores(&self) -> usize {
-        std::thread::available_parallelism().map_or(1, usize::from)
+        self.cores.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
     }
 
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
         actix_rt::spawn(future);
     }
 
-    fn spawn_on(&self, key: u64, task: Task) {
-        match self.others.get(spread(key, self.others.len() + 1)) {
+    fn actor_threads(&self) -> usize {
+        self.others.len() + 1
+    }
+
+    fn spawn_at(&self, thread: usize, task: Task) {
+        match self.others.get(thread) {
             Some(arbiter) => drop(arbiter.spawn_fn(move || drop(actix_rt::spawn(task())))),
             None => self.spawn_local(task()),
         }

@@ -69,6 +69,8 @@ enum Line<A: ActorBehavior> {
     Asleep(Option<Waker>),
     /// Messages are waiting for the supervisor to build a new cell.
     Woken(Addr<Cell<A>>, AddressReceiver<Cell<A>>),
+    /// The actor is divided, and the port picks a shard for each message.
+    Shards(Port<A::Message>),
 }
 
 /// A reference to a mailbox that does not keep its actor alive.
@@ -98,6 +100,23 @@ impl<A: ActorBehavior> Mailbox<A> {
     pub(crate) fn asleep(entry: Arc<ActorEntry>, env: Env) -> Self {
         env.registry.set_asleep(&entry, true);
         Self::with_line(Line::Asleep(None), entry, env)
+    }
+
+    /// Returns one address for all `shards`, of which there must be at least one. It passes each
+    /// message to the shard whose index `pick` returns, and has the first shard's registry entry.
+    #[must_use]
+    pub fn of_shards(
+        mut shards: Vec<Self>,
+        pick: impl Fn(&A::Message) -> usize + Send + Sync + 'static,
+    ) -> Self {
+        if shards.len() == 1 {
+            return shards.remove(0);
+        }
+        let (entry, env) = (shards[0].entry().clone(), shards[0].env().clone());
+        let port = Port::from_fn(move |message: A::Message, deadline| {
+            shards[pick(&message)].tell_by(message, deadline)
+        });
+        Self::with_line(Line::Shards(port), entry, env)
     }
 
     fn with_line(line: Line<A>, entry: Arc<ActorEntry>, env: Env) -> Self {
@@ -135,7 +154,7 @@ impl<A: ActorBehavior> Mailbox<A> {
                 Poll::Ready(queue)
             }
             Line::Asleep(_) => Poll::Pending,
-            Line::Open(_) => unreachable!("only a sleeping actor is waited for"),
+            Line::Open(_) | Line::Shards(_) => unreachable!("only a sleeping actor is waited for"),
         }
     }
 
@@ -168,8 +187,10 @@ impl<A: ActorBehavior> Mailbox<A> {
         deadline: Moment,
     ) -> Result<(), (Refused, A::Message)> {
         let Inner { line, entry, generation, env } = &*self.0;
-        if let Line::Open(addr) | Line::Woken(addr, _) = &*line.read() {
-            return self.send(addr, message, deadline);
+        match &*line.read() {
+            Line::Open(addr) | Line::Woken(addr, _) => return self.send(addr, message, deadline),
+            Line::Shards(port) => return port.tell_by(message, deadline),
+            Line::Asleep(_) => {}
         }
         let mut line = line.write();
         if let Line::Asleep(waker) = &mut *line {

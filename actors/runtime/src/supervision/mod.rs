@@ -32,8 +32,8 @@ pub mod supervisor;
 pub use core::{CrashRateMeter, Policy, RestartPolicy};
 pub use service::start_service;
 pub use supervisor::{
-    ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as, supervise,
-    supervise_on,
+    ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as,
+    start_essential_at, supervise, supervise_at, supervise_on,
 };
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::cell::{ActorBehavior, Cell, Mailbox};
 use crate::env::{Env, Rng};
 use crate::observe::{self, recording::Cause};
 use crate::registry::{ActorEntry, ActorId, ActorState, RestartRecord};
-use actix::dev::channel::AddressReceiver;
+use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, AsyncContext, Context};
 use futures::task::AtomicWaker;
 use std::future::{Future, poll_fn};
@@ -140,6 +140,17 @@ pub fn supervise_on<S: ChildSpec + Send>(
 ) -> ChildHandle {
     let (supervisor, child) = Supervisor::new(env, parent, spec);
     env.spawner.spawn_on(key, Box::new(move || supervisor.run()));
+    child
+}
+
+/// Like [`supervise`], on actor thread `thread`.
+pub fn supervise_at<S: ChildSpec + Send>(
+    env: &Env,
+    (parent, thread): (ActorId, usize),
+    spec: S,
+) -> ChildHandle {
+    let (supervisor, child) = Supervisor::new(env, parent, spec);
+    env.spawner.spawn_at(thread, Box::new(move || supervisor.run()));
     child
 }
 
@@ -361,10 +372,40 @@ pub fn start_essential_as<A: ActorBehavior>(
     let mailbox = Mailbox::new(context.address(), entry.clone(), env.clone());
     let cell = Cell::new(build(&mailbox), &mailbox);
     entry.set_state(ActorState::Running);
+    env.spawner.spawn_local(run_essential(env.clone(), entry, context, cell));
+    mailbox
+}
+
+/// Like [`start_essential`], on actor thread `thread`. The mailbox accepts messages at once.
+pub fn start_essential_at<A: ActorBehavior + Send>(
+    env: &Env,
+    (parent, thread): (ActorId, usize),
+    name: String,
+    build: impl FnOnce(&Mailbox<A>) -> A,
+) -> Mailbox<A> {
+    let entry = env.registry.register(A::KIND, name, parent, env.cells.recorder_inputs);
+    entry.next_generation();
+    // The capacity does not matter, because `do_send` ignores it.
+    let (sender, queue) = channel(16);
+    let mailbox = Mailbox::new(Addr::new(sender), entry.clone(), env.clone());
+    let (actor, own) = (build(&mailbox), mailbox.clone());
+    entry.set_state(ActorState::Running);
+    let run = move || {
+        let cell = Cell::new(actor, &own);
+        run_essential(own.env().clone(), entry, Context::with_receiver(queue), cell)
+    };
+    env.spawner.spawn_at(thread, Box::new(run));
+    mailbox
+}
+
+fn run_essential<A: ActorBehavior>(
+    env: Env,
+    entry: Arc<ActorEntry>,
+    context: Context<Cell<A>>,
+    cell: Cell<A>,
+) -> Pin<Box<dyn Future<Output = ()>>> {
     let life = Life::new(context, cell, || {});
-    let env = env.clone();
-    let spawner = env.spawner.clone();
-    spawner.spawn_local(Box::pin(async move {
+    Box::pin(async move {
         let exit = tokio::select! {
             biased;
             () = env.power.until_cut() => Exit::Stopped,
@@ -378,6 +419,5 @@ pub fn start_essential_as<A: ActorBehavior>(
                 troupe_storage::failure::abort_process(&format!("{} crashed: {panic}", entry.name));
             }
         }
-    }));
-    mailbox
+    })
 }
