@@ -43,17 +43,20 @@ pub struct LifeParts {
     pub holds: Arc<Holds>,
     pub gate: Arc<Gate>,
     pub cells: CellOptions,
+    /// Only decides how many shards the shared actors have.
+    pub actor_threads: usize,
 }
 
 /// Builds the environment for one incarnation of a node.
 #[must_use]
 pub fn sim_env(parts: LifeParts) -> Env {
-    let LifeParts { seed, clock, faults, disk, slow_job, holds, gate, cells } = parts;
+    let LifeParts { seed, clock, faults, disk, slow_job, holds, gate, cells, actor_threads } =
+        parts;
     let power = gate.power().clone();
     let rngs: Arc<dyn Rngs> = Arc::new(SeededRngs::new(seed));
     let delays = Mutex::new(rngs.rng("disk"));
     let pace = Arc::new(Pace { delays, slow_job, disk });
-    let spawner = Arc::new(SimSpawner { gate, clock: clock.clone(), pace, holds });
+    let spawner = Arc::new(SimSpawner { gate, clock: clock.clone(), pace, holds, actor_threads });
     let traces = Arc::new(TraceRing::new(TRACE_SPANS, rngs.rng("traces").next_u64()));
     let registry = Arc::new(Registry::new());
     let observer = Arc::new(Observer::new(Arc::default(), Some(Arc::new(FirstCrash))));
@@ -84,12 +87,17 @@ struct SimSpawner {
     clock: Arc<SimClock>,
     pace: Arc<Pace>,
     holds: Arc<Holds>,
+    actor_threads: usize,
 }
 
 impl Spawner for SimSpawner {
     fn worker(&self, name: &str, _threads: usize) -> Arc<dyn Worker> {
         let (gate, pace, holds) = (self.gate.clone(), self.pace.clone(), self.holds.clone());
         Arc::new(SimWorker { name: name.to_owned(), gate, pace, holds, queue: Arc::default() })
+    }
+
+    fn actor_threads(&self) -> usize {
+        self.actor_threads
     }
 
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {

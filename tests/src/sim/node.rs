@@ -175,6 +175,7 @@ impl SimNode {
             holds: self.holds.clone(),
             gate: gate.clone(),
             cells: self.plan.cells(),
+            actor_threads: self.plan.apply_threads,
         })
     }
 

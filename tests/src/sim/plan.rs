@@ -136,7 +136,7 @@ pub struct Plan {
     pub sleep_after: Duration,
     /// Number of sleeping replicas that a Store wakes at a time.
     pub max_waking: usize,
-    /// Number of lanes in which a Store applies entries.
+    /// Number of lanes in which a Store applies entries, and of shards of its Apply and scheduler.
     pub apply_threads: usize,
     /// The nodes that run a build without support between Stores.
     pub outdated: Vec<NodeId>,

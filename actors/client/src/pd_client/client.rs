@@ -47,7 +47,7 @@ const MAX_PD_NODES: usize = 7;
 const GRACE: Duration = Duration::from_millis(10);
 
 impl PdClient {
-    /// Creates a client with no known leader. Merged requests are sent from the caller's arbiter.
+    /// Creates a client with no known leader. Must be called on the main thread.
     #[must_use]
     pub fn new(parts: PdClientParts) -> Self {
         let spawner = parts.env.spawner.clone();
@@ -55,7 +55,7 @@ impl PdClient {
         let inner = Arc::new(Inner { parts, leader: Mutex::default(), jitter });
         let asker = inner.clone();
         let ask = move |request, deadline| asker.clone().search(request, deadline).boxed();
-        Self { inner, merger: Merger::start(&*spawner, ask) }
+        Self { inner, merger: Merger::start_beside_main(&*spawner, ask) }
     }
 
     /// Returns the deadline that is `timeout` from now on the node's clock.

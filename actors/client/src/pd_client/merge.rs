@@ -5,6 +5,7 @@
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use troupe_runtime::env::Spawner;
+use troupe_runtime::shard::thread_beside_main;
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::{Moment, Timestamp};
 
@@ -29,6 +30,17 @@ impl Merger {
     ) -> Self {
         let (waiters, queue) = mpsc::channel(MAX_WAITING);
         spawner.spawn_local(Box::pin(serve(queue, ask)));
+        Self(waiters)
+    }
+
+    /// Like [`Merger::start`], on an actor thread that PD and the Stores do not delay, if there is one.
+    pub(super) fn start_beside_main(
+        spawner: &dyn Spawner,
+        ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult> + Send + 'static,
+    ) -> Self {
+        let ((waiters, queue), thread) =
+            (mpsc::channel(MAX_WAITING), thread_beside_main(spawner, 0));
+        spawner.spawn_at(thread, Box::new(move || Box::pin(serve(queue, ask))));
         Self(waiters)
     }
 

@@ -16,7 +16,9 @@ use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
 use troupe_runtime::env::Rng;
 use troupe_runtime::registry::ActorId;
-use troupe_runtime::supervision::{ChildHandle, ChildSpec, StartFailure, Verdict, supervise};
+use troupe_runtime::supervision::{
+    ChildHandle, ChildSpec, StartFailure, Verdict, supervise, supervise_on,
+};
 use troupe_runtime::trace;
 use troupe_transport::node::SessionService;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
@@ -217,7 +219,7 @@ impl TxnSessions {
             slot: slot.clone(),
             begun: Some((reply, state)),
         };
-        let handle = supervise(cx.env(), cx.id(), spec);
+        let handle = supervise_on(cx.env(), (cx.id(), id.nonce), spec);
         self.open.insert(id, Open { slot, handle, asked: cx.now() });
     }
 

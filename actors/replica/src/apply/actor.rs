@@ -1,11 +1,11 @@
 //! The Apply actor. See `mod.rs` for an overview; the logic is in `core.rs` and `executor/`.
 use super::ApplyMessage;
 use super::core::{ApplyCore, Input, Output};
-use super::executor::{Executor, RegionOutcome, SharedExecutor, Task};
+use super::executor::{Executor, RegionOutcome, Task};
 use super::install::{InstallError, Installation, install, replace};
 use super::removal::remove;
+use super::shards::Common;
 use super::traces::RoundTraces;
-use crate::ranges::Ranges;
 use crate::region_peer::core::CommittedEntry;
 use crate::region_peer::core::storage::has_files;
 use crate::region_peer::{PeerMessage, Waiter};
@@ -16,10 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
 use troupe_runtime::env::{Worker, essential, spread};
+use troupe_runtime::shard::Shard;
 use troupe_runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_storage::engine::KvEngine;
 use troupe_storage::{StorageError, failure};
-use troupe_types::{Generation, LogIndex, PeerId, RegionId, StoreId};
+use troupe_types::{Generation, LogIndex, PeerId, RegionId};
 
 /// Delay before retrying a job that failed because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -73,54 +74,27 @@ struct Lane {
     traces: RoundTraces,
 }
 
-/// The actor that applies the committed entries of all Regions on a Store.
+/// The actor that applies the committed entries of a Store's Regions, or of one shard of them.
 pub struct Apply {
+    /// All lanes of the Store. Those of other shards stay idle.
     lanes: Vec<Lane>,
-    executor: SharedExecutor,
-    ranges: Ranges,
-    engine: Arc<dyn KvEngine>,
-    thread: Arc<dyn Worker>,
-    installer: Arc<dyn Worker>,
-    /// The threads for entries with files. They start with the first.
-    bulk: Option<Arc<dyn Worker>>,
-    store_id: StoreId,
-    router: Arc<Router>,
-    store: Port<StoreMessage>,
-    snapshots_in_use: FoldersInUse,
+    shard: Shard,
+    common: Arc<Common>,
     /// Jobs waiting for free disk space.
     interrupted: Vec<Job>,
     me: Mailbox<Self>,
 }
 
 impl Apply {
-    /// Creates an idle actor.
+    /// Creates an idle actor for all lanes.
     #[must_use]
     pub fn new(me: &Mailbox<Self>, parts: ApplyParts) -> Self {
-        let ApplyParts {
-            executor,
-            engine,
-            thread,
-            lanes,
-            installer,
-            router,
-            store,
-            snapshots_in_use,
-        } = parts;
-        Self {
-            lanes: std::iter::repeat_with(Lane::default).take(lanes).collect(),
-            ranges: executor.ranges().clone(),
-            store_id: executor.store(),
-            bulk: None,
-            executor: SharedExecutor::new(executor),
-            engine,
-            thread,
-            installer,
-            router,
-            store,
-            snapshots_in_use,
-            interrupted: Vec::new(),
-            me: me.clone(),
-        }
+        Self::of_shard(me, Shard::ONLY, Common::new(parts))
+    }
+
+    pub(super) fn of_shard(me: &Mailbox<Self>, shard: Shard, common: Arc<Common>) -> Self {
+        let lanes = std::iter::repeat_with(Lane::default).take(common.lanes).collect();
+        Self { lanes, shard, common, interrupted: Vec::new(), me: me.clone() }
     }
 
     fn lane(&self, region: RegionId) -> usize {
@@ -163,10 +137,11 @@ impl Apply {
     }
 
     fn ingest(&mut self, region: RegionId, generation: Generation, entry: CommittedEntry<Waiter>) {
-        let (executor, me) = (self.executor.clone(), self.me.clone());
-        let start =
-            || self.me.env().spawner.worker(&format!("s{}-bulk", self.store_id), BULK_THREADS);
-        self.bulk.get_or_insert_with(start).run(essential("the ingestion of files", move || {
+        let (executor, me) = (self.common.executor.clone(), self.me.clone());
+        let start = || {
+            self.me.env().spawner.worker(&format!("s{}-bulk", self.common.store_id), BULK_THREADS)
+        };
+        self.common.bulk.get_or_init(start).run(essential("the ingestion of files", move || {
             executor.ingest((region, generation), entry, |done| {
                 let sent = me.tell(ApplyMessage::IngestEnded(region, done));
                 assert!(sent.is_ok(), "Apply outlives its threads' work");
@@ -175,8 +150,9 @@ impl Apply {
     }
 
     fn install(&self, job: Install) {
-        let (engine, executor, me) = (self.engine.clone(), self.executor.clone(), self.me.clone());
-        self.installer.run(essential("the installation of a snapshot", move || {
+        let (engine, executor, me) =
+            (self.common.engine.clone(), self.common.executor.clone(), self.me.clone());
+        self.common.installer.run(essential("the installation of a snapshot", move || {
             let run = if job.is_checked { replace } else { install };
             let result = run(engine.as_ref(), &executor, &job.installation);
             let sent = me.tell(ApplyMessage::InstallEnded { job, result });
@@ -185,8 +161,9 @@ impl Apply {
     }
 
     fn remove(&self, job: Removal) {
-        let (engine, executor, me) = (self.engine.clone(), self.executor.clone(), self.me.clone());
-        self.installer.run(essential("the removal of a replica", move || {
+        let (engine, executor, me) =
+            (self.common.engine.clone(), self.common.executor.clone(), self.me.clone());
+        self.common.installer.run(essential("the removal of a replica", move || {
             let is_done = match remove(engine.as_ref(), &executor, job.region, job.peer) {
                 Ok(()) => true,
                 Err(StorageError::DiskFull) => false,
@@ -225,19 +202,20 @@ impl Apply {
         tracing::info!(%region, "snapshot abandoned: the replica is being removed");
         // Delete the snapshot files first, because removing the old data also needs free space.
         // After a crash in between, the replica does not start.
-        self.installer.run(Box::new(move || folders::remove(&job.installation.folder)));
+        self.common.installer.run(Box::new(move || folders::remove(&job.installation.folder)));
         self.step(self.lane(region), Input::JobDone(region, None));
     }
 
     fn submit(&mut self, lane: usize, tasks: Vec<Task>) {
-        let (executor, me) = (self.executor.clone(), self.me.clone());
+        let (common, me) = (self.common.clone(), self.me.clone());
         let (traces, queued) = (self.lanes[lane].traces.begin_round(), me.env().now());
-        self.thread.run(essential("the apply thread", move || {
+        self.common.thread.run(essential("the apply thread", move || {
             let engine = (me.entry().as_ref(), "engine");
             let write = OpenSpan::begin(me.env(), &traces, SpanKind::EngineWrite, "write", engine)
                 .map(|write| write.queued_at(queued));
             let began = me.env().now();
-            executor.run(tasks, |done| {
+            common.executor.run(tasks, |mut done| {
+                common.pass_on(lane, &mut done);
                 me.entry().add_busy(me.env().now().since(began));
                 let tags = trace::tags_of(write.as_ref());
                 drop(write);
@@ -252,14 +230,16 @@ impl Apply {
         for RegionOutcome { region, generation, outcome } in round {
             let tags = self.lanes[lane].traces.next_reply_tags(region);
             let message = PeerMessage::EntriesApplied(outcome);
-            trace::with_tags(tags, || self.router.complete(region, generation, message));
+            trace::with_tags(tags, || self.common.router.complete(region, generation, message));
         }
     }
 
     fn tell_store(&self) {
-        let events = self.ranges.lock().take_events();
+        // Locked until the events are sent, or those that another shard takes could overtake them.
+        let mut ranges = self.common.ranges.lock();
+        let events = ranges.take_events();
         if !events.is_empty() {
-            self.store.cast(StoreMessage::RangesChanged(events));
+            self.common.store.cast(StoreMessage::RangesChanged(events));
         }
     }
 
@@ -270,14 +250,18 @@ impl Apply {
         tracing::info!(%region, %index, "a snapshot is installed");
         // Runs before any entry that the peer sends once it knows that the snapshot is installed.
         self.step(self.lane(region), Input::JobDone(region, Some(adopt)));
-        self.router.complete(region, generation, PeerMessage::SnapshotInstalled { index, term });
+        self.common.router.complete(
+            region,
+            generation,
+            PeerMessage::SnapshotInstalled { index, term },
+        );
     }
 
     fn on_unusable(&mut self, Install { generation, installation, .. }: Install, why: &str) {
         let (region, index) = (installation.region(), installation.manifest.index);
         tracing::error!(%region, %index, why, "cannot install the snapshot");
         self.step(self.lane(region), Input::JobDone(region, None));
-        self.router.complete(region, generation, PeerMessage::SnapshotUnusable);
+        self.common.router.complete(region, generation, PeerMessage::SnapshotUnusable);
     }
 }
 
@@ -302,7 +286,7 @@ impl ActorBehavior for Apply {
             }
             ApplyMessage::InstallSnapshot { generation, installation } => {
                 let region = installation.region();
-                let _hold = self.snapshots_in_use.hold(&installation.folder);
+                let _hold = self.common.snapshots_in_use.hold(&installation.folder);
                 let job = Install { generation, installation, is_checked: false, _hold };
                 self.step(self.lane(region), Input::Job(region, Job::Install(job)));
             }
@@ -314,7 +298,10 @@ impl ActorBehavior for Apply {
                 self.step(self.lane(region), Input::Fence(region, reply))
             }
             ApplyMessage::RoundDone(lane, done) => {
-                self.step(lane, Input::Done);
+                // Another shard's round is reported here if it merged one of this shard's Regions.
+                if lane % self.shard.count == self.shard.index {
+                    self.step(lane, Input::Done);
+                }
                 self.tell_peers(lane, done);
                 self.tell_store();
             }
@@ -344,7 +331,7 @@ impl ActorBehavior for Apply {
     }
 
     fn flush(&mut self, _cx: &mut Cx<'_, Self>) {
-        for lane in 0..self.lanes.len() {
+        for lane in (self.shard.index..self.lanes.len()).step_by(self.shard.count) {
             self.step(lane, Input::Flush);
         }
     }

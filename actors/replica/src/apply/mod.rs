@@ -11,6 +11,7 @@
 //!     └── SnapshotInstalled ◄──── Apply ◄─ InstallEnded
 //! ```
 //! Regions are divided among *lanes*, each of which runs one round at a time on a thread of its own.
+//! With several actor threads, the lanes are divided among as many actors (`shards.rs`).
 //! The installer thread also removes the data of replicas that have left their group. Entries with
 //! sorted files go to a bulk thread, so that the other Regions of their lane do not wait for the disk.
 //!
@@ -28,6 +29,7 @@ pub(crate) mod expiry;
 pub mod install;
 mod messages;
 pub mod removal;
+pub(crate) mod shards;
 mod traces;
 
 pub use actor::{Apply, ApplyParts};

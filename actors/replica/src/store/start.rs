@@ -39,7 +39,10 @@ use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Mailbox, Port};
 use troupe_runtime::env::{Env, Worker};
 use troupe_runtime::registry::ActorId;
-use troupe_runtime::supervision::{Policy, start_essential, start_essential_as};
+use troupe_runtime::shard::thread_beside_main;
+use troupe_runtime::supervision::{
+    Policy, start_essential, start_essential_as, start_essential_at,
+};
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
@@ -289,13 +292,14 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<StoredReplicas, StorageErr
     Ok(found)
 }
 
-/// Starts the Store's actors under `parent`, on the caller's arbiter.
+/// Starts the Store's actors under `parent`. Must be called on the main thread.
 pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let StoreSetup { env, ident, disks, options, .. } = setup;
     let name = |part: &str| format!("store-{}/{part}", ident.store);
     let thread = |part: &str, threads: usize| {
         env.spawner.worker(&format!("s{}-{part}", ident.store), threads)
     };
+    let beside_main = |offset: u64| thread_beside_main(&*env.spawner, ident.store.get() + offset);
     let own = format!("store-{}", ident.store);
     let entry = env.registry.register(Store::KIND, own, parent, env.cells.recorder_inputs);
     let router = Arc::new(Router::default());
@@ -307,15 +311,16 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
     env.observer.set_slow_score(ident.store, 0);
-    let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
-        LogWriter::new(
-            me,
-            log,
-            log_thread.clone(),
-            router.clone(),
-            (space.clone(), slow_disk.clone()),
-        )
-    });
+    let log_writer =
+        start_essential_at(env, (entry.id, beside_main(0)), name("log-writer"), |me| {
+            LogWriter::new(
+                me,
+                log,
+                log_thread.clone(),
+                router.clone(),
+                (space.clone(), slow_disk.clone()),
+            )
+        });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
     for region in
         chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log, &setup.found.ranges))
@@ -389,7 +394,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let checker = consistency::start(checker, entry.id);
     let mut raw_writes = RawWrites::default();
     raw_writes.stamper = options.raw_history.then(|| {
-        start_essential(env, entry.id, name("stamper"), |_| {
+        start_essential_at(env, (entry.id, beside_main(1)), name("stamper"), |_| {
             Stamper::new(setup.pd.clone(), raw_writes.flights.clone())
         })
     });
@@ -446,7 +451,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let mut support_port = None;
     let mailbox = start_essential_as(env, entry, |store| {
         store_slot.install(store);
-        let apply = start_essential(env, id, name("apply"), |me| Apply::new(me, apply(store)));
+        let apply = crate::apply::shards::start(env, id, &name("apply"), apply(store));
         let support = |_: &_| Support::new(support(store), env.now());
         let support = start_essential(env, id, name("support"), support).port();
         Store::new(store, parts(apply, support_port.insert(support).clone()))

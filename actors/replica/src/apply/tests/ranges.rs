@@ -1,10 +1,15 @@
 //! Splits, merges and overlapping snapshots on one Store. Region 7 holds `a` to `n`, and 8 the rest.
 use super::*;
 use crate::apply::install::{InstallError, Installation, install};
+use crate::apply::{ApplyMessage, ApplyParts, shards};
 use crate::ranges::{MapChange, Phase, change};
 use crate::region_peer::core::storage::RANGE_STEP;
 use crate::testing::{FaultyEngine, InjectedFailure};
 use raft::eraftpb::HardState;
+use std::pin::Pin;
+use troupe_runtime::env::{Spawner, Worker, spread};
+use troupe_runtime::registry::ActorId;
+use troupe_runtime::testing::{InlineSpawner, InlineWorker, run, until};
 use troupe_storage::StorageError;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::raft_message::SnapshotManifest;
@@ -273,4 +278,56 @@ fn a_step_halts_its_replica_only_if_it_panics_twice() {
         let outcomes = bench.apply(7, vec![split(6)]);
         assert_eq!((outcomes[0].1.halted, bench.holders().as_str()), (panics == 2, holders));
     }
+}
+
+/// Claims three actor threads, and runs everything on the caller's.
+struct ThreeThreads(InlineSpawner);
+
+impl Spawner for ThreeThreads {
+    fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
+        self.0.worker(name, threads)
+    }
+
+    fn actor_threads(&self) -> usize {
+        3
+    }
+
+    fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
+        self.0.spawn_local(future);
+    }
+
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        self.0.sleep(duration)
+    }
+}
+
+/// The source's shard may still hold the report of an earlier round, which its peer must get first.
+#[test]
+fn what_a_merge_applies_of_its_source_is_reported_through_the_sources_shard() {
+    run(async |env| {
+        let env = env.with(|it| it.spawner = Arc::new(ThreeThreads(InlineSpawner::default())));
+        let (bench, (of_target, of_source)) = (Bench::new(), merge());
+        bench.store_log(8, of_source, 7);
+        let parts = ApplyParts {
+            executor: bench.executor,
+            engine: bench.engine.clone(),
+            thread: Arc::new(InlineWorker::default()),
+            lanes: 3,
+            installer: Arc::new(InlineWorker::default()),
+            router: Arc::default(),
+            store: crate::testing::one_store::nowhere(),
+            snapshots_in_use: Default::default(),
+        };
+        let apply = shards::start(&env, ActorId(0), "apply", parts);
+        let entries = of_target.into_iter().map(alone).collect();
+        assert!(apply.tell(ApplyMessage::Task(task(7, entries))).is_ok());
+        let handled = |region| {
+            let name = format!("apply.{}", spread(region, 3));
+            let entry = env.registry.list(0).into_iter().find(|it| *it.name == *name).unwrap();
+            entry.handled.load(Ordering::Relaxed)
+        };
+        until("the target's round ends", || handled(7) == 2).await;
+        until("the source's shard hears of its two entries", || handled(8) == 2).await;
+        assert!(bench.engine.get(Cf::Default, b"x").unwrap().is_some());
+    });
 }
