@@ -20,9 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use troupe_runtime::cell::slot::MailboxSlot;
+use troupe_runtime::env::spread;
 use troupe_runtime::observe::{Query, Report};
 use troupe_runtime::registry::ActorId;
-use troupe_runtime::supervision::{ChildHandle, supervise};
+use troupe_runtime::shard::Shard;
+use troupe_runtime::supervision::{ChildHandle, supervise_at};
 use troupe_runtime::trace;
 use troupe_types::codec;
 use troupe_types::pd::{PdRequest, PdResult};
@@ -31,8 +33,10 @@ use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::{Moment, NodeId, StoreId, TraceTags};
 
+/// Maximum number of links to one node. More would cost a large cluster too many connections.
+const MAX_LINKS: usize = 8;
+
 /// The transport's handle to a link actor.
-#[derive(Clone)]
 struct LinkHandle {
     calls: Arc<Calls>,
     slot: MailboxSlot<PeerLink>,
@@ -58,8 +62,9 @@ impl Drop for Forwarded<'_> {
 /// Sends messages, requests and snapshots to other nodes. Created by [`GrpcTransport::start`].
 pub struct GrpcTransport {
     parts: LinkParts,
-    links: DashMap<NodeId, LinkHandle>,
-    /// Queue of the task that starts links on the arbiter.
+    /// The links to each node. A Region's id selects one.
+    links: DashMap<NodeId, Arc<[LinkHandle]>>,
+    /// Queue of the task that starts links from the main thread.
     opener: mpsc::UnboundedSender<LinkSpec>,
     channels: Arc<Channels>,
     /// Connections that carry only small requests.
@@ -70,8 +75,8 @@ pub struct GrpcTransport {
 }
 
 impl GrpcTransport {
-    /// Starts the transport. Must be called on an arbiter, which will run the links: one actor per
-    /// remote node, created on demand as a child of `parent`.
+    /// Starts the transport. Must be called on the main thread. The links to a remote node are
+    /// actors, created on demand as children of `parent`.
     #[must_use]
     pub fn start(parts: LinkParts, parent: ActorId) -> Arc<Self> {
         let (opener, mut wanted) = mpsc::unbounded_channel::<LinkSpec>();
@@ -79,7 +84,11 @@ impl GrpcTransport {
         parts.env.spawner.spawn_local(Box::pin(async move {
             let mut links: Vec<ChildHandle> = Vec::new();
             while let Some(spec) = wanted.recv().await {
-                links.push(supervise(&env, parent, spec));
+                // With a link for each thread, this is the thread of the link's Regions.
+                let Shard { index, count } = spec.shard;
+                let threads = env.spawner.actor_threads();
+                let thread = (spread(spec.node.get(), threads) * count + index) % threads;
+                links.push(supervise_at(&env, (parent, thread), spec));
             }
             links.iter().for_each(ChildHandle::stop);
         }));
@@ -135,15 +144,16 @@ impl GrpcTransport {
         })
     }
 
-    fn link_to(&self, store: StoreId) -> Option<LinkHandle> {
+    fn links_to(&self, store: StoreId) -> Option<Arc<[LinkHandle]>> {
         let node = *self.parts.directory.load().stores.get(&store)?;
-        if let Some(link) = self.links.get(&node) {
-            return Some(link.clone());
+        if let Some(links) = self.links.get(&node) {
+            return Some(links.clone());
         }
-        let entry = self.links.entry(node).or_insert_with(|| {
+        let open = |shard| {
             let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
             let spec = LinkSpec {
                 node,
+                shard,
                 parts: self.parts.clone(),
                 calls: link.calls.clone(),
                 slot: link.slot.clone(),
@@ -151,8 +161,24 @@ impl GrpcTransport {
             // Fails only if the arbiter, and therefore the node, has stopped.
             let _ = self.opener.send(spec);
             link
-        });
+        };
+        let count = self.parts.env.spawner.actor_threads().min(MAX_LINKS);
+        let entry = self.links.entry(node).or_insert_with(|| Shard::all(count).map(open).collect());
         Some(entry.clone())
+    }
+
+    fn send_on(
+        &self,
+        link: &LinkHandle,
+        to: StoreId,
+        messages: Vec<RaftEnvelope>,
+        tags: TraceTags,
+    ) {
+        let count = messages.len();
+        let raft = LinkMessage::Core(Input::Raft { to, messages, tags: TraceTags::NONE });
+        if trace::with_tags(tags, || link.slot.tell_by(raft, Moment::NEVER).is_err()) {
+            super::counters::add(&self.parts.counters.raft_messages_dropped, count);
+        }
     }
 
     fn left(&self, deadline: Moment) -> Duration {
@@ -181,17 +207,19 @@ impl GrpcTransport {
 }
 
 impl Transport for GrpcTransport {
-    fn send_raft(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
-        let counters = &self.parts.counters;
-        let mailbox = self.link_to(to).and_then(|link| link.slot.get());
-        let Some(mailbox) = mailbox else {
-            super::counters::add(&counters.raft_messages_dropped, messages.len());
+    fn send_raft(&self, to: StoreId, mut messages: Vec<RaftEnvelope>, tags: TraceTags) {
+        let Some(links) = self.links_to(to) else {
+            super::counters::add(&self.parts.counters.raft_messages_dropped, messages.len());
             return;
         };
-        let count = messages.len();
-        let raft = LinkMessage::Core(Input::Raft { to, messages, tags: TraceTags::NONE });
-        if trace::with_tags(tags, || mailbox.tell(raft).is_err()) {
-            super::counters::add(&counters.raft_messages_dropped, count);
+        let link_of = |message: &RaftEnvelope| spread(message.region.get(), links.len());
+        // A replica's messages all take the same link. Only a Store sends those of several Regions.
+        while let Some(link) = messages.first().map(link_of) {
+            if messages.iter().all(|message| link_of(message) == link) {
+                return self.send_on(&links[link], to, messages, tags);
+            }
+            let own = messages.extract_if(.., |message| link_of(&*message) == link).collect();
+            self.send_on(&links[link], to, own, tags.clone());
         }
     }
 
@@ -213,17 +241,18 @@ impl Transport for GrpcTransport {
         request: RegionRequest,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        let Some(link) = self.link_to(request.store) else {
+        let Some(links) = self.links_to(request.store) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
         let env = self.parts.env.clone();
         let tags = trace::current().tags;
         async move {
+            let link = &links[spread(request.target.region.get(), links.len())];
             let unreachable = |why: &str| TransportError::Unreachable { why: why.to_owned() };
             let Some(mailbox) = link.slot.wait(&env).await else {
                 return Err(unreachable("the link to the node is down"));
             };
-            let mut forwarded = Forwarded { link: &link, call: link.calls.open() };
+            let mut forwarded = Forwarded { link, call: link.calls.open() };
             let (id, bytes) = (forwarded.call.id, request_bytes(&request));
             let call = QueuedCall { id, deadline, bytes, request, tags: TraceTags::NONE };
             let forward = LinkMessage::Core(Input::Call(call));

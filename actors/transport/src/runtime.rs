@@ -12,7 +12,7 @@ use troupe_types::{ClusterId, NodeId, StoreId, codec};
 ///
 /// HTTP/2 framing costs more than any actor, so with spare cores it gets its own thread and never
 /// delays the arbiter. With few cores, the cross-thread wake-ups (four per write) cost more than
-/// that saves, so both share a thread. One dedicated thread is enough, since it handles batches.
+/// that saves, so both share a thread. A connection uses one thread at a time.
 #[derive(Clone)]
 pub struct NetRuntime(Arc<Place>);
 
@@ -37,6 +37,11 @@ impl NetRuntime {
             .enable_all()
             .build()?;
         Ok(Self(Arc::new(Place::Own(Some(runtime)))))
+    }
+
+    /// Returns the number of threads that run its tasks.
+    pub(super) fn threads(&self) -> usize {
+        self.handle().metrics().num_workers()
     }
 
     /// Returns a handle for spawning tasks.

@@ -114,7 +114,7 @@ pub fn serve(
     let acceptor = Acceptor {
         admission: Admission::new(NodeService { parts: Arc::new(parts), slots, phases }),
         handle: runtime.handle(),
-        client_runtime: tls.as_ref().map(|_| NetRuntime::start(1)).transpose()?,
+        client_runtime: tls.as_ref().map(|_| NetRuntime::start(runtime.threads())).transpose()?,
         tls,
         limits: (strangers, Arc::default()),
     };
@@ -144,7 +144,7 @@ impl ClientPorts {
 struct Acceptor {
     admission: Admission,
     handle: tokio::runtime::Handle,
-    /// With TLS, clients are not trusted. They get a thread of their own, so that they cannot hold up Raft.
+    /// With TLS, clients are not trusted. They get threads of their own, so that they cannot hold up Raft.
     client_runtime: Option<NetRuntime>,
     tls: Option<Tls>,
     limits: StrangerLimits,

@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
 use troupe_runtime::env::{Env, Rng};
+use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict};
 use troupe_runtime::trace::{self, TraceHeader};
 use troupe_types::pd::NodeInfo;
@@ -242,6 +243,7 @@ impl ActorBehavior for PeerLink {
 /// Supervision spec for a link. After a crash, the link restarts with no state.
 pub(crate) struct LinkSpec {
     pub(crate) node: NodeId,
+    pub(crate) shard: Shard,
     pub(crate) parts: LinkParts,
     pub(crate) calls: Arc<Calls>,
     pub(crate) slot: MailboxSlot<PeerLink>,
@@ -251,7 +253,7 @@ impl ChildSpec for LinkSpec {
     type Actor = PeerLink;
 
     fn name(&self) -> String {
-        format!("link-{}", self.node)
+        self.shard.name(&format!("link-{}", self.node))
     }
 
     fn policy(&self) -> Policy {

@@ -46,3 +46,33 @@ async fn misdirected_raft_messages_are_dropped_and_counted() {
     let taken = net.there.raft.lock().unwrap().clone();
     assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
 }
+
+#[actix::test]
+async fn with_several_actor_threads_each_region_keeps_one_of_several_links() {
+    let net = Net::start();
+    let spawner = Arc::new(troupe_runtime::real_env::ThreadSpawner::new(3));
+    let env = net.env.clone().with(|it| it.spawner = spawner);
+    let net = Net {
+        transport: GrpcTransport::start(LinkParts { env, ..net.parts.clone() }, ActorId(0)),
+        ..net
+    };
+    let regions = [2, 8, 9];
+    for region in regions {
+        assert!(net.call(region, 5000).await.is_ok());
+    }
+    assert_eq!(net.transport.counters().connections_made.load(Ordering::SeqCst), 3);
+    let message = |n: u64| RaftEnvelope {
+        region: RegionId(regions[n as usize % 3]),
+        ..envelope(CLUSTER, REMOTE, n)
+    };
+    for batch in 0..100 {
+        let messages = (batch * 10..(batch + 1) * 10).map(message).collect();
+        net.transport.send_raft(REMOTE, messages, TraceTags::NONE);
+    }
+    until("1000 messages", || net.there.raft.lock().unwrap().len() == 1000).await;
+    let arrived = net.there.raft.lock().unwrap().clone();
+    for region in regions.map(RegionId) {
+        let sent = (0..1000).map(message).filter(|it| it.region == region);
+        assert!(sent.eq(arrived.iter().map(|it| it.1.clone()).filter(|it| it.region == region)));
+    }
+}
