@@ -63,10 +63,11 @@ impl RegionPeer {
     pub fn new(
         me: Peer,
         generation: Generation,
-        core: RegionCore<Waiter>,
+        mut core: RegionCore<Waiter>,
         view: Arc<RegionView>,
         parts: Arc<PeerParts>,
     ) -> Self {
+        core.fetch_in_background();
         let serves = view.delegate().and_then(|delegate| tenure(&delegate));
         Self {
             region: core.region().id,
@@ -284,6 +285,18 @@ impl RegionPeer {
         );
     }
 
+    /// Reads the entries that the core waits for. The flush after each result uses it.
+    fn start_fetches(&mut self, cx: &mut Cx<'_, Self>) {
+        for fetch in self.core.take_fetches() {
+            let (log, (reply, page)) = (self.parts.log.clone(), ReplyTo::channel());
+            self.parts.wake_reads.run(Box::new(move || reply.send(fetch.read(&*log))));
+            cx.spawn(page, move |peer, page, _| {
+                let page = page.unwrap_or_else(|_| Err("the read panicked".to_owned()));
+                peer.core.on_fetched(fetch, page);
+            });
+        }
+    }
+
     fn destroy(&mut self, cx: &mut Cx<'_, Self>) {
         self.view.close();
         let (reply, removed) = ReplyTo::channel();
@@ -359,6 +372,7 @@ impl ActorBehavior for RegionPeer {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         trace::with_tags(self.traces.of_flush(), || self.step(Input::Flush, cx));
+        self.start_fetches(cx);
         let batch_wait = self.core.batch_wait();
         if let Some(wait) = batch_wait
             && !std::mem::replace(&mut self.has_timer, true)

@@ -53,7 +53,7 @@ pub struct PeerParts {
     pub storm: Mutex<CrashRateMeter>,
     pub engine: Arc<dyn KvEngine>,
     pub log: Arc<dyn RaftLog>,
-    /// Reads the rows of waking replicas, which must not queue behind clients' reads.
+    /// Reads waking replicas' rows and old log entries, which must not queue behind clients' reads.
     pub wake_reads: Arc<dyn Worker>,
     /// The directory of received snapshots.
     pub snapshot_folder: PathBuf,

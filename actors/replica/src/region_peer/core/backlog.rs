@@ -4,24 +4,24 @@
 //! in the apply queue. So only some are passed on; the rest stay in the log and are read back as
 //! Apply makes progress. `memory.rs` defines the limit.
 //!
-//! Reading the log back delays every actor on the node. So one page is read per reply from Apply,
-//! and raft-rs does not read entries that would only be held back. A follower whose Apply lags too
-//! far stops accepting entries.
+//! The log is read back a page at a time, in the background (`log_reader/fetch.rs`), and raft-rs does
+//! not read entries that would only be held back. A follower whose Apply lags too far stops accepting
+//! entries.
 //!
 //! A busy follower also collects pages and sends them together, as long as nobody waits for them.
 //! That saves rounds of Apply, and RocksDB inserts many keys of one Region with fewer cache misses.
 //!
 //! Invariants: Apply receives entries in order and without gaps. Entries are held back only while
-//! Apply still has earlier ones, so the next `EntriesApplied` resumes the flow. Pages are collected
+//! Apply has earlier ones or a fetch is running, whose end resumes the flow. Pages are collected
 //! only while the log has an uncommitted entry, so the replica stays awake and its ticks end the wait.
 //! A halted replica passes nothing on.
 use super::memory::{EntryMemory, Held};
 use super::storage::{entry_bytes, is_ordinary};
 use super::{Output, RegionCore, serde_raft};
 use raft::eraftpb::{Entry, Message, MessageType};
-use raft::{GetEntriesContext, Progress, ProgressState, StateRole, Storage};
+use raft::{GetEntriesContext, Progress, ProgressState, StateRole, Storage, StorageError};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::{LogIndex, Moment, PeerId};
@@ -120,12 +120,18 @@ impl<W> RegionCore<W> {
         self.backlog.held.move_to(memory);
     }
 
-    /// Passes the entries that raft-rs has released to Apply, or holds them back.
-    pub(super) fn release(&mut self, entries: Vec<Entry>, out: &mut Vec<Output<W>>) {
+    /// Passes the entries that raft-rs has released to Apply, or holds them back. If they are
+    /// [unread](Self::leaves_entries_unread), only the last index counts.
+    pub(super) fn release(
+        &mut self,
+        entries: Vec<Entry>,
+        is_unread: bool,
+        out: &mut Vec<Output<W>>,
+    ) {
         let Some(last) = entries.last() else { return };
         let was_behind = self.backlog.is_behind();
         self.backlog.released = last.index;
-        if !was_behind && !self.is_apply_saturated() && !self.halted {
+        if !was_behind && !is_unread && !self.is_apply_saturated() && !self.halted {
             self.queue_page(entries, out);
         } else {
             self.feed_apply(out);
@@ -184,15 +190,29 @@ impl<W> RegionCore<W> {
         let is_short = self.backlog.held.memory().is_short();
         let page = if is_short { SMALL_PAGE } else { self.options.max_message_bytes };
         let (low, high) = (self.backlog.handed + 1, self.backlog.released + 1);
-        let entries = self.node.store().entries(low, high, page, GetEntriesContext::empty(false));
-        let entries = entries.expect("invariant: unapplied entries stay in the log");
-        self.queue_page(entries, out);
+        let entries = self.node.store().entries(low, high, page, GetEntriesContext::empty(true));
+        if !matches!(entries, Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable))) {
+            self.queue_page(entries.expect("invariant: unapplied entries stay in the log"), out);
+        }
+    }
+
+    /// Sends the next page to Apply if its first index is `awaited`, and has the one after it fetched
+    /// while Apply works.
+    pub(super) fn resume_feeding(&mut self, awaited: &BTreeSet<u64>, out: &mut Vec<Output<W>>) {
+        let handed = self.backlog.handed;
+        if awaited.contains(&(handed + 1)) {
+            self.feed_apply(out);
+        }
+        if self.backlog.handed > handed {
+            self.feed_apply(out);
+        }
     }
 
     /// Returns whether raft-rs can skip reading committed entries because they would only be held
-    /// back. Never true on a leader, where raft-rs needs their sizes.
+    /// back, or must be fetched. Never true on a leader, where raft-rs needs their sizes.
     pub(super) fn leaves_entries_unread(&self) -> bool {
-        self.backlog.is_behind() && !self.is_leader()
+        let next = self.backlog.released + 1;
+        !self.is_leader() && (self.backlog.is_behind() || self.node.store().must_fetch(next))
     }
 
     /// Returns whether the backlog is too long to accept more entries. The replica then responds to

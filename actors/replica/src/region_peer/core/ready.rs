@@ -50,6 +50,7 @@ impl<W> RegionCore<W> {
             self.ping();
         }
         self.throttle_full_disks();
+        self.retry_fetches(out);
         self.seal_or_cancel(out);
         if !self.waits_for_last_entry() {
             self.submit_proposals(out);
@@ -78,7 +79,8 @@ impl<W> RegionCore<W> {
     }
 
     fn on_ready(&mut self, out: &mut Vec<Output<W>>) {
-        self.node.store().leave_unread(self.leaves_entries_unread());
+        let is_unread = self.leaves_entries_unread();
+        self.node.store().leave_unread(is_unread);
         let (number, mut ready) = self.node.ready();
         self.node.store().leave_unread(false);
         let has_snapshot = !ready.snapshot().is_empty();
@@ -121,7 +123,7 @@ impl<W> RegionCore<W> {
         let unpersisted =
             Unpersisted { number, term, needs_sync, pledge, messages: answers, since };
         self.persist(unpersisted, write, out);
-        self.release(committed, out);
+        self.release(committed, is_unread, out);
         self.on_read_states(reads, out);
     }
 

@@ -59,6 +59,10 @@ pub struct PeerStorage {
     /// Replicas that needed a snapshot when none was available, and the minimum index each needs.
     wanted: RefCell<BTreeMap<PeerId, LogIndex>>,
     leaves_unread: Cell<bool>,
+    /// Whether callers that can wait for entries are made to; see `log_reader/fetch.rs`.
+    fetches: bool,
+    /// The first index of each request that has had to wait since the last flush began.
+    awaited: RefCell<BTreeSet<u64>>,
 }
 
 /// Maximum capacity, in entries, that an empty cache retains.
@@ -146,6 +150,8 @@ impl PeerStorage {
             snapshot_not_for: BTreeSet::new(),
             wanted: RefCell::default(),
             leaves_unread: Cell::new(false),
+            fetches: false,
+            awaited: RefCell::default(),
         }
     }
 
@@ -220,6 +226,9 @@ impl PeerStorage {
         assert!(first.index > self.truncated.0.get(), "new entries overlap the truncated prefix");
         if planted!(OverwritePanics) {
             assert!(first.index > self.last_index.get(), "entry {} is overwritten", first.index);
+        }
+        if first.index <= self.last_index.get() {
+            self.log.forget_fetched();
         }
         while self.cache.back().is_some_and(|last| last.index >= first.index) {
             if let Some(gone) = self.cache.pop_back() {
@@ -314,8 +323,24 @@ impl PeerStorage {
         self.leaves_unread.set(leaves);
     }
 
+    pub(super) fn fetch_in_background(&mut self) {
+        self.fetches = true;
+    }
+
+    /// Returns whether a caller that can wait would have to, for the entry at `index`.
+    pub(super) fn must_fetch(&self, index: u64) -> bool {
+        self.fetches && index <= self.last_index.get() && index < self.cached_from()
+    }
+
+    /// Takes the first indexes of the requests that had to wait, if there are any.
+    pub(super) fn take_awaited(&mut self) -> Option<BTreeSet<u64>> {
+        let awaited = self.awaited.get_mut();
+        (!awaited.is_empty()).then(|| std::mem::take(awaited))
+    }
+
     /// Resets the log to start after an accepted snapshot.
     pub fn reset_to(&mut self, manifest: &SnapshotManifest) {
+        self.log.forget_fetched();
         self.cache.clear();
         self.held.clear();
         self.outline.clear();
@@ -378,6 +403,19 @@ impl PeerStorage {
         self.region.id
     }
 
+    fn cached_from(&self) -> u64 {
+        self.cache.front().map_or(u64::MAX, |first| first.index)
+    }
+
+    fn fetched(&self, low: u64, high: LogIndex, max: u64) -> Result<Vec<Entry>, StorageError> {
+        let entries = self.log.fetched(self.region_id(), LogIndex(low), high, max)?;
+        if entries.is_empty() {
+            self.awaited.borrow_mut().insert(low);
+            return Err(StorageError::LogTemporarilyUnavailable);
+        }
+        Ok(entries)
+    }
+
     fn cached(&self, index: LogIndex) -> Option<&Entry> {
         let first = self.cache.front()?.index;
         let offset = index.get().checked_sub(first)?;
@@ -407,7 +445,7 @@ impl Storage for PeerStorage {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         if low <= self.truncated.0.get() {
             return Err(StorageError::Compacted.into());
@@ -418,10 +456,14 @@ impl Storage for PeerStorage {
         }
         let max = max_size.into().unwrap_or(u64::MAX);
         let mut out = Vec::new();
-        let cached_from = self.cache.front().map_or(u64::MAX, |first| first.index);
+        let cached_from = self.cached_from();
         if low < cached_from {
             let end = LogIndex(high.min(cached_from));
-            out = self.log.entries(self.region_id(), LogIndex(low), end, max)?;
+            out = if self.fetches && context.can_async() {
+                self.fetched(low, end, max)?
+            } else {
+                self.log.entries(self.region_id(), LogIndex(low), end, max)?
+            };
         }
         let next = low + out.len() as u64;
         if next >= cached_from {
