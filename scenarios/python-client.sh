@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# title: The Python client's transfers, watches, scans and locks stay right while replies are lost and nodes are killed
+# title: The Python client's transfers, watches, scans, locks and a unique index stay right while replies are lost and nodes are killed
 # nodes: 3
 # regions: 4
-# timeout: 5m
+# timeout: 8m
 # parallel: yes
 # shellcheck source=scenarios/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -13,4 +13,7 @@ python3 -m unittest test_calls test_lost_messages
 
 step "kill nodes during transfers, a watch, a scan and a lock"
 python3 -m unittest test_kills
+
+step "kill nodes during transfers, the build of a unique index, and races for its values"
+python3 -m unittest test_unique
 step "done"

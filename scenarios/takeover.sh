@@ -40,7 +40,7 @@ at_pd post $KEYSPACES '{"name": "orders"}'
 at_tidb post $LABELS/rule '{"id": "schema/t", "labels": [{"key": "merge_option", "value": "deny"}], "rule_type": "key-range", "data": [{"start_key": "", "end_key": ""}]}'
 troupe backup create all --name all --continuous
 began=$(jq -r .created.ts <<<"$BODY")
-troupe index create by-n --prefix shop/ --field json.n
+troupe index create by-n --prefix shop/ --field json.n --unique
 delete /v1/auth/users/bob
 troupe job finish all
 
@@ -64,6 +64,8 @@ is_indexed() {
     expect '.rows | length == 1'
 }
 wait_until 90 "a query uses the index and the module" is_indexed
+put /v1/kv/keys/shop/copy '{"n": 7}'
+expect '.code == "ALREADY_EXISTS" and .context.owner == "shop/7"'
 
 step "a second restore keeps the index right, and does not bring a deleted user back"
 delete /v1/auth/users/ann

@@ -126,9 +126,8 @@ const fn advice_on(code: Code) -> Advice {
             "Drain it with PATCH /v1/stores/{id} and wait until `regions` is 0.",
         ),
         Code::CasMismatch => advice(
-            "The If-Match or If-None-Match condition failed: another client changed the \
-             key. Nothing was written.",
-            "Read the key again, recompute your change, and send it with the ETag of that read.",
+            "The If-Match or If-None-Match condition failed, or a `test` in a patch. Nothing was written.",
+            "Read the key again and recompute your change. For If-Match, use the ETag of that read.",
         ),
         Code::TooLarge => advice(
             "A key, value, batch, line or body exceeds its limit, or the request would read too much data. \
@@ -233,14 +232,14 @@ const fn advice_on(code: Code) -> Advice {
             "Retry, or allow a longer wait. GET /v1/locks shows which transaction holds the lock.",
         ),
         Code::AlreadyExists => advice(
-            "The request tried to create a key that already exists.",
-            "Read the existing value, or write the key unconditionally.",
+            "The request tried to create a key that already exists. If `context` names an `index`, it tried to \
+             give `key` a value that `owner` has in that unique index.",
+            "Read the existing value, or write the key unconditionally. For a unique index, choose another value.",
         ),
         Code::AssertionFailed => advice(
-            "The request asserts that a key exists, or that it does not, and the opposite is true. Nothing was \
-             changed. The JSON API never makes such assertions; only internal commands and other gateways do.",
-            "Read the keys again: the client's assumption about them is wrong. For a conditional write, use \
-             `if`, If-Match or `insert`.",
+            "A patch or a condition on fields found a value that is not JSON, a missing field or a wrong type. \
+             Or a TiKV client asserted wrongly whether a key exists. Nothing was changed.",
+            "Read the key again: the request's assumption about it is wrong. `detail` names the cause.",
         ),
         Code::CommitTsExpired => advice(
             "Another request read one of this transaction's keys at a later timestamp, so the \
@@ -289,7 +288,7 @@ const fn advice_on(code: Code) -> Advice {
             "Check the name. `GET /v1/indexes` lists the indexes.",
         ),
         Code::IndexExists => advice(
-            "An index with this name has a different prefix or different fields. An index cannot be altered.",
+            "An index with this name has a different definition. An index cannot be altered.",
             "Choose another name, or drop the existing index first.",
         ),
         Code::ModuleInvalid => advice(

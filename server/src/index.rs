@@ -4,7 +4,7 @@ use crate::cli::{ClientArgs, IndexCommand};
 use crate::error::CliError;
 use crate::output::{Cell, Column, column, print_list, print_object, write_line};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -12,6 +12,7 @@ const COLUMNS: &[Column] = &[
     column("NAME", "/name", Cell::Plain),
     column("PREFIX", "/prefix", Cell::Plain),
     column("FIELDS", "/fields", Cell::Plain),
+    column("UNIQUE", "/unique", Cell::Plain),
     column("STATE", "/state", Cell::Plain),
     column("ROWS SO FAR", "/rows", Cell::Plain),
 ];
@@ -30,6 +31,9 @@ pub async fn run(client: &ClientArgs, command: &IndexCommand) -> Result<(), CliE
             tokio::time::sleep(POLL_INTERVAL).await;
             answer = connection.send(&poll).await?.json()?;
         }
+        if answer["state"] == "failed" {
+            return Err(build_failed(name, &answer["duplicate"]));
+        }
     }
     match command {
         IndexCommand::List => print_list(client.output, &answer, COLUMNS),
@@ -37,12 +41,28 @@ pub async fn run(client: &ClientArgs, command: &IndexCommand) -> Result<(), CliE
     }
 }
 
+fn build_failed(name: &str, duplicate: &Value) -> CliError {
+    let (keys, value) = (&duplicate["keys"], duplicate["value"].as_str().unwrap_or_default());
+    CliError::ComparisonFailed(format!(
+        "index {name} was not built: keys {} and {} both have the value {}; change one, then create the index again",
+        keys[0],
+        keys[1],
+        value.replace(char::is_control, " ")
+    ))
+}
+
 fn request(command: &IndexCommand) -> ApiRequest {
     match command {
         IndexCommand::List => ApiRequest::get("/v1/indexes"),
         IndexCommand::Get { name } => named(Method::GET, name),
-        IndexCommand::Create { name, prefix, fields, .. } => named(Method::PUT, name)
-            .with_body(Body::Json(json!({ "prefix": prefix, "fields": fields }))),
+        IndexCommand::Create { name, prefix, fields, unique, .. } => {
+            let mut body = json!({ "prefix": prefix, "fields": fields });
+            // Older nodes reject the field.
+            if *unique {
+                body["unique"] = true.into();
+            }
+            named(Method::PUT, name).with_body(Body::Json(body))
+        }
         IndexCommand::Drop { name } => named(Method::DELETE, name),
     }
 }

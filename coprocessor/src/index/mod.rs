@@ -4,12 +4,15 @@
 //! | file | subject |
 //! |---|---|
 //! | `entry` | the key of a document's entry |
+//! | `claim` | the key that documents with the same value share in a unique index |
 //! | `conditions` | field paths, and what a filter demands of each |
 //! | `scan` | chooses an index, and tracks the entries that remain to be read |
+mod claim;
 mod conditions;
 mod entry;
 mod scan;
 
+pub use claim::{claim_key, claimed_value};
 pub use conditions::{field_name, parse_field};
 pub use entry::{entry_key, entry_keys};
 pub use scan::{IndexScan, Position, Use};

@@ -50,7 +50,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "indexes_create",
         summary: "Create an index",
         about: "Starts to build the index in the background, which takes about ten seconds or more. Writes \
-                continue meanwhile. Succeeds even if the same index already exists.",
+                continue meanwhile. Succeeds even if the same index already exists. A unique index ends up \
+                `failed` if two documents have the same value.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<IndexBody>),
         errors: &[
@@ -58,6 +59,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::BadEncoding,
             Code::TooLarge,
             Code::IndexExists,
+            Code::NotSupported,
             Code::PdUnavailable,
         ],
         curl: "curl -X PUT localhost:20180/v1/indexes/by-city -d '{\"prefix\":\"user/\",\"fields\":[\"json.city\",\"json.age\"]}'",
@@ -97,7 +99,12 @@ async fn create(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (name, enc) = (name_of(&request).to_owned(), call.enc()?);
     let body = call.json::<IndexBody>(body).await?;
     let prefix = Space::Txn.key(&call, &body.prefix.key()?);
-    let index = call.service().create_index(name, prefix, &body.fields, &call.options()).await?;
+    let (service, options) = (call.service(), call.options());
+    let index = if body.unique {
+        service.create_unique_index(name, prefix, &body.fields, &options).await?
+    } else {
+        service.create_index(name, prefix, &body.fields, &options).await?
+    };
     ok(&IndexOut::new(index, enc))
 }
 

@@ -194,7 +194,7 @@ impl Jobs {
     }
 
     async fn restore_index(&self, index: &IndexDefinition) -> Result<()> {
-        let IndexDefinition { name, prefix, fields } = index.clone();
+        let IndexDefinition { prefix, fields, .. } = index.clone();
         if !prefix.starts_with(&txn_key(0, b"")) {
             return fail(Code::BackupInvalid, "its prefix is not valid");
         }
@@ -202,7 +202,12 @@ impl Jobs {
         let field =
             |path: Vec<String>| format!("json{}", String::from_iter(path.into_iter().map(member)));
         let fields = Vec::from_iter(fields.into_iter().map(field));
-        self.service().create_index(name, prefix, &fields, &self.options()).await.map(drop)
+        let (name, options) = (index.plain_name().to_owned(), self.options());
+        if index.is_unique() {
+            self.service().create_unique_index(name, prefix, &fields, &options).await.map(drop)
+        } else {
+            self.service().create_index(name, prefix, &fields, &options).await.map(drop)
+        }
     }
 
     async fn restore_modules(&self, saved: &Definitions, report: &mut Report) -> Result<()> {

@@ -21,6 +21,9 @@ pub enum IndexCommand {
         /// Index this field, e.g. json.city; repeatable, up to four times
         #[arg(long = "field", value_name = "FIELD", required = true)]
         fields: Vec<String>,
+        /// Refuse writes that give two documents the same values in all fields
+        #[arg(long)]
+        unique: bool,
         /// Wait until the index is ready; --timeout applies to each check, not to the wait
         #[arg(long)]
         wait: bool,

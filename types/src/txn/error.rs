@@ -117,6 +117,9 @@ pub enum TxnError {
     /// The steps were undone because the requesting node has not reserved memory for the reply.
     #[error("the reply is {bytes} bytes; the gateway must reserve memory for it first")]
     ReplyTooLong { bytes: u64 },
+    /// The document `key` would have the same value as `owner` in a unique index.
+    #[error("two documents would have the same value in the unique index {index}")]
+    Duplicate { index: String, key: Key, owner: Key },
 }
 
 /// How a write conflict was detected.
@@ -141,6 +144,7 @@ impl TxnError {
         match self {
             Self::Locked(lock) | Self::PrimaryMismatch(lock) => lock.keys_mut().collect(),
             Self::WriteConflict { key, primary, .. } => vec![key, primary],
+            Self::Duplicate { key, owner, .. } => vec![key, owner],
             Self::Deadlock { key, cycle, .. } => {
                 cycle.iter_mut().map(|edge| &mut edge.key).chain([key]).collect()
             }
@@ -172,7 +176,7 @@ impl TxnError {
             Self::WriteConflict { .. } | Self::PessimisticLockNotFound { .. } => {
                 Code::WriteConflict
             }
-            Self::AlreadyExists { .. } => Code::AlreadyExists,
+            Self::AlreadyExists { .. } | Self::Duplicate { .. } => Code::AlreadyExists,
             Self::TxnNotFound { .. } => Code::TxnNotFound,
             Self::Deadlock { .. } => Code::Deadlock,
             Self::CommitTsExpired { .. } => Code::CommitTsExpired,

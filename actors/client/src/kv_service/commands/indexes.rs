@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use troupe_coprocessor::index::parse_field;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::key::txn_key;
-use troupe_types::pd::PdRequest;
 use troupe_types::pd::indexes::{
     Catalog, CatalogChange, Index, IndexDefinition, IndexState, MAX_DEFINITION_BYTES,
 };
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Code, Key};
 
 const MAX_NAME_BYTES: usize = 64;
@@ -20,7 +21,7 @@ impl KvService {
         Ok(self.visible_catalog(options).await?.indexes)
     }
 
-    /// Returns the index called `name`, or fails with `INDEX_NOT_FOUND`.
+    /// Returns the index called `name` or the record of its failed build, or fails with `INDEX_NOT_FOUND`.
     pub async fn index(&self, name: &str, options: &CallOptions) -> Result<Index, ServiceError> {
         check_name(name)?;
         find(&self.visible_catalog(options).await?, name)
@@ -38,8 +39,51 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<Index, ServiceError> {
         options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
-        let change = CatalogChange::Create(define(name.clone(), prefix, fields)?);
-        find(&self.fetch_catalog(PdRequest::ChangeCatalog(Box::new(change)), options).await?, &name)
+        self.add_index(define(name, prefix, fields)?, options).await
+    }
+
+    /// Like [`Self::create_index`], for an index in which no two documents may have the same value.
+    /// If some do already, its build ends in [`IndexState::Failed`].
+    ///
+    /// # Errors
+    /// Also `NOT_SUPPORTED` until every node would enforce the index.
+    pub async fn create_unique_index(
+        &self,
+        name: String,
+        prefix: Key,
+        fields: &[String],
+        options: &CallOptions,
+    ) -> Result<Index, ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        let definition = define(name, prefix, fields)?.into_unique();
+        if !self.allows_unique_indexes(options).await? {
+            let detail = "unique indexes need every node to be upgraded; `troupe ctl cluster` lists the others in held_back_by";
+            return Err(ServiceError::new(Code::NotSupported, detail));
+        }
+        self.add_index(definition, options).await
+    }
+
+    /// A node of a new cluster accepts requests before it has learnt the cluster version.
+    async fn allows_unique_indexes(&self, options: &CallOptions) -> Result<bool, ServiceError> {
+        if self.client.directory.allows(Feature::UniqueIndexes) {
+            return Ok(true);
+        }
+        match self.client.call_pd(PdRequest::Cluster, options.deadline).await? {
+            PdReply::Cluster(view) => {
+                Ok(ClusterVersion::of(&view.nodes).allows(Feature::UniqueIndexes))
+            }
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    async fn add_index(
+        &self,
+        definition: IndexDefinition,
+        options: &CallOptions,
+    ) -> Result<Index, ServiceError> {
+        let name = definition.plain_name().to_owned();
+        let request = PdRequest::ChangeCatalog(Box::new(CatalogChange::Create(definition)));
+        find(&self.fetch_catalog(request, options).await?, &name)
     }
 
     /// Starts dropping an index. Its name is free at once.
@@ -98,7 +142,8 @@ impl KvService {
 fn find(catalog: &Catalog, name: &str) -> Result<Index, ServiceError> {
     let missing =
         || ServiceError::new(Code::IndexNotFound, format!("there is no index called {name}"));
-    catalog.named(name).cloned().ok_or_else(missing)
+    let failure = || catalog.indexes.iter().find(|it| it.is_failure_of(name));
+    catalog.named(name).or_else(failure).cloned().ok_or_else(missing)
 }
 
 fn check_name(name: &str) -> Result<(), ServiceError> {

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_coprocessor::index::entry_key;
+use troupe_coprocessor::index::{claim_key, claimed_value, entry_key};
 use troupe_types::ingest::IngestRow;
 use troupe_types::pd::PdRequest;
-use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
+use troupe_types::pd::indexes::{CatalogChange, Duplicate, Index, IndexState};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::txn::{LockKind, ReadView, TxnError, TxnRow};
 use troupe_types::{Class, Code, Key, KeyRange, Moment, Timestamp};
@@ -29,6 +29,19 @@ const STEP_TIME: Duration = Duration::from_secs(1);
 /// After a failed step, an index is filled by transactions for this long. In a large index, a run
 /// may span too many Regions ever to end in time.
 const INGEST_PAUSE: Duration = Duration::from_secs(120);
+
+/// Why a page was not written.
+enum Stop {
+    Error(ServiceError),
+    /// The index is unique, and can never be completed.
+    Duplicate(Box<Duplicate>),
+}
+
+impl From<ServiceError> for Stop {
+    fn from(error: ServiceError) -> Self {
+        Self::Error(error)
+    }
+}
 
 pub(crate) struct IndexBuilder {
     pub(crate) client: Arc<RegionClient>,
@@ -77,8 +90,22 @@ impl IndexBuilder {
     }
 
     async fn step(&mut self, index: &Index) -> Result<(), ServiceError> {
-        let to = match &index.state {
-            IndexState::Ready { .. } => return Ok(()),
+        let to = match self.next_state(index).await {
+            Ok(to) if to.as_ref() == Some(&index.state) => return Ok(()),
+            Ok(to) => to,
+            Err(Stop::Duplicate(duplicate)) => Some(IndexState::Failed(duplicate)),
+            Err(Stop::Error(error)) => return Err(error),
+        };
+        let at = self.timestamp().await?;
+        let change = CatalogChange::Advance { id: index.id, from: index.state.clone(), to, at };
+        let request = PdRequest::ChangeCatalog(Box::new(change));
+        self.catalog.fetch(request, at, &self.client.background_options()).await.map(drop)
+    }
+
+    /// Does a part of the work that the state of `index` calls for. Returns `None` if the index is gone.
+    async fn next_state(&mut self, index: &Index) -> Result<Option<IndexState>, Stop> {
+        Ok(match &index.state {
+            IndexState::Ready { .. } | IndexState::Failed(_) => Some(index.state.clone()),
             IndexState::Filling { next, rows } => Some(
                 match self.walk(index, KeyRange::new(next.clone(), index.documents().end)).await? {
                     (Some(next), more) => IndexState::Filling { next, rows: rows + more },
@@ -90,18 +117,14 @@ impl IndexBuilder {
                     self.walk(index, KeyRange::new(next.clone(), index.entries().end)).await?;
                 next.map(|next| IndexState::Clearing { next })
             }
-            _ if !self.older_copies_have_expired(index).await? => return Ok(()),
+            _ if !self.older_copies_have_expired(index).await? => Some(index.state.clone()),
             IndexState::DeleteOnly => Some(IndexState::WriteOnly),
             IndexState::WriteOnly => {
                 Some(IndexState::Filling { next: index.documents().start, rows: 0 })
             }
             IndexState::Retiring => Some(IndexState::Abandoned),
-            IndexState::Abandoned => Some(IndexState::Clearing { next: index.entries().start }),
-        };
-        let at = self.timestamp().await?;
-        let change = CatalogChange::Advance { id: index.id, from: index.state.clone(), to, at };
-        let request = PdRequest::ChangeCatalog(Box::new(change));
-        self.catalog.fetch(request, at, &self.client.background_options()).await.map(drop)
+            IndexState::Abandoned => Some(IndexState::Clearing { next: index.claims().start }),
+        })
     }
 
     async fn timestamp(&self) -> Result<Timestamp, ServiceError> {
@@ -116,11 +139,7 @@ impl IndexBuilder {
     }
 
     /// Fills or clears the start of `range`. Returns where the rest starts, and the number of rows before it.
-    async fn walk(
-        &self,
-        index: &Index,
-        range: KeyRange,
-    ) -> Result<(Option<Key>, u64), ServiceError> {
+    async fn walk(&self, index: &Index, range: KeyRange) -> Result<(Option<Key>, u64), Stop> {
         let until = self.client.now().after(STEP_TIME);
         let (mut left, mut rows, mut limit) = (range.clone(), 0, PAGE_ROWS);
         while left == range || self.client.now() < until {
@@ -128,9 +147,11 @@ impl IndexBuilder {
                 Ok((Some(rest), more)) => (left, rows) = (rest, rows + more),
                 Ok((None, more)) => return Ok((None, rows + more)),
                 // A smaller page is less likely to meet a writer.
-                Err(error) if error.code.class() == Class::Conflict && limit > 1 => limit /= 4,
-                Err(error) if left == range => return Err(error),
-                Err(_) => break,
+                Err(Stop::Error(error)) if error.code.class() == Class::Conflict && limit > 1 => {
+                    limit /= 4
+                }
+                Err(Stop::Error(_)) if left != range => break,
+                Err(stop) => return Err(stop),
             }
         }
         Ok((Some(left.start), rows))
@@ -141,10 +162,13 @@ impl IndexBuilder {
         index: &Index,
         range: KeyRange,
         limit: u32,
-    ) -> Result<(Option<KeyRange>, u64), ServiceError> {
+    ) -> Result<(Option<KeyRange>, u64), Stop> {
         let options = &self.client.background_options();
         let part = self.settled_part(&range, options).await?;
-        let may_ingest = self.ingester.is_available() && !self.ingest_at.contains_key(&index.id);
+        // Ingestion would skip a claim that another document has, and so overlook the duplicate.
+        let may_ingest = self.ingester.is_available()
+            && !index.has_claims()
+            && !self.ingest_at.contains_key(&index.id);
         // A run that met a lasting lock has written its other entries, and a transaction skips those.
         if !index.state.is_dropped() && limit == PAGE_ROWS && may_ingest {
             let (rest, count) = self.ingest_run(index, part.clone(), options).await?;
@@ -157,12 +181,16 @@ impl IndexBuilder {
         if index.state.is_dropped() {
             page.rows.into_iter().for_each(|entry| txn.buffer.delete(entry.key));
         } else {
+            if index.has_claims() {
+                self.put_missing_claims(&mut txn, index, &page.rows, options).await?;
+            }
             self.put_missing_entries(&mut txn, index.clone(), page.rows, options).await?;
         }
         let Finished { outcome, cleanup } =
             self.coordinator.commit(&txn, Timestamp::ZERO, options).await;
         self.coordinator.clean_up(cleanup);
-        outcome.map(|_| (remaining_range(&range, &part, page.rest, false), count))
+        outcome?;
+        Ok((remaining_range(&range, &part, page.rest, false), count))
     }
 
     /// Rule 6. Ingests the entries for the start of `part`. Returns the rest, and the number of documents.
@@ -267,6 +295,35 @@ impl IndexBuilder {
         }
         Ok(())
     }
+
+    /// Rule 12. A claim in the snapshot proves that its owner has the value there too.
+    async fn put_missing_claims(
+        &self,
+        txn: &mut Transaction,
+        index: &Index,
+        documents: &[TxnRow],
+        options: &CallOptions,
+    ) -> Result<(), Stop> {
+        let (copy, documents) = (index.clone(), documents.to_vec());
+        let claim = move |row: TxnRow| Some((claim_key(&copy, &row.value)?, row));
+        let claims = move || documents.into_iter().filter_map(claim).unzip();
+        let (keys, documents): (Vec<_>, Vec<_>) =
+            self.coordinator.parser.run(&self.client.env, options.deadline, claims).await?;
+        let existing =
+            self.reader.read_rows(&keys, &self.reader.context(txn.start_ts), options).await?;
+        for ((key, document), existing) in keys.into_iter().zip(documents).zip(existing) {
+            match existing.or_else(|| txn.buffer.row(&key)) {
+                None => txn.buffer.put(key, document.key, document.expires_at),
+                Some(claim) if claim.value == document.key => {}
+                Some(claim) => {
+                    let value = claimed_value(index, &document.value);
+                    let keys = [claim.value, document.key];
+                    return Err(Stop::Duplicate(Box::new(Duplicate { value, keys })));
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 fn page_of(limit: u32) -> ScanOptions {
@@ -274,5 +331,5 @@ fn page_of(limit: u32) -> ScanOptions {
 }
 
 fn needs_work(index: &Index) -> bool {
-    !matches!(index.state, IndexState::Ready { .. })
+    !matches!(index.state, IndexState::Ready { .. } | IndexState::Failed(_))
 }

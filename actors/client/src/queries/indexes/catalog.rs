@@ -20,12 +20,22 @@ pub(crate) struct CatalogCopy {
     pub(crate) catalog: Catalog,
     /// The last timestamp at which a transaction or query may rely on this copy.
     pub(crate) valid_until: Timestamp,
+    /// The indexes under their plain names. To a query, a unique index is like any other.
+    plain: Vec<Index>,
 }
 
 impl CatalogCopy {
+    fn new(catalog: Catalog, valid_until: Timestamp) -> Self {
+        let mut plain = catalog.indexes.clone();
+        for Index { definition, .. } in &mut plain {
+            definition.name = definition.plain_name().to_owned();
+        }
+        Self { catalog, valid_until, plain }
+    }
+
     /// Returns the indexes that a query at `ts` may use (rule 7).
     pub(crate) fn readable_at(&self, ts: Timestamp) -> impl Iterator<Item = &Index> {
-        self.catalog.indexes.iter().filter(move |index| {
+        self.plain.iter().filter(move |index| {
             matches!(index.state, IndexState::Ready { since } if (since..=self.valid_until).contains(&ts))
         })
     }
@@ -84,9 +94,7 @@ impl CatalogCache {
         options: &CallOptions,
     ) -> Result<Arc<CatalogCopy>, ServiceError> {
         let copy = match self.client.call_pd(request, options.deadline).await? {
-            PdReply::Catalog(catalog) => {
-                Arc::new(CatalogCopy { catalog, valid_until: after(ts, LEASE_MS) })
-            }
+            PdReply::Catalog(catalog) => Arc::new(CatalogCopy::new(catalog, after(ts, LEASE_MS))),
             other => return Err(ServiceError::unexpected(&other)),
         };
         self.latest.rcu(|known| {

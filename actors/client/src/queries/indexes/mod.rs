@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `catalog` | this node's copy of the catalog |
 //! | `builder` | takes an index from one state to the next |
-//! | `coordinator::indexing` | adds entries to a commit |
+//! | `coordinator::indexing` | adds entries and claims to a commit |
 //! | `query::index` | reads entries |
 mod builder;
 mod catalog;

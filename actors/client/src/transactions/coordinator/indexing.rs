@@ -1,5 +1,6 @@
 //! Keeps secondary indexes up to date within a commit. The rules are those of ADR 21.
 use super::Coordinator;
+use super::core::claims::Transfers;
 use super::core::entries::DocumentChange;
 use super::core::plan::MAX_LOCK_TTL_MS;
 use super::heartbeat::HeartbeatTarget;
@@ -8,13 +9,16 @@ use crate::queries::indexes::CatalogCopy;
 use crate::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use troupe_types::pd::PdRequest;
 use troupe_types::pd::indexes::{Index, Upkeep};
-use troupe_types::txn::Mutation;
 use troupe_types::txn::session::{CommitProtocol, TxnSettings};
+use troupe_types::txn::{Mutation, TxnError};
 use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 
 /// The number of entries to compute at once.
 const CHUNK_ENTRIES: usize = 1024;
+/// The number of claims to read at once. Each holds a key.
+const CHUNK_CLAIMS: usize = 256;
 /// Maximum size of the previous versions that are in memory at once, unless there is only one.
 const CHUNK_BYTES: u64 = 2 << 20;
 /// Parsing more JSON than this is left to another thread.
@@ -44,12 +48,9 @@ impl Transaction {
 impl Coordinator {
     /// Returns whether a commit probably has to read the documents that it deletes in `range`.
     pub(crate) fn is_indexed(&self, range: &KeyRange) -> bool {
-        self.catalog
-            .latest()
-            .catalog
-            .indexes
-            .iter()
-            .any(|it| it.documents().intersect(range).is_some())
+        self.catalog.latest().catalog.indexes.iter().any(|it| {
+            it.state.upkeep() != Upkeep::None && it.documents().intersect(range).is_some()
+        })
     }
 
     /// Adds the changes to index entries to `mutations`, and returns the catalog that they follow.
@@ -95,9 +96,12 @@ impl Coordinator {
         let max_keys = CHUNK_ENTRIES.div_ceil(indexes.len());
         let (mut left, mut chunk_keys) = (&keys[..], max_keys);
         let (mut entries, mut bytes, held) = (Vec::new(), 0, options.memory.bytes());
+        let mut transfers = Transfers::default();
         while let Some(chunk) = left.chunks(chunk_keys).next() {
             match self.entries_of(txn, chunk, indexes.clone(), options).await {
-                Ok(more) => {
+                Ok((more, transferred)) => {
+                    bytes += transferred.bytes();
+                    transfers.merge(transferred);
                     bytes += more.iter().map(|entry| entry.key.footprint()).sum::<u64>();
                     entries.extend(more);
                     (left, chunk_keys) = (&left[chunk.len()..], (chunk_keys * 2).min(max_keys));
@@ -118,7 +122,48 @@ impl Coordinator {
                 .resize(held + bytes)
                 .map_err(|full| ServiceError::new(Code::ServerBusy, full))?;
         }
+        let claims = self.claims(txn, transfers, options).await;
+        if let Err(error) = &claims
+            && let Some(TxnError::Duplicate { index, .. }) = error.txn.as_deref()
+        {
+            self.check_not_dropped(index, &indexes, options).await?;
+        }
+        entries.extend(claims?);
         Ok(entries)
+    }
+
+    /// Rule 11. The prewrite fails if a claim has changed since it was read here.
+    async fn claims(
+        &self,
+        txn: &Transaction,
+        Transfers(transfers): Transfers,
+        options: &CallOptions,
+    ) -> Result<Vec<Mutation>, ServiceError> {
+        let keys = Vec::from_iter(transfers.keys().cloned());
+        let (context, mut mutations) = (self.reader.context(txn.for_update_ts), Vec::new());
+        for chunk in keys.chunks(CHUNK_CLAIMS) {
+            let stored = self.reader.read_rows(chunk, &context, options).await?;
+            for (claim, stored) in chunk.iter().zip(stored) {
+                mutations.push(transfers[claim].mutation(claim.clone(), stored)?);
+            }
+        }
+        Ok(mutations)
+    }
+
+    /// Asks PD whether the one of `indexes` that is called `name` may still refuse a write. This node's copy
+    /// of the catalog may be seconds behind, and the others stop deleting claims once the index is dropped.
+    async fn check_not_dropped(
+        &self,
+        name: &str,
+        indexes: &[Index],
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let now = self.oracle.timestamp(options).await?;
+        let copy = self.catalog.fetch(PdRequest::Catalog, now, options).await?;
+        match copy.catalog.named(name) {
+            Some(current) if indexes.iter().any(|it| it.id == current.id) => Ok(()),
+            Some(_) | None => Err(indexes_changed()),
+        }
     }
 
     /// Rule 2. The prewrite fails if a document has changed since `for_update_ts`.
@@ -128,7 +173,7 @@ impl Coordinator {
         keys: &[Key],
         indexes: Arc<[Index]>,
         options: &CallOptions,
-    ) -> Result<Vec<Mutation>, ServiceError> {
+    ) -> Result<(Vec<Mutation>, Transfers), ServiceError> {
         let mut context = self.reader.context(txn.for_update_ts);
         if keys.len() > 1 {
             context.max_bytes = context.max_bytes.min(CHUNK_BYTES);
@@ -147,7 +192,8 @@ impl Coordinator {
         let derive = move || {
             // A job keeps its data even if the client has gone.
             let _memory = memory;
-            changes.iter().flat_map(|change| change.mutations(&indexes)).collect()
+            let entries = changes.iter().flat_map(|change| change.mutations(&indexes)).collect();
+            (entries, Transfers::of(&changes, &indexes))
         };
         if bytes <= INLINE_BYTES {
             Ok(derive())

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::VecDeque;
 use std::time::Duration;
-use troupe_types::pd::indexes::is_entry;
+use troupe_types::pd::indexes::{is_claim, is_entry};
 use troupe_types::txn::{
     CheckTxnStatus, LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply, TxnStatus,
 };
@@ -324,8 +324,10 @@ impl Coordinator {
             None => error,
         });
         let Some(alive) = cleared? else { return Ok(()) };
-        // Entries are locked last, so the holder of one is not waiting for this transaction.
-        let may_deadlock = (!is_alone || !txn.may_be_locked.is_empty()) && !is_entry(&alive.key);
+        // Entries are locked last, so the holder of one is not waiting for this transaction. The holder
+        // of a claim may be, because writers of different documents can want the same claims.
+        let may_deadlock = (!is_alone || !txn.may_be_locked.is_empty())
+            && (!is_entry(&alive.key) || is_claim(&alive.key));
         let wait_limit_ms =
             plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), may_deadlock);
         let now = self.client.now();

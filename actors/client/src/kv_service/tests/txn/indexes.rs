@@ -1,4 +1,6 @@
 //! The rules of ADR 21, each in an interleaving that needs it.
+mod unique;
+
 use super::session_client::{SessionClient, meanwhile};
 use super::world::{all_settings, begin, run_until_idle};
 use super::*;
@@ -69,6 +71,19 @@ async fn every_kind_of_write_keeps_the_index_complete() {
                 .unwrap();
             assert_complete(&world, count).await;
         }
+    }
+}
+
+#[actix::test]
+async fn a_write_replaces_the_entry_that_an_older_build_gave_a_byte_order_mark() {
+    let (world, marked) = (World::new(), "\u{feff}{\"n\":1}");
+    let (key, value) = (entry_key(&index(READY), &k("d1"), b"not JSON"), bytes::Bytes::new());
+    meanwhile(&world, vec![store("d1", marked), TxnOp::Put { key, value, ttl_ms: None }]).await;
+    world.pass(10_000);
+    publish(&world, READY);
+    for document in [marked, marked, "\u{feff}{}", "\u{feff}{}", r#"{"n":2}"#] {
+        meanwhile(&world, vec![store("d1", document)]).await;
+        assert_complete(&world, 1).await;
     }
 }
 

@@ -1,0 +1,121 @@
+//! The key of the claim on a document's value in a unique index.
+//!
+//! ```text
+//! index/<id>. | SHA-256 of (tag | length | content) for each field
+//! ```
+//!
+//! An entry holds only the start of a long value. A hash tells all values apart, and keeps the key short.
+use crate::document;
+use crate::value::Value;
+use ring::digest::{Context, SHA256};
+use serde_json::value::RawValue;
+use troupe_types::Key;
+use troupe_types::pd::indexes::Index;
+
+/// Longer values are shortened in messages.
+const MAX_SHOWN_CHARS: usize = 256;
+
+/// Returns the same key for documents whose indexed fields are equal, or `None` if one is null or missing.
+#[must_use]
+pub fn claim_key(index: &Index, document: &[u8]) -> Option<Key> {
+    let mut hash = Context::new(&SHA256);
+    for path in &index.definition.fields {
+        let (tag, content) = match document::value_of(field(document, path)?) {
+            Value::Null => return None,
+            Value::Bool(truth) => (1, vec![u8::from(truth)]),
+            Value::Number(number) => {
+                let (digits, places) = number.decimal().normalized().into_bigint_and_exponent();
+                (2, format!("{digits} {places}").into_bytes())
+            }
+            Value::Text(text) => (3, text),
+            Value::Json(json) => (4, json.into_bytes()),
+        };
+        hash.update(&[tag]);
+        hash.update(&(content.len() as u64).to_be_bytes());
+        hash.update(&content);
+    }
+    Some([&index.claims().start[..], hash.finish().as_ref()].concat().into())
+}
+
+/// Returns the indexed fields of `document` as they are written there, for a message.
+#[must_use]
+pub fn claimed_value(index: &Index, document: &[u8]) -> String {
+    let shown = |path: &Vec<String>| {
+        let json = field(document, path).map_or("null", RawValue::get);
+        match json.char_indices().nth(MAX_SHOWN_CHARS) {
+            Some((end, _)) => format!("{}…", &json[..end]),
+            None => json.to_owned(),
+        }
+    };
+    Vec::from_iter(index.definition.fields.iter().map(shown)).join(", ")
+}
+
+fn field<'a>(document: &'a [u8], path: &[String]) -> Option<&'a RawValue> {
+    let (first, rest) = path.split_first()?;
+    let document = document::without_byte_order_mark(document);
+    let outer = document::member(str::from_utf8(document).ok()?, first.as_bytes())?;
+    rest.iter().try_fold(outer, |json, name| document::member(json.get(), name.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use troupe_types::pd::indexes::{IndexDefinition, IndexState, is_claim};
+
+    fn index() -> Index {
+        let fields = vec![vec!["a".to_owned()], vec!["b".to_owned(), "c".to_owned()]];
+        let definition = IndexDefinition { name: "i".to_owned(), prefix: Key::new(), fields };
+        Index { id: 12, definition: definition.into_unique(), state: IndexState::WriteOnly }
+    }
+
+    fn document(a: &str, c: &str) -> Vec<u8> {
+        format!(r#"{{"a":{a},"b":{{"c":{c}}}}}"#).into_bytes()
+    }
+
+    #[test]
+    fn only_equal_values_share_a_claim() {
+        let long = |end| format!(r#""{}{end}""#, "x".repeat(5000));
+        let (first, second) = (long(1), long(2));
+        let groups = [
+            vec![("100", "0"), ("1e2", "-0"), ("100.00", "0.0")],
+            vec![("10", "0")],
+            vec![(r#""100""#, "0")],
+            vec![("12345678901234567890", "true")],
+            vec![("12345678901234567891", "true")],
+            vec![(r#""ab""#, r#""c""#), (r#""\u0061b""#, r#""c""#)],
+            vec![(r#""a""#, r#""bc""#)],
+            vec![("[1,2]", "false"), ("[ 1, 2 ]", "false")],
+            vec![(&first[..], "1")],
+            vec![(&second[..], "1")],
+        ];
+        let key = |(a, c): (&str, &str)| claim_key(&index(), &document(a, c)).unwrap();
+        for (i, group) in groups.iter().enumerate() {
+            for (j, other) in groups.iter().enumerate() {
+                assert!(group.iter().all(|it| (key(*it) == key(other[0])) == (i == j)), "{i} {j}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_document_that_lacks_a_value_claims_nothing() {
+        let others = [&br#"{"a":1}"#[..], br#"{"a":1,"b":2}"#, b"7", b"text", b"\xff", b""];
+        for document in others.into_iter().chain([&document("null", "1")[..]]) {
+            assert_eq!(claim_key(&index(), document), None);
+        }
+    }
+
+    #[test]
+    fn claims_lie_just_before_the_entries() {
+        let (index, document) = (index(), document("1", "2"));
+        let claim = claim_key(&index, &document).unwrap();
+        assert!(is_claim(&claim) && index.claims().contains(&claim));
+        assert!(!is_claim(&crate::index::entry_key(&index, b"a.b", &document)));
+        assert_eq!(index.claims().end, index.entries().start);
+    }
+
+    #[test]
+    fn a_long_value_is_shortened_for_messages() {
+        let shown = claimed_value(&index(), &document(&format!(r#""{}""#, "é".repeat(300)), "1.0"));
+        assert_eq!(shown, format!(r#""{}…, 1.0"#, "é".repeat(255)));
+    }
+}
