@@ -4,6 +4,7 @@ use crate::cluster::{Scope, check_key};
 use crate::error::ConfigError;
 use crate::file::{self, is_known, unknown_key, value_at};
 use crate::sections::Config;
+use crate::sizing::Machine;
 use crate::table::{KeyInfo, Kind};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -94,6 +95,7 @@ impl Loaded {
 pub struct Layers {
     values: Table,
     origins: BTreeMap<String, Origin>,
+    machine: Option<Machine>,
 }
 
 impl Layers {
@@ -101,6 +103,12 @@ impl Layers {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Makes the thread counts and memory budgets that no layer sets follow `machine`, or
+    /// `node.cores` and `node.memory` if those are set.
+    pub fn size_for(&mut self, machine: Machine) {
+        self.machine = Some(machine);
     }
 
     /// Applies the values in `profile` that differ from the defaults. Call this first. `name` is
@@ -195,7 +203,7 @@ impl Layers {
 
     /// Returns layers with the same values, all of which [`Layers::cluster`] may override.
     pub(crate) fn overridable(&self) -> Self {
-        Self { values: self.values.clone(), origins: BTreeMap::new() }
+        Self { values: self.values.clone(), origins: BTreeMap::new(), machine: self.machine }
     }
 
     /// Returns the effective configuration, without [validating](Config::validate) it.
@@ -203,14 +211,21 @@ impl Layers {
     /// # Errors
     /// None in practice: every value was checked when its layer was added.
     pub fn load(self) -> Result<Loaded, ConfigError> {
-        let config = Config::deserialize(Value::Table(self.values)).map_err(|error| {
+        let Self { values, mut origins, machine } = self;
+        let mut config = Config::deserialize(Value::Table(values.clone())).map_err(|error| {
             ConfigError::BadValue {
                 origin: "all layers".to_owned(),
                 key: String::new(),
                 message: error.message().to_owned(),
             }
         })?;
-        Ok(Loaded { config, origins: self.origins })
+        if let Some(machine) = machine {
+            let chosen = config.size_for(machine, &|key| value_at(&values, key).is_some());
+            let name = format!("for {} cores and {}", config.node.cores, config.node.memory);
+            let origin = Origin::Profile(name);
+            origins.extend(chosen.into_iter().map(|key| (key.to_owned(), origin.clone())));
+        }
+        Ok(Loaded { config, origins })
     }
 
     fn set_text(&mut self, key: &str, text: &str, origin: Origin) -> Result<(), ConfigError> {

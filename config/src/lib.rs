@@ -9,6 +9,7 @@
 //! | `table` | the macro that declares a section, and key metadata |
 //! | [`units`] | sizes (`64MiB`) and durations (`250ms`) |
 //! | [`layers`] | default < file < cluster < environment < flag, and which of them set a key |
+//! | `sizing` | the values that follow from a node's cores and memory |
 //! | `cluster` | which keys can be set for the whole cluster, and which of those need a restart |
 //! | `listeners` | further ports for TiKV's clients |
 //! | `log_filter` | the syntax of `log.level` |
@@ -34,6 +35,7 @@ mod listeners;
 mod log_filter;
 pub mod sample;
 pub mod sections;
+mod sizing;
 mod table;
 pub mod units;
 pub mod validate;
@@ -47,6 +49,7 @@ pub use sections::{
     NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
     TikvApi,
 };
+pub use sizing::{Machine, Threads};
 pub use table::{KeyInfo, Kind, SectionInfo};
 pub use units::ByteSize;
 

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 const HEADER: &str = "\
 # Configuration of a Troupe node. Every key is listed with its default; uncomment a key to change it.
+# A key that is \"sized for the node\" follows `node.cores` and `node.memory` unless it is set.
 # Sizes: \"64MiB\" or a number of bytes. Durations: \"250ms\", \"10s\", \"5m\".
 #
 # Each key can also be set by an environment variable, which overrides this file:

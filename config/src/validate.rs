@@ -7,6 +7,7 @@ use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
     RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
+use crate::sizing::{MAX_CORES, MIN_MEMORY};
 use crate::units::ByteSize;
 use crate::units::duration::to_text;
 use std::collections::BTreeSet;
@@ -140,6 +141,10 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
     let different: BTreeSet<_> = node.data.iter().collect();
     let problem = "a directory is listed twice: each Store needs its own";
     findings.require(different.len() == node.data.len(), "node.data", problem);
+    findings.within("node.cores", node.cores, 0..=MAX_CORES);
+    if node.memory.bytes() > 0 {
+        findings.size("node.memory", node.memory, MIN_MEMORY..=ByteSize(1 << 50));
+    }
 }
 
 fn address(key: &'static str, address: &str, may_be_public: bool, findings: &mut Findings) {

@@ -2,6 +2,7 @@
 use crate::boot::BootConfig;
 use crate::cli::StartArgs;
 use crate::error::CliError;
+use crate::sys::resources::Resources;
 use crate::{boot, certs, logs};
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -26,7 +27,9 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     };
     let token =
         args.token.as_deref().map(|text| JoinToken::parse(text).ok_or_else(invalid)).transpose()?;
-    let mut boot = BootConfig::load(layers(args, std::env::vars())?, token)?;
+    let mut layers = layers(args, std::env::vars())?;
+    layers.size_for(Resources::of_this_process().machine());
+    let mut boot = BootConfig::load(layers, token)?;
     boot.is_intended = args.new_cluster;
     if args.check_config {
         boot.config.validate()?;

@@ -94,10 +94,12 @@ def goal(text, is_met):
 @contextlib.contextmanager
 def cluster(troupe, folder, nodes):
     """Yields the first node, once every Region has its replicas."""
+    # Old and new builds get the same cache on every machine, and the data outgrows it.
+    cache = "--set=storage.block-cache=256MiB"
     with contextlib.ExitStack() as stack:
-        first = stack.enter_context(Node(troupe, folder, "node-1"))
+        first = stack.enter_context(Node(troupe, folder, "node-1", cache))
         for number in range(2, nodes + 1):
-            stack.enter_context(Node(troupe, folder, f"node-{number}", f"--join=127.0.0.1:{first.port}"))
+            stack.enter_context(Node(troupe, folder, f"node-{number}", cache, f"--join=127.0.0.1:{first.port}"))
 
         def is_replicated():
             regions = first.call("GET", "/v1/regions")["items"]
@@ -231,10 +233,14 @@ def restart(node, count):
 
 def memory_limit(node):
     """Returns the sum of the node's memory budgets, in MiB."""
-    text = subprocess.check_output([node.troupe, "sample-config"], text=True)
-    sizes = {name: int(size) for name, size in re.findall(r'#([\w-]+) = "(\d+)MiB"', text)}
+    values = {it["key"]: it["value"] for it in node.call("GET", "/v1/config/explain")["items"]}
+
+    def mib(key):
+        return int(values[key][:-3]) << {"MiB": 0, "GiB": 10}[values[key][-3:]]
+
+    keys = "storage.block-cache", "raft.log-memory", "limits.in-flight-bytes", "actors.recorder-bytes"
     # The column families share the memory of four write buffers.
-    return 4 * sizes["write-buffer"] + sum(sizes[it] for it in ("block-cache", "log-memory", "in-flight-bytes", "recorder-bytes"))
+    return 4 * mib("storage.write-buffer") + sum(map(mib, keys))
 
 
 def growth(options, folder, rows):

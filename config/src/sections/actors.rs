@@ -17,11 +17,13 @@ section! {
         threads: usize = 0,
         /// Number of threads for traffic between nodes, and as many again for TiKV's clients. 0 shares the
         /// main actor thread, which is faster on one or two cores.
+        /// Sized for the node.
         network_threads: usize = 1,
         /// Number of recent inputs to keep per actor for crash reports. 0 keeps none.
         recorder_inputs: usize = 64,
         /// Memory for recording the last steps of all Region replicas on a node, so that they can be
         /// replayed. Such recordings contain keys and values. 0 turns them off.
+        /// Sized for the node.
         recorder_bytes: ByteSize = ByteSize::mib(64),
         /// A node with TLS makes those recordings only if this is set. Otherwise it records only the
         /// names and times of inputs.

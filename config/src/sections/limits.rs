@@ -51,6 +51,7 @@ section! {
         /// Maximum total size of a node's open interactive transactions, counted as for
         /// `txn-session-bytes`. At the limit, steps that need more memory are rejected as busy. At
         /// least `txn-session-bytes`.
+        /// Sized for the node.
         txn_open_bytes: ByteSize = ByteSize::mib(256),
         /// Maximum size of a non-streamed HTTP body or of a TiKV request. At least `batch-bytes`, and at least 4/3 of
         /// `txn-bytes` to allow for base64.
@@ -81,6 +82,7 @@ section! {
         /// are rejected as busy, unless they need 64KiB or less. Requests waiting for locks may
         /// hold a quarter of the budget. At least `body`, and at least 4/3 of `read-bytes` to allow
         /// for base64. One response to a TiKV client at a time may take up to four times as much.
+        /// Sized for the node.
         in_flight_bytes: ByteSize = ByteSize::mib(256),
     }
 }
@@ -89,6 +91,7 @@ section! {
     /// HTTP gateway.
     HttpConfig as "http" {
         /// Number of HTTP worker threads. 1 to 256.
+        /// Sized for the node.
         workers: usize = 2,
         /// Maximum number of connections per worker. At the limit, a new connection evicts one that
         /// is idle or whose client has stalled for a second. If all are busy, 16 more are accepted,

@@ -1,12 +1,13 @@
 //! Node, cluster and logging settings.
 use crate::listeners::TikvListener;
 use crate::table::section;
+use crate::units::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 section! {
-    /// This node: addresses, data directories, labels.
+    /// This node: addresses, data directories, labels, size.
     NodeConfig as "node" {
         /// Listen address of the JSON API, as `host:port`. A non-loopback host requires `certs` or `insecure`.
         http_address: String = "127.0.0.1:20180".to_owned(),
@@ -34,6 +35,12 @@ section! {
         /// Allow addresses that other machines can reach, without `certs`. Anyone who can connect can
         /// then read, change and destroy all data.
         insecure: bool = false,
+        /// Number of cores to size the node for. Up to 4096; 0 means those of the machine, or its
+        /// container's limit.
+        cores: usize = 0,
+        /// Total memory to size the node for; its caches and buffers take up to three quarters. At least
+        /// 256MiB; 0 means that of the machine, or its container's limit. Set it if the machine is shared.
+        memory: ByteSize = ByteSize(0),
     }
 }
 

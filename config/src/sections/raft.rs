@@ -56,6 +56,7 @@ section! {
         log_keep_bytes: ByteSize = ByteSize::mib(64),
         /// Memory budget per Store for log entries not yet persisted, sent or applied. Above it,
         /// writes are throttled. At least `max-entry-bytes`.
+        /// Sized for the node.
         log_memory: ByteSize = ByteSize::mib(256),
         /// Deprecated, and without effect: `log-memory` limits the caches of all Regions together.
         log_cache_bytes: ByteSize = ByteSize::mib(8),

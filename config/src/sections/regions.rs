@@ -11,8 +11,9 @@ section! {
         split_size: ByteSize = ByteSize::mib(256),
         /// A Region that holds more keys than this is split. At least 10.
         split_keys: u64 = 2_560_000,
-        /// A Region that receives more requests per second than this for `split-load-for` is split.
-        /// 0 turns this off.
+        /// A Region that receives more requests per second than this for `split-load-for` is split,
+        /// if that would relieve a saturated thread or node. With a limit below the default, it is split
+        /// regardless. 0 turns this off.
         split_requests: u64 = 3000,
         /// Like `split-requests`, for the bytes read and written per second.
         split_traffic: ByteSize = ByteSize::mib(30),

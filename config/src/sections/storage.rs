@@ -7,10 +7,13 @@ section! {
     /// Storage engines and Raft logs. Each Store has its own.
     StorageConfig as "storage" {
         /// Size of the cache for data read from disk. At least 1MiB.
+        /// Sized for the node.
         block_cache: ByteSize = ByteSize::mib(256),
         /// Size at which writes buffered in memory are flushed to a file. At least 1MiB.
+        /// Sized for the node.
         write_buffer: ByteSize = ByteSize::mib(32),
         /// Number of threads for flushes and compactions. 1 to 64.
+        /// Sized for the node.
         background_jobs: u32 = 2,
         /// Disk space held in reserve, capped at 2% of the disk. When the remaining free space
         /// drops below this amount, only reads and deletes are served. 0 disables the reserve.

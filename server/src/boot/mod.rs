@@ -15,7 +15,8 @@
 //! | `health.rs` | readiness and metrics |
 //! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
-//! | `options.rs` | each component's options |
+//! | `options.rs`, `sizing.rs` | each component's options; the node's threads and budgets |
+//! | `usage.rs` | how busy the threads are, for splits by load |
 mod access;
 mod archive;
 mod audit;
@@ -31,13 +32,16 @@ mod raw_history;
 mod seeds;
 mod server;
 mod settings;
+mod sizing;
 mod strays;
 mod tikv_ports;
+mod usage;
 
 pub(crate) use identity::nodes_known_to;
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
 pub(crate) use settings::certificates;
+pub(crate) use sizing::{describe_budgets, describe_threads};
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -219,7 +223,8 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
 /// Creates the environment for one node, and starts its actor threads in the current actix system.
 #[must_use]
 pub fn environment(config: &Config) -> Env {
-    let spawner = Arc::new(ThreadSpawner::new(options::actor_threads(config)));
+    let spawner = ThreadSpawner::new(sizing::threads(config).actors);
+    let spawner = Arc::new(spawner.with_cores(sizing::cores(config)));
     let archive =
         config.node.data.first().map(|data| Arc::new(archive::FileArchive::new(data)) as _);
     let mut observer = Observer::new(crate::logs::recent(), archive);

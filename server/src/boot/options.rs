@@ -1,4 +1,5 @@
 //! Translates the configuration into each component's options.
+use super::sizing;
 use crate::node::{NewCluster, NodeOptions};
 use std::time::Duration;
 use troupe_actors::client::background::gc::{GcOptions, SWEEP_ROWS};
@@ -29,12 +30,6 @@ pub(super) fn cells(config: &Config) -> CellOptions {
         recorder_bytes: if records_data { config.actors.recorder_bytes.as_usize() } else { 0 },
         yield_after_messages: config.actors.yield_after_messages,
     }
-}
-
-/// The gateway, the network and the disk threads need the other half of the cores.
-pub(super) fn actor_threads(config: &Config) -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    if config.actors.threads == 0 { (cores / 2).clamp(1, 64) } else { config.actors.threads }
 }
 
 pub(super) fn node(config: &Config) -> NodeOptions {
@@ -117,6 +112,7 @@ fn core(config: &Config) -> CoreOptions {
 }
 
 fn store(config: &Config) -> StoreOptions {
+    let threads = sizing::threads(config);
     StoreOptions {
         core: core(config),
         times: ChoreTimes {
@@ -140,9 +136,9 @@ fn store(config: &Config) -> StoreOptions {
         max_waking: MAX_WAKING,
         space_of,
         reserve_bytes: config.storage.reserve.bytes(),
-        apply_threads: actor_threads(config),
-        read_threads: 2,
-        txn_threads: 2,
+        apply_threads: threads.actors,
+        read_threads: threads.reads,
+        txn_threads: threads.transactions,
         safe_point_trust: config.gc.safe_point_trust,
         check_interval: config.regions.check_interval,
         collect: CollectOptions {
@@ -216,12 +212,14 @@ pub(super) fn pd(config: &Config) -> PdOptions {
 pub(super) fn rocks(config: &Config) -> RocksOptions {
     // The rest is for connections and the Raft log. The demo runs three nodes in one process.
     let files = super::raise_open_files_limit() / 4 / config.node.data.len().max(1) as u64;
+    let (default, buffer) = (RocksOptions::default(), config.storage.write_buffer.bytes());
     RocksOptions {
         max_open_files: u32::try_from(files).unwrap_or(u32::MAX),
         block_cache_bytes: config.storage.block_cache.bytes(),
-        write_buffer_bytes: config.storage.write_buffer.bytes(),
+        write_buffer_bytes: buffer,
+        total_write_buffer_bytes: default.total_write_buffer_bytes.max(4 * buffer),
         max_background_jobs: u16::try_from(config.storage.background_jobs).unwrap_or(u16::MAX),
-        ..RocksOptions::default()
+        ..default
     }
 }
 
@@ -230,6 +228,7 @@ pub(super) fn raft_log(config: &Config) -> RaftLogOptions {
     RaftLogOptions {
         target_file_bytes: file,
         purge_threshold_bytes: file * 16,
+        recovery_threads: sizing::threads(config).log_recovery,
         ..RaftLogOptions::default()
     }
 }

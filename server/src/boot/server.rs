@@ -6,7 +6,7 @@ use super::late::LateStores;
 use super::raw_history;
 use super::strays::Guarded;
 use super::tikv_ports::TikvPorts;
-use super::{BootConfig, BootError, health, options, otlp, seeds, settings};
+use super::{BootConfig, BootError, health, options, otlp, seeds, settings, sizing, usage};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use actix_rt::Arbiter;
 use search::Search;
@@ -68,6 +68,9 @@ impl Server {
         listeners: Listeners,
     ) -> Result<Self, BootError> {
         let BootConfig { config, layers, tls, authority, .. } = boot.clone();
+        let (threads, budgets) =
+            (sizing::describe_threads(&config), sizing::describe_budgets(&config));
+        tracing::info!(threads, budgets, "sized the node");
         let disks = disks::open(&config, &env)?;
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::unless_joining(&config, &disks)? {
@@ -98,6 +101,11 @@ impl Server {
             env.spawner.spawn_local(Box::pin(remember));
         }
         let node = Node::start(&parts)?;
+        for store in node.stores.iter() {
+            if let Some(gauge) = usage::gauge(&env, &config, &network.directory) {
+                store.split_check.set_gauge(gauge);
+            }
+        }
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
         let search = network.search(&node, &boot, &parts.info);
         let gateway = network.start_gateway(&node, &config);

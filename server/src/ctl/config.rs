@@ -3,6 +3,7 @@ use crate::cli::OutputFormat;
 use crate::error::CliError;
 use crate::output::{Cell, column, print_list};
 use crate::start::file_and_environment;
+use crate::sys::resources::Resources;
 use serde_json::json;
 use std::path::Path;
 use troupe_config::{Layers, Loaded};
@@ -16,6 +17,7 @@ pub(super) fn check(file: &Path) -> Result<(), CliError> {
 fn load(file: Option<&Path>) -> Result<Loaded, CliError> {
     let mut layers = Layers::new();
     file_and_environment(&mut layers, file, std::env::vars())?;
+    layers.size_for(Resources::of_this_process().machine());
     Ok(layers.load()?)
 }
 

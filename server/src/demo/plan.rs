@@ -2,10 +2,11 @@
 use super::{DemoError, DemoOptions};
 use crate::certs;
 use crate::error::CliError;
+use crate::sys::resources::Resources;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use troupe_actors::transport::tls::authority;
-use troupe_config::{Config, Layers, TikvListener};
+use troupe_config::{ByteSize, Config, Layers, Machine, TikvListener};
 
 /// A node to start. The plan holds its ports until it starts.
 pub(super) struct NodePlan {
@@ -26,6 +27,7 @@ impl NodePlan {
 pub(super) fn make(options: &DemoOptions, folder: &Path) -> Result<Vec<NodePlan>, DemoError> {
     let mut plans: Vec<NodePlan> = Vec::new();
     let (mut http_port, mut grpc_port) = (options.http_port, options.grpc_port);
+    let machine = share(Resources::of_this_process().machine(), options.nodes);
     for number in 1..=options.nodes {
         let http = bind_from(http_port)?;
         let grpc = bind_from(grpc_port)?;
@@ -35,10 +37,17 @@ pub(super) fn make(options: &DemoOptions, folder: &Path) -> Result<Vec<NodePlan>
         let home = folder.join(format!("node-{number}"));
         std::fs::create_dir_all(&home)
             .map_err(|source| DemoError::Files { path: home.clone(), source })?;
-        let config = configure(options, (&http, &grpc), &home, first)?;
+        let config = configure((options, machine), (&http, &grpc), &home, first)?;
         plans.push(NodePlan { number, folder: home, config, http, grpc });
     }
     Ok(plans)
+}
+
+/// Returns one node's part of `machine`. Half of the memory is left for other programs.
+fn share(machine: Machine, nodes: u32) -> Machine {
+    let nodes = nodes.max(1);
+    let memory = machine.memory.map(|it| ByteSize(it.bytes() / 2 / u64::from(nodes)));
+    Machine { cores: machine.cores / nodes as usize, memory }
 }
 
 /// Gives each node a certificate. Returns the directory with the administrator's.
@@ -75,7 +84,7 @@ fn bind_from(from: u16) -> Result<TcpListener, DemoError> {
 }
 
 fn configure(
-    options: &DemoOptions,
+    (options, machine): (&DemoOptions, Machine),
     (http, grpc): (&TcpListener, &TcpListener),
     home: &Path,
     first: Option<String>,
@@ -93,15 +102,27 @@ fn configure(
     config.cluster.pd_replicas = config.cluster.replicas;
     config.cluster.tikv_listeners =
         vec![TikvListener::Tidb, TikvListener::V1Txn, TikvListener::V1Raw];
-    config.storage.block_cache = troupe_config::ByteSize::mib(64);
-    config.http.workers = 1;
-    config.actors.network_threads = 0;
     config.log.level.clone_from(&options.log_level);
     if options.fixed_regions {
         config = config.fixed_regions();
     }
+    // On few cores, switches between threads cost more than the threads gain.
+    if with_settings(&config, options, machine)?.node.cores <= 2 {
+        config.http.workers = 1;
+        config.actors.network_threads = 0;
+    }
+    with_settings(&config, options, machine)
+}
+
+/// Adds the user's settings, and sizes the node. It starts with exactly the result.
+fn with_settings(
+    config: &Config,
+    options: &DemoOptions,
+    machine: Machine,
+) -> Result<Config, CliError> {
     let mut layers = Layers::new();
-    layers.profile("demo", &config);
+    layers.size_for(machine);
+    layers.profile("demo", config);
     layers.environment(std::env::vars().filter(|(name, _)| !is_for_one_node(name)))?;
     crate::start::set(&mut layers, &options.settings)?;
     let config = layers.load()?.config;

@@ -79,9 +79,7 @@ pub(super) fn memory(config: &Config, memory: Option<Memory>) -> Check {
     let found =
         format!("{free} MiB available{limit}, up to {needed} MiB needed for {stores} Store(s)");
     if free < needed {
-        let advice = format!(
-            "lower storage.block-cache, raft.log-memory, limits.in-flight-bytes or limits.txn-open-bytes, or {remedy}"
-        );
+        let advice = format!("lower node.memory or the budgets that you have set, or {remedy}");
         return Check::warn("memory", found, advice);
     }
     Check::ok("memory", found)
@@ -89,11 +87,7 @@ pub(super) fn memory(config: &Config, memory: Option<Memory>) -> Check {
 
 /// Returns the memory, in MiB, that a node uses when it reaches all of its configured limits.
 pub(super) fn wanted_mib(config: &Config) -> u64 {
-    let Config { storage, raft, limits, .. } = config;
-    let engine = storage.block_cache.bytes() + 4 * storage.write_buffer.bytes();
-    let store = engine + raft.log_memory.bytes();
-    let requests = limits.in_flight_bytes.bytes() + limits.txn_open_bytes.bytes();
-    (store * config.node.data.len() as u64 + requests) >> 20
+    config.memory_budget().bytes() >> 20
 }
 
 pub(super) fn clock() -> Check {

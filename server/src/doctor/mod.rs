@@ -54,7 +54,9 @@ impl Check {
 fn config_of(args: &DoctorArgs) -> Result<Config, CliError> {
     let start =
         StartArgs { config: args.config.clone(), data: args.data.clone(), ..StartArgs::default() };
-    Ok(crate::start::layers(&start, std::env::vars())?.load()?.config)
+    let mut layers = crate::start::layers(&start, std::env::vars())?;
+    layers.size_for(Resources::of_this_process().machine());
+    Ok(layers.load()?.config)
 }
 
 /// Runs all checks and prints the results.
@@ -83,6 +85,8 @@ pub fn checks(config: &Config) -> Vec<Check> {
     let resources = Resources::of_this_process();
     checks.push(machine::cores(resources.cores));
     checks.push(machine::memory(config, resources.memory));
+    checks.push(Check::ok("threads", crate::boot::describe_threads(config)));
+    checks.push(Check::ok("budgets", crate::boot::describe_budgets(config)));
     checks.push(machine::clock());
     for directory in &config.node.data {
         checks.extend(disk::checks(directory));

@@ -58,6 +58,11 @@ fn a_wrong_or_drifting_clock_fails() {
 
 /// Checks the cores and memory of a machine with 8 cores, 16 GiB and these further files.
 fn on_machine(files: &[(&str, &str)]) -> [Check; 2] {
+    let resources = resources(files);
+    [cores(resources.cores), memory(&Config::default(), resources.memory)]
+}
+
+fn resources(files: &[(&str, &str)]) -> Resources {
     let root = tempfile::tempdir().unwrap();
     let info = [("proc/meminfo", "MemTotal: 16777216 kB\nMemAvailable:    8388608 kB\n")];
     for (name, text) in files.iter().chain(&info) {
@@ -65,8 +70,7 @@ fn on_machine(files: &[(&str, &str)]) -> [Check; 2] {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
-    let resources = Resources::read(root.path(), 8.0);
-    [cores(resources.cores), memory(&Config::default(), resources.memory)]
+    Resources::read(root.path(), 8.0)
 }
 
 const V1_MOUNTS: &str = "1 0 0:1 /docker/a /cg/cpu ro - cgroup cgroup rw,cpu,cpuacct\n\
@@ -117,6 +121,14 @@ fn the_limits_of_a_container_or_its_parent_count() {
             memory.found.starts_with("510 MiB available within a limit of 512 MiB"),
             "{memory:?}"
         );
+    }
+    for resources in [resources(&v1), resources(&v2)] {
+        let mut layers = troupe_config::Layers::new();
+        layers.size_for(resources.machine());
+        let config = layers.load().unwrap().config;
+        assert_eq!(memory(&config, resources.memory).verdict, Verdict::Ok, "a sized node fits");
+        assert!(crate::boot::describe_threads(&config).starts_with("for 1 core(s): 1 for actors"));
+        assert!(crate::boot::describe_budgets(&config).starts_with("for 512MiB: 64MiB for req"));
     }
 }
 

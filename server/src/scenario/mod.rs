@@ -151,7 +151,10 @@ async fn run_one(
     let folder = folder(&scenario.name, args.work_dir.as_deref())?;
     let program =
         std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
-    let options = [header.options.clone(), ports(slot)].concat();
+    // Scenarios check limits on memory and connections, which must not follow the machine.
+    let limits = ["node.memory=2GiB", "storage.block-cache=64MiB", "http.workers=1"];
+    let limits = Vec::from(limits.map(|it| format!("--set={it}")));
+    let options = [limits, header.options.clone(), ports(slot)].concat();
     // Dropping the cluster kills it, also if a signal cancels this future.
     let mut cluster =
         Cluster::start(program, (header.nodes, header.regions), &options, folder.path())?;

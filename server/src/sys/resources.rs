@@ -1,6 +1,7 @@
 //! The cores and memory that this process may use. A container or a systemd unit limits them with
 //! control groups, of which `/proc/meminfo` knows nothing.
 use std::path::{Path, PathBuf};
+use troupe_config::{ByteSize, Machine};
 
 /// What this process may use.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,6 +26,12 @@ impl Resources {
     pub(crate) fn of_this_process() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self::read(Path::new("/"), cores as f64)
+    }
+
+    /// Returns what a node should size itself for.
+    pub(crate) fn machine(self) -> Machine {
+        let memory = self.memory.map(|it| ByteSize(it.total));
+        Machine { cores: (self.cores as usize).max(1), memory }
     }
 
     /// Reads `proc` and the control groups below `root`, for a process that can run on `cores`.

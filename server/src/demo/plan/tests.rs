@@ -1,6 +1,5 @@
 //! Tests of the demo's node configuration.
 use super::*;
-use troupe_config::ByteSize;
 
 fn options(nodes: u32, settings: &[&str]) -> DemoOptions {
     DemoOptions {
@@ -43,6 +42,22 @@ fn settings_override_the_demo_on_every_node() {
     }
     let error = configs(&options(1, &["regions.split-sise=32MiB"])).unwrap_err();
     assert!(error.to_string().contains("regions.split-size"), "{error}");
+}
+
+#[test]
+fn the_nodes_divide_the_machine() {
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let size = |cores, settings: &[&str]| {
+        let machine = share(Machine { cores, memory: Some(ByteSize::mib(12 << 10)) }, 3);
+        let options = options(3, settings);
+        let it = configure((&options, machine), (&socket, &other), Path::new("a"), None).unwrap();
+        (it.node.cores, it.http.workers, it.actors.network_threads, it.storage.block_cache)
+    };
+    assert_eq!(size(2, &[]), (1, 1, 0, ByteSize::mib(576)));
+    assert_eq!(size(24, &[]), (8, 4, 2, ByteSize::mib(576)));
+    let settings = ["node.cores=16", "storage.block-cache=256MiB"];
+    assert_eq!(size(2, &settings), (16, 8, 4, ByteSize::mib(256)));
 }
 
 #[test]

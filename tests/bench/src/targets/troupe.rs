@@ -15,7 +15,9 @@ pub(super) async fn start(
     settings: &[String],
     folder: &Path,
 ) -> Result<Servers, CliError> {
-    let mut options = vec!["--fixed-regions".to_owned()];
+    // A cache that followed the machine would make results from different machines incomparable.
+    let mut options =
+        vec!["--fixed-regions".to_owned(), "--set=storage.block-cache=64MiB".to_owned()];
     options.extend(settings.iter().map(|setting| format!("--set={setting}")));
     options.extend((name == TargetName::TroupeTls).then(|| "--tls".to_owned()));
     let mut cluster =
