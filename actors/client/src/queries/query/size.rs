@@ -12,8 +12,8 @@ use troupe_types::{KeyRange, Moment};
 
 /// The fixed costs of scanning a row and of finding it through an index, in bytes of a document
 /// that take as long to read and parse.
-const SCAN_COST_BYTES: u64 = 150;
-const LOOKUP_COST_BYTES: u64 = 1800;
+const SCAN_COST_BYTES: u64 = 250;
+const LOOKUP_COST_BYTES: u64 = 4500;
 /// A count returns one row in this many. A limit on those then makes it stop at about the right place.
 const SAMPLE_ROWS: u64 = 32;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
