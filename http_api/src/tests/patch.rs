@@ -180,3 +180,16 @@ async fn an_interactive_transaction_patches_once_all_nodes_can() {
     gateway.ok("", &format!("POST /v1/txns/{txn}/commit"), "").await;
     assert_eq!(stored(&gateway, "a").await, r#"{"stock":0}"#);
 }
+
+/// Generated clients fail to omit a body that has a type, and to fill an object without free fields.
+#[test]
+fn generated_clients_can_send_any_patch_or_none() {
+    let document = serde_json::to_value(crate::openapi::document("1.2.3", false)).unwrap();
+    let body = &document["paths"]["/v1/kv/keys/{key}"]["patch"]["requestBody"];
+    assert_eq!(body["required"], false);
+    let schemas = &document["components"]["schemas"];
+    let fields = schemas["PatchBody"].as_object().unwrap();
+    assert!(fields.keys().all(|name| name == "description"), "{fields:?}");
+    assert!(schemas["MergePatch"]["additionalProperties"].is_object(), "{}", schemas["MergePatch"]);
+    assert_eq!(schemas["PatchStep"]["required"], json!(["key"]));
+}

@@ -4,22 +4,17 @@ use crate::json::bytes::{BytesIn, BytesOut};
 use crate::json::reply::Decimal;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The body of a PATCH.
+/// A `MergePatch`, or an array of `PatchOpIn`, which take effect in order, and all or not at all.
+// With any narrower schema, a client from openapi-python-client cannot omit the body to set only `ttl`.
 #[derive(ToSchema)]
-#[serde(untagged)]
-pub enum PatchBody {
-    /// Operations, which take effect in order, and all or not at all.
-    Ops(Vec<PatchOpIn>),
-    /// A JSON Merge Patch (RFC 7396): the fields to set. `null` removes a field.
-    Merge(MergePatch),
-}
+pub struct PatchBody(pub serde_json::Value);
 
 /// A JSON Merge Patch (RFC 7396): the fields to set. `null` removes a field.
 #[derive(ToSchema)]
-#[schema(value_type = Object)]
-pub struct MergePatch(pub String);
+pub struct MergePatch(pub BTreeMap<String, serde_json::Value>);
 
 /// An operation of JSON Patch (RFC 6902), `increment` or `merge`. A `test` needs `value`, `exists` or
 /// another comparison; all that it has must hold.
@@ -112,7 +107,7 @@ pub struct PatchStep {
     pub ops: Option<Vec<PatchOpIn>>,
     /// Fields to set after `ops`.
     #[serde(default, deserialize_with = "json_text")]
-    #[schema(value_type = Option<MergePatch>)]
+    #[schema(value_type = MergePatch)]
     pub merge: Option<String>,
     /// Treat a missing key as `{}`.
     #[serde(default)]
