@@ -124,11 +124,19 @@ impl Reader {
         };
         let head = &text.bytes()[start..text.bytes().len().min(start + HEAD_BYTES)];
         let may_grow = head.len() < HEAD_BYTES && !text.has_ended;
+        let documents = (!settings.key.is_empty()).then_some(Format::Documents);
         let json = match (head[0], head[1..].trim_ascii_start()) {
             _ if settings.delimiter.is_some() || !settings.columns.is_empty() => None,
             (b'[' | b'{', []) if may_grow => return Ok(Step::NeedsInput),
-            // A title in brackets, or a column's name.
-            (b'[', [next, ..]) if next.is_ascii_alphabetic() => None,
+            (b'[', rest @ [next, ..]) if next.is_ascii_alphabetic() => {
+                let end = rest.iter().position(|byte| matches!(byte, b',' | b']'));
+                if end.is_none() && may_grow {
+                    return Ok(Step::NeedsInput);
+                }
+                // Any other word is a title in brackets, or a column's name.
+                let word = end.map(|end| rest[..end].trim_ascii_end());
+                matches!(word, Some(b"null" | b"true" | b"false")).then_some(documents)
+            }
             (b'{', rest) if settings.key.is_empty() => {
                 let names = [&b"\"header\""[..], b"\"kvs\"", b"\"count\""];
                 if may_grow && names.iter().any(|name| name.starts_with(rest)) {
@@ -136,7 +144,7 @@ impl Reader {
                 }
                 Some(names.iter().any(|name| rest.starts_with(name)).then_some(Format::Etcd))
             }
-            (b'[' | b'{', _) => Some((!settings.key.is_empty()).then_some(Format::Documents)),
+            (b'[' | b'{', _) => Some(documents),
             _ => None,
         };
         self.parser = match json {

@@ -5,6 +5,7 @@ use super::number::{self, Decimal};
 use crate::error::{Cause, Error, quoted};
 use crate::json::syntax::string;
 use crate::notes::Notes;
+use std::net::Ipv4Addr;
 
 pub(super) struct Column {
     pub(super) name: String,
@@ -23,7 +24,11 @@ impl Column {
         let values = cells.map(|(_, cell)| cell).filter(|cell| !number::is_missing(cell));
         let is_typed = |cell: &&str| number::is_number(cell) || number::boolean(cell).is_some();
         let (all, typed) = (values.clone().count(), values.clone().filter(is_typed).count());
-        let is_text = values.clone().any(number::is_code) || (all > 0 && typed * 2 <= all);
+        // With decimal commas, `192.168.100.200` is also a number.
+        let addresses = values.clone().filter(|cell| cell.parse::<Ipv4Addr>().is_ok()).count();
+        let is_text = values.clone().any(number::is_code)
+            || (all > 0 && typed * 2 <= all)
+            || addresses * 2 > all;
         let decimal = values.filter(|_| !is_text).find_map(number::proven_mark);
         Self { name, position, is_text, decimal }
     }

@@ -62,7 +62,10 @@ impl Layout {
         let is_export = names[0] == KEY_COLUMN && key == [Some(0)];
 
         let rows = &sample.rows[header.map_or(0, |at| at + 1)..];
-        let rows = Vec::from_iter(rows.iter().filter(|row| !is_remark(&row.record, width)));
+        let is_data = |record: &Record| {
+            !is_remark(record, width) && !repeats_header(record, &names[..width], String::as_str)
+        };
+        let rows = Vec::from_iter(rows.iter().filter(|row| is_data(&row.record)));
         let mut columns = Vec::new();
         for (at, name) in names.iter().enumerate() {
             let name = if is_export { unguarded(name) } else { name };
@@ -161,6 +164,10 @@ impl Layout {
             notes.add("comment", line, || "comments such as this line were skipped".to_owned());
             return Ok(false);
         }
+        if repeats_header(record, &self.columns[..width], |it| &it.name) && !self.is_export {
+            notes.add("header", line, || "repeated headers such as this one were skipped".into());
+            return Ok(false);
+        }
         if filled > self.columns.len() || (cells.len() == 1 && width > 1) {
             let message = format!(
                 "the header has {width} cells, but this row has {filled}; put quotes around a cell \
@@ -205,7 +212,7 @@ impl Layout {
 /// Names the columns that have no name, and checks all.
 fn unique_names(cells: &[String], line: u64) -> Result<Vec<String>, Error> {
     let name = |(at, cell): (usize, &String)| match cell.trim() {
-        "" => format!("column_{}", at + 1),
+        "" => unnamed(at),
         name => name.replace("\r\n", "\n"),
     };
     let (names, mut seen) = (Vec::from_iter(cells.iter().enumerate().map(name)), BTreeSet::new());
@@ -240,6 +247,26 @@ fn share_decimal_mark(columns: &mut [Column], delimiter: u8, given: Option<Decim
 fn is_remark(record: &Record, width: usize) -> bool {
     let first = &record.cells[0];
     record.cells.len() < width && (first.starts_with("# ") || first.starts_with("```"))
+}
+
+/// Returns whether a record is the header again, as in joined files and reports with pages. In a
+/// single column, the name may as well be a value.
+fn repeats_header<T>(record: &Record, columns: &[T], name: fn(&T) -> &str) -> bool {
+    // A byte order mark also hides the quotes after it from the splitter.
+    let is_same = |(at, (cell, column)): (usize, (&String, &T))| match cell
+        .trim_matches(['\u{feff}', '"', ' '])
+    {
+        "" => name(column) == unnamed(at),
+        cell => name(column) == cell,
+    };
+    columns.len() > 1
+        && record.width() == columns.len()
+        && record.cells.iter().zip(columns).enumerate().all(is_same)
+}
+
+/// Returns the name for a column without one.
+fn unnamed(index: usize) -> String {
+    format!("column_{}", index + 1)
 }
 
 fn is_total(cell: &str) -> bool {

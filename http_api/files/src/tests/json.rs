@@ -123,3 +123,13 @@ fn a_document_with_flags_is_not_a_dump_of_consul() {
 fn one_word_is_bad_json() {
     assert_eq!(read("x", Options::default()).error.unwrap().cause, crate::Cause::Json);
 }
+
+#[test]
+fn an_array_that_starts_with_a_word_is_not_a_table() {
+    for word in ["null", "true", "false"] {
+        let expected = [document("1", word), document("2", r#"{"id":1}"#)];
+        assert_eq!(rows(format!("[ {word} ,{{\"id\":1}}]"), by("@row")), expected);
+        assert_eq!(rows(format!("[{word}]"), by("@row")), expected[..1]);
+    }
+    assert_eq!(rows("[nullable],x\n1,2", by("x")), [document("2", r#"{"[nullable]":1,"x":2}"#)]);
+}

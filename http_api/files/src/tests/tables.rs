@@ -132,3 +132,26 @@ fn options_describe_other_tables() {
         assert!(options.check(1).is_err(), "{options:?}");
     }
 }
+
+#[test]
+fn a_repeated_header_is_not_a_document() {
+    for (header, before) in [("id,x", ""), ("\u{feff}\"id\",\"x\"", ""), (",id,x", ",")] {
+        let file = format!("{header}\n{before}a,1\n{header}\n{header}\n{before}id,2\n");
+        let read = read(file, by("id"));
+        let expected =
+            [document("a", r#"{"id":"a","x":1}"#), document("id", r#"{"id":"id","x":2}"#)];
+        assert_eq!((read.rows, read.error), (expected.to_vec(), None));
+        assert_eq!(read.notes, ["line 3: repeated headers such as this one were skipped"]);
+    }
+    assert_eq!(column("x\nx", by("x")), ["\"x\""]);
+    assert_eq!(column("_key,x\n_key,x", Options::default()), ["\"x\""]);
+}
+
+#[test]
+fn addresses_are_not_numbers_with_thousands() {
+    let addresses = "id;y;x\n1;0,5;192.168.100.200\n2;1;192.168.100.201\n3;2;10.0.0.1";
+    let expected = ["\"192.168.100.200\"", "\"192.168.100.201\"", "\"10.0.0.1\""];
+    assert_eq!(column(addresses, by("id")), expected);
+    let amounts = "id;y;x\n1;0,5;1.200.100.100\n2;1;2.500.000.000";
+    assert_eq!(column(amounts, by("id")), ["1200100100", "2500000000"]);
+}
