@@ -31,13 +31,26 @@ impl DocumentChange {
                 .collect(),
             None => vec![None; indexes.len()],
         };
-        let pairs = entries(&self.before).into_iter().zip(entries(&self.after));
-        let changed = pairs.zip(&indexes).filter(|((old, new), _)| old != new);
-        changed
-            .flat_map(|((old, new), index)| {
+        let mutations = |before: &Option<TxnRow>, skips_unchanged: bool| {
+            let pairs = entries(before).into_iter().zip(entries(&self.after)).zip(&indexes);
+            let changed = pairs.filter(|((old, new), _)| old != new || !skips_unchanged);
+            Vec::from_iter(changed.flat_map(|((old, new), index)| {
                 replace(old, new.filter(|_| index.state.upkeep() == Upkeep::DeleteAndPut))
-            })
-            .collect()
+            }))
+        };
+        let is_marked = |row: &&TxnRow| {
+            troupe_coprocessor::without_byte_order_mark(&row.value).len() < row.value.len()
+        };
+        let Some(marked) = self.before.as_ref().filter(is_marked) else {
+            return mutations(&self.before, true);
+        };
+        // Older builds give a document with a byte order mark the entry of one that is not JSON.
+        let not_json = Some(TxnRow { value: Bytes::new(), ..marked.clone() });
+        let mut all = mutations(&self.before, false);
+        all.extend(mutations(&not_json, false));
+        all.sort_by(|a, b| a.key.cmp(&b.key));
+        all.dedup_by(|a, b| a.key == b.key);
+        all
     }
 }
 
