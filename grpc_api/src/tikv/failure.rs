@@ -299,6 +299,7 @@ pub(super) fn key_error(cause: TxnError, view: View) -> KeyError {
         | TxnError::SnapshotGone { .. }
         | TxnError::LockIfExistsNeedsValues { .. }
         | TxnError::GenerationPassed { .. }
+        | TxnError::Duplicate { .. }
         | TxnError::NotAnInteger { .. }
         | TxnError::ReplyTooLong { .. } => error.abort = text,
     }

@@ -14,6 +14,9 @@ pub struct ClientHints {
     pub restarts_after_wait: bool,
     /// The command may store values on a disk that is short of space, but not on a full one.
     pub may_use_reserve: bool,
+    /// The reply to a lock request leaves out its values if they exceed
+    /// [`SMALL_VALUE`](crate::command::SMALL_VALUE) together.
+    pub small_values_only: bool,
     /// Identifies the statement behind a lock request while it waits.
     pub tag: Bytes,
 }
@@ -22,6 +25,9 @@ impl ClientHints {
     /// Returns whether a Store would act on any of them.
     #[must_use]
     pub fn concern_store(&self) -> bool {
-        self.restarts_after_wait || self.may_use_reserve || !self.tag.is_empty()
+        self.restarts_after_wait
+            || self.may_use_reserve
+            || self.small_values_only
+            || !self.tag.is_empty()
     }
 }

@@ -1,23 +1,25 @@
 //! The actor that drives [`super::core::SchedulerCore`]. See `mod.rs` for an overview, `messages.rs`
 //! for its messages and `execute.rs` for command execution.
+use super::ConcurrencyManager;
 use super::core::{Input, Output, SchedulerCore, SchedulerOptions};
 use super::execute::{Execute, Executor, Job};
 use super::flights::Flights;
 use super::messages::{SchedulerMessage, Waiter};
-use super::{ConcurrencyManager, SchedulerHandle};
+use super::shards::Common;
 use crate::deadlock::DetectorCaller;
 use crate::router::Router;
 use crate::store::TxnSafePoint;
 use crate::store::space::DiskSpace;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
-use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
+use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Port};
 use troupe_runtime::env::{Env, Worker};
 use troupe_runtime::registry::ActorId;
-use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
+use troupe_runtime::shard::Shard;
+use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise_at};
 use troupe_runtime::trace;
 use troupe_storage::engine::KvEngine;
 use troupe_transport::node::PdCaller;
@@ -36,6 +38,10 @@ pub(super) const PD_TIMEOUT: Duration = Duration::from_secs(2);
 const DETECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of commands per worker job.
 const JOB_COMMANDS: usize = 16;
+/// Waking a worker and being woken by it costs more than a small command. So the scheduler runs
+/// commands for this many keys of each batch itself, unless they need the disk.
+const OWN_KEYS: usize = 32;
+const OWN_COMMAND_BYTES: usize = 32 << 10;
 
 /// The scheduler's dependencies and settings.
 #[derive(Clone)]
@@ -61,12 +67,16 @@ pub struct SchedulerParts {
     pub policy: Policy,
 }
 
-/// Starts a Store's scheduler under `parent`, on the caller's arbiter.
-#[must_use]
-pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
+/// Starts one shard under `parent`, on the thread of its Regions.
+pub(super) fn start_shard(
+    parts: SchedulerParts,
+    parent: ActorId,
+    shard: Shard,
+    common: Arc<Common>,
+) -> (Port<SchedulerMessage>, Arc<Flights>) {
     let slot = MailboxSlot::empty();
     let flights = Arc::new(Flights::default());
-    let handle = SchedulerHandle { port: slot.port(), flights: flights.clone() };
+    let handle = (slot.port(), flights.clone());
     let env = parts.env.clone();
     let executor = Arc::new(Executor {
         store: parts.store,
@@ -81,7 +91,8 @@ pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
         scheduler: slot.port(),
     });
     // The scheduler runs as long as its Store, so no stop handle is needed.
-    let _ = supervise(&env, parent, Spec { parts, executor, builder: Arc::default(), slot });
+    let _ =
+        supervise_at(&env, (parent, shard.index), Spec { parts, executor, shard, common, slot });
     handle
 }
 
@@ -90,8 +101,8 @@ pub struct TxnScheduler {
     core: SchedulerCore<Waiter>,
     parts: SchedulerParts,
     executor: Arc<Executor>,
-    /// The threads that build sorted files. They start with the first ingestion.
-    builder: Arc<OnceLock<Arc<dyn Worker>>>,
+    shard: Shard,
+    common: Arc<Common>,
     out: Vec<Output<Waiter>>,
     /// Commands to execute at the end of this batch.
     jobs: Vec<Job>,
@@ -100,8 +111,6 @@ pub struct TxnScheduler {
     /// The earliest scheduled wake-up.
     wake_at: Option<Moment>,
     doubt_check_scheduled: bool,
-    /// Sequence number of the last report to the deadlock detector.
-    reports_sent: u64,
 }
 
 impl TxnScheduler {
@@ -145,9 +154,25 @@ impl TxnScheduler {
         let SchedulerParts { env, store, pd, threads, .. } = &self.parts;
         // At normal priority, because other clients may be waiting for the piece's latch.
         let start = || env.spawner.worker(&format!("s{store}-build"), *threads);
-        let builder = self.builder.get_or_init(start).clone();
+        let builder = self.common.builder.get_or_init(start).clone();
         // Not a task of this actor, because the job must end even if the actor crashes.
         env.spawner.spawn_local(Box::pin(self.executor.clone().ingest(job, builder, pd.clone())));
+    }
+
+    /// Runs the small commands whose rows are in memory, and returns all others.
+    fn run_small_commands(&self, jobs: Vec<Job>) -> Vec<Job> {
+        let mut keys_left = OWN_KEYS;
+        let run = |job: Job| {
+            let command = &job.task.command;
+            // A command without keys covers a whole Region.
+            let keys = if keys_left > 0 { command.keys().len() } else { 0 };
+            if !(1..=keys_left).contains(&keys) || command.approximate_bytes() > OWN_COMMAND_BYTES {
+                return Some(job);
+            }
+            keys_left -= keys;
+            self.executor.run_in_memory(job)
+        };
+        jobs.into_iter().filter_map(run).collect()
     }
 
     fn plan_wake(&mut self, cx: &mut Cx<'_, Self>) {
@@ -169,9 +194,9 @@ impl TxnScheduler {
         if self.wait_changes.is_empty() {
             return;
         }
-        self.reports_sent += 1;
+        let number = self.common.next_report();
         let changes = std::mem::take(&mut self.wait_changes);
-        let report = WaitReport { changes, store: self.parts.store, number: self.reports_sent };
+        let report = WaitReport { changes, store: self.parts.store, number };
         let deadline = cx.now().after(DETECT_TIMEOUT);
         let asked = self.parts.detector.detect(DetectRequest::Report(report), deadline);
         let scheduler = self.executor.scheduler.clone();
@@ -269,7 +294,9 @@ impl ActorBehavior for TxnScheduler {
 
     /// Picks up replicas that became leader before this incarnation started.
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
-        for (_, handle) in self.parts.router.list() {
+        let shard = self.shard;
+        let own = |it: &crate::router::PeerHandle| shard.owns(it.region.get()).then(|| it.clone());
+        for handle in self.parts.router.list_with(own) {
             let delegate = handle.view.delegate();
             if let Some(delegate) = delegate.filter(|delegate| delegate.may_serve) {
                 let region = Box::new(Region::clone(&delegate.region));
@@ -280,7 +307,10 @@ impl ActorBehavior for TxnScheduler {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.report_waits(cx);
-        let mut jobs = std::mem::take(&mut self.jobs);
+        let elsewhere = self.common.waiters_beside(self.shard, self.core.waits().len());
+        self.core.limit_waits(self.parts.options.waits.saturating_sub(elsewhere));
+        let jobs = std::mem::take(&mut self.jobs);
+        let mut jobs = self.run_small_commands(jobs);
         let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);
         while !jobs.is_empty() {
             let rest = jobs.split_off(share.min(jobs.len()));
@@ -303,7 +333,8 @@ impl ActorBehavior for TxnScheduler {
 struct Spec {
     parts: SchedulerParts,
     executor: Arc<Executor>,
-    builder: Arc<OnceLock<Arc<dyn Worker>>>,
+    shard: Shard,
+    common: Arc<Common>,
     slot: MailboxSlot<TxnScheduler>,
 }
 
@@ -311,7 +342,7 @@ impl ChildSpec for Spec {
     type Actor = TxnScheduler;
 
     fn name(&self) -> String {
-        format!("store-{}/txn-scheduler", self.parts.store)
+        self.shard.name(&format!("store-{}/txn-scheduler", self.parts.store))
     }
 
     fn policy(&self) -> Policy {
@@ -339,14 +370,13 @@ impl ChildSpec for Spec {
             core: SchedulerCore::new(self.parts.options, first_id),
             parts: self.parts.clone(),
             executor: self.executor.clone(),
-            builder: self.builder.clone(),
+            shard: self.shard,
+            common: self.common.clone(),
             out: Vec::new(),
             jobs: Vec::new(),
             wait_changes: Vec::new(),
             wake_at: None,
             doubt_check_scheduled: false,
-            // Start above the numbers used by earlier incarnations, even across node restarts.
-            reports_sent: self.parts.env.clock.unix().get() << 20,
         })
     }
 

@@ -22,6 +22,7 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use troupe_types::key::successor;
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView};
@@ -30,23 +31,28 @@ use troupe_types::{Key, KeyRange, Timestamp};
 /// A Store's `max_ts` and published locks, shared by its readers and transaction commands.
 #[derive(Debug, Default)]
 pub struct ConcurrencyManager {
-    max_ts: AtomicU64,
+    max_ts: Arc<AtomicU64>,
     /// Number of published locks. Lets readers skip the mutex when there are none.
-    count: AtomicUsize,
-    published: Mutex<Published>,
+    count: Arc<AtomicUsize>,
+    published: Arc<Mutex<Published>>,
+    /// The scheduler's shard whose locks this handle publishes, replaces and withdraws.
+    shard: usize,
 }
+
+/// A key, and the shard whose latch on it guards the lock.
+type Place = (Key, usize);
 
 #[derive(Debug, Default)]
 struct Published {
-    locks: BTreeMap<Key, LockInfo>,
+    locks: BTreeMap<Place, LockInfo>,
     /// The sorted keys of each ingestion. The lock on the first key stands for them all.
-    runs: Vec<Vec<Key>>,
+    runs: BTreeMap<Place, Vec<Key>>,
 }
 
 impl Published {
     /// Returns the runs that block `view`, each with its lock.
     fn runs_blocking(&self, view: &ReadView) -> impl Iterator<Item = (&[Key], &LockInfo)> {
-        let all = self.runs.iter().filter_map(|run| Some((&run[..], self.locks.get(&run[0])?)));
+        let all = self.runs.iter().filter_map(|(at, run)| Some((&run[..], self.locks.get(at)?)));
         all.filter(move |(_, lock)| blocks(lock, view))
     }
 }
@@ -57,6 +63,17 @@ fn lock_on((key, lock): (&Key, &LockInfo)) -> LockInfo {
 }
 
 impl ConcurrencyManager {
+    /// Returns a handle on the same state, which cannot replace or withdraw the locks of other shards.
+    #[must_use]
+    pub fn for_shard(&self, shard: usize) -> Self {
+        let (max_ts, count) = (self.max_ts.clone(), self.count.clone());
+        Self { max_ts, count, published: self.published.clone(), shard }
+    }
+
+    fn place(&self, key: &Key) -> Place {
+        (key.clone(), self.shard)
+    }
+
     /// Returns the highest timestamp that was read at or fetched from PD for a new leader.
     #[must_use]
     pub fn max_ts(&self) -> Timestamp {
@@ -83,7 +100,7 @@ impl ConcurrencyManager {
     pub fn publish(&self, locks: impl IntoIterator<Item = LockInfo>) {
         let published = &mut self.published.lock().locks;
         for lock in locks {
-            published.insert(lock.key.clone(), lock);
+            published.insert(self.place(&lock.key), lock);
         }
         self.count.store(published.len(), Ordering::SeqCst);
     }
@@ -91,18 +108,18 @@ impl ConcurrencyManager {
     /// Publishes `lock` on all of the sorted `keys`, until it is withdrawn from the first.
     pub fn publish_run(&self, lock: LockInfo, keys: Vec<Key>) {
         assert!(keys.first() == Some(&lock.key), "a run starts with the key of its lock");
-        self.published.lock().runs.push(keys);
+        self.published.lock().runs.insert(self.place(&lock.key), keys);
         self.publish([lock]);
     }
 
     /// Atomically replaces the published locks on `keys` with `locks`.
     pub fn replace(&self, keys: &[Key], locks: Vec<LockInfo>) {
         let Published { locks: published, runs } = &mut *self.published.lock();
-        runs.retain(|run| !keys.contains(&run[0]));
-        for key in keys {
-            published.remove(key);
+        for place in keys.iter().map(|key| self.place(key)) {
+            runs.remove(&place);
+            published.remove(&place);
         }
-        published.extend(locks.into_iter().map(|lock| (lock.key.clone(), lock)));
+        published.extend(locks.into_iter().map(|lock| (self.place(&lock.key), lock)));
         self.count.store(published.len(), Ordering::SeqCst);
     }
 
@@ -119,7 +136,8 @@ impl ConcurrencyManager {
         }
         let published = self.published.lock();
         let in_run = published.runs_blocking(view).find(|(run, _)| run.binary_search(key).is_ok());
-        let own = published.locks.get(key).filter(|lock| blocks(lock, view));
+        let from_key = published.locks.range((key.clone(), 0)..).map(|(_, lock)| lock);
+        let own = from_key.take_while(|lock| lock.key == *key).find(|lock| blocks(lock, view));
         own.or(in_run.map(|(_, lock)| lock)).map(|lock| lock_on((key, lock)))
     }
 
@@ -136,10 +154,11 @@ impl ConcurrencyManager {
         }
         let end = match range.end.is_empty() {
             true => Bound::Unbounded,
-            false => Bound::Excluded(range.end.clone()),
+            false => Bound::Excluded((range.end.clone(), 0)),
         };
         let published = self.published.lock();
-        let mut inside = published.locks.range((Bound::Included(range.start.clone()), end));
+        let inside = published.locks.range((Bound::Included((range.start.clone(), 0)), end));
+        let mut inside = inside.map(|((key, _), lock)| (key, lock));
         let is_in_the_way = |entry: &(&Key, &LockInfo)| blocks(entry.1, view);
         let found = if reverse { inside.rfind(is_in_the_way) } else { inside.find(is_in_the_way) };
         let in_runs = published.runs_blocking(view).filter_map(|(run, lock)| {
@@ -162,12 +181,12 @@ impl ConcurrencyManager {
     #[must_use]
     pub fn ranges_blocking(&self, ts: Timestamp) -> Vec<KeyRange> {
         let Published { locks, runs } = &*self.published.lock();
-        let is_blocking = |lock: &&LockInfo| lock.start_ts <= ts && lock.min_commit_ts <= ts;
-        let range = |lock: &LockInfo| {
-            let last = runs.iter().find(|run| run[0] == lock.key).and_then(|run| run.last());
+        let is_blocking = |lock: &LockInfo| lock.start_ts <= ts && lock.min_commit_ts <= ts;
+        let range = |(place, lock): (&Place, &LockInfo)| {
+            let last = runs.get(place).and_then(|run| run.last());
             KeyRange::new(lock.key.clone(), successor(last.unwrap_or(&lock.key)))
         };
-        locks.values().filter(is_blocking).map(range).collect()
+        locks.iter().filter(|(_, lock)| is_blocking(lock)).map(range).collect()
     }
 
     /// Returns the number of published locks.

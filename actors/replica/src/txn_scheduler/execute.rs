@@ -1,5 +1,5 @@
-//! Executes commands on the worker: checks leadership, takes a snapshot, runs the pure command, and
-//! either proposes the resulting changes or reports back to the scheduler.
+//! Executes commands: checks leadership, takes a snapshot, runs the pure command, and either
+//! proposes the resulting changes or reports back to the scheduler.
 //!
 //! The snapshot is taken after the command acquired its latches, on a replica known to lead in term
 //! *T* and to have applied an entry from *T*. It therefore contains everything committed in earlier
@@ -35,6 +35,7 @@ use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_storage::error::StorageError;
 use troupe_storage::failure;
 use troupe_storage::txn::{Executed, TxnContext};
+use troupe_types::command::SMALL_VALUE;
 use troupe_types::error::{NotReadyReason, UnknownReason};
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::txn::command::LockedKey;
@@ -116,6 +117,15 @@ enum Refusal {
     Region(RegionError),
     Txn(TxnError),
     NotSynced(Tenure),
+    /// It needs more than [`Reach::Memory`].
+    NotInMemory,
+}
+
+/// What a command may read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    Memory,
+    Disk,
 }
 
 impl From<RegionError> for Refusal {
@@ -128,22 +138,33 @@ impl Executor {
     /// Executes `jobs` sequentially.
     pub fn run(self: &Arc<Self>, jobs: Vec<Job>) {
         for job in jobs {
-            let current = job.task.waiter.current.clone();
-            let conclude = |job, attempt| self.conclude(job, attempt);
-            trace::with(current, || self.run_one(job, Self::attempt, conclude));
+            self.run_within(job, Reach::Disk);
         }
     }
 
+    /// Executes `job` on a thread that must not block. Returns it, without any effect, if it needs the disk.
+    pub(super) fn run_in_memory(self: &Arc<Self>, job: Job) -> Option<Job> {
+        self.run_within(job, Reach::Memory)
+    }
+
+    fn run_within(self: &Arc<Self>, job: Job, reach: Reach) -> Option<Job> {
+        let current = job.task.waiter.current.clone();
+        let conclude = |job, attempt| self.conclude(job, attempt);
+        trace::with(current, || self.run_one(job, |this, job| this.attempt(job, reach), conclude))
+    }
+
+    /// Returns the job only after [`Refusal::NotInMemory`].
     fn run_one(
         &self,
         job: Job,
         attempt: impl FnOnce(&Self, &Job) -> Result<Attempt, Refusal>,
         conclude: impl FnOnce(Job, Attempt),
-    ) {
+    ) -> Option<Job> {
         let Task { command, target, waiter, .. } = &job.task;
         if command.lock_request().is_some() && waiter.reply.is_abandoned() {
             // The caller is gone, perhaps after a long wait, and would never release the locks.
-            return self.scheduler.cast(Core(Input::NoEffect(job.id)));
+            self.scheduler.cast(Core(Input::NoEffect(job.id)));
+            return None;
         }
         let region = target.region;
         let _scope = failure::RegionScope::enter(region);
@@ -152,6 +173,7 @@ impl Executor {
         drop(span);
         match attempt {
             Ok(Ok(attempt)) => conclude(job, attempt),
+            Ok(Err(Refusal::NotInMemory)) => return Some(job),
             Ok(Err(Refusal::Region(error))) => {
                 self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
@@ -172,6 +194,7 @@ impl Executor {
                 self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
         }
+        None
     }
 
     /// Opens a span for the reads and checks of a command, if it is traced.
@@ -188,7 +211,7 @@ impl Executor {
         reply.send(answer);
     }
 
-    fn attempt(&self, job: &Job) -> Result<Attempt, Refusal> {
+    fn attempt(&self, job: &Job, reach: Reach) -> Result<Attempt, Refusal> {
         let Task { command, target, .. } = &job.task;
         let handle = self.router.get(target.region);
         let handle = handle
@@ -205,15 +228,24 @@ impl Executor {
         let leader = self.snapshot(handle, tenure)?;
         let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
+        let in_memory = (reach == Reach::Memory).then(|| leader.snapshot.in_memory()).flatten();
         let context = TxnContext {
-            snapshot: &*leader.snapshot,
+            snapshot: in_memory.as_deref().unwrap_or(&*leader.snapshot),
             memory,
             max_ts,
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),
             gc_safe_point: self.safe_point.gc(),
         };
-        let mut executed =
-            (self.execute)(command, &context).map_err(failure::malformed_or_fatal)?;
+        let mut executed = match (self.execute)(command, &context) {
+            Err(StorageError::NotInMemory) if reach == Reach::Memory => {
+                return Err(Refusal::NotInMemory);
+            }
+            executed => executed.map_err(failure::malformed_or_fatal)?,
+        };
+        drop(in_memory);
+        if job.task.hints.small_values_only {
+            drop_large_values(&mut executed);
+        }
         // Check after reading the engine, since GC may have removed versions in the meantime.
         self.check_safe_point(job)?;
         if !knows_gc && relies_on_absence(command, &executed) {
@@ -439,6 +471,15 @@ impl PendingCompletion {
         if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
             query.reject(refused_by(refused, region));
         }
+    }
+}
+
+/// Leaves large values for the caller to read, once it has reserved memory for them.
+fn drop_large_values(executed: &mut Executed) {
+    let Some(Ok(TxnReply::Locked(keys))) = &mut executed.result else { return };
+    let bytes: usize = keys.iter().filter_map(|key| Some(key.value.as_ref()?.len())).sum();
+    if bytes as u64 > SMALL_VALUE {
+        keys.iter_mut().for_each(|key| key.value = None);
     }
 }
 

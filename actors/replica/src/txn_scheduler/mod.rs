@@ -1,6 +1,6 @@
 //! TxnScheduler: executes transaction commands for the Regions that a Store leads.
 //!
-//! Place: store → txn-scheduler, one per Store. Restarted after a crash: the commands it held fail
+//! Place: store → txn-scheduler, one per thread. Restarted after a crash: the commands it held fail
 //! with an unknown outcome, and the next incarnation starts once nothing is in flight (see
 //! `flights.rs`). More than three crashes in ten minutes terminate the process.
 //!
@@ -14,7 +14,8 @@
 //!  gateway ◄── reply ───┴──────────────────── Done ◄───────────────── Apply: written to the engine
 //! ```
 //! A command costs one message in, one job, one proposal and one message back. The component that
-//! learns the outcome replies directly to the gateway.
+//! learns the outcome replies directly to the gateway. The scheduler does the worker's part itself
+//! if a command is small and its rows are in memory.
 //!
 //! | file | subject |
 //! |---|---|
@@ -22,6 +23,7 @@
 //! | [`concurrency`] | state shared by readers and committing transactions |
 //! | [`execute`] | running and completing a command |
 //! | [`flights`] | in-flight commands and unknown outcomes |
+//! | `shards.rs` | how the Regions are divided among a Store's schedulers |
 //! | `messages.rs`, `actor.rs` | messages, and the thin actor |
 //!
 //! Pessimistic locks may be held only in memory. They are replicated before a leader transfer, split
@@ -41,11 +43,13 @@ pub mod core;
 pub mod execute;
 pub mod flights;
 mod messages;
+mod shards;
 
-pub use actor::{SchedulerParts, TxnScheduler, start};
+pub use actor::{SchedulerParts, TxnScheduler};
 pub use concurrency::ConcurrencyManager;
 pub use core::SchedulerOptions;
 pub use messages::{SchedulerMessage, Waiter};
+pub use shards::start;
 
 use std::sync::Arc;
 use troupe_runtime::cell::Port;
@@ -55,7 +59,8 @@ use troupe_runtime::env::Env;
 #[derive(Clone, Debug)]
 pub struct SchedulerHandle {
     pub port: Port<SchedulerMessage>,
-    flights: Arc<flights::Flights>,
+    /// Those of each shard.
+    flights: Arc<[Arc<flights::Flights>]>,
 }
 
 impl SchedulerHandle {
@@ -63,11 +68,15 @@ impl SchedulerHandle {
     /// longer take effect in a term that this Store leads. Covers all Regions, because a command
     /// names the Region that held its keys when it began.
     pub async fn until_drained(&self, env: &Env) {
-        self.flights.until_earlier_drained().await;
-        let doubtful = self.flights.doubts();
-        while !self.flights.doubts().is_disjoint(&doubtful) {
-            env.spawner.sleep(actor::DOUBT_CHECK_INTERVAL).await;
-        }
+        // All at once, or the wait for one shard would add later commands to the wait for the next.
+        let all = self.flights.iter().map(|flights| async move {
+            flights.until_earlier_drained().await;
+            let doubtful = flights.doubts();
+            while !flights.doubts().is_disjoint(&doubtful) {
+                env.spawner.sleep(actor::DOUBT_CHECK_INTERVAL).await;
+            }
+        });
+        futures::future::join_all(Vec::from_iter(all)).await;
     }
 }
 

@@ -201,6 +201,11 @@ impl<W> SchedulerCore<W> {
         self.entries.len()
     }
 
+    /// Replaces [`SchedulerOptions::waits`]. Those who already wait keep their places.
+    pub fn limit_waits(&mut self, waits: usize) {
+        self.options.waits = waits;
+    }
+
     /// Returns the in-memory pessimistic locks.
     #[must_use]
     pub fn remembered(&self) -> &MemoryLocks {

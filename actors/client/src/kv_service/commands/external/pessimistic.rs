@@ -18,6 +18,8 @@ use troupe_types::txn::{
 
 /// Tags only help diagnosis, and a deadlock lasts until its victim has been told.
 const TAG_TIMEOUT: Duration = Duration::from_millis(200);
+/// A lock request for up to this many keys reads their values itself.
+const FEW_KEYS: usize = 16;
 
 impl KvService {
     /// Like [`Self::hinted_lock`], without hints.
@@ -30,7 +32,7 @@ impl KvService {
         self.hinted_lock(lock, is_shared, &ClientHints::default(), options).await
     }
 
-    /// Acquires pessimistic locks. Their values are read afterwards, within the memory limit, so an
+    /// Acquires pessimistic locks. Large or many values are read afterwards, within the memory limit, so an
     /// error may leave the keys locked. A key that is locked despite a conflict always has its value.
     pub async fn hinted_lock(
         &self,
@@ -39,13 +41,16 @@ impl KvService {
         hints: &ClientHints,
         options: &CallOptions,
     ) -> Result<Vec<LockedKey>, ServiceError> {
-        let wants_values = std::mem::take(&mut lock.return_values);
+        let wants_values = lock.return_values;
+        lock.return_values &= lock.keys.len() <= FEW_KEYS;
         lock.check_existence |= wants_values || lock.allow_conflict;
+        let hints = &ClientHints { small_values_only: lock.return_values, ..hints.clone() };
         let mut locked = self.acquire(&mut lock, is_shared, hints, options).await?;
         let ts = locked.iter().fold(lock.for_update_ts, |ts, key| key.for_update_ts(ts));
         let (keys, results): (Vec<_>, Vec<_>) = (lock.keys.into_iter().map(|(key, _)| key))
             .zip(&mut locked)
-            .filter(|(_, it)| it.exists && (wants_values || it.conflict_ts.get() > 0))
+            .filter(|(_, it)| it.exists && it.value.is_none())
+            .filter(|(_, it)| wants_values || it.conflict_ts.get() > 0)
             .unzip();
         if !keys.is_empty() {
             let view = ReadView { isolation: ReadIsolation::ReadCommitted, ..ReadView::at(ts) };
