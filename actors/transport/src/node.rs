@@ -10,11 +10,13 @@ use troupe_types::codec::{self, encode};
 use troupe_types::moment::Moment;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::raw_value::value_hash;
-use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::request::{RegionRequest, RegionResult, RegionTarget};
 use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::version::{ClusterVersion, Feature};
-use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
+use troupe_types::{
+    Key, NodeId, ReadCommand, ReadReply, Region, RegionError, RegionId, StoreId, Term, Timestamp,
+};
 
 mod presence;
 mod snapshot;
@@ -200,6 +202,12 @@ pub trait RegionService: Send + Sync + 'static {
     /// Counts one more request for each of `keys` towards the load of `region`, if it is led here. They have
     /// been written as part of another request.
     fn count_writes(&self, _region: RegionId, _keys: &mut dyn Iterator<Item = Key>) {}
+
+    /// Serves transactional point reads from one snapshot, if this node has the Region's lease.
+    /// A read gets no reply here if it would wait or fail, and the list may end early.
+    fn get_at_once(&self, _target: RegionTarget, _gets: &[ReadCommand]) -> Vec<Option<ReadReply>> {
+        Vec::new()
+    }
 
     /// Returns a snapshot of a replica on this node, for the caller to read by itself.
     fn lend_snapshot(

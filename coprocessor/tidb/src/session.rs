@@ -3,6 +3,7 @@ use crate::error::{Error, Result};
 use crate::task::Environment;
 use crate::tipb;
 use jiff::tz::{Offset, TimeZone};
+use std::cell::Cell;
 use std::time::Duration;
 
 // Flags of a statement.
@@ -32,6 +33,8 @@ const RELEASE_PER_ROW_BYTE: usize = 1024;
 const MAX_RELEASE: usize = 2 << 30;
 /// A batch that needs more is repeated in smaller ones.
 const MAX_TRIAL_WORK: usize = 8 << 20;
+/// The limit for each batch of a [quick](crate::Task::quick) task, and for its response.
+const MAX_QUICK_WORK: usize = 1 << 20;
 /// Estimated memory of a compiled column or expression node.
 const PLAN_ITEM_BYTES: usize = 256;
 /// Within these bounds, a plan may take as much memory as its result.
@@ -52,6 +55,8 @@ pub(crate) struct Session {
     pub(crate) clock: Duration,
     pub(crate) seed: u64,
     random_count: u64,
+    has_read_clock: Cell<bool>,
+    pub(crate) is_quick: bool,
     warnings: Vec<tipb::Error>,
     warning_count: i64,
     max_warnings: usize,
@@ -95,6 +100,8 @@ impl Session {
             clock: Duration::from_millis(environment.read_ts.physical_ms()),
             seed: environment.read_ts.get(),
             random_count: 0,
+            has_read_clock: Cell::new(false),
+            is_quick: false,
             warnings: Vec::new(),
             warning_count: 0,
             max_warnings: request.max_warning_count.unwrap_or(DEFAULT_WARNINGS).min(MAX_WARNINGS)
@@ -107,7 +114,13 @@ impl Session {
         })
     }
 
+    /// Returns whether the result depends on more than the request and the rows.
+    pub(crate) fn is_volatile(&self) -> bool {
+        self.has_read_clock.get() || self.random_count > 0
+    }
+
     pub(crate) fn now(&self) -> jiff::Timestamp {
+        self.has_read_clock.set(true);
         jiff::Timestamp::UNIX_EPOCH.checked_add(self.clock).unwrap_or(jiff::Timestamp::MAX)
     }
 
@@ -118,13 +131,21 @@ impl Session {
         mur3::murmurhash3_x64_128(input.as_flattened(), 0).0
     }
 
-    /// A batch of several rows starts as a trial, with a low limit on its work.
+    /// A batch of several rows starts as a trial, with a low limit on its work. A quick task has
+    /// a lower limit, and no second try.
     pub(crate) fn start_batch(&mut self, rows: usize, bytes: usize) {
+        if self.is_quick {
+            return self.start_quickly();
+        }
         self.trial = (rows > 1).then_some(self.warning_count);
         let limit =
             if rows > 1 { MAX_TRIAL_WORK } else { MAX_ROW_WORK + bytes * WORK_PER_ROW_BYTE };
         (self.work, self.max_work) = (0, limit);
         self.releasable = if rows > 1 { 0 } else { MAX_RELEASE.min(bytes * RELEASE_PER_ROW_BYTE) };
+    }
+
+    fn start_quickly(&mut self) {
+        (self.work, self.max_work) = (0, MAX_QUICK_WORK);
     }
 
     /// Ends the trial. Call it before the batch changes any state that would have to be undone.
@@ -144,6 +165,9 @@ impl Session {
 
     /// A response also processes all rows that have been held back.
     pub(crate) fn start_response(&mut self) {
+        if self.is_quick {
+            return self.start_quickly();
+        }
         (self.trial, self.releasable) = (None, 0);
         (self.work, self.max_work) =
             (0, MAX_ROW_WORK + self.environment.max_bytes.saturating_mul(4));
@@ -159,6 +183,15 @@ impl Session {
             ));
         }
         Ok(())
+    }
+
+    /// Call it before an operation whose cost is known only afterwards.
+    pub(crate) fn check_patience(&self) -> Result<()> {
+        if self.is_quick {
+            Err(Error::too_costly("the request is not a quick one"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Gives back work that has left nothing in memory. The limit bounds memory as well as time, and

@@ -30,6 +30,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const SLICE_WORK: usize = 2 << 20;
 /// A page ends once its result has this size.
 const PAGE_BYTES: usize = 4 << 20;
+/// A longer request may take too long to compile for [`Task::quick`].
+const MAX_QUICK_REQUEST_BYTES: usize = 4 << 10;
 
 /// What a task needs to know besides its request.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +110,19 @@ impl Task {
         Ok(Self { job, session, batch_rows: FIRST_BATCH_ROWS })
     }
 
+    /// Like [`Self::new`], for a thread that has other work: no call of this task takes over a few
+    /// milliseconds. Instead it fails, so its errors say nothing about the request. Its result, if it
+    /// has one, is that of any task.
+    #[must_use]
+    pub fn quick(kind: i64, request: Bytes, environment: Environment) -> Option<Self> {
+        if kind != DAG || request.len() > MAX_QUICK_REQUEST_BYTES {
+            return None;
+        }
+        let mut task = Self::new(kind, request, environment).ok()?;
+        task.session.is_quick = true;
+        Some(task)
+    }
+
     /// Sets the time for `SYSDATE`, and the seed for `UUID`, which must differ between tasks.
     /// By default, both come from the snapshot's timestamp.
     pub fn set_clock_and_seed(&mut self, unix_time: Duration, seed: u64) {
@@ -130,6 +145,18 @@ impl Task {
     #[must_use]
     pub fn needs_values(&self) -> bool {
         self.job.needs_values()
+    }
+
+    /// Estimates the fewest rows that could complete the task.
+    #[must_use]
+    pub fn wanted_rows(&self) -> usize {
+        self.job.wanted_rows(None)
+    }
+
+    /// Returns whether the task has used the time or a random number, so that another run may differ.
+    #[must_use]
+    pub fn is_volatile(&self) -> bool {
+        self.session.is_volatile()
     }
 
     /// Returns whether no further row can change the result.

@@ -6,6 +6,7 @@ mod expressions;
 mod limits;
 mod numbers;
 mod patterns;
+mod quick;
 mod recorded;
 mod signatures;
 mod string;

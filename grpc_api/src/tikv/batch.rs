@@ -1,5 +1,5 @@
-//! Serves a `BatchCommands` stream. Each request, or each group of puts, runs as a task of its own, and
-//! all responses that are ready share a message.
+//! Serves a `BatchCommands` stream. Most gets are answered at once. Each other request, or each group
+//! of puts, runs as a task of its own, and all responses that are ready share a message.
 //!
 //! A stream carries the requests of unrelated transactions, so the fate of one must not affect the others:
 //!
@@ -16,7 +16,7 @@ mod reader;
 
 use super::health::Reporter;
 use super::puts::{self, Put};
-use super::{Request, Response, start};
+use super::{Request, Response, gets, start};
 use crate::call::{Call, Client};
 use crate::exchange::Exchange;
 use crate::proto::tikvpb::{BatchCommandsResponse, batch_commands_response};
@@ -44,7 +44,7 @@ const LARGE_WAVE_BYTES: u64 = 1 << 20;
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The position of a request in its message, and its response unless the outcome is unknown.
-type Answer = (usize, Option<Response>);
+pub(super) type Answer = (usize, Option<Response>);
 
 /// Responses that have not been encoded yet. They count towards their user's requests but not the
 /// node's, so that a client that stops reading holds up no others.
@@ -141,9 +141,9 @@ impl Requests {
         }
     }
 
-    /// Starts the requests of `wave`, and answers those that are refused.
+    /// Starts the requests of `wave`, and answers those that are refused or need no task.
     async fn accept(&mut self, wave: Wave, message: &mut BatchCommandsResponse) {
-        let Wave { requests, mut refused, memory, ids, .. } = wave;
+        let Wave { mut requests, refused: mut answers, memory, ids, .. } = wave;
         self.large_wave = (memory.bytes() >= LARGE_WAVE_BYTES)
             .then(|| (Arc::downgrade(&memory), self.client.shared.env().now().after(MAX_PAUSE)));
         if ids.get().is_some() {
@@ -152,6 +152,7 @@ impl Requests {
         // The wave is charged last, so that its own size refuses none of its requests.
         let (bytes, already_running) = (self.client.received.take(), self.running.len());
         let mut is_over_rate = false;
+        gets::answer_at_once(&self.client, &mut requests, &mut answers);
         for (position, request) in self.start_puts(requests, &memory, &ids) {
             match self.client.begin(Some(memory.clone())) {
                 Ok(call) => self.spawn(call, &ids, |call| {
@@ -159,7 +160,7 @@ impl Requests {
                 }),
                 Err(error) => {
                     is_over_rate |= error.code == Code::RateLimited;
-                    refused.push((position, start(Err(error), request).await.ok()));
+                    answers.push((position, start(Err(error), request).await.ok()));
                 }
             }
         }
@@ -167,8 +168,8 @@ impl Requests {
         if self.running.len() > already_running || !is_over_rate {
             self.client.charge(bytes);
         }
-        if !refused.is_empty() {
-            self.answer(Finished::new(refused, ids, memory.sibling(), None), message);
+        if !answers.is_empty() {
+            self.answer(Finished::new(answers, ids, memory.sibling(), None), message);
         }
     }
 
@@ -179,6 +180,9 @@ impl Requests {
         memory: &Arc<MemoryShare>,
         ids: &Ids,
     ) -> Vec<(usize, Request)> {
+        if !requests.iter().any(|(_, it)| matches!(it, Request::RawPut(_))) {
+            return requests;
+        }
         let (mut puts, mut others) = (Vec::with_capacity(requests.len()), Vec::new());
         for (id, request) in requests {
             match request {

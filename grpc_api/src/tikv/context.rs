@@ -8,6 +8,7 @@ use crate::view::{self, Space};
 use bytes::Bytes;
 use std::ops::Deref;
 use std::time::Duration;
+use troupe_actors::client::access::Caller;
 use troupe_actors::client::kv_service::{Location, RowLimits, ServiceError};
 use troupe_config::{TikvApi, TikvListener};
 use troupe_types::key::PREFIX_LEN;
@@ -15,7 +16,7 @@ use troupe_types::request::{Consistency, RegionTarget};
 use troupe_types::{Code, Key, KeyRange, RegionEpoch};
 
 /// Maximum number of transactions whose locks a read may bypass.
-const MAX_RESOLVED_LOCKS: usize = 16_384;
+pub(super) const MAX_RESOLVED_LOCKS: usize = 16_384;
 
 /// A call whose client has the current route.
 pub(crate) struct RegionCall {
@@ -117,6 +118,20 @@ pub(super) fn clamp(
     Ok(KeyRange::new(start, end).intersect(within).and_then(|range| range.intersect(&keyspace)))
 }
 
+pub(super) fn target_of(context: &Context) -> RegionTarget {
+    let epoch = context.region_epoch.unwrap_or_default();
+    RegionTarget {
+        region: view::region_id(context.region_id),
+        epoch: RegionEpoch { conf_ver: epoch.conf_ver, version: epoch.version },
+    }
+}
+
+/// Returns whether small reads of `caller` may skip the queues in which users take turns, and
+/// start over the ordinary way without being counted twice.
+pub(super) fn may_read_at_once(caller: &Caller) -> bool {
+    caller.is_admin() && !matches!(caller, Caller::User(account) if account.is_limited())
+}
+
 impl RegionCall {
     pub(crate) async fn enter(
         mut call: Call,
@@ -141,11 +156,7 @@ impl RegionCall {
             call.options.consistency = Consistency::Follower;
         }
         let (region_id, epoch) = (context.region_id, context.region_epoch.unwrap_or_default());
-        let target = RegionTarget {
-            region: view::region_id(region_id),
-            epoch: RegionEpoch { conf_ver: epoch.conf_ver, version: epoch.version },
-        };
-        let error = match call.service().locate(target, &call.options).await? {
+        let error = match call.service().locate(target_of(&context), &call.options).await? {
             Location::Here(range) => {
                 // Checked last, because the Java client probes for leaders with requests that are not valid.
                 let space = check_api(&call, &context, space)?;

@@ -102,8 +102,12 @@ impl RegionCall {
         } else {
             service.external_get(keys, &view, &options).await?
         };
-        Ok(values.into_iter().filter_map(|it| pair(it, self.view(), needs_commit_ts)).collect())
+        Ok(pairs(values, self.view(), needs_commit_ts))
     }
+}
+
+pub(super) fn pairs(values: Vec<TxnValue>, view: View, needs_commit_ts: bool) -> Vec<KvPair> {
+    values.into_iter().filter_map(|it| pair(it, view, needs_commit_ts)).collect()
 }
 
 fn pair(value: TxnValue, view: View, needs_commit_ts: bool) -> Option<KvPair> {
@@ -123,13 +127,14 @@ fn pair(value: TxnValue, view: View, needs_commit_ts: bool) -> Option<KvPair> {
 }
 
 pub(super) async fn get(call: &RegionCall, request: GetRequest) -> Result<GetResponse> {
-    let pair = call
-        .look_up(&[call.key(request.key)?], request.version, request.need_commit_ts)
-        .await?
-        .pop();
+    let keys = [call.key(request.key)?];
+    Ok(get_response(call.look_up(&keys, request.version, request.need_commit_ts).await?.pop()))
+}
+
+pub(super) fn get_response(pair: Option<KvPair>) -> GetResponse {
     let (not_found, KvPair { error, value, commit_ts, .. }) =
         (pair.is_none(), pair.unwrap_or_default());
-    Ok(GetResponse { region_error: None, error, value, not_found, commit_ts })
+    GetResponse { region_error: None, error, value, not_found, commit_ts }
 }
 
 pub(super) async fn batch_get(
@@ -157,8 +162,7 @@ pub(super) async fn scan(call: &RegionCall, request: ScanRequest) -> Result<Scan
         let (view, options) = call.read_at(version);
         call.service().external_scan(scan, &view, &options).await?
     };
-    let pairs = values.into_iter().filter_map(|it| pair(it, call.view(), false)).collect();
-    Ok(ScanResponse { pairs, ..Default::default() })
+    Ok(ScanResponse { pairs: pairs(values, call.view(), false), ..Default::default() })
 }
 
 pub(super) async fn buffer_get(

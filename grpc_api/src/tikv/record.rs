@@ -29,9 +29,21 @@ impl Record {
     }
 
     pub(super) fn end(self, call: &Call, access: Access, error: Option<&ServiceError>) {
+        self.end_many(1, call, access, error);
+    }
+
+    /// Ends a call that has served `requests` requests.
+    pub(super) fn end_many(
+        self,
+        requests: usize,
+        call: &Call,
+        access: Access,
+        error: Option<&ServiceError>,
+    ) {
         let (env, now) = (call.shared().env(), call.shared().env().now());
         let (observer, took) = (&env.observer, now.since(self.began));
-        if access == Access::Write { &observer.writes } else { &observer.reads }.record(took);
+        let latencies = if access == Access::Write { &observer.writes } else { &observer.reads };
+        (0..requests).for_each(|_| latencies.record(took));
         // The list shows HTTP statuses.
         let status = match error.map(|it| it.code.class()) {
             None => 200,

@@ -77,6 +77,7 @@ pub struct RangeReader {
     rows: Vec<Offsets>,
     obstacle: Option<Obstacle>,
     versions: u64,
+    is_dated: bool,
 }
 
 fn is_single_key(range: &KeyRange) -> bool {
@@ -115,6 +116,12 @@ impl RangeReader {
     #[must_use]
     pub fn versions(&self) -> u64 {
         self.versions
+    }
+
+    /// Returns whether a later timestamp might see other rows in the same snapshot, among those read so far.
+    #[must_use]
+    pub fn is_dated(&self) -> bool {
+        self.is_dated
     }
 
     /// Removes and returns what has ended the batch early.
@@ -175,8 +182,11 @@ impl Pass<'_> {
     /// Returns what is left of `range`.
     fn read(&mut self, range: &KeyRange) -> Result<Option<KeyRange>, StorageError> {
         let reverse = self.batch.reverse;
+        let ignores_locks = self.reach.isolation == ReadIsolation::ReadCommitted;
+        // Only a forward walk sees the newest record of every key.
+        self.batch.is_dated |= reverse || is_single_key(range) || ignores_locks;
         let mut left = self.add_rows(range)?;
-        if self.reach.isolation == ReadIsolation::ReadCommitted {
+        if ignores_locks {
             return Ok(left);
         }
         if let Some((key, lock)) = self.stored_lock(&covered(range, reverse, left.as_ref()))? {
@@ -206,7 +216,7 @@ impl Pass<'_> {
 
     /// Returns the first blocking lock in `range` with its key, or only a key after many other locks.
     fn stored_lock(
-        &self,
+        &mut self,
         range: &KeyRange,
     ) -> Result<Option<(Key, Option<LockInfo>)>, StorageError> {
         let reader = Reader::new(self.source.snapshot);
@@ -226,6 +236,7 @@ impl Pass<'_> {
             found = Some((key.clone(), lock.map(|it| it.info(key))));
             Ok(ControlFlow::Break(()))
         })?;
+        self.batch.is_dated |= passed > 0;
         Ok(found)
     }
 
@@ -241,14 +252,16 @@ impl Pass<'_> {
         let left = rest(range, self.batch.reverse, key);
         let kept = self.batch.rows(self.first_row).take_while(|it| !left.contains(it.key)).count();
         self.batch.rows.truncate(self.first_row + kept);
+        self.batch.is_dated = true;
         self.batch.obstacle = lock.map(|it| Obstacle::Lock(it.into()));
         left
     }
 }
 
 impl Sink for Pass<'_> {
-    fn visit(&mut self, _commit_ts: Timestamp) {
+    fn visit(&mut self, commit_ts: Timestamp) {
         self.batch.versions += 1;
+        self.batch.is_dated |= commit_ts > self.source.view.ts;
     }
 
     fn take(
@@ -266,6 +279,7 @@ impl Sink for Pass<'_> {
             return Ok(ControlFlow::Break(()));
         }
         if newest.is_live(self.source.view.expiry_clock()) {
+            batch.is_dated |= newest.record.expires_at.is_some();
             let start = batch.data.len();
             append_stored_key(key, &mut batch.data)?;
             let value = batch.data.len();

@@ -1,4 +1,6 @@
 //! How TiDB's requests read a Region: pages, streams, single rows and locks.
+mod cache;
+
 use super::*;
 use std::sync::atomic::Ordering;
 use troupe_grpc_api::proto::coprocessor::{KeyRange, Request, Response, StoreBatchTask};
@@ -515,5 +517,35 @@ fn an_index_lookup_returns_each_entry_or_its_row() {
             request.ranges[0].start = covered.end;
         }
         assert_eq!((rows, entries), (Vec::from_iter(0..50), Vec::from_iter(50..100)));
+    });
+}
+
+#[test]
+fn a_small_request_gets_the_same_answer_from_memory_as_from_a_worker() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        wire.insert(200, 10).await;
+        sleep(SECOND).await;
+        let (node, _) = wire.route(&row_key(0)).await;
+        let single_rows = Vec::from_iter((0..9).map(|it| rows(it..it + 1)));
+        for (request, expected, is_small) in [
+            (scan(vec![rows(0..100)], false, u64::MAX), in_order(0..100, false), true),
+            (scan(vec![rows(0..200)], true, 7), in_order(193..200, true), true),
+            (scan(single_rows, false, u64::MAX), in_order(0..9, false), true),
+            (scan(vec![rows(300..400)], false, u64::MAX), Vec::new(), true),
+            (scan(vec![rows(0..129)], false, u64::MAX), in_order(0..129, false), false),
+        ] {
+            for is_cold in [false, true] {
+                let disk = wire.world.with_node(node, |node| node.disk.clone());
+                disk.cold_views.store(is_cold.into(), Ordering::Relaxed);
+                let request = Request { is_cache_enabled: true, ..request.clone() };
+                let response = wire.select(&request).await;
+                assert_eq!((handles_in(&response), &response.range), (expected.clone(), &None));
+                // Only a worker looks up the version, which a forward scan then reports.
+                if expected.len() >= 100 {
+                    assert_eq!(response.can_be_cached, is_cold || !is_small);
+                }
+            }
+        }
     });
 }

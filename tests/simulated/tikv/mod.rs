@@ -5,6 +5,7 @@ mod coprocessor;
 mod etcd;
 mod fuzz;
 mod gc;
+mod gets;
 mod hostile;
 mod import;
 mod limits;

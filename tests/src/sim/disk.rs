@@ -67,7 +67,8 @@ pub struct Disk {
     pub cold_views: AtomicU64,
     /// The engine's [debt](KvEngine::debt_percent).
     pub debt: AtomicU64,
-    views: AtomicU64,
+    /// The number of views taken so far.
+    pub views: AtomicU64,
     /// The Regions that the next purge of the log names as pinning old files.
     pub pinning: Mutex<Vec<(RegionId, LogIndex)>>,
     events: Arc<EventLog>,

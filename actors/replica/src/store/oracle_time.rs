@@ -62,20 +62,28 @@ impl OracleTime {
         Some(last)
     }
 
-    /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.
-    pub async fn judge(&self, ts: Timestamp) -> Issued {
+    /// Returns whether `ts` is within the estimate.
+    pub(crate) fn is_expected(&self, ts: Timestamp) -> bool {
         let ahead = self.ahead_ms.load(Ordering::Relaxed);
         let here = to_millis(self.env.now().since(Moment(0)));
-        let is_within = |reached: u64| ts.physical_ms() <= reached.saturating_add(SLACK_MS);
-        if ahead != UNKNOWN && is_within(ahead.saturating_add(here)) {
+        ahead != UNKNOWN && is_within(ts, ahead.saturating_add(here))
+    }
+
+    /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.
+    pub async fn judge(&self, ts: Timestamp) -> Issued {
+        if self.is_expected(ts) {
             return Issued::Possibly;
         }
         match self.ask().await {
-            Some(reached) if is_within(reached) => Issued::Possibly,
+            Some(reached) if is_within(ts, reached) => Issued::Possibly,
             Some(_) => Issued::Never,
             None => Issued::Unknown,
         }
     }
+}
+
+fn is_within(ts: Timestamp, reached_ms: u64) -> bool {
+    ts.physical_ms() <= reached_ms.saturating_add(SLACK_MS)
 }
 
 #[cfg(test)]

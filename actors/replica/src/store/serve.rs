@@ -27,10 +27,11 @@ use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
 use troupe_types::{
-    Key, KeyRange, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId,
-    Term, Timestamp, WriteCommand,
+    Key, KeyRange, LogIndex, Moment, Peer, ReadCommand, ReadReply, Region, RegionError, RegionId,
+    StoreId, Term, Timestamp, WriteCommand,
 };
 
+mod at_once;
 mod bulk;
 mod changes;
 mod check;
@@ -85,6 +86,10 @@ impl RegionService for LocalStores {
         if let Some(leader) = replicas.find(PeerHandle::is_leader) {
             keys.for_each(|key| leader.view.meter.count_write(&key));
         }
+    }
+
+    fn get_at_once(&self, target: RegionTarget, gets: &[ReadCommand]) -> Vec<Option<ReadReply>> {
+        self.iter().find_map(|store| store.get_at_once(target, gets)).unwrap_or_default()
     }
 
     fn lend_snapshot(
@@ -550,7 +555,7 @@ fn queued_bytes(command: &ReadCommand) -> u32 {
 }
 
 /// Converts a read result. Aborts on an engine error, so that other replicas take over.
-fn finish(result: Result<troupe_types::ReadReply, StorageError>) -> RegionResult {
+fn finish(result: Result<ReadReply, StorageError>) -> RegionResult {
     result.map(RegionReply::Read).map_err(failure::malformed_or_fatal)
 }
 

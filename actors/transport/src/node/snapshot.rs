@@ -3,7 +3,7 @@ use std::sync::Arc;
 use troupe_storage::engine::KvSnapshot;
 use troupe_types::request::RegionTarget;
 use troupe_types::txn::{LockInfo, ReadView, TxnError};
-use troupe_types::{KeyRange, LogIndex, RegionError, StoreId};
+use troupe_types::{KeyRange, LogIndex, RegionError, RegionId, StoreId};
 
 /// Asks for a snapshot from which `view` can read `range`.
 #[derive(Clone, Debug)]
@@ -55,6 +55,8 @@ pub struct LentSnapshot {
 pub trait Lender: Send + Sync {
     /// Must succeed after rows are read and before they are used: garbage collection ignores snapshots.
     fn check(&self) -> Result<(), SnapshotRefusal>;
+
+    fn region(&self) -> RegionId;
 
     /// Counts a batch of `bytes` towards the Region's load. `ends` are its first and last key.
     fn record(&self, ends: Option<[&[u8]; 2]>, bytes: u64);

@@ -2,7 +2,7 @@
 //! a place in a lane, for memory and for locks, so that it never waits on a worker.
 use super::lanes::{Lanes, Place};
 use super::work::{Lookup, Progress, Work};
-use super::{Stop, busy};
+use super::{DAG, Stop, busy};
 use crate::proto::coprocessor::{self, Request, Response};
 use crate::tikv::context::{RegionCall, check_count};
 use bytes::Bytes;
@@ -31,7 +31,10 @@ pub(super) struct Execution<'a> {
 }
 
 /// Returns the Region's part of each range.
-fn stored_ranges(call: &RegionCall, request: &Request) -> Result<Vec<KeyRange>, ServiceError> {
+pub(super) fn stored_ranges(
+    call: &RegionCall,
+    request: &Request,
+) -> Result<Vec<KeyRange>, ServiceError> {
     check_count(request.ranges.len())?;
     // TiDB puts a constant of any length into a bound. Bytes beyond the longest key change nothing.
     let longest = PREFIX_LEN + call.shared().parts.config.limits.key.as_usize() + 1;
@@ -119,10 +122,20 @@ impl<'a> Execution<'a> {
         };
         let (kind, plan, seed) = (request.tp, request.data.clone(), call.service().random());
         let (prefix, clock) = (call.view().stored(Bytes::new()), call.shared().env().clock.clone());
+        // The client files a result under its own timestamp, so that must be the one of the scan.
+        let may_cache = kind == DAG && !is_stream && request.start_ts == scan.ts().get();
+        let cached =
+            (request.is_cache_enabled && may_cache).then_some(request.cache_if_match_version);
         let compile = move || {
+            let version = cached.and_then(|_| scan.version());
+            if let Some(version) = version.filter(|_| version == cached) {
+                return Err(Stop::Cached(version));
+            }
             let mut task = Task::new(kind, plan, environment)?;
             task.set_clock_and_seed(Duration::from_millis(clock.unix().get()), seed);
-            Ok(Work::new(task, scan, prefix.len(), clock, arrived))
+            let mut work = Work::new(task, scan, prefix.len(), clock, arrived);
+            work.version = version;
+            Ok(work)
         };
         let (work, progress) = run_step(call, &memory, compile).await?;
         let rest = coprocessor::KeyRange {

@@ -4,12 +4,14 @@
 //! | file | subject |
 //! |---|---|
 //! | this one | the methods, tasks for further Regions, and errors |
+//! | `quick` | small requests, which need no worker |
 //! | `execution` | one request, between its steps |
 //! | `work` | one step, on a worker |
 //! | `backlog`, `lanes` | how many requests are accepted; how many run at once |
 pub(crate) mod backlog;
 mod execution;
 pub(crate) mod lanes;
+mod quick;
 mod work;
 
 use super::context::RegionCall;
@@ -38,6 +40,8 @@ fn busy(detail: String) -> ServiceError {
 enum Stop {
     Task(Error),
     Service(ServiceError),
+    /// The client has the result for this version of the Region's data.
+    Cached(u64),
 }
 
 impl From<ServiceError> for Stop {
@@ -55,6 +59,9 @@ impl From<Error> for Stop {
 impl Stop {
     fn into_result(self, kind: i64) -> Result<Response, ServiceError> {
         match self {
+            Self::Cached(cache_last_version) => {
+                Ok(Response { is_cache_hit: true, cache_last_version, ..Default::default() })
+            }
             Self::Task(Error::Refused(code, detail)) => Err(ServiceError::new(code, detail)),
             Self::Task(error) if kind == DAG => {
                 Ok(Response { data: error.response().into(), ..Default::default() })
@@ -80,12 +87,14 @@ pub(super) async fn unary(
     if tasks.is_empty() {
         return one_region(call, request).await;
     }
-    // The response to a task cannot say where a page has ended.
-    request.paging_size = 0;
+    // The response to a task cannot say where a page has ended, or that it is cached.
+    (request.paging_size, request.is_cache_enabled) = (0, false);
     let ranges = std::mem::take(&mut request.ranges);
     let mut response = one_region(call, Request { ranges, ..request.clone() }).await?;
     let mut bytes = response.data.len();
     for task in tasks {
+        // Quick tasks never wait.
+        tokio::task::coop::consume_budget().await;
         let has_room = bytes < BATCH_RESPONSE_BYTES && call.options.memory.try_grow(bytes as u64);
         if !has_room || call.time_left().is_zero() {
             break;
@@ -98,7 +107,11 @@ pub(super) async fn unary(
 }
 
 async fn one_region(call: &RegionCall, request: Request) -> Result<Response, ServiceError> {
-    match Execution::run(call, &request, false).await.map(Execution::respond) {
+    if let Some(response) = quick::answer(call, &request) {
+        return Ok(response);
+    }
+    // Boxed, so that a quick request does not copy its state.
+    match Box::pin(Execution::run(call, &request, false)).await.map(Execution::respond) {
         // A range tells the client to ask for the rest.
         Ok((page, Some(_))) => Ok(page),
         Ok((last, None)) => Ok(Response { range: None, ..last }),

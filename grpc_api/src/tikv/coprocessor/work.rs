@@ -12,8 +12,11 @@ use troupe_types::{Moment, to_millis};
 
 /// Batches start small, so that a query with a low limit reads little.
 const FIRST_BATCH_ROWS: usize = 32;
+/// Any other starts with the second size, which is that of TiDB's first page.
+pub(super) const SECOND_BATCH_ROWS: usize = GROWTH * FIRST_BATCH_ROWS;
+const GROWTH: usize = 4;
 const MAX_BATCH_ROWS: usize = 1024;
-/// A request is short for this many batches, or 672 rows, unless they are large or take much work.
+/// A request is short for the first three sizes, or up to 672 rows, unless they are large or take much work.
 const SHORT_BATCHES: usize = 3;
 const SHORT_TASK_BYTES: usize = 1 << 20;
 /// A step ends after this time, or once it has read or allocated this much.
@@ -33,6 +36,8 @@ pub(super) struct Work {
     pub(super) scan: LocalScan,
     /// Set while an index lookup reads its rows, which ends each of its pages.
     pub(super) lookup: Option<Lookup>,
+    /// The version of the Region's data, if the client may cache the result.
+    pub(super) version: Option<u64>,
     /// The length of the prefix that the client's keys lack.
     prefix_bytes: usize,
     clock: Arc<dyn Clock>,
@@ -90,14 +95,20 @@ impl Work {
         clock: Arc<dyn Clock>,
         arrived: Moment,
     ) -> Self {
+        let (batch_rows, short_batches_left) = if task.wanted_rows() <= FIRST_BATCH_ROWS {
+            (FIRST_BATCH_ROWS, SHORT_BATCHES)
+        } else {
+            (SECOND_BATCH_ROWS, SHORT_BATCHES - 1)
+        };
         Self {
             scan: scan.start(task.is_reverse(), !task.needs_values()),
             lookup: None,
+            version: None,
             task,
             prefix_bytes,
             clock,
-            batch_rows: FIRST_BATCH_ROWS,
-            short_batches_left: SHORT_BATCHES,
+            batch_rows,
+            short_batches_left,
             scanned_bytes: 0,
             cost: Cost::since(arrived),
         }
@@ -158,6 +169,25 @@ impl Work {
         }
     }
 
+    /// Does all of the work, if one batch from memory is enough.
+    pub(super) fn finish_at_once(mut self) -> Option<Response> {
+        let began = self.clock.now();
+        self.cost.rows.total_versions = self.scan.advance_in_memory(self.batch_rows)?;
+        self.cost.reading = self.clock.now().since(began);
+        let rows = self.scan.rows().len();
+        if !self.scan.is_last_batch() && self.task.wanted_rows() > rows {
+            return None;
+        }
+        if rows > 0 {
+            self.feed().ok()?;
+        }
+        let is_done = self.task.is_done() || self.scan.is_done();
+        if !is_done || !self.task.begin_lookup().ok()?.is_empty() {
+            return None;
+        }
+        self.respond(began).ok()
+    }
+
     /// Feeds the task once, and returns whether it is time to respond.
     fn advance(&mut self) -> Result<bool, Stop> {
         let has_new_rows = self.feed()?;
@@ -186,7 +216,7 @@ impl Work {
             self.cost.rows.total_versions += scan.advance(self.batch_rows)?;
             self.cost.reading += self.clock.now().since(began);
             self.scanned_bytes += scan.bytes();
-            self.batch_rows = MAX_BATCH_ROWS.min(self.batch_rows * 4);
+            self.batch_rows = MAX_BATCH_ROWS.min(self.batch_rows * GROWTH);
             self.short_batches_left = self.short_batches_left.saturating_sub(1);
         }
         let prefix_bytes = self.prefix_bytes;
@@ -209,11 +239,20 @@ impl Work {
     }
 
     fn respond(&mut self, step_began: Moment) -> Result<Response, Stop> {
-        self.lookup = None;
+        // An index lookup reads its rows from another snapshot.
+        let has_looked_up = self.lookup.take().is_some();
         let data = self.task.respond(self.cost.working + self.clock.now().since(step_began))?;
         let now = self.clock.now();
         self.cost.working += now.since(step_began);
         let details = std::mem::replace(&mut self.cost, Cost::since(now)).details(now);
-        Ok(Response { data: data.into(), exec_details_v2: Some(details), ..Default::default() })
+        let is_dated = has_looked_up || self.scan.is_dated() || self.task.is_volatile();
+        let version = self.version.filter(|_| !is_dated);
+        Ok(Response {
+            data: data.into(),
+            can_be_cached: version.is_some(),
+            cache_last_version: version.unwrap_or_default(),
+            exec_details_v2: Some(details),
+            ..Default::default()
+        })
     }
 }

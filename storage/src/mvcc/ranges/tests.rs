@@ -134,3 +134,18 @@ fn a_newer_put_or_delete_can_be_an_obstacle() {
         }
     });
 }
+
+#[test]
+fn a_scan_is_dated_unless_it_knows_that_no_version_is_newer() {
+    with_history(|snapshot| {
+        let is_dated = |end: Key, ts, reverse| {
+            let mut reader = RangeReader::new(vec![KeyRange::new(key(18), end)], reverse, false);
+            reader.advance(source(&*snapshot, &ReadView::at(Timestamp(ts))), 99).unwrap();
+            reader.is_dated()
+        };
+        assert!(!is_dated(key(21), 200, false));
+        assert!(is_dated(key(21), 199, false));
+        assert!(is_dated(key(21), 999, true));
+        assert!(is_dated(successor(&key(18)), 999, false));
+    });
+}

@@ -8,7 +8,7 @@ use troupe_transport::node::{Freshness, Lender, LentSnapshot, SnapshotRefusal, S
 use troupe_types::key::successor;
 use troupe_types::request::RegionTarget;
 use troupe_types::txn::{LockInfo, ReadView};
-use troupe_types::{KeyRange, Moment, RegionError, StoreId, Timestamp};
+use troupe_types::{KeyRange, Moment, RegionError, RegionId, StoreId, Timestamp};
 
 struct Replica {
     stores: LocalStores,
@@ -23,6 +23,10 @@ impl Lender for Replica {
         let store = self.stores.get(self.store).ok_or(RegionError::WrongRecipient)?;
         let gone = store.refuse_collected(self.target, self.ts)?;
         gone.map_or(Ok(()), |error| Err(SnapshotRefusal::Timestamp(error.into())))
+    }
+
+    fn region(&self) -> RegionId {
+        self.target.region
     }
 
     fn record(&self, ends: Option<[&[u8]; 2]>, bytes: u64) {

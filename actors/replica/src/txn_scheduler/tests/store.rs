@@ -1,5 +1,6 @@
 //! Tests against a complete single-replica Store, from the gateway interface down to the engine. This
 //! file uses a small model of the commands; `real.rs` uses the real ones.
+mod at_once;
 mod changes;
 mod full_disk;
 mod model;
@@ -11,7 +12,7 @@ mod snapshots;
 mod splits;
 mod world;
 
-use model::with_model;
+use model::{with_model, with_parts};
 use world::*;
 
 use super::*;

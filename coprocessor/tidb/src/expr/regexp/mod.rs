@@ -84,6 +84,7 @@ fn prepare<const N: usize>(
     let Some(flags) = flags else { return Ok(None) };
     let flags_position = call.argument_types.len() - options.len() + N;
     let regex = call.prepared(&[1, flags_position], |call| {
+        call.session.check_patience()?;
         // The collation decides about case even if TiDB's collations are not in force.
         let collation = Collation::with_id(-call.ty.collation_id.saturating_abs());
         let pattern = with_flags(pattern, flags, collation.or_else(|_| call.collation())?)?;

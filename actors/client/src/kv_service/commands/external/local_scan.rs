@@ -12,13 +12,18 @@ use crate::routing::Borrowed;
 use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
+use troupe_storage::StorageError;
 use troupe_storage::failure::malformed_or_fatal;
 use troupe_storage::mvcc::ranges::{Obstacle, RangeReader, ScannedRow, Source};
+use troupe_storage::region_state::apply_state_in;
 use troupe_transport::node::{Freshness, LentSnapshot};
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, ReadView, TxnError};
 use troupe_types::{Code, KeyRange, Timestamp};
+
+/// A [version](OpenScan::version) has this many bits for the applied index, and the others for its term.
+const INDEX_BITS: u32 = 40;
 
 /// A scan whose direction is still open. Its caller may only learn that on the worker.
 pub struct OpenScan {
@@ -43,6 +48,29 @@ impl OpenScan {
     #[must_use]
     pub fn ts(&self) -> Timestamp {
         self.access.context.ts()
+    }
+
+    /// Identifies all that this scan could read. Two scans of a Region with the same version return the
+    /// same rows, unless the one with the earlier timestamp [is dated](LocalScan::is_dated). Blocks on the disk.
+    ///
+    /// The version is the last applied entry, which is written together with the rows. Only an ingestion
+    /// shows its rows earlier, and the leader has an unwritten lock on them until then. So there is no
+    /// version on a follower, nor while such a lock blocks the scan or might be bypassed.
+    #[must_use]
+    pub fn version(&self) -> Option<u64> {
+        let Access { snapshot, context, rejects_newer, .. } = &self.access;
+        let (snapshot, Freshness::Leader) = snapshot.as_ref()? else { return None };
+        let mut view = context.view();
+        // TiDB always bypasses the reader's own transaction, which can only commit later.
+        view.bypass.retain(|it| *it != context.ts());
+        let is_plain = view == ReadView::at(context.ts()) && !rejects_newer;
+        if !is_plain || !snapshot.unwritten_locks.is_empty() {
+            return None;
+        }
+        let state = apply_state_in(&*snapshot.data, snapshot.lender.region()).ok()??;
+        let (index, term) = (state.applied.get(), state.applied_term.get());
+        let high_bits = term.checked_mul(1 << INDEX_BITS)?;
+        (1..1 << INDEX_BITS).contains(&index).then_some(high_bits | index)
     }
 
     /// Returns the snapshot itself, for a caller that reads all versions and ignores locks. A scan
@@ -106,15 +134,43 @@ impl LocalScan {
         self.rows().len() == 0 && self.reader.is_at_end()
     }
 
+    /// Returns whether no batch follows the current one.
+    #[must_use]
+    pub fn is_last_batch(&self) -> bool {
+        self.reader.is_at_end()
+    }
+
+    /// Returns whether a later timestamp might see other rows than those read so far, even if nothing is
+    /// written: the scan has met a lock, a newer version or a row that expires, or may have missed one.
+    #[must_use]
+    pub fn is_dated(&self) -> bool {
+        self.reader.is_dated()
+    }
+
     /// Replaces the batch with the next one of up to `max_rows`, and returns the number of versions
     /// that it has visited. Blocks on the disk.
     pub fn advance(&mut self, max_rows: usize) -> Result<u64, ServiceError> {
+        let read = self.read(max_rows, false)?;
+        read.map_err(|it| ServiceError::new(Code::Corruption, malformed_or_fatal(it).to_string()))
+    }
+
+    /// Like [`Self::advance`], for a thread that must not block. After `None`, the scan must be dropped.
+    pub fn advance_in_memory(&mut self, max_rows: usize) -> Option<u64> {
+        self.read(max_rows, true).ok()?.ok()
+    }
+
+    fn read(
+        &mut self,
+        max_rows: usize,
+        stays_in_memory: bool,
+    ) -> Result<Result<u64, StorageError>, ServiceError> {
         let Access { snapshot: Some((snapshot, _)), context, rejects_newer, .. } = &self.access
         else {
-            return Ok(0);
+            return Ok(Ok(0));
         };
+        let in_memory = stays_in_memory.then(|| snapshot.data.in_memory()).flatten();
         let source = Source {
-            snapshot: &*snapshot.data,
+            snapshot: in_memory.as_deref().unwrap_or(&*snapshot.data),
             view: &context.view(),
             unwritten_locks: &snapshot.unwritten_locks,
             rejects_newer: *rejects_newer,
@@ -123,11 +179,12 @@ impl LocalScan {
         (self.consumed, self.obstacle) = (0, self.reader.take_obstacle());
         // This comes first, because a value that has been collected looks like corruption.
         snapshot.lender.check()?;
-        read.map_err(|it| ServiceError::new(Code::Corruption, malformed_or_fatal(it).to_string()))?;
-        let ends = self.reader.rows(0).next().zip(self.reader.rows(0).next_back());
-        let ends = ends.map(|(first, last)| [first.key, last.key]);
-        snapshot.lender.record(ends, self.reader.bytes() as u64);
-        Ok(self.reader.versions())
+        Ok(read.map(|()| {
+            let ends = self.reader.rows(0).next().zip(self.reader.rows(0).next_back());
+            let ends = ends.map(|(first, last)| [first.key, last.key]);
+            snapshot.lender.record(ends, self.reader.bytes() as u64);
+            self.reader.versions()
+        }))
     }
 }
 

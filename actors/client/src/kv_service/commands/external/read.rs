@@ -6,9 +6,11 @@ use crate::routing::{Causes, Read};
 use crate::transactions::resolver::{LockFilter, ReadContext, can_resolve};
 use crate::{CallOptions, ScanOptions, ServiceError};
 use std::collections::BTreeSet;
+use troupe_runtime::trace;
 use troupe_types::access::{ClusterLevel, Level, Need};
-use troupe_types::command::SMALL_READ;
+use troupe_types::command::{SMALL_READ, SMALL_VALUE};
 use troupe_types::key::successor;
+use troupe_types::request::RegionTarget;
 use troupe_types::txn::{
     LockInfo, LockKind, MvccHistory, ReadIsolation, ReadView, TxnError, TxnValue,
 };
@@ -64,6 +66,13 @@ pub(super) fn for_client(error: ServiceError, options: &CallOptions) -> ServiceE
     }
 }
 
+/// Returns whether a read at `ts` must be repeated. Only a real timestamp can tell whether a row has expired.
+fn needs_timestamp(ts: Timestamp, values: &[TxnValue]) -> bool {
+    let can_expire =
+        |it: &TxnValue| matches!(it, TxnValue::Row(Some(row)) if row.expires_at.is_some());
+    ts == Timestamp::MAX && values.iter().any(can_expire)
+}
+
 fn value_bytes(value: &TxnValue) -> u64 {
     match value {
         TxnValue::Row(row) => row.footprint(),
@@ -109,6 +118,35 @@ impl KvService {
             .await
     }
 
+    /// Serves the `gets` that need no waiting, from one snapshot of a Region that this node leads.
+    /// Each has its keys and its timestamp. The others get no values, and the list may end early.
+    ///
+    /// The caller must be an administrator, whose timestamps need no check.
+    pub fn external_gets_at_once(
+        &self,
+        target: RegionTarget,
+        gets: Vec<(Vec<Key>, Timestamp)>,
+        options: &CallOptions,
+    ) -> Vec<Option<Vec<TxnValue>>> {
+        let keys = gets.iter().flat_map(|(keys, _)| keys);
+        if !options.caller.is_admin() || self.admit_keys(Level::Read, keys, options).is_err() {
+            return Vec::new();
+        }
+        let gets = Vec::from_iter(gets.into_iter().map(|(keys, ts)| ReadCommand::TxnGet {
+            keys,
+            view: ReadView::at(ts),
+            keys_only: false,
+            max_bytes: SMALL_VALUE.min(self.client.read_bytes),
+        }));
+        let tags = options.tags.clone();
+        let replies = trace::with_tags(tags, || self.client.local.get_at_once(target, &gets));
+        let values = |(reply, get): (Option<ReadReply>, &ReadCommand)| {
+            let Some(ReadReply::TxnValues(values)) = reply else { return None };
+            (!needs_timestamp(get.view()?.ts, &values)).then_some(values)
+        };
+        replies.into_iter().zip(&gets).map(values).collect()
+    }
+
     async fn get_values(
         &self,
         keys: &[Key],
@@ -125,12 +163,9 @@ impl KvService {
             context.max_bytes = self.client.allow_unpaged(options);
             let values = self.reader.read_rows_or_locks(keys, &context, options).await;
             let values = values.map_err(|error| for_client(error, options))?;
-            let can_expire =
-                |it: &TxnValue| matches!(it, TxnValue::Row(Some(row)) if row.expires_at.is_some());
-            if ts != Timestamp::MAX || !values.iter().any(can_expire) {
+            if !needs_timestamp(ts, &values) {
                 return Ok(values);
             }
-            // Only a real timestamp can tell whether a row has expired.
             ts = self.timestamp(options).await?;
         }
     }

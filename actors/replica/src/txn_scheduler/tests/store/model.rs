@@ -101,9 +101,19 @@ pub(super) fn with_model(
     store: &StoreHandle,
     pd: &Arc<FakePd>,
 ) -> crate::txn_scheduler::SchedulerHandle {
+    with_parts(env, store, pd, |_| {})
+}
+
+/// Like [`with_model`], with other parts.
+pub(super) fn with_parts(
+    env: &Env,
+    store: &StoreHandle,
+    pd: &Arc<FakePd>,
+    change: impl FnOnce(&mut SchedulerParts),
+) -> crate::txn_scheduler::SchedulerHandle {
     let (transport, siblings) = (Arc::new(FakeTransport::default()), store.siblings.clone());
     let detector = DetectorClient::new(env.clone(), transport, directory(), siblings);
-    let parts = SchedulerParts {
+    let mut parts = SchedulerParts {
         env: env.clone(),
         store: STORE,
         router: store.router.clone(),
@@ -119,5 +129,6 @@ pub(super) fn with_model(
         options: SchedulerOptions::default(),
         policy: Policy::default(),
     };
+    change(&mut parts);
     crate::txn_scheduler::start(parts, ActorId(0))
 }

@@ -6,7 +6,7 @@ use troupe_storage::engine::{Durability, KvEngine, Modify, WriteBatch};
 use troupe_types::error::BusyReason;
 
 /// Copies all rows from `from` to an on-disk engine.
-fn copy(from: &dyn KvEngine, to: &RocksEngine) {
+pub(super) fn copy(from: &dyn KvEngine, to: &RocksEngine) {
     let mut changes = Vec::new();
     for cf in Cf::ALL {
         let copied = from.snapshot().scan(cf, &KeyRange::default(), false, &mut |key, value| {

@@ -1,0 +1,116 @@
+//! Answers the transactional gets of a batch at once, without a task for any of them. Those for one
+//! Region share a call and a snapshot.
+//!
+//! Only the usual case is served here: a few small rows that are in the leader's memory and not
+//! locked. Any other get is handed back unchanged, so `read` alone decides what a client sees of it.
+use super::batch::Answer;
+use super::context::{MAX_RESOLVED_LOCKS, RegionCall, may_read_at_once, target_of};
+use super::record::Record;
+use super::{Access, Method, Request, Response, read};
+use crate::call::Client;
+use crate::proto::kvrpcpb::{BatchGetResponse, Context, GetRequest, IsolationLevel};
+use crate::view::View;
+use bytes::Bytes;
+use futures::FutureExt;
+use std::rc::Rc;
+use troupe_types::Timestamp;
+use troupe_types::txn::TxnValue;
+
+/// Other work on the thread waits meanwhile, so a wave gets at most this many keys at once.
+const MAX_KEYS: usize = 128;
+
+/// A `Get` or a `BatchGet`.
+struct Get<'a> {
+    /// Its place in the list of requests.
+    index: usize,
+    context: &'a Context,
+    keys: &'a [Bytes],
+    version: u64,
+    needs_commit_ts: bool,
+    is_batch: bool,
+}
+
+impl<'a> Get<'a> {
+    fn of(index: usize, request: &'a Request) -> Option<Self> {
+        let (context, keys, version, needs_commit_ts) = match request {
+            Request::Get(it) => {
+                (&it.context, std::slice::from_ref(&it.key), it.version, it.need_commit_ts)
+            }
+            Request::BatchGet(it) => (&it.context, &it.keys[..], it.version, it.need_commit_ts),
+            _ => return None,
+        };
+        let (context, is_batch) = (context.as_ref()?, matches!(request, Request::BatchGet(_)));
+        let is_usual = context.isolation_level() == IsolationLevel::Si
+            && !(context.replica_read || context.stale_read)
+            // They matter only to a get that meets a lock.
+            && context.resolved_locks.len() <= MAX_RESOLVED_LOCKS
+            && context.committed_locks.is_empty();
+        is_usual.then_some(Self { index, context, keys, version, needs_commit_ts, is_batch })
+    }
+
+    /// Returns the fields of the context that matter to a usual get.
+    fn route(&self) -> impl Ord + use<> {
+        let Context { region_id, region_epoch, api_version, keyspace_id, cluster_id, .. } =
+            *self.context;
+        (region_id, region_epoch.map(|it| it.version), api_version, keyspace_id, cluster_id)
+    }
+
+    fn response(&self, values: Vec<TxnValue>, view: View) -> Response {
+        let mut pairs = read::pairs(values, view, self.needs_commit_ts);
+        if self.is_batch {
+            Response::BatchGet(BatchGetResponse { pairs, ..Default::default() })
+        } else {
+            Response::Get(read::get_response(pairs.pop()))
+        }
+    }
+}
+
+/// Moves the gets that it can answer at once from `requests` to `answers`.
+pub(super) fn answer_at_once(
+    client: &Rc<Client>,
+    requests: &mut Vec<(usize, Request)>,
+    answers: &mut Vec<Answer>,
+) {
+    let mut room = MAX_KEYS;
+    let all = requests.iter().enumerate().filter_map(|(index, (_, it))| Get::of(index, it));
+    let fits =
+        |get: &Get<'_>| room.checked_sub(get.keys.len().max(1)).map(|it| room = it).is_some();
+    let mut gets = Vec::from_iter(all.filter(fits));
+    if gets.is_empty() || !client.caller().is_ok_and(|it| may_read_at_once(&it)) {
+        return;
+    }
+    gets.sort_by_key(Get::route);
+    let mut is_answered = vec![false; requests.len()];
+    for group in gets.chunk_by(|a, b| a.route() == b.route()) {
+        read_group(client, group, |get, response| {
+            is_answered[get.index] = true;
+            answers.push((requests[get.index].0, Some(response)));
+        });
+    }
+    let mut is_answered = is_answered.into_iter();
+    requests.retain(|_| is_answered.next() != Some(true));
+}
+
+/// Calls `answer` for some of `gets`, which have the same route.
+fn read_group(
+    client: &Rc<Client>,
+    gets: &[Get<'_>],
+    mut answer: impl FnMut(&Get<'_>, Response),
+) -> Option<()> {
+    let mut call = client.begin(None).ok()?;
+    let record = Record::begin(&mut call, if gets[0].is_batch { "KvBatchGet" } else { "KvGet" });
+    let entered = RegionCall::enter(call, gets[0].context.clone(), GetRequest::KIND);
+    let call = entered.now_or_never()?.ok()?;
+    let stored = |get: &Get<'_>| Some((call.keys(get.keys.to_vec()).ok()?, Timestamp(get.version)));
+    let reads = gets.iter().map(stored).collect::<Option<_>>()?;
+    let found =
+        call.service().external_gets_at_once(target_of(&call.context), reads, &call.options);
+    let mut answered = 0;
+    for (get, values) in gets.iter().zip(found) {
+        if let Some(values) = values {
+            answer(get, get.response(values, call.view()));
+            answered += 1;
+        }
+    }
+    (answered > 0).then(|| record.end_many(answered, &call, Access::Read, None))
+}
