@@ -196,6 +196,8 @@ fn a_small_integer_in_a_request_has_a_maximum() {
 fn an_import_takes_rows_or_any_file() {
     let document = json();
     let content = &document["paths"]["/v1/kv/import"]["post"]["requestBody"]["content"];
-    assert!(content["application/x-ndjson"].is_object(), "{content}");
+    let [row, other] = [0, 1].map(|at| &content["application/x-ndjson"]["schema"]["anyOf"][at]);
+    assert_eq!(row["$ref"], "#/components/schemas/ImportRow");
+    assert!(other.is_object() && other["type"].is_null(), "{other}");
     assert!(content["application/octet-stream"].is_object(), "{content}");
 }

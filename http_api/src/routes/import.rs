@@ -24,6 +24,8 @@ use tokio::sync::mpsc;
 use troupe_files::Format;
 use troupe_types::Code;
 use troupe_types::command::RawChecksum;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{AnyOfBuilder, ObjectBuilder, Schema, SchemaType};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -80,7 +82,7 @@ const IMPORT: Operation = Operation {
     summary: "Import rows or documents",
     params: PARAMS,
     body: BodyKind::Lines,
-    takes: Content::OneOf(&[Content::Lines(schema::<ImportRow>), Content::Bytes]),
+    takes: Content::OneOf(&[Content::Lines(line_schema), Content::Bytes]),
     replies: &[Reply {
         status: 200,
         about: "Progress lines, followed by the result.",
@@ -124,6 +126,15 @@ pub const OPERATIONS: &[Operation] = &[
         ..IMPORT
     },
 ];
+
+/// A schema cannot depend on a parameter, and with `key=@row` every JSON value is a document.
+fn line_schema(all: &mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema> {
+    let other = ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some(
+        "With `key`, any document. Without it, an array of rows, a dump of etcd or Consul, or the closing line of an export.",
+    ));
+    let forms = AnyOfBuilder::new().item(schema::<ImportRow>(all)).item(other);
+    RefOr::T(Schema::AnyOf(forms.build()))
+}
 
 /// Fails if the first line does. Later errors are reported in the last line of the response.
 async fn import(request: HttpRequest, space: Space, call: Call, body: BodyStream) -> HandlerResult {
