@@ -2,7 +2,7 @@
 use crate::error::{Effect, Problem};
 use crate::gate::answer;
 use crate::gate::call::Call;
-use crate::json::bytes::{BytesOut, Enc};
+use crate::json::bytes::{BytesOut, Enc, document};
 use crate::json::reply::{ExportEnd, ExportRow, Hex64, to_json, user_part};
 use crate::json::txn::row::version;
 use crate::routes::HandlerResult;
@@ -12,7 +12,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use serde_json::value::RawValue;
+use troupe_coprocessor::without_byte_order_mark;
 use troupe_types::command::RawChecksum;
 use troupe_types::{Key, UnixMillis};
 
@@ -161,11 +161,10 @@ pub(crate) fn line_value(key: &Key, value: &Bytes, enc: Enc) -> BytesOut {
     }
 }
 
-/// Returns `value` without line breaks and surrounding whitespace, if it is JSON. That changes no meaning,
+/// Returns the [`document`] in `value` without line breaks. That changes no meaning,
 /// because strings have only escaped line breaks.
 pub(crate) fn on_one_line(value: &[u8]) -> Option<String> {
-    let json = serde_json::from_slice::<&RawValue>(value).ok()?;
-    Some(json.get().replace(['\r', '\n'], ""))
+    Some(document(value)?.get().replace(['\r', '\n'], ""))
 }
 
 /// Chooses an encoding in which `bytes` survive an export and import unchanged.
@@ -178,10 +177,11 @@ fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
     }
 }
 
-/// Returns whether `value` round-trips as inline JSON. Surrounding whitespace would be lost, and a
-/// line break would end the line.
+/// Returns whether `value` round-trips as inline JSON. A byte order mark and surrounding whitespace
+/// would be lost, and a line break would end the line.
 fn round_trips_inline(value: &[u8]) -> bool {
-    value.trim_ascii().len() == value.len() && !value.iter().any(|byte| b"\r\n".contains(byte))
+    without_byte_order_mark(value).trim_ascii().len() == value.len()
+        && !value.iter().any(|byte| b"\r\n".contains(byte))
 }
 
 /// Returns whether `bytes` is text with many control characters. Each takes six bytes in a JSON

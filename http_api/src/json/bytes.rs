@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt;
+use troupe_coprocessor::without_byte_order_mark;
 use troupe_types::{Code, Key};
 use utoipa::openapi::schema::{
     AdditionalProperties, ObjectBuilder, OneOfBuilder, SchemaType, Type,
@@ -294,13 +295,18 @@ impl Serialize for BytesOut {
                 _ if self.enc == Enc::Utf8OrAuto => self.serialize_auto(serializer),
                 _ => Err(S::Error::custom(self.encoding_error("UTF-8"))),
             },
-            Enc::Json | Enc::JsonOrAuto => match serde_json::from_slice::<&RawValue>(&self.bytes) {
-                Ok(raw) => tagged(serializer, "json", raw),
-                Err(_) if self.enc == Enc::JsonOrAuto => self.serialize_auto(serializer),
-                Err(_) => Err(S::Error::custom(self.encoding_error("JSON"))),
+            Enc::Json | Enc::JsonOrAuto => match document(&self.bytes) {
+                Some(raw) => tagged(serializer, "json", raw),
+                None if self.enc == Enc::JsonOrAuto => self.serialize_auto(serializer),
+                None => Err(S::Error::custom(self.encoding_error("JSON"))),
             },
         }
     }
+}
+
+/// Returns the JSON in a value, without a byte order mark and surrounding whitespace.
+pub(crate) fn document(value: &[u8]) -> Option<&RawValue> {
+    serde_json::from_slice(without_byte_order_mark(value)).ok()
 }
 
 fn tagged<S: Serializer, T: Serialize + ?Sized>(

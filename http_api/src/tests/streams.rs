@@ -270,8 +270,16 @@ async fn a_json_export_preserves_every_byte() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let long = format!("[{}0]", "0,".repeat(5000));
-    let values =
-        ["{\n  \"a\": 1\n}\n", "{\"a\":1}\n", " 1", "[1,\r2]", "{\"a\": 1.0}", "text", &long];
+    let values = [
+        "{\n  \"a\": 1\n}\n",
+        "{\"a\":1}\n",
+        " 1",
+        "[1,\r2]",
+        "{\"a\": 1.0}",
+        "text",
+        &long,
+        "\u{feff}[1]",
+    ];
     for (i, value) in values.iter().enumerate() {
         let put = request("PUT", &format!("/v1/kv/keys/{i}")).set_payload((*value).to_owned());
         assert_eq!(send!(app, put).status, 200);
@@ -279,6 +287,7 @@ async fn a_json_export_preserves_every_byte() {
     let export = send!(app, request("GET", "/v1/kv/scan?enc=json").insert_header(NDJSON));
     let text = String::from_utf8(export.body.to_vec()).unwrap();
     assert!(text.contains(r#"{"key":"4","value":{"json":{"a": 1.0}}}"#), "{text}");
+    assert!(text.contains(r#"{"key":"7","value":{"json":[1]},"exact":"#), "{text}");
     let (other, _fake) = gateway(Config::default());
     let other = app!(other);
     let import = request("POST", "/v1/kv/import?verify").set_payload(export.body);

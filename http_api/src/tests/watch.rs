@@ -78,9 +78,18 @@ async fn watches_have_their_own_limit_and_end_with_their_permission() {
 
 #[actix_web::test]
 async fn a_document_with_line_breaks_is_json_in_every_kind_of_read() {
+    assert_json_in_every_kind_of_read("{\r\n  \"total\": 5\n}\n").await;
+}
+
+#[actix_web::test]
+async fn a_document_with_a_byte_order_mark_is_json_in_every_kind_of_read() {
+    assert_json_in_every_kind_of_read("\u{feff}{\"total\":5}").await;
+}
+
+async fn assert_json_in_every_kind_of_read(document: &'static str) {
     let gateway = Gateway::new().await;
     let start = text(&gateway.ok("", "PUT /v1/kv/keys/z", "text").await["version"]);
-    let end = gateway.ok("", "PUT /v1/kv/keys/e", "{\r\n  \"total\": 5\n}\n").await;
+    let end = gateway.ok("", "PUT /v1/kv/keys/e", document).await;
     let (end, expected) = (text(&end["version"]), json!({"json": {"total": 5}}));
     for (path, pointer) in [
         ("kv/keys/e?".to_owned(), "/value"),
