@@ -68,8 +68,7 @@ impl Scan {
             Some(text) => {
                 let more = folders.as_ref().map(Folders::binding).unwrap_or_default();
                 let place = cursor::decode_with(call.state.parts.cluster, &listing, &more, &text)?;
-                let at = params.at.map(|at| moment::shifted(call, "at", at)).transpose()?;
-                check_moment(&place, at)?;
+                check_moment(call, place.read_ts, params.at)?;
                 place
             }
             None => Place { rest: listing.range.clone(), read_ts: read_ts(call, params.at).await? },
@@ -138,8 +137,13 @@ impl Scan {
 
 /// Checks that `at`, if given, agrees with the cursor's timestamp. An age always passes: it resolves
 /// differently each time, and the cursor records what it meant when the scan began.
-fn check_moment(place: &Place, at: Option<When>) -> Result<(), Problem> {
-    if at.is_none_or(|when| moment::matches_time(place.read_ts, when)) {
+pub(crate) fn check_moment(
+    call: &Call,
+    read_ts: Timestamp,
+    at: Option<When>,
+) -> Result<(), Problem> {
+    let at = at.map(|at| moment::shifted(call, "at", at)).transpose()?;
+    if at.is_none_or(|when| moment::matches_time(read_ts, when)) {
         return Ok(());
     }
     let detail = "the cursor cannot be used: it belongs to a scan with a different `at`";

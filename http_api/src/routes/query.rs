@@ -15,7 +15,9 @@ use crate::json::query::{
     QueryBody, QueryEnd, QueryHead, QueryNotice, QueryProgress, QueryRange, QueryResult, ResultRow,
 };
 use crate::json::reply::Decimal;
+use crate::json::txn::when::When;
 use crate::range::{Bounds, BoundsIn};
+use crate::scan::check_moment;
 use crate::space::Space;
 use crate::txn::moment;
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -113,7 +115,11 @@ async fn query(http: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let paging = Paging::read(&call, body.page_size, body.cursor.as_deref(), &range, &plan)?;
     // An age such as `-5s` would name another snapshot on each page.
     let at = match paging.as_ref().and_then(|it| it.read_ts) {
-        Some(read_ts) => Some(read_ts),
+        Some(read_ts) => {
+            let at = body.at.as_deref().map(|text| When::parse("at", text)).transpose()?;
+            check_moment(&call, read_ts, at)?;
+            Some(read_ts)
+        }
         None => moment::optional(&call, "at", body.at.as_deref(), &call.options()).await?,
     };
     let request = Request { range, plan, paging, at, explain: body.explain };

@@ -75,7 +75,13 @@ async fn large_rows_end_a_page_early_and_a_stream_can_continue_from_it() {
         assert_eq!((&page[1][0], &page[3]["rows"]), (&json!(format!("a{start:05}")), &json!(2)));
         body["cursor"] = page[3]["next_cursor"].clone();
     }
-    for (field, value) in [("where", json!("true")), ("from", json!({ "prefix": "a" }))] {
+    body["at"] = first["read_ts"].clone();
+    assert_eq!(send!(app, query(&body)).status, 200);
+    for (field, value) in [
+        ("where", json!("true")),
+        ("from", json!({ "prefix": "a" })),
+        ("at", json!("2020-01-01T00:00:00Z")),
+    ] {
         let mut other = body.clone();
         other[field] = value;
         assert_eq!(send!(app, query(&other)).code(), "BAD_CURSOR");
