@@ -17,6 +17,9 @@ use std::num::NonZeroU64;
 use troupe_types::key::{PREFIX_LEN, successor};
 use troupe_types::{Code, Key, KeyRange, codec};
 
+/// Each task carries a copy of the [`Window`], whose values come from the client. A larger one stays at the gateway.
+const MAX_WINDOW_BYTES: usize = 64 << 10;
+
 /// The part of a result that a query returns.
 #[derive(Clone, Debug)]
 pub struct Page {
@@ -190,7 +193,9 @@ impl Pager {
                 let limit = Some(rows.saturating_add(self.wanted));
                 let mut encoded = codec::encode(&Plan { limit, ..plan.clone() });
                 let window = Window { after: last.clone(), limit: self.wanted };
-                append(&window, &mut encoded);
+                if codec::encoded_bytes(&window) <= MAX_WINDOW_BYTES {
+                    append(&window, &mut encoded);
+                }
                 merger.narrow(window);
                 encoded
             }

@@ -82,3 +82,17 @@ fn a_bookmark_that_does_not_fit_is_rejected() {
         assert_eq!(with(values), None);
     }
 }
+
+#[test]
+fn a_large_bookmark_is_not_sent_to_stores() {
+    let values = ["c", "a", "b"].map(|letter| letter.repeat(70_000));
+    let table = Table::of(values.iter().map(String::as_str));
+    let mut plan = sorted(&[("value", false)], select("key"));
+    let whole = table.query_within(&plan, 1 << 20).unwrap();
+    let start = page(&table, plan.clone(), (Bookmark::default(), 1), false).1.unwrap();
+    assert_eq!(page(&table, plan.clone(), (start.clone(), 1), false).0, whole[1..2]);
+
+    let pager = pager(&mut plan, start, 1).unwrap();
+    let mut merger = Merger::new(&plan, [].into(), 1 << 20).unwrap();
+    assert!(pager.seek(&plan, &mut merger, &mut []).len() < 1000);
+}
