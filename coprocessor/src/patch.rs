@@ -14,6 +14,8 @@ mod compare;
 mod merge;
 mod text;
 
+pub(crate) use self::text::last_field;
+
 use self::text::{Kind, Pointer, Slot, shortened};
 use std::ops::Range;
 use troupe_types::Code;
@@ -103,12 +105,13 @@ pub fn apply(
     budget: &mut Budget,
 ) -> Result<Vec<u8>, PatchError> {
     let text = text::validated(document, budget)?.to_owned();
-    let mut editor = Editor { text, max_bytes, budget };
+    let mark = &document[..document.len() - text.len()];
+    let mut editor = Editor { text, max_bytes: max_bytes.saturating_sub(mark.len()), budget };
     for op in ops {
         check(op)?;
         editor.run(op)?;
     }
-    Ok(editor.text.into_bytes())
+    Ok([mark, editor.text.as_bytes()].concat())
 }
 
 /// Returns whether the field at `path` passes `test`. A missing document has no fields.

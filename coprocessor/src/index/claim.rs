@@ -6,6 +6,7 @@
 //!
 //! An entry holds only the start of a long value. A hash tells all values apart, and keeps the key short.
 use crate::document;
+use crate::patch::last_field;
 use crate::value::Value;
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
@@ -18,10 +19,12 @@ const MAX_SHOWN_CHARS: usize = 256;
 /// Returns the same key for documents whose indexed fields are equal, or `None` if one is null or missing.
 #[must_use]
 pub fn claim_key(index: &Index, document: &[u8]) -> Option<Key> {
-    let mut hash = Context::new(&SHA256);
+    let (document, mut hash) = (json_of(document)?, Context::new(&SHA256));
     for path in &index.definition.fields {
-        let (tag, content) = match document::value_of(field(document, path)?) {
-            Value::Null => return None,
+        let json = field(document, path).filter(|json| *json != "null")?;
+        let (tag, content) = match document::value_of_text(json) {
+            // Queries cannot represent this number or string, but it is a value all the same.
+            Value::Null => (0, json.as_bytes().to_vec()),
             Value::Bool(truth) => (1, vec![u8::from(truth)]),
             Value::Number(number) => {
                 let (digits, places) = number.decimal().normalized().into_bigint_and_exponent();
@@ -41,7 +44,7 @@ pub fn claim_key(index: &Index, document: &[u8]) -> Option<Key> {
 #[must_use]
 pub fn claimed_value(index: &Index, document: &[u8]) -> String {
     let shown = |path: &Vec<String>| {
-        let json = field(document, path).map_or("null", RawValue::get);
+        let json = json_of(document).and_then(|json| field(json, path)).unwrap_or("null");
         match json.char_indices().nth(MAX_SHOWN_CHARS) {
             Some((end, _)) => format!("{}…", &json[..end]),
             None => json.to_owned(),
@@ -50,11 +53,14 @@ pub fn claimed_value(index: &Index, document: &[u8]) -> String {
     Vec::from_iter(index.definition.fields.iter().map(shown)).join(", ")
 }
 
-fn field<'a>(document: &'a [u8], path: &[String]) -> Option<&'a RawValue> {
-    let (first, rest) = path.split_first()?;
-    let document = document::without_byte_order_mark(document);
-    let outer = document::member(str::from_utf8(document).ok()?, first.as_bytes())?;
-    rest.iter().try_fold(outer, |json, name| document::member(json.get(), name.as_bytes()))
+fn json_of(document: &[u8]) -> Option<&str> {
+    serde_json::from_slice(document::without_byte_order_mark(document)).ok().map(RawValue::get)
+}
+
+/// Queries see no fields in an object with half a surrogate pair in a name. Other readers do, so such a
+/// name must not lift the constraint.
+fn field<'a>(document: &'a str, path: &[String]) -> Option<&'a str> {
+    path.iter().try_fold(document, |json, name| last_field(json, name))
 }
 
 #[cfg(test)]
@@ -85,6 +91,8 @@ mod tests {
             vec![(r#""ab""#, r#""c""#), (r#""\u0061b""#, r#""c""#)],
             vec![(r#""a""#, r#""bc""#)],
             vec![("[1,2]", "false"), ("[ 1, 2 ]", "false")],
+            vec![(r#""a\ud800""#, "1e999")],
+            vec![(r#""a\ud801""#, "1e999")],
             vec![(&first[..], "1")],
             vec![(&second[..], "1")],
         ];
@@ -93,6 +101,18 @@ mod tests {
             for (j, other) in groups.iter().enumerate() {
                 assert!(group.iter().all(|it| (key(*it) == key(other[0])) == (i == j)), "{i} {j}");
             }
+        }
+    }
+
+    #[test]
+    fn the_rest_of_a_document_does_not_hide_its_value() {
+        let plain = claim_key(&index(), &document("1", "2")).unwrap();
+        for other in [
+            r#"{"a":1,"\ud800":0,"b":{"c":2}}"#,
+            r#"{"a":1,"b":{"\udc00":0,"c":2}}"#,
+            r#" { "a": 0, "\u0061": 1, "b": { "c": 2 } } "#,
+        ] {
+            assert_eq!(claim_key(&index(), other.as_bytes()).as_ref(), Some(&plain), "{other}");
         }
     }
 

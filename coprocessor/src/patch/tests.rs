@@ -84,6 +84,14 @@ fn untouched_fields_keep_their_spelling() {
 }
 
 #[test]
+fn a_byte_order_mark_is_skipped_and_kept() {
+    let document = "\u{feff}{\"a\":1}";
+    assert_eq!(patched(document, &[increment("/a", "1")]).as_deref(), Ok("\u{feff}{\"a\":2}"));
+    let exists = FieldTest::Exists(true);
+    assert_eq!(holds(Some(document.as_bytes()), "/a", &exists, &mut Budget(100)), Ok(true));
+}
+
+#[test]
 fn sums_are_exact_and_keep_their_decimal_places() {
     for (number, by, sum) in [
         ("0.1", "0.2", "0.3"),

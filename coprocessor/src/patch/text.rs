@@ -1,5 +1,6 @@
 //! Finds values in JSON text. Only [`validated`] and [`operand`] accept text that is not valid JSON.
 use super::{Budget, PatchError, check_depth};
+use crate::document::without_byte_order_mark;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -10,7 +11,7 @@ const WHITE_SPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 /// The most characters of a value or path that an error repeats.
 const MAX_QUOTED_CHARS: usize = 100;
 
-/// Returns `document` as text, if it is JSON.
+/// Returns `document` as text without a byte order mark, if it is JSON.
 pub(super) fn validated<'a>(
     document: &'a [u8],
     budget: &mut Budget,
@@ -18,7 +19,7 @@ pub(super) fn validated<'a>(
     budget.spend(document.len())?;
     let not_json =
         |why: &dyn fmt::Display| PatchError::Unfit(format!("the value is not JSON: {why}"));
-    let text = std::str::from_utf8(document).map_err(|why| not_json(&why))?;
+    let text = str::from_utf8(without_byte_order_mark(document)).map_err(|why| not_json(&why))?;
     serde_json::from_str::<&RawValue>(text).map_err(|why| not_json(&why))?;
     Ok(text)
 }
@@ -134,6 +135,12 @@ pub(super) fn entries(text: &str, open: usize) -> impl Iterator<Item = Entry> {
         };
         Some(Entry { previous_end: previous_end.replace(value.end), start, name_end, value })
     })
+}
+
+/// Returns the last field called `name`, if `json` is an object. Its other names need not be valid Unicode.
+pub(crate) fn last_field<'a>(json: &'a str, name: &str) -> Option<&'a str> {
+    let fields = json.starts_with('{').then(|| entries(json, 0))?;
+    fields.filter(|entry| entry.name(json) == name).last().map(|entry| &json[entry.value])
 }
 
 /// Skips white space and separators.
