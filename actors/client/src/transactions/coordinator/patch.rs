@@ -48,11 +48,14 @@ impl Coordinator {
             }
         };
         // The request is small, but it costs as much as a put of the whole document.
-        options.caller.charge_bytes(document.len() as u64, self.client.now());
+        let paid = document.len();
+        options.caller.charge_bytes(paid as u64, self.client.now());
         let (ops, max_bytes) = (patch.ops.clone(), self.max_value_bytes);
         let apply = move |budget: &mut Budget| patch::apply(&document, &ops, max_bytes, budget);
         // The buffer counts a value's length, so the value must not keep spare capacity.
         let value = self.parse(key, apply, budget, options).await?.into_boxed_slice();
+        // Each `copy` can double the document.
+        options.caller.charge_bytes(value.len().saturating_sub(paid) as u64, self.client.now());
         txn.buffer.put(key.clone(), value.into(), expires_at);
         Ok(())
     }

@@ -2,7 +2,9 @@
 use super::session_client::{SessionClient, meanwhile};
 use super::world::{all_settings, begin, values};
 use super::*;
+use crate::access::{Credential, SharedAccess};
 use troupe_coprocessor::index::entry_key;
+use troupe_types::access::{Access, ClusterLevel, Digest, Limits, Role, Token, User};
 use troupe_types::pd::indexes::{Index, IndexDefinition, IndexState};
 use troupe_types::txn::patch::{FieldTest, Patch, PatchAction, PatchOp};
 use troupe_types::txn::session::{TxnIsolation, TxnSettings};
@@ -99,4 +101,27 @@ async fn a_patch_moves_the_entry_of_an_index() {
         let keys: Vec<Key> = entries.into_iter().map(|row| row.key).collect();
         assert_eq!(keys, [entry_key(&index, &k("s"), stock(3).as_bytes())], "{name}");
     }
+}
+
+#[actix::test]
+async fn what_a_patch_adds_by_copying_counts_towards_the_limit_on_bytes() {
+    let (mut access, shared) = (Access::default(), SharedAccess::default());
+    let (ann, now) = (|| "ann".to_owned(), troupe_types::UnixMillis(0));
+    let limits = Limits { bytes_per_second: Some(1), ..Limits::default() };
+    access.roles.insert(ann(), Role { cluster: ClusterLevel::Admin, ..Role::default() }.into());
+    access.users.insert(ann(), User { id: 1, roles: [ann()].into(), limits });
+    access.tokens.insert(Digest(ann()), Token { user: ann(), created_at: now, expires_at: None });
+    shared.advance(access.into());
+    let caller = shared.caller(&Credential::Token(Digest(ann())), || now).unwrap();
+    let Caller::User(account) = caller.clone() else { panic!("Ann is a user") };
+
+    let copy =
+        |i| PatchOp { path: format!("/{i}"), action: PatchAction::Copy { from: String::new() } };
+    let patch = Patch { ops: (0..12).map(copy).collect(), create: true };
+    let then = vec![TxnOp::Patch { key: k("s"), patch, keys_only: true }];
+    let world = World::new();
+    let service = world.service();
+    let o = CallOptions { caller, ..options(&service, 5000) };
+    service.txn_once(OneShot { then, ..OneShot::default() }, &o).await.unwrap();
+    assert!(account.pause(service.env().now()).as_secs() > 10_000);
 }
