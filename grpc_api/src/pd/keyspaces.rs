@@ -124,12 +124,31 @@ pub(crate) async fn check_keyspace(call: &Call, id: u32) -> std::result::Result<
     if is_enabled { Ok(()) } else { Box::pin(check_in_etcd(call, id)).await }
 }
 
+/// Lets other requests use a keyspace while one looks it up again. If that one is dropped first,
+/// the next request must look, or a disabled keyspace could stay in use forever.
+struct Recheck<'a> {
+    enabled: &'a EnabledKeyspaces,
+    id: u32,
+    /// The time of the last look, until this one has ended.
+    previous: Option<Moment>,
+}
+
+impl Drop for Recheck<'_> {
+    fn drop(&mut self) {
+        if let Some(previous) = self.previous {
+            self.enabled.write().entry(self.id).and_modify(|at| *at = previous);
+        }
+    }
+}
+
 async fn check_in_etcd(call: &Call, id: u32) -> std::result::Result<(), ServiceError> {
     let (enabled, env) = (&call.shared().pd.enabled_keyspaces, call.shared().env());
-    // Other requests go on meanwhile.
-    let was_enabled = enabled.write().get_mut(&id).map(|at| *at = env.now()).is_some();
+    let previous = enabled.write().get_mut(&id).map(|at| std::mem::replace(at, env.now()));
+    let (mut recheck, was_enabled) = (Recheck { enabled, id, previous }, previous.is_some());
     let limit = if was_enabled { MAX_RECHECK.min(call.time_left() / 2) } else { call.time_left() };
-    let detail = match env.timeout(limit, find(call, Which::Id(id))).await {
+    let found = env.timeout(limit, find(call, Which::Id(id))).await;
+    recheck.previous = None;
+    let detail = match found {
         Some(Ok(Some(it))) if it.state() == KeyspaceState::Enabled => {
             enabled.write().insert(id, env.now());
             return Ok(());

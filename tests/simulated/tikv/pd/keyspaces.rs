@@ -3,6 +3,8 @@ use super::*;
 use serde_json::json;
 use troupe_grpc_api::proto::etcdserverpb::PutRequest;
 use troupe_grpc_api::proto::keyspacepb::*;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 
 async fn keyspace(wire: &Wire, method: &str, request: impl Message) -> Option<KeyspaceMeta> {
     let path = format!("/keyspacepb.Keyspace/{method}");
@@ -71,5 +73,29 @@ fn a_keyspace_that_has_only_an_id_is_enabled_and_reserved_ids_are_not_allocated(
         assert_eq!((found.state(), &*found.name), (KeyspaceState::Enabled, "old"));
         let (_, why) = wire.pd_json("POST", "v2/keyspaces", json!({ "name": "new" })).await;
         assert_eq!(why, "there are no keyspace ids left");
+    });
+}
+
+/// The attempt to answer a get at once drops the check of the keyspace as soon as that has to wait.
+#[test]
+fn gets_in_a_batch_do_not_keep_a_disabled_keyspace_in_use() {
+    with_wire(async |wire| {
+        assert_eq!(wire.pd_json("POST", "v2/keyspaces", json!({ "name": "shop" })).await.0, 200);
+        let key = txn_key(1, b"k");
+        let (node, context) = wire.route(&key).await;
+        let context = context.map(|it| kvrpcpb::Context { keyspace_id: 1, ..it });
+        let get = kvrpcpb::GetRequest { context, key, version: u64::MAX, need_commit_ts: false };
+        let requests = vec![Request { cmd: Some(Cmd::Get(get)) }];
+        let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
+        let ask = async || {
+            let path = "/tikvpb.Tikv/BatchCommands";
+            format!("{:?}", wire.call::<BatchCommandsResponse>(node, path, &batch).await.unwrap())
+        };
+        let answer = ask().await;
+        assert!(answer.contains("not_found: true"), "{answer}");
+        wire.pd_json("PUT", "v2/keyspaces/shop/state", json!({ "state": "disabled" })).await;
+        sleep(3 * SECOND).await;
+        let answer = ask().await;
+        assert!(answer.contains("DISABLED"), "{answer}");
     });
 }
