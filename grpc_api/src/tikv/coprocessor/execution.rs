@@ -4,7 +4,7 @@ use super::lanes::{Lanes, Place};
 use super::work::{Lookup, Progress, Work};
 use super::{DAG, Stop, busy};
 use crate::proto::coprocessor::{self, Request, Response};
-use crate::tikv::context::{RegionCall, check_count};
+use crate::tikv::context::{RegionCall, check_count, target_of};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,8 +126,9 @@ impl<'a> Execution<'a> {
         let may_cache = kind == DAG && !is_stream && request.start_ts == scan.ts().get();
         let cached =
             (request.is_cache_enabled && may_cache).then_some(request.cache_if_match_version);
+        let region = target_of(&call.context).region;
         let compile = move || {
-            let version = cached.and_then(|_| scan.version());
+            let version = cached.and_then(|_| scan.version(region));
             if let Some(version) = version.filter(|_| version == cached) {
                 return Err(Stop::Cached(version));
             }

@@ -132,3 +132,27 @@ fn a_hit_is_repeatable_while_commits_are_in_flight() {
         assert!((1..30).contains(&hits), "{hits} hits");
     });
 }
+
+/// Neither the client nor the gateway has heard of the split, and the node leads both Regions.
+#[test]
+fn a_result_from_a_child_is_not_cached_under_its_parent() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        wire.insert(2 * ROWS, 10).await;
+        let version = wire.expect_new_version(0, 0..2 * ROWS).await;
+        let (node, context) = wire.route(&row_key(0)).await;
+        let (_, child) = wire.split(&row_key(ROWS)).await;
+        wire.lead(child, node).await;
+        sleep(SECOND).await;
+        let request = Request {
+            context,
+            start_ts: wire.now().await,
+            is_cache_enabled: true,
+            cache_if_match_version: version,
+            ..scan(vec![rows(ROWS..999)], false, u64::MAX)
+        };
+        let response: Response =
+            wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
+        assert_eq!((response.is_cache_hit, response.can_be_cached), (false, false));
+    });
+}

@@ -20,7 +20,7 @@ use troupe_transport::node::{Freshness, LentSnapshot};
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, ReadView, TxnError};
-use troupe_types::{Code, KeyRange, Timestamp};
+use troupe_types::{Code, KeyRange, RegionId, Timestamp};
 
 /// A [version](OpenScan::version) has this many bits for the applied index, and the others for its term.
 const INDEX_BITS: u32 = 40;
@@ -56,18 +56,21 @@ impl OpenScan {
     /// The version is the last applied entry, which is written together with the rows. Only an ingestion
     /// shows its rows earlier, and the leader has an unwritten lock on them until then. So there is no
     /// version on a follower, nor while such a lock blocks the scan or might be bypassed.
+    ///
+    /// Each Region counts its own entries. So there is none either if a split or merge has taken the keys
+    /// out of `region`, under which the caller would file the version.
     #[must_use]
-    pub fn version(&self) -> Option<u64> {
+    pub fn version(&self, region: RegionId) -> Option<u64> {
         let Access { snapshot, context, rejects_newer, .. } = &self.access;
         let (snapshot, Freshness::Leader) = snapshot.as_ref()? else { return None };
         let mut view = context.view();
         // TiDB always bypasses the reader's own transaction, which can only commit later.
         view.bypass.retain(|it| *it != context.ts());
         let is_plain = view == ReadView::at(context.ts()) && !rejects_newer;
-        if !is_plain || !snapshot.unwritten_locks.is_empty() {
+        if !is_plain || !snapshot.unwritten_locks.is_empty() || snapshot.lender.region() != region {
             return None;
         }
-        let state = apply_state_in(&*snapshot.data, snapshot.lender.region()).ok()??;
+        let state = apply_state_in(&*snapshot.data, region).ok()??;
         let (index, term) = (state.applied.get(), state.applied_term.get());
         let high_bits = term.checked_mul(1 << INDEX_BITS)?;
         (1..1 << INDEX_BITS).contains(&index).then_some(high_bits | index)
