@@ -24,6 +24,7 @@ use crate::router::{PeerHandle, Router};
 use crate::store::serve::refused_by;
 use crate::store::space::{DiskSpace, Room};
 use crate::store::{SafePointRefusal, TxnSafePoint};
+use rationed::Rationed;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -45,6 +46,7 @@ use troupe_types::txn::{
 use troupe_types::{Key, RegionError, StoreId, Timestamp, TraceTags, WriteCommand};
 
 mod ingest;
+mod rationed;
 
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
@@ -142,7 +144,8 @@ impl Executor {
         }
     }
 
-    /// Executes `job` on a thread that must not block. Returns it, without any effect, if it needs the disk.
+    /// Executes `job` on a thread that must not block. Returns it, without any effect, if it needs the disk
+    /// or large values.
     pub(super) fn run_in_memory(self: &Arc<Self>, job: Job) -> Option<Job> {
         self.run_within(job, Reach::Memory)
     }
@@ -229,8 +232,9 @@ impl Executor {
         let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
         let in_memory = (reach == Reach::Memory).then(|| leader.snapshot.in_memory()).flatten();
+        let rationed = Rationed::new(in_memory.as_deref().unwrap_or(&*leader.snapshot));
         let context = TxnContext {
-            snapshot: in_memory.as_deref().unwrap_or(&*leader.snapshot),
+            snapshot: if reach == Reach::Memory { &rationed } else { &*leader.snapshot },
             memory,
             max_ts,
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),

@@ -1,7 +1,7 @@
 //! Reads and commands that are served without a worker.
 use super::*;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
-use troupe_types::command::SMALL_VALUE;
+use troupe_types::command::{SMALL_READ, SMALL_VALUE};
 use troupe_types::txn::ClientHints;
 
 impl World {
@@ -151,5 +151,30 @@ fn a_lock_request_can_ask_for_small_values_only() {
         assert_eq!(has_values(&["a"], true).await, [true]);
         assert_eq!(has_values(&["a", "b"], true).await, [false; 2]);
         assert_eq!(has_values(&["a", "b"], false).await, [true; 2]);
+    });
+}
+
+#[test]
+fn the_scheduler_leaves_large_values_to_a_worker() {
+    run(|env| async {
+        let (mut world, worker) = (World::with_real_commands(env).await, InlineWorker::stalled());
+        world.commit_value("a", SMALL_READ * 2 / 3, 10).await;
+        world.commit_value("b", SMALL_READ * 2 / 3, 10).await;
+        world.store.scheduler = with_parts(&world.env, &world.store, &world.pd, |parts| {
+            parts.execute = troupe_storage::txn::execute;
+            parts.worker = worker.clone();
+        });
+        world.own_stores =
+            Some(std::mem::replace(&mut world.stores, LocalStores::new([world.store.clone()])));
+        world.until_scheduled().await;
+        for (names, needs_worker) in [(&["a"][..], false), (&["a", "b"], true)] {
+            let TxnCommand::PessimisticLock(it) = lock(names, 20, None) else { panic!() };
+            let request = PessimisticLock { return_values: true, ..it };
+            let answer = world.begin(TxnCommand::PessimisticLock(request));
+            until("it is run or queued", || answer.is_finished() || worker.queued() > 0).await;
+            assert_eq!(worker.queued() > 0, needs_worker);
+            worker.run_queued();
+            assert!(answer.await.unwrap().starts_with("Locked"));
+        }
     });
 }
