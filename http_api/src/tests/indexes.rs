@@ -141,3 +141,22 @@ async fn a_user_sees_only_indexes_over_readable_keys_and_changes_none() {
     let bob = gateway.user("bob", on("user/bob/", "read")).await;
     assert_eq!(gateway.ok(&bob, "GET /v1/indexes", "").await["items"], json!([]));
 }
+
+#[actix_web::test]
+async fn the_loser_of_a_race_for_a_value_is_told_the_cause() {
+    let (state, fake) = gateway_with_sessions(Config::default());
+    let gateway = Gateway::of(state).await;
+    fake.upgrade();
+    gateway.ok("", "PUT /v1/indexes/by-email", BY_EMAIL).await;
+    fake.catalog.lock().unwrap().indexes[0].state = IndexState::Ready { since: Timestamp(1) };
+    gateway.ok("", "GET /v1/indexes", "").await;
+    let txn = gateway.ok("", "POST /v1/txns", "{}").await;
+    let txn = format!("POST /v1/txns/{}", txn["txn"].as_str().unwrap());
+    let document = r#"{"email":"a@b"}"#;
+    let put = json!({ "put": { "key": "user/bob", "value": document } });
+    gateway.ok("", &format!("{txn}/ops"), json!({ "ops": [put] })).await;
+    gateway.ok("", "PUT /v1/kv/keys/user/ann", document).await;
+    let lost = gateway.send("", &format!("{txn}/commit"), "{}").await;
+    assert_eq!(lost.code(), "WRITE_CONFLICT");
+    assert!(lost.json()["detail"].as_str().unwrap().contains("same value of a unique index"));
+}

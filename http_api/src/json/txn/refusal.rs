@@ -4,6 +4,7 @@ use crate::error::Fact;
 use crate::json::bytes::{BytesOut, Enc, display_key};
 use crate::json::reply::user_part;
 use serde_json::Value;
+use troupe_types::pd::indexes::is_claim;
 use troupe_types::txn::{LockInfo, TxnError};
 use troupe_types::{Key, Timestamp};
 
@@ -39,6 +40,14 @@ pub fn lock_facts(lock: &LockInfo) -> Facts {
 pub fn detail(error: &TxnError) -> String {
     let named = |key: &Key| display_key(&user_part(key));
     match error {
+        // The key of a claim is a hash, which tells the user nothing.
+        TxnError::Locked(lock) if is_claim(&lock.key) => {
+            "another transaction is writing the same value of a unique index".to_owned()
+        }
+        TxnError::WriteConflict { key, .. } if is_claim(key) => {
+            "another transaction wrote the same value of a unique index first; begin again"
+                .to_owned()
+        }
         TxnError::Locked(lock) => {
             format!("key {} is locked by another transaction", named(&lock.key))
         }
