@@ -5,6 +5,7 @@ use crate::env::CellOptions;
 use crate::real_env::{ThreadSpawner, real_env};
 use crate::registry::ActorId;
 use crate::supervision::start_essential_at;
+use crate::testing::{run, until};
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -75,4 +76,18 @@ fn a_single_thread_changes_neither_names_nor_places() {
     assert_eq!(Shard::ONLY.name("store-1/apply"), "store-1/apply");
     assert_eq!(Shard { index: 2, count: 3 }.name("store-1/apply"), "store-1/apply.2");
     assert_eq!(thread_beside_main(&ThreadSpawner::default(), 7), 0);
+}
+
+#[test]
+fn a_shard_does_not_refuse_its_workers_reports_after_a_power_cut() {
+    run(async |env| {
+        let alive = Arc::new(());
+        let witness = Witness { seen: Vec::new(), _alive: alive.clone() };
+        let shard = start_essential_at(&env, (ActorId(0), 0), "witness".to_owned(), |_| witness);
+        env.power.cut();
+        until("the shard to be dropped", || Arc::strong_count(&alive) == 1).await;
+        let (reply, answer) = ReplyTo::channel();
+        assert!(shard.tell(Ask(1, reply)).is_ok());
+        assert!(answer.await.is_err());
+    });
 }

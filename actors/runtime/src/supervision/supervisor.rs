@@ -408,7 +408,8 @@ fn run_essential<A: ActorBehavior>(
     Box::pin(async move {
         let exit = tokio::select! {
             biased;
-            () = env.power.until_cut() => Exit::Stopped,
+            // Not `Stopped`: a worker whose report is refused would abort the process as it exits.
+            () = env.power.until_cut() => return,
             exit = life => exit,
         };
         match exit {
