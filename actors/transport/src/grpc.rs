@@ -2,7 +2,7 @@
 use super::channels::Channels;
 use super::dial::{Expect, dial};
 use super::greeting::Greeted;
-use super::link::actor::{LinkParts, LinkSpec, PeerLink};
+use super::link::actor::{LinkParts, LinkSpec, PeerLink, Reported};
 use super::link::calls::{Calls, PendingCall};
 use super::link::core::{Input, QueuedCall};
 use super::link::messages::LinkMessage;
@@ -149,6 +149,7 @@ impl GrpcTransport {
         if let Some(links) = self.links.get(&node) {
             return Some(links.clone());
         }
+        let reported = Reported::default();
         let open = |shard| {
             let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
             let spec = LinkSpec {
@@ -156,6 +157,7 @@ impl GrpcTransport {
                 shard,
                 parts: self.parts.clone(),
                 calls: link.calls.clone(),
+                reported: reported.clone(),
                 slot: link.slot.clone(),
             };
             // Fails only if the arbiter, and therefore the node, has stopped.

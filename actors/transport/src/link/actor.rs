@@ -9,6 +9,8 @@ use crate::options::TransportOptions;
 use crate::runtime::{Identity, NetRuntime};
 use crate::tls::Tls;
 use crate::wire::{self, MAX_CALL_BYTES, proto};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
@@ -36,12 +38,16 @@ pub struct LinkParts {
     pub counters: Arc<NetCounters>,
 }
 
+/// When any of the links to a node last reported each of its Stores as unreachable.
+pub(crate) type Reported = Arc<Mutex<BTreeMap<StoreId, Moment>>>;
+
 /// The actor that sends Raft messages and forwarded requests to one remote node.
 pub struct PeerLink {
     core: LinkCore,
     node: NodeId,
     parts: LinkParts,
     calls: Arc<Calls>,
+    reported: Reported,
     jitter: Box<dyn Rng>,
     connection: Option<Connection>,
     /// The latest attempt to connect, and the remote node's presence when it began.
@@ -72,13 +78,24 @@ impl PeerLink {
             Output::Dropped { messages } => {
                 add(&self.parts.counters.raft_messages_dropped, messages);
             }
-            Output::ReportUnreachable(store) => self.parts.inbox.report_unreachable(store),
+            Output::ReportUnreachable(store) => self.report_unreachable(store, cx.now()),
             Output::WakeAfter(wait, attempt) => cx.wake_after(wait, attempt),
             Output::NotifyOnCapacity { raft, calls } => {
                 if let Some(connection) = &self.connection {
                     connection.notify_on_capacity(raft, calls);
                 }
             }
+        }
+    }
+
+    /// A report visits every awake replica, whichever link it uses, so one serves for all links.
+    fn report_unreachable(&self, store: StoreId, now: Moment) {
+        let interval = self.parts.options.link.unreachable_interval;
+        let mut reported = self.reported.lock();
+        if reported.get(&store).is_none_or(|at| now.since(*at) >= interval) {
+            reported.insert(store, now);
+            drop(reported);
+            self.parts.inbox.report_unreachable(store);
         }
     }
 
@@ -219,6 +236,10 @@ impl ActorBehavior for PeerLink {
                 if let Input::Raft { tags, .. } | Input::Call(QueuedCall { tags, .. }) = &mut input
                 {
                     *tags = trace::current().tags;
+                    // On a quiet link, this may be the first input since the node came back.
+                    if self.connection.is_none() {
+                        self.reconnect_if_back(cx);
+                    }
                 }
                 self.step(input, cx);
             }
@@ -246,6 +267,7 @@ pub(crate) struct LinkSpec {
     pub(crate) shard: Shard,
     pub(crate) parts: LinkParts,
     pub(crate) calls: Arc<Calls>,
+    pub(crate) reported: Reported,
     pub(crate) slot: MailboxSlot<PeerLink>,
 }
 
@@ -267,6 +289,7 @@ impl ChildSpec for LinkSpec {
             node: self.node,
             parts: self.parts.clone(),
             calls: self.calls.clone(),
+            reported: self.reported.clone(),
             jitter: self.parts.env.rngs.rng(&self.name()),
             connection: None,
             latest: Default::default(),

@@ -47,9 +47,8 @@ async fn misdirected_raft_messages_are_dropped_and_counted() {
     assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
 }
 
-#[actix::test]
-async fn with_several_actor_threads_each_region_keeps_one_of_several_links() {
-    let net = Net::start();
+/// Gives `net` three links, and connects them. Returns a Region for each.
+async fn with_three_links(net: Net) -> (Net, [u64; 3]) {
     let spawner = Arc::new(troupe_runtime::real_env::ThreadSpawner::new(3));
     let env = net.env.clone().with(|it| it.spawner = spawner);
     let net = Net {
@@ -60,6 +59,42 @@ async fn with_several_actor_threads_each_region_keeps_one_of_several_links() {
     for region in regions {
         assert!(net.call(region, 5000).await.is_ok());
     }
+    (net, regions)
+}
+
+#[actix::test]
+async fn a_store_is_reported_once_however_many_links_lose_it() {
+    let hour = Duration::from_secs(3600);
+    let net = Net::with(CLUSTER, CLUSTER, |client, _| client.link.unreachable_interval = hour);
+    let (mut net, regions) = with_three_links(net).await;
+    let messages = regions.map(|region| envelope(CLUSTER, REMOTE, region));
+    net.transport.send_raft(REMOTE, messages.into(), TraceTags::NONE);
+    until("three messages", || net.there.raft.lock().unwrap().len() == 3).await;
+    net.server = None;
+    let lost = &net.transport.counters().connections_lost;
+    until("three lost connections", || lost.load(Ordering::SeqCst) >= 3).await;
+    // A link that has refused a call has finished with its loss.
+    for region in regions {
+        assert!(net.call(region, 5000).await.is_err());
+    }
+    assert_eq!(*net.here.unreachable.lock().unwrap(), [REMOTE]);
+}
+
+#[actix::test]
+async fn a_quiet_link_sends_its_first_call_to_a_node_that_has_come_back() {
+    let hour = Duration::from_secs(3600);
+    let net = Net::with(CLUSTER, CLUSTER, |client, _| {
+        (client.link.backoff_min, client.link.backoff_max) = (hour, hour);
+    });
+    net.directory.update(&[(node(2, ""), vec![REMOTE])]);
+    assert!(net.call(2, 20_000).await.is_err());
+    let _connected = net.directory.meet(node(2, &net.address), vec![REMOTE]);
+    net.connect().await;
+}
+
+#[actix::test]
+async fn with_several_actor_threads_each_region_keeps_one_of_several_links() {
+    let (net, regions) = with_three_links(Net::start()).await;
     assert_eq!(net.transport.counters().connections_made.load(Ordering::SeqCst), 3);
     let message = |n: u64| RaftEnvelope {
         region: RegionId(regions[n as usize % 3]),
