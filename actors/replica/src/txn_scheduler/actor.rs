@@ -307,8 +307,7 @@ impl ActorBehavior for TxnScheduler {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.report_waits(cx);
-        let elsewhere = self.common.waiters_beside(self.shard, self.core.waits().len());
-        self.core.limit_waits(self.parts.options.waits.saturating_sub(elsewhere));
+        self.core.set_load_elsewhere(self.common.loads.beside(self.shard, self.core.load()));
         let jobs = std::mem::take(&mut self.jobs);
         let mut jobs = self.run_small_commands(jobs);
         let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);

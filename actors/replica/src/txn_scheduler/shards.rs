@@ -5,7 +5,7 @@
 //! to span shards. Such a doomed command may still publish locks, which is why each shard has its
 //! own in the [`ConcurrencyManager`](super::ConcurrencyManager). Readers see those of all shards.
 use super::actor::{SchedulerParts, start_shard};
-use super::core::Input;
+use super::core::{Input, Load};
 use super::{SchedulerHandle, SchedulerMessage};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,29 +17,45 @@ use troupe_runtime::shard::Shard;
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::{Moment, RegionId};
 
+/// Shards learn each other's bytes in steps of this size, so that small commands change no figure.
+const LOAD_STEP_BYTES: usize = 256 << 10;
+
 /// What the shards of a scheduler have in common. It survives their restarts.
 pub(super) struct Common {
     /// The threads that build sorted files. They start with the first ingestion.
     pub(super) builder: OnceLock<Arc<dyn Worker>>,
     /// Sequence number of the last report to the deadlock detector, which orders them by Store.
     reports_sent: AtomicU64,
-    /// The number of lock waiters in each shard, as of its last batch.
-    waiters: Vec<AtomicUsize>,
+    pub(super) loads: Loads,
 }
 
 impl Common {
     pub(super) fn next_report(&self) -> u64 {
         self.reports_sent.fetch_add(1, Ordering::Relaxed) + 1
     }
+}
 
-    /// Records that `shard` has `own` lock waiters, and returns how many all others have.
-    pub(super) fn waiters_beside(&self, shard: Shard, own: usize) -> usize {
-        let count = &self.waiters[shard.index];
-        // A store would take the cache line from all other shards, even if nothing changes.
-        if count.load(Ordering::Relaxed) != own {
-            count.store(own, Ordering::Relaxed);
-        }
-        self.waiters.iter().map(|count| count.load(Ordering::Relaxed)).sum::<usize>() - own
+/// The [`Load`] of each shard, as of its last batch.
+pub(super) struct Loads(Vec<[AtomicUsize; 3]>);
+
+impl Loads {
+    fn new(shards: usize) -> Self {
+        Self(Shard::all(shards).map(|_| Default::default()).collect())
+    }
+
+    /// Records that `shard` has the load `own`, and returns that of all others.
+    pub(super) fn beside(&self, shard: Shard, own: Load) -> Load {
+        let rounded = |bytes: usize| bytes - bytes % LOAD_STEP_BYTES;
+        let own = [rounded(own.bytes), own.waits, rounded(own.wait_bytes)];
+        let [bytes, waits, wait_bytes] = std::array::from_fn(|part| {
+            let figure = &self.0[shard.index][part];
+            // A store would take the cache line from all other shards, even if nothing changes.
+            if figure.load(Ordering::Relaxed) != own[part] {
+                figure.store(own[part], Ordering::Relaxed);
+            }
+            self.0.iter().map(|load| load[part].load(Ordering::Relaxed)).sum::<usize>() - own[part]
+        });
+        Load { bytes, waits, wait_bytes }
     }
 }
 
@@ -52,7 +68,7 @@ pub fn start(mut parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
         builder: OnceLock::new(),
         // Start above the numbers used before the node restarted.
         reports_sent: AtomicU64::new(parts.env.clock.unix().get() << 20),
-        waiters: Shard::all(count).map(|_| AtomicUsize::new(0)).collect(),
+        loads: Loads::new(count),
     });
     let start = |shard: Shard| {
         let concurrency = Arc::new(parts.concurrency.for_shard(shard.index));
@@ -65,6 +81,7 @@ pub fn start(mut parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
 }
 
 /// Returns a port that sends each message to the shard of its Region, or else asks all of them.
+#[allow(clippy::result_large_err, reason = "a port returns the rejected message")]
 fn front(shards: Vec<Port<SchedulerMessage>>) -> Port<SchedulerMessage> {
     Port::from_fn(move |message, deadline| {
         match message {

@@ -9,8 +9,8 @@ mod store;
 mod waits;
 
 use super::core::{
-    CommandId, Effects, Input, LockRelease, MemoryView, Output, SchedulerCore, SchedulerOptions,
-    Task, Tenure,
+    CommandId, Effects, Input, Load, LockRelease, MemoryView, Output, SchedulerCore,
+    SchedulerOptions, Task, Tenure,
 };
 use std::time::Duration;
 use troupe_storage::mvcc::Lock;

@@ -79,6 +79,14 @@ impl Default for SchedulerOptions {
     }
 }
 
+/// How much of the limits that all shards share is in use; see [`SchedulerOptions`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    pub(super) bytes: usize,
+    pub(super) waits: usize,
+    pub(super) wait_bytes: usize,
+}
+
 /// A command's state in the latch queues.
 #[derive(Debug)]
 enum Stage<W> {
@@ -136,6 +144,8 @@ pub struct SchedulerCore<W> {
     led: BTreeMap<RegionId, LedRegion>,
     /// Total size of the commands in `entries`.
     bytes: usize,
+    /// The load of the Store's other shards.
+    elsewhere: Load,
 }
 
 impl<W> SchedulerCore<W> {
@@ -158,6 +168,7 @@ impl<W> SchedulerCore<W> {
             max_ts: MaxTsSync::default(),
             led: BTreeMap::new(),
             bytes: 0,
+            elsewhere: Load::default(),
         }
     }
 
@@ -201,9 +212,13 @@ impl<W> SchedulerCore<W> {
         self.entries.len()
     }
 
-    /// Replaces [`SchedulerOptions::waits`]. Those who already wait keep their places.
-    pub fn limit_waits(&mut self, waits: usize) {
-        self.options.waits = waits;
+    pub(super) fn load(&self) -> Load {
+        Load { bytes: self.bytes, waits: self.waits.len(), wait_bytes: self.waits.bytes() }
+    }
+
+    /// Counts `load` against the limits from now on. Admitted commands keep their places.
+    pub(super) fn set_load_elsewhere(&mut self, load: Load) {
+        self.elsewhere = load;
     }
 
     /// Returns the in-memory pessimistic locks.
@@ -223,12 +238,12 @@ impl<W> SchedulerCore<W> {
             self.memory.close(task.target.region, term);
         }
         let bytes = task.command.approximate_bytes();
-        let held = self.entries.len();
+        let (held, used) = (self.entries.len(), self.bytes + self.elsewhere.bytes);
         // Bulk loads must leave room for other clients.
         let limit = self.options.bytes / if task.command.span().is_some() { 2 } else { 1 };
         // An empty scheduler accepts a command of any size.
-        let is_full = held >= self.options.commands || self.bytes + bytes > limit;
-        if is_full && held > 0 {
+        let is_full = held >= self.options.commands || used + bytes > limit;
+        if is_full && (held > 0 || used > 0) {
             let what = BusyReason::TxnScheduler;
             let busy = RegionError::ServerIsBusy { what, backoff_ms: 10 };
             out.push(Output::Answer(task.waiter, Err(busy)));

@@ -1,8 +1,8 @@
 //! Follows the Regions that the Store leads through elections, splits and merges.
 //!
-//! Latches, published locks and deadlock edges belong to keys and span the whole Store, so a range
-//! change leaves them alone. In-memory locks, lock waits and the permission to choose commit
-//! timestamps belong to a Region, and are brought up to date here.
+//! Latches, published locks and deadlock edges belong to keys, so a range change leaves them alone,
+//! even if it moves a key to another shard (`shards.rs`). In-memory locks, lock waits and the
+//! permission to choose commit timestamps belong to a Region, and are brought up to date here.
 use super::{Output, SchedulerCore, Task, Tenure};
 use troupe_types::{Key, Peer, Region, RegionError, RegionId, Term};
 

@@ -76,9 +76,10 @@ impl<W> SchedulerCore<W> {
         let wait = task.command.lock_wait().unwrap_or_default();
         let until = task.wait_until.unwrap_or_else(|| self.now.after(wait).min(task.deadline));
         task.wait_until = Some(until);
-        let room = self.options.wait_bytes.saturating_sub(self.waits.bytes());
-        let is_full =
-            self.waits.len() >= self.options.waits || entry.bytes > room / WAIT_CAPACITY_DIVISOR;
+        let used = self.waits.bytes() + self.elsewhere.wait_bytes;
+        let room = self.options.wait_bytes.saturating_sub(used);
+        let is_full = self.waits.len() + self.elsewhere.waits >= self.options.waits
+            || entry.bytes > room / WAIT_CAPACITY_DIVISOR;
         if until <= self.now || is_full {
             out.push(Output::Answer(task.waiter, locked(held_by.lock)));
             return;

@@ -155,6 +155,7 @@ fn waits_are_listed_and_deadlocks_are_found_across_shards() {
 }
 
 #[test]
+#[allow(clippy::result_large_err, reason = "a port returns the rejected message")]
 fn a_query_fails_if_a_shard_does_not_answer() {
     let answers = Port::from_fn(|message, _| {
         let SchedulerMessage::LockWaitsQuery { reply } = message else { panic!("{message:?}") };
@@ -198,4 +199,15 @@ fn a_shard_cannot_replace_or_withdraw_another_shards_lock() {
     assert_eq!(current.max_ts(), view.ts);
     current.withdraw(&[key("x")]);
     assert_eq!(store.published(), 0);
+}
+
+#[test]
+fn a_shard_learns_the_latest_load_of_all_others() {
+    let (loads, shard) = (Loads::new(3), |index| Shard { index, count: 3 });
+    let load = |mib: usize, waits| Load { bytes: mib << 20, waits, wait_bytes: mib << 21 };
+    assert_eq!(loads.beside(shard(0), load(1, 10)), Load::default());
+    assert_eq!(loads.beside(shard(1), load(2, 20)), load(1, 10));
+    assert_eq!(loads.beside(shard(2), load(4, 40)), load(3, 30));
+    assert_eq!(loads.beside(shard(0), Load { bytes: 100, ..Load::default() }), load(6, 60));
+    assert_eq!(loads.beside(shard(1), load(2, 20)), load(4, 40));
 }

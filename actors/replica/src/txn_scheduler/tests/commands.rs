@@ -95,6 +95,18 @@ fn bytes_are_bounded_but_one_command_always_fits() {
     script.saw(&["run c"]);
 }
 
+#[test]
+fn the_bytes_in_other_shards_count() {
+    let mut script = Script::new();
+    let bytes = SchedulerOptions::default().bytes;
+    script.core.set_load_elsewhere(Load { bytes, ..Load::default() });
+    script.submit("a", commit(&["k"], 1));
+    script.core.set_load_elsewhere(Load { bytes: bytes / 2, ..Load::default() });
+    script.submit("b", commit(&["k"], 1));
+    script.saw(&["answer a: busy", "run b"]);
+    assert_eq!(script.core.load().bytes, commit(&["k"], 1).approximate_bytes());
+}
+
 fn large_commit(prefix: &str) -> TxnCommand {
     let names: Vec<_> = (0..1024_u64).map(|i| format!("{prefix}/{}", i.pow(5))).collect();
     commit(&names.iter().map(String::as_str).collect::<Vec<_>>(), 1)

@@ -317,6 +317,18 @@ fn waiters_have_a_separate_byte_limit() {
     }
 }
 
+#[test]
+fn the_waiters_in_other_shards_count() {
+    let SchedulerOptions { waits, wait_bytes, .. } = SchedulerOptions::default();
+    for load in [Load { waits, ..Load::default() }, Load { wait_bytes, ..Load::default() }] {
+        let mut script = Script::new();
+        script.core.set_load_elsewhere(load);
+        script.submit("a", lock(&["k"], 3, Some(1000)));
+        script.blocked("a", lock_on("k", 1));
+        script.saw(&["run a", "answer a: locked by 1"]);
+    }
+}
+
 /// A client locks one key and makes large commands wait for it.
 #[test]
 fn large_waiters_do_not_crowd_out_small_ones() {
