@@ -257,7 +257,8 @@ pub fn conditions(call: &Call, compares: Vec<CompareIn>) -> Result<Vec<TxnCompar
             patch::conditions(field)?.into_iter().for_each(&mut add);
         }
         if all.len() == before {
-            let detail = "a condition needs `exists`, `value` or `version`, with a comparison";
+            let detail =
+                "a condition needs `exists`, `value`, `version` or `fields`, with a comparison";
             return Err(Problem::bad_parameter("if", detail));
         }
     }
