@@ -169,10 +169,17 @@ impl TxnScheduler {
             if !(1..=keys_left).contains(&keys) || command.approximate_bytes() > OWN_COMMAND_BYTES {
                 return Some(job);
             }
-            keys_left -= keys;
-            self.executor.run_in_memory(job)
+            let refused = self.executor.run_in_memory(job);
+            // A refused command may have copied a large value, and so may each of the next ones.
+            keys_left = if refused.is_some() { 0 } else { keys_left - keys };
+            refused
         };
         jobs.into_iter().filter_map(run).collect()
+    }
+
+    /// Publishes this shard's load, and counts that of the others against the limits.
+    fn exchange_loads(&mut self) {
+        self.core.set_load_elsewhere(self.common.loads.beside(self.shard, self.core.load()));
     }
 
     fn plan_wake(&mut self, cx: &mut Cx<'_, Self>) {
@@ -271,6 +278,8 @@ impl ActorBehavior for TxnScheduler {
             SchedulerMessage::Core(Input::Submit(mut task)) => {
                 if !task.waiter.reply.is_abandoned() {
                     task.waiter.current = trace::current();
+                    // If this shard has been idle, its last batch may be long ago.
+                    self.exchange_loads();
                     self.step(Input::Submit(task), cx);
                 }
             }
@@ -307,7 +316,7 @@ impl ActorBehavior for TxnScheduler {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.report_waits(cx);
-        self.core.set_load_elsewhere(self.common.loads.beside(self.shard, self.core.load()));
+        self.exchange_loads();
         let jobs = std::mem::take(&mut self.jobs);
         let mut jobs = self.run_small_commands(jobs);
         let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);

@@ -30,12 +30,17 @@ pub(super) struct Common {
 }
 
 impl Common {
+    pub(super) fn new(shards: usize, reports_sent: u64) -> Self {
+        let (builder, loads) = (OnceLock::new(), Loads::new(shards));
+        Self { builder, reports_sent: reports_sent.into(), loads }
+    }
+
     pub(super) fn next_report(&self) -> u64 {
         self.reports_sent.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
 
-/// The [`Load`] of each shard, as of its last batch.
+/// The [`Load`] of each shard, as of its last command or batch.
 pub(super) struct Loads(Vec<[AtomicUsize; 3]>);
 
 impl Loads {
@@ -64,12 +69,8 @@ impl Loads {
 pub fn start(mut parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
     let count = parts.env.spawner.actor_threads();
     parts.options.store_lock_bytes /= count;
-    let common = Arc::new(Common {
-        builder: OnceLock::new(),
-        // Start above the numbers used before the node restarted.
-        reports_sent: AtomicU64::new(parts.env.clock.unix().get() << 20),
-        loads: Loads::new(count),
-    });
+    // Reports start above the numbers used before the node restarted.
+    let common = Arc::new(Common::new(count, parts.env.clock.unix().get() << 20));
     let start = |shard: Shard| {
         let concurrency = Arc::new(parts.concurrency.for_shard(shard.index));
         let parts = SchedulerParts { concurrency, ..parts.clone() };

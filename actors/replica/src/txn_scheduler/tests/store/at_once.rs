@@ -1,5 +1,9 @@
 //! Reads and commands that are served without a worker.
 use super::*;
+use crate::txn_scheduler::actor::start_shard;
+use crate::txn_scheduler::core::Load;
+use crate::txn_scheduler::shards::Common;
+use troupe_runtime::shard::Shard;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
 use troupe_types::command::{SMALL_READ, SMALL_VALUE};
 use troupe_types::txn::ClientHints;
@@ -175,6 +179,38 @@ fn the_scheduler_leaves_large_values_to_a_worker() {
             assert_eq!(worker.queued() > 0, needs_worker);
             worker.run_queued();
             assert!(answer.await.unwrap().starts_with("Locked"));
+        }
+
+        let TxnCommand::PessimisticLock(it) = lock(&["a", "b"], 20, None) else { panic!() };
+        let large = TxnCommand::PessimisticLock(PessimisticLock { return_values: true, ..it });
+        let batch = [large, lock(&["c"], 20, None)].map(|command| world.begin(command));
+        until("the large one is queued", || worker.queued() > 0).await;
+        assert!(world.txn(lock(&["d"], 20, None)).await.starts_with("Locked"));
+        assert!(!batch[1].is_finished(), "the rest of the batch waits for the worker too");
+        worker.run_queued();
+        for answer in batch {
+            assert!(answer.await.unwrap().starts_with("Locked"));
+        }
+    });
+}
+
+#[test]
+fn an_idle_shard_admits_commands_by_the_current_load_of_the_others() {
+    run(|env| async {
+        let mut world = World::with_real_commands(env).await;
+        let (parts, common) =
+            (model::parts(&world.env, &world.store, &world.pd), Arc::new(Common::new(2, 0)));
+        let full = Load { bytes: parts.options.bytes, ..Load::default() };
+        // The first shard has all Regions, and the test plays the second.
+        let (first, second) = (Shard { index: 0, count: 1 }, Shard { index: 1, count: 2 });
+        world.store.scheduler.port = start_shard(parts, ActorId(0), first, common.clone()).0;
+        world.own_stores =
+            Some(std::mem::replace(&mut world.stores, LocalStores::new([world.store.clone()])));
+        world.until_scheduled().await;
+        for (load, expected) in [(full, "busy"), (Load::default(), "Locked")] {
+            common.loads.beside(second, load);
+            let answer = world.txn(lock(&["a"], 10, None)).await;
+            assert!(answer.starts_with(expected), "{answer}");
         }
     });
 }

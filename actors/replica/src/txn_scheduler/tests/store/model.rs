@@ -111,9 +111,16 @@ pub(super) fn with_parts(
     pd: &Arc<FakePd>,
     change: impl FnOnce(&mut SchedulerParts),
 ) -> crate::txn_scheduler::SchedulerHandle {
+    let mut parts = parts(env, store, pd);
+    change(&mut parts);
+    crate::txn_scheduler::start(parts, ActorId(0))
+}
+
+/// Returns the parts of a scheduler that executes the model.
+pub(super) fn parts(env: &Env, store: &StoreHandle, pd: &Arc<FakePd>) -> SchedulerParts {
     let (transport, siblings) = (Arc::new(FakeTransport::default()), store.siblings.clone());
     let detector = DetectorClient::new(env.clone(), transport, directory(), siblings);
-    let mut parts = SchedulerParts {
+    SchedulerParts {
         env: env.clone(),
         store: STORE,
         router: store.router.clone(),
@@ -128,7 +135,5 @@ pub(super) fn with_parts(
         threads: 1,
         options: SchedulerOptions::default(),
         policy: Policy::default(),
-    };
-    change(&mut parts);
-    crate::txn_scheduler::start(parts, ActorId(0))
+    }
 }
