@@ -136,7 +136,8 @@ struct Recheck<'a> {
 impl Drop for Recheck<'_> {
     fn drop(&mut self) {
         if let Some(previous) = self.previous {
-            self.enabled.write().entry(self.id).and_modify(|at| *at = previous);
+            // An overlapping look may already have restored an earlier time.
+            self.enabled.write().entry(self.id).and_modify(|at| *at = previous.min(*at));
         }
     }
 }
@@ -323,4 +324,20 @@ pub(super) async fn watch(exchange: &mut Exchange) -> Result<()> {
         }
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_rechecks_that_are_dropped_restore_the_last_real_look() {
+        for order in [[1, 2], [2, 1]] {
+            let enabled = EnabledKeyspaces::new([(7, Moment(3))].into());
+            for previous in order {
+                drop(Recheck { enabled: &enabled, id: 7, previous: Some(Moment(previous)) });
+            }
+            assert_eq!(enabled.read()[&7], Moment(1));
+        }
+    }
 }
