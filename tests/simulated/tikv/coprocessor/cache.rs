@@ -153,6 +153,8 @@ fn a_result_from_a_child_is_not_cached_under_its_parent() {
         };
         let response: Response =
             wire.call(node, "/tikvpb.Tikv/Coprocessor", &request).await.unwrap();
+        assert_eq!(response.region_error, None);
+        assert!(!response.data.is_empty(), "{response:?}");
         assert_eq!((response.is_cache_hit, response.can_be_cached), (false, false));
     });
 }
