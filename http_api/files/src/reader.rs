@@ -112,6 +112,9 @@ impl Reader {
     fn recognise(&mut self) -> Result<Step, Error> {
         /// Enough to see past `[` and the indentation of its first element.
         const HEAD_BYTES: usize = 256;
+        /// JSON's own, and the invalid ones that its parser explains.
+        const VALUE_WORDS: [&str; 8] =
+            ["null", "true", "false", "NaN", "Infinity", "None", "True", "False"];
         let Context { text, settings, .. } = &mut self.context;
         let start = match text.skip_blank_lines() {
             (true, _) => return Ok(Step::Skipped),
@@ -135,7 +138,7 @@ impl Reader {
                 }
                 // Any other word is a title in brackets, or a column's name.
                 let word = end.map(|end| rest[..end].trim_ascii_end());
-                matches!(word, Some(b"null" | b"true" | b"false")).then_some(documents)
+                VALUE_WORDS.iter().any(|it| word == Some(it.as_bytes())).then_some(documents)
             }
             (b'{', rest) if settings.key.is_empty() => {
                 let names = [&b"\"header\""[..], b"\"kvs\"", b"\"count\""];

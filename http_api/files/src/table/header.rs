@@ -2,10 +2,12 @@
 //!
 //! The header is the row that names the key's columns. That also settles the delimiter, and sets the
 //! header apart from titles above it.
+use super::number::{is_missing, is_number};
 use super::records::{Record, Splitter};
 use crate::error::{Cause, Error, listed, quoted};
 use crate::export::KEY_COLUMN;
 use crate::keys::ROW_NUMBER;
+use crate::notes::Notes;
 use crate::options::Settings;
 use crate::text::line_ends;
 
@@ -89,6 +91,7 @@ pub(super) fn position(names: &[String], wanted: &str) -> Option<usize> {
 pub(super) fn find(
     window: Window<'_>,
     settings: &Settings,
+    notes: &mut Notes,
 ) -> Result<(Sample, Option<usize>), Error> {
     if is_json_below_remark(window.text) {
         let message = "JSON has no comments or code fences; remove the text above it";
@@ -132,7 +135,45 @@ pub(super) fn find(
         Some(header) => Some(header),
         None => return Err(no_header(likeliest, window.line, &names, settings)),
     };
+    if let Some(at) = header.filter(|_| names.is_empty()) {
+        check_guess(&sample.rows, at, notes)?;
+    }
     Ok((Sample::read(window, sample.delimiter, SAMPLE_ROWS), header))
+}
+
+/// Checks a header that was chosen by its width alone, because the key names no column.
+fn check_guess(rows: &[Row], at: usize, notes: &mut Notes) -> Result<(), Error> {
+    let numbers = |row: &Row| row.record.cells.iter().filter(|cell| is_number(cell)).count();
+    let (header, width) = (&rows[at], rows[at].record.width());
+    if let Some(above) = rows[..at].last().filter(|it| it.line + 1 == header.line) {
+        let names = above.record.width();
+        // A title usually has one cell, and years may be names.
+        let is_data = numbers(header) == width || (numbers(header) > 0 && names > 1);
+        if is_data && numbers(above) == 0 && names < width {
+            let message = format!(
+                "the next row has {width} cells, but this one has {names}. If this is the header, \
+                 give every column a name; if it is a title, remove it or name a column with --key"
+            );
+            return Err(Error::new(above.line, Cause::Option("key"), message));
+        }
+    }
+    let [next, below @ ..] = &rows[at + 1..] else { return Ok(()) };
+    let names_numbers = |(column, name): (usize, &String)| {
+        let cells = below.iter().filter_map(|row| row.record.cells.get(column));
+        let mut values = cells.filter(|cell| !is_missing(cell)).peekable();
+        !is_missing(name) && values.peek().is_some() && values.all(|cell| is_number(cell))
+    };
+    let is_set_apart =
+        next.line > header.line + 1 && below.first().is_some_and(|it| it.line == next.line + 1);
+    if numbers(next) == 0
+        && next.record.cells != header.record.cells
+        && (is_set_apart || next.record.cells.iter().enumerate().any(names_numbers))
+    {
+        let text = "this was taken as the header; if it is a title, remove it or name a column \
+                    with --key";
+        notes.add("maybe title", header.line, || text.into());
+    }
+    Ok(())
 }
 
 fn is_json_below_remark(text: &[u8]) -> bool {

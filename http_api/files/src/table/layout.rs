@@ -34,7 +34,7 @@ impl Layout {
         settings: &Settings,
         notes: &mut Notes,
     ) -> Result<(Self, usize), Error> {
-        let (sample, header) = header::find(window, settings)?;
+        let (sample, header) = header::find(window, settings, notes)?;
         let (names, line, end) = match header.map(|at| &sample.rows[at]) {
             Some(row) => (&row.record.cells, row.line, row.end),
             None => (&settings.columns, window.line, 0),
@@ -164,9 +164,18 @@ impl Layout {
             notes.add("comment", line, || "comments such as this line were skipped".to_owned());
             return Ok(false);
         }
-        if repeats_header(record, &self.columns[..width], |it| &it.name) && !self.is_export {
-            notes.add("header", line, || "repeated headers such as this one were skipped".into());
-            return Ok(false);
+        if repeats_header(record, &self.columns[..width], |it| &it.name) {
+            if !self.is_export {
+                let text = "repeated headers such as this one were skipped";
+                notes.add("header", line, || text.into());
+                return Ok(false);
+            }
+            notes.add("header", line, || "this row was imported, but repeats the header".into());
+        }
+        if record.has_backslash_quote {
+            let text = "`\\\"` does not escape a quote, so cells such as those here may be split \
+                        wrongly; write a quote within a quoted cell as \"\"";
+            notes.add("backslash", line, || text.into());
         }
         if filled > self.columns.len() || (cells.len() == 1 && width > 1) {
             let message = format!(

@@ -11,6 +11,8 @@ pub(super) struct Record {
     pub(super) cells: Vec<String>,
     /// Includes the first byte of the line end.
     pub(super) bytes: usize,
+    /// Whether a quoted cell seems to spell a quote as `\"`, which ends the cell instead.
+    pub(super) has_backslash_quote: bool,
 }
 
 impl Record {
@@ -38,6 +40,7 @@ impl Splitter {
         is_all: bool,
     ) -> Result<Option<Record>, Error> {
         let (mut cells, mut bytes) = (Vec::new(), 0);
+        let (mut has_backslash_quote, mut may_be_open) = (false, false);
         loop {
             let is_padding = |byte: &&u8| **byte == b' ' && **byte != self.delimiter;
             bytes += text[bytes..].iter().take_while(is_padding).count();
@@ -47,6 +50,15 @@ impl Splitter {
                 Some(_) | None => self.bare_cell(rest, is_all),
             };
             let Some((cell, length)) = cell else { return Ok(None) };
+            let raw = rest[..length].trim_ascii_end();
+            // A well-formed cell has lost its quotes.
+            let is_verbatim = raw.len() == cell.len();
+            // `"C:\"` is well-formed, and only suspect if a later cell has a stray closing quote.
+            has_backslash_quote |= may_be_open && is_verbatim && raw.ends_with(b"\"");
+            if raw.starts_with(b"\"") {
+                has_backslash_quote |= is_verbatim && memchr::memmem::find(raw, b"\\\"").is_some();
+                may_be_open = raw.ends_with(b"\\\"");
+            }
             bytes += length;
             match String::from_utf8(cell) {
                 Ok(cell) if cells.len() < MAX_COLUMNS => cells.push(cell),
@@ -58,8 +70,10 @@ impl Splitter {
             }
             match text.get(bytes) {
                 Some(byte) if *byte == self.delimiter => bytes += 1,
-                Some(_) => return Ok(Some(Record { cells, bytes: bytes + 1 })),
-                None => return Ok(Some(Record { cells, bytes })),
+                Some(_) => {
+                    return Ok(Some(Record { cells, bytes: bytes + 1, has_backslash_quote }));
+                }
+                None => return Ok(Some(Record { cells, bytes, has_backslash_quote })),
             }
         }
     }

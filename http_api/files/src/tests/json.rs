@@ -131,5 +131,8 @@ fn an_array_that_starts_with_a_word_is_not_a_table() {
         assert_eq!(rows(format!("[ {word} ,{{\"id\":1}}]"), by("@row")), expected);
         assert_eq!(rows(format!("[{word}]"), by("@row")), expected[..1]);
     }
+    for word in ["NaN", "Infinity", "None", "True", "False"] {
+        fails(format!("[{word},{{\"id\":1}}]"), by("@row"), &["line 1:", "JSON", "null"]);
+    }
     assert_eq!(rows("[nullable],x\n1,2", by("x")), [document("2", r#"{"[nullable]":1,"x":2}"#)]);
 }

@@ -145,6 +145,8 @@ fn a_repeated_header_is_not_a_document() {
     }
     assert_eq!(column("x\nx", by("x")), ["\"x\""]);
     assert_eq!(column("_key,x\n_key,x", Options::default()), ["\"x\""]);
+    let notes = read("_key,x\n_key,x", Options::default()).notes;
+    assert_eq!(notes[0], "line 2: this row was imported, but repeats the header");
 }
 
 #[test]
@@ -154,4 +156,40 @@ fn addresses_are_not_numbers_with_thousands() {
     assert_eq!(column(addresses, by("id")), expected);
     let amounts = "id;y;x\n1;0,5;1.200.100.100\n2;1;2.500.000.000";
     assert_eq!(column(amounts, by("id")), ["1200100100", "2500000000"]);
+}
+
+#[test]
+fn a_header_that_is_narrower_than_its_rows_is_not_taken_for_a_title() {
+    for file in ["name,age\nAnn,31,x\nBo,45,y", "price\n1,5\n2,5"] {
+        fails(file, by("@row"), &["line 1:", "give every column a name", "--key"]);
+    }
+    for title in ["Sales\n", "Sales, 2024\n", "Sales, net\n\n"] {
+        let expected = [document("1", r#"{"city":"Oslo","2023":1,"2024":2}"#)];
+        assert_eq!(rows(format!("{title}city,2023,2024\nOslo,1,2"), by("@row")), expected);
+    }
+}
+
+#[test]
+fn a_header_that_may_be_a_title_gets_a_note() {
+    let has_note = |file, key| {
+        let notes = read(file, by(key)).notes;
+        notes.iter().any(|it| it.starts_with("line 1: this was taken as the header"))
+    };
+    assert!(has_note("Sales, net\ncity,sum\nOslo,1", "@row"));
+    assert!(has_note("Staff, Oslo\n\nname,role\nAnn,cook", "@row"));
+    assert!(!has_note("Sales, net\ncity,sum\nOslo,1", "Sales"));
+    for file in ["a,b\nx,1\ny,2", "a,b\nx,n/a\ny,2", "a,b\nx,y\nz,w", "a,b\n\nx,y\n\nz,w"] {
+        assert!(!has_note(file, "@row"), "{file}");
+    }
+}
+
+#[test]
+fn quotes_that_are_escaped_with_backslashes_get_a_note() {
+    for cells in [r#""a \"b\", c""#, r#""5\", wide""#, r#""say \"hi\"",z"#] {
+        let notes = read(format!("id,x,y\n1,{cells}"), by("id")).notes;
+        assert!(notes[0].starts_with(r#"line 2: `\"` does not escape"#), "{notes:?}");
+    }
+    for cells in [r#""C:\","D:\""#, r#""""a \""b""",z"#, r#"{"a":"\"b"},5""#] {
+        assert_eq!(read(format!("id,x,y\n1,{cells}"), by("id")).notes, [""; 0], "{cells}");
+    }
 }
