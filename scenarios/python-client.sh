@@ -16,4 +16,8 @@ python3 -m unittest test_kills
 
 step "kill nodes during transfers, the build of a unique index, and races for its values"
 python3 -m unittest test_unique
+
+step "install the package with pip, and import it"
+python3 -m pip install --quiet --disable-pip-version-check --target "$TROUPE_SCRATCH/site" ..
+PYTHONPATH=$TROUPE_SCRATCH/site python3 -S -c 'from troupe import Client'
 step "done"

@@ -73,6 +73,29 @@ class Calls(unittest.TestCase):
         # An earlier call with the same key may have got through.
         self.assertRaises(OutcomeUnknown, down.put, self.key, "1", idempotency_key=self.key)
 
+    def test_an_idempotency_key_that_no_header_can_hold_is_not_sent(self):
+        for key in ("", " ", "ключ", "é", "a\nb"):
+            with self.assertRaisesRegex(ValueError, "idempotency_key"):
+                Client(DOWN, timeout=0.1).put(self.key, "1", idempotency_key=key)
+
+    def test_work_that_would_run_after_the_commit_is_rolled_back(self):
+        async def coroutine(txn):
+            txn.put(self.key, "2")
+
+        def generator(txn):
+            yield txn.put(self.key, "2")
+
+        async def async_generator(txn):
+            yield txn.put(self.key, "2")
+
+        def half_done(txn):
+            txn.put(self.key, "1")
+            return coroutine(txn)
+
+        for work in (coroutine, generator, async_generator, half_done):
+            self.assertRaisesRegex(TypeError, "must finish", self.db.transact, work)
+        self.assertIsNone(self.db.get(self.key))
+
     def test_patches_change_fields_alone_and_in_transactions(self):
         sell = [{"op": "test", "path": "/stock", "ge": 1}, {"op": "increment", "path": "/stock", "value": -1}]
         self.refused("KEY_NOT_FOUND", self.db.patch, self.key, sell)

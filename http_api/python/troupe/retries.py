@@ -105,6 +105,8 @@ class Sender:
         # The caller's own key may have been sent by an earlier call.
         in_doubt = idempotency_key is not None
         key = uuid.uuid4().hex if idempotency_key is None else idempotency_key
+        if not (key.strip() and key.isascii() and key.isprintable()):
+            raise ValueError(f"idempotency_key must be printable ASCII and not blank, not {key!r}")
         while True:
             try:
                 return self._attempt(backoff, "POST", path, data, {"Idempotency-Key": key})

@@ -5,6 +5,7 @@ transaction. A commit whose reply is lost is followed by a rollback, which eithe
 rules it out for good. Only then may the work start over.
 """
 
+import inspect
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -105,6 +106,15 @@ def _may_start_over(error: Error) -> bool:
     return is_transient(error) or (isinstance(error, Refused) and error.code in ENDED_CODES)
 
 
+def _check_finished(result: object) -> None:
+    """Refuses a result whose steps would only run after the commit."""
+    if inspect.iscoroutine(result):
+        # Avoids the warning that it was never awaited.
+        result.close()
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError(f"`work` must finish before it returns, so it cannot be async or a generator: got {result!r}")
+
+
 def settle(sender: Sender, txn: str) -> bool:
     """Returns whether the transaction has committed. If it has not, it never will."""
     try:
@@ -126,6 +136,7 @@ def run(sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
         txn = Transaction(sender, sender.repeatable("POST", "/v1/txns", settings)["txn"])
         try:
             result = work(txn)
+            _check_finished(result)
         except BaseException as error:
             txn._abandon()
             if txn._failure is None or not isinstance(error, Exception):
