@@ -63,8 +63,8 @@ impl Batch {
         space: Space,
         memory: Arc<MemoryShare>,
     ) -> Outcome {
-        let options = bulk_options(call, memory.clone());
-        let turn = call.service().bulk_turn(&self.rows[0].key, &options).await;
+        let take_turn = async |options| call.service().bulk_turn(&self.rows[0].key, &options).await;
+        let turn = as_bulk(call, &memory, take_turn).await;
         match turn {
             Ok(_turn) => self.write(call, space, memory).await,
             Err(error) => Outcome::failure(0, error, self.first_line),
@@ -100,11 +100,25 @@ impl Batch {
     }
 }
 
-/// Bulk work is held back for other clients, so it gets several times the request's timeout.
-pub(super) fn bulk_options(call: &Call, memory: Arc<MemoryShare>) -> CallOptions {
+/// Runs `attempt`, and repeats it while bulk writes are paused: one compaction can outlast any timeout.
+pub(super) async fn as_bulk<T>(
+    call: &Call,
+    memory: &Arc<MemoryShare>,
+    mut attempt: impl AsyncFnMut(CallOptions) -> Result<T, ServiceError>,
+) -> Result<T, ServiceError> {
+    /// Bulk work is held back for other clients, so it gets several times the request's timeout.
     const TIMEOUTS: u32 = 4;
-    let (now, options) = (call.state.parts.env.now(), call.options());
-    CallOptions { memory, deadline: now.after(options.deadline.since(now) * TIMEOUTS), ..options }
+    const LONGEST_PAUSE: Duration = Duration::from_mins(10);
+    let env = &call.state.parts.env;
+    let give_up = env.now().after(LONGEST_PAUSE);
+    loop {
+        let (now, options) = (env.now(), call.options());
+        let deadline = now.after(options.deadline.since(now) * TIMEOUTS);
+        match attempt(CallOptions { memory: memory.clone(), deadline, ..options }).await {
+            Err(error) if error.is_bulk_pause() && env.now() < give_up => {}
+            outcome => return outcome,
+        }
+    }
 }
 
 /// The number of rows written, and the error, if any.

@@ -1,5 +1,5 @@
 //! Consecutive batches of an import that are sorted and ingested together.
-use super::batch::{Batch, Outcome, bulk_options};
+use super::batch::{Batch, Outcome, as_bulk};
 use crate::gate::call::Call;
 use crate::space::Space;
 use std::ops::Range;
@@ -45,17 +45,21 @@ impl Run {
         if !self.is_dense(call).await {
             return self.write_batches(call, space, &memory).await;
         }
-        let (how, options) = (IngestOptions::default(), bulk_options(call, memory));
-        match call.service().ingest_counted(self.sorted.clone(), how, &options).await {
-            (_, Ok(Ingested::Done)) => {
+        let mut written = Vec::new();
+        let ingest = async |options| {
+            let (rows, how) = (self.sorted.clone(), IngestOptions::default());
+            let (more, outcome) = call.service().ingest_counted(rows, how, &options).await;
+            written.extend(more);
+            outcome
+        };
+        match as_bulk(call, &memory, ingest).await {
+            Ok(Ingested::Done) => {
                 let mut outcome = Outcome::default();
                 self.batches.iter().for_each(|batch| outcome.sum.merge(&batch.sum));
                 outcome
             }
-            (_, Ok(Ingested::Unsuitable(_))) => {
-                self.write_batches(call, space, &options.memory).await
-            }
-            (written, Err(error)) => self.failure(&written, error),
+            Ok(Ingested::Unsuitable(_)) => self.write_batches(call, space, &memory).await,
+            Err(error) => self.failure(&written, error),
         }
     }
 

@@ -15,6 +15,7 @@ use troupe_actors::runtime::real_env::{SystemClock, real_env};
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, MemoryStore, PausedClock};
 use troupe_config::Config;
+use troupe_types::bulk::{Pace, Share};
 use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
@@ -71,6 +72,8 @@ pub struct Fake {
     pub takes: AtomicU64,
     /// Makes every request to a Region panic.
     pub panics: AtomicBool,
+    /// Pauses bulk writes.
+    pub is_compacting: AtomicBool,
     pub store_state: Mutex<StoreState>,
     pub operators: Mutex<Vec<OperatorView>>,
     pub events: Mutex<Vec<RangeEvent>>,
@@ -220,6 +223,9 @@ impl Fake {
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }
             RegionBody::History(read) => Ok(RegionReply::History(self.store.history(read).into())),
+            RegionBody::Bulk(_) if self.is_compacting.load(Ordering::Relaxed) => {
+                Ok(RegionReply::Pace(Pace { engine: Share::NONE, ..Pace::FULL }))
+            }
             RegionBody::PollChanges(_)
             | RegionBody::Bulk(_)
             | RegionBody::HintedTxn(..)

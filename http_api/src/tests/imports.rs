@@ -132,3 +132,28 @@ async fn a_run_does_not_wait_for_a_silent_client() {
     assert!(was_used.load(Ordering::Relaxed));
     server.stop(false).await;
 }
+
+#[actix_web::test]
+async fn an_import_outlasts_a_compaction_that_is_longer_than_its_timeout() {
+    // Keys from `refused` on are written in batches, and the others in runs.
+    let imports = [&b"~"[..], b""].map(async |refused| {
+        let (state, fake) = gateway(Config::default());
+        allow_ingestion(&fake, refused);
+        fake.is_compacting.store(true, Ordering::Relaxed);
+        let app = app!(state);
+        let import = request("POST", "/v1/kv/import?timeout=3s");
+        let text = lines((0..300).map(|i| format!("a{i:03}")));
+        let compaction = async {
+            actix_web::rt::time::sleep(Duration::from_secs(10)).await;
+            let before = fake.writes.load(Ordering::Relaxed);
+            fake.is_compacting.store(false, Ordering::Relaxed);
+            before
+        };
+        let (reply, before) =
+            futures::join!(async { send!(app, import.set_payload(text)) }, compaction);
+        let last = last_line(&reply.body);
+        assert_eq!((&last["done"], &last["rows"]), (&json!(true), &json!(300)), "{last}");
+        assert!(fake.writes.load(Ordering::Relaxed) > before, "the import did not wait");
+    });
+    futures::future::join_all(imports).await;
+}

@@ -15,6 +15,15 @@ use troupe_types::{Code, Key, Moment, RegionEpoch, SYSTEM_REGION, StoreId};
 
 const PACE_TIMEOUT: Duration = Duration::from_millis(250);
 const TURN_POLL: Duration = Duration::from_millis(10);
+const PAUSED: &str = "bulk writes are paused until compactions catch up; try again later";
+
+impl ServiceError {
+    /// Returns whether a bulk write got no turn within half of its time.
+    #[must_use]
+    pub fn is_bulk_pause(&self) -> bool {
+        self.code == Code::ServerBusy && self.detail == PAUSED
+    }
+}
 
 /// Permission for one bulk write. Hold it while the write is prepared, sent and applied: the pause before
 /// the next turn is proportional to that time.
@@ -54,8 +63,7 @@ impl RegionClient {
                 return Ok(BulkTurn { pacer, env, began: now, portion });
             }
             if now >= give_up && pace.engine == Share::NONE {
-                let detail = "bulk writes are paused until compactions catch up; try again later";
-                return Err(ServiceError::new(Code::ServerBusy, detail));
+                return Err(ServiceError::new(Code::ServerBusy, PAUSED));
             }
             self.env.spawner.sleep(TURN_POLL).await;
         }
