@@ -1,3 +1,4 @@
+//! Tests patches and conditions on the text of documents.
 use super::*;
 use serde_json::{Value, json};
 use troupe_types::txn::session::Comparison::{self, Eq, Ge, Gt, Le, Lt, Ne};

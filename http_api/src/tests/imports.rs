@@ -135,10 +135,12 @@ async fn a_run_does_not_wait_for_a_silent_client() {
 
 #[actix_web::test]
 async fn an_import_outlasts_a_compaction_that_is_longer_than_its_timeout() {
-    // Keys from `refused` on are written in batches, and the others in runs.
-    let imports = [&b"~"[..], b""].map(async |refused| {
+    let imports = [true, false].map(async |is_in_runs| {
         let (state, fake) = gateway(Config::default());
-        allow_ingestion(&fake, refused);
+        let (was_used, others) = (allow_ingestion(&fake, b"~"), state.admission.memory.share());
+        if !is_in_runs {
+            others.hold(state.parts.config.limits.in_flight_bytes.bytes() / 2);
+        }
         fake.is_compacting.store(true, Ordering::Relaxed);
         let app = app!(state);
         let import = request("POST", "/v1/kv/import?timeout=3s");
@@ -154,6 +156,7 @@ async fn an_import_outlasts_a_compaction_that_is_longer_than_its_timeout() {
         let last = last_line(&reply.body);
         assert_eq!((&last["done"], &last["rows"]), (&json!(true), &json!(300)), "{last}");
         assert!(fake.writes.load(Ordering::Relaxed) > before, "the import did not wait");
+        assert_eq!(was_used.load(Ordering::Relaxed), is_in_runs);
     });
     futures::future::join_all(imports).await;
 }

@@ -5,7 +5,7 @@ use super::number::{self, Decimal};
 use crate::error::{Cause, Error, quoted};
 use crate::json::syntax::string;
 use crate::notes::Notes;
-use std::net::Ipv4Addr;
+use core::net::Ipv4Addr;
 
 pub(super) struct Column {
     pub(super) name: String,

@@ -1,3 +1,4 @@
+//! Tests the spans of deleted keys.
 use super::*;
 use crate::mvcc::keys::Ordered;
 use troupe_types::key::txn_key;

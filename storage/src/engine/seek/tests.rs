@@ -1,3 +1,4 @@
+//! Tests seeks that keep their iterator.
 use super::*;
 use crate::engine::contract::{buffered, put, range};
 use crate::engine::rocks::{RocksEngine, RocksOptions};

@@ -1,3 +1,4 @@
+//! Tests when absent replicas are announced, and whom a notice wakes.
 use super::*;
 use crate::store::core::{Addressee, addressee};
 use std::sync::Arc;
