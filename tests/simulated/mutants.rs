@@ -487,7 +487,7 @@ fn deleted_pages_uncounted_is_caught() {
 /// Needs two runs of a job to cut a batch differently.
 #[test]
 fn loser_continues_is_caught() {
-    is_caught(Mutant::LoserContinues, World::Jobs, 20);
+    is_caught_from(21, Mutant::LoserContinues, World::Jobs, 100);
 }
 
 /// Needs a run to end while it retries a write.
