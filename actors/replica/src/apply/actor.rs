@@ -76,7 +76,7 @@ struct Lane {
 
 /// The actor that applies the committed entries of a Store's Regions, or of one shard of them.
 pub struct Apply {
-    /// All lanes of the Store. Those of other shards stay idle.
+    /// One entry for each lane of the Store. This shard uses only its own lanes.
     lanes: Vec<Lane>,
     shard: Shard,
     common: Arc<Common>,

@@ -59,7 +59,7 @@ use troupe_runtime::env::Env;
 #[derive(Clone, Debug)]
 pub struct SchedulerHandle {
     pub port: Port<SchedulerMessage>,
-    /// Those of each shard.
+    /// One entry for each shard.
     flights: Arc<[Arc<flights::Flights>]>,
 }
 
