@@ -16,7 +16,8 @@
 //! if any stride is nearly empty.
 use super::super::survey::{RangeSize, Tally};
 use super::snapshot::OwnedSnapshot;
-use super::{Cf, RocksEngine, View, end_of};
+use super::view::View;
+use super::{Cf, RocksEngine, end_of};
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! Tests that filters keep the cost of a read flat, and never hide a row.
 use super::*;
 use crate::mvcc::Reader;
+use crate::mvcc::keys::Ordered;
 use rocksdb::{PerfContext, PerfMetric, PerfStatsLevel};
 use std::ops::ControlFlow;
 use troupe_types::key::txn_key;
