@@ -53,7 +53,7 @@ SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-sql bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -255,6 +255,10 @@ bench-backup: ## back up and restore 10 GB beside two clients, and compare with 
 bench-bulk: ## measure restores, drops, collection and growth: ARGS="--old BINARY", or one part: ARGS="drop --gb 0.2"
 	$(RELEASE)
 	python3 -B tests/bench/bulk.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" $(ARGS)
+
+bench-cores: ## show each thread's share of the CPU as for 16 cores, and uncached gets by pool size: [ARGS="pool --seconds 3"]
+	$(RELEASE_WITH_BENCH)
+	python3 -B tests/bench/cores.py "$(TROUPE_BENCH)" "$(BENCH_DIR)" $(ARGS)
 
 bench-sql: ## run sysbench, TPC-C and TPC-H through TiDB: ARGS="--tidb BINARY --quick"; ARGS=--help lists the rest
 	$(RELEASE)

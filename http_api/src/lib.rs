@@ -14,6 +14,7 @@
 //! | [`rows`], [`scan`], [`folders`], [`precondition`] | rows, pagination, listing by delimiter and `If-Match`, for both spaces |
 //! | [`txn`] | building transactions from requests |
 //! | [`json`], [`range`], [`cursor`] | request and response formats |
+//! | [`problems`] | what is wrong with the cluster |
 //! | [`pd`] | requests to the Placement Driver |
 //! | [`error`], [`error_pages`] | error responses and their documentation |
 //! | [`openapi`], [`metrics`] | generated from the operation table |
@@ -33,6 +34,7 @@ pub mod metrics;
 pub mod openapi;
 pub mod pd;
 pub mod precondition;
+pub mod problems;
 pub mod profile;
 pub mod range;
 pub mod routes;

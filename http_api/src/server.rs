@@ -86,9 +86,7 @@ pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> 
     let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
         actix_web::rt::System::new().block_on(async move {
             actix_web::rt::spawn(shared.connections.clone().sweep());
-            if let Some(queue) = shared.gather_queue.lock().ok().and_then(|mut it| it.take()) {
-                actix_web::rt::spawn(gather_traces(shared.clone(), queue));
-            }
+            actix_web::rt::spawn(gather_traces(shared.clone()));
             let server = match build(listener, shared) {
                 Ok(server) => server,
                 Err(error) => {

@@ -3,14 +3,13 @@ use crate::gate::admission::Admission;
 use crate::gate::audit::SignIns;
 use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
-use crate::gate::record::{self, Finished};
 use crate::metrics::{Metrics, Sample};
 use crate::profile::Profiler;
 use crate::routes::auth::Publication;
 use crate::scrapes::Scrapes;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use tokio::sync::{Semaphore, mpsc, watch};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Semaphore, watch};
 use troupe_actors::client::access::{SharedAccess, Strangers};
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
@@ -55,6 +54,7 @@ pub struct HttpState {
     pub parts: HttpParts,
     pub metrics: Metrics,
     pub(crate) scrapes: Scrapes,
+    pub(crate) surveys: crate::problems::Surveys,
     /// Limits the requests for lists that PD is working on.
     pub(crate) pd_lists: Arc<Semaphore>,
     /// Likewise for users and roles. Separate, so that monitors cannot delay a revocation.
@@ -70,9 +70,6 @@ pub struct HttpState {
     pub(crate) waiting_takes: Semaphore,
     /// Becomes true when the server stops, which ends its streams.
     pub(crate) stopping: watch::Sender<bool>,
-    pub(crate) to_gather: mpsc::Sender<Finished>,
-    /// The other end of `to_gather`, until the server takes it.
-    pub(crate) gather_queue: Mutex<Option<mpsc::Receiver<Finished>>>,
     pub admission: Arc<Admission>,
     pub connections: Arc<Connections>,
     pub hosts: HostRule,
@@ -96,7 +93,7 @@ impl HttpState {
         let anonymous =
             if parts.tls.is_some() { parts.config.http.anonymous_per_second } else { 0 };
         let certified = parts.tls.as_ref().map(|tls| tls.certificate().key.hosts.clone());
-        let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
+        parts.env.observer.to_gather.is_exported.store(parts.exporter.is_some(), Ordering::Relaxed);
         Ok(Arc::new(Self {
             streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
             stream_bytes: Arc::new(Semaphore::new(crate::routes::stream::MAX_UNREAD_BYTES)),
@@ -104,9 +101,8 @@ impl HttpState {
             profiles: Arc::new(Semaphore::new(1)),
             waiting_takes: Semaphore::new(crate::routes::take::max_waiting(&parts.config)),
             stopping: watch::Sender::new(false),
-            to_gather,
-            gather_queue: Mutex::new(Some(gather_queue)),
             scrapes: Scrapes::default(),
+            surveys: crate::problems::Surveys::default(),
             pd_lists: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
             pd_access: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
             publication: tokio::sync::Mutex::default(),

@@ -7,7 +7,10 @@ import { Dialog, Facts, Field, Heading, html } from "./parts.js";
 import { currentRoute, search } from "./route.js";
 import { switchTo, token } from "./token.js";
 import { Actors } from "./pages/actors.js";
+import { Calls } from "./pages/calls.js";
 import { Data } from "./pages/data.js";
+import { Indexes } from "./pages/indexes.js";
+import { Jobs } from "./pages/jobs.js";
 import { KeySpace } from "./pages/keyspace.js";
 import { Logs } from "./pages/logs.js";
 import { Overview } from "./pages/overview.js";
@@ -18,6 +21,7 @@ import { Settings } from "./pages/settings.js";
 import { SignIn } from "./pages/signin.js";
 import { Trace, Traces } from "./pages/trace.js";
 import { Transactions } from "./pages/transactions.js";
+import { Users } from "./pages/users.js";
 
 /** Each page's address, name, shortcut after `g`, and component. */
 const PAGES = [
@@ -30,11 +34,14 @@ const PAGES = [
   ["transactions", "Transactions", "x", Transactions],
   ["data", "Data", "d", Data],
   ["query", "Query", "q", Query],
+  ["indexes", "Indexes", "i", Indexes],
+  ["jobs", "Jobs", "j", Jobs],
+  ["users", "Users", "u", Users],
   ["settings", "Settings", "s", Settings],
   ["logs", "Logs", "l", Logs],
 ];
 /** Pages for one item, and the list that each belongs to. */
-const DETAILS = new Map([["trace", ["traces", Trace]], ["region", ["regions", Region]]]);
+const DETAILS = new Map([["trace", ["traces", Trace]], ["calls", ["traces", Calls]], ["region", ["regions", Region]]]);
 
 function toggleTheme() {
   const { dataset } = document.documentElement;
@@ -66,7 +73,7 @@ const keys = (...names) => names.map((name) => html`<kbd>${name}</kbd>${" "}`);
 
 const Help = ({ onClose }) => html`<${Dialog} title="Keyboard shortcuts" onClose=${onClose}>
   <${Facts} prose facts=${[
-    [keys("/"), "Find a key, Region, actor or trace"],
+    [keys("/"), "Find a key, Region, actor, trace or start timestamp"],
     [keys("Space"), "Hold the page still, or let it go on"],
     [keys("c"), "Copy the curl line"],
     [keys("↑", "↓"), "Move between the messages of a trace"],

@@ -2,7 +2,7 @@
 import { h } from "./vendor/preact.js";
 import { useEffect, useRef, useState } from "./vendor/hooks.js";
 import htm from "./vendor/htm.js";
-import { capital, curl, most } from "./format.js";
+import { capital, curl } from "./format.js";
 import { send } from "./live.js";
 import { token } from "./token.js";
 
@@ -88,17 +88,6 @@ export const Bar = ({ value, max, fill = "idle", width = 72 }) => html`<svg widt
   <rect class="fill-track" width="100%" height="8" rx="1" />
   ${value > 0 && html`<rect class="fill-${fill}" width=${percent(value, max)} height="8" rx="1" />`}
 </svg>`;
-
-/** A line of recent values that ends at the right edge. A dashed line marks the `usual` value. */
-export function Spark({ values, usual, max = most(values, (value) => value), width = "100%", height = 40 }) {
-  const top = Math.max(max, usual ?? 0) * 1.2 || 1;
-  const y = (value) => 97 - (94 * (value ?? 0)) / top;
-  const points = values.map((value, i) => `${100 - ((values.length - 1 - i) * 100) / Math.max(values.length - 1, 20)},${y(value)}`);
-  return html`<svg width=${width} height=${height} viewBox="0 0 100 100" preserveAspectRatio="none" display="block" aria-hidden="true">
-    ${usual > 0 && html`<path class="stroke dashed" d="M0 ${y(usual)}H100" />`}
-    <polyline class="stroke strong" points=${points.join(" ")} />
-  </svg>`;
-}
 
 /** Explains fills. `items` are pairs of a class and its meaning. */
 export const Legend = ({ items }) => html`<ul class="legend">

@@ -35,7 +35,7 @@ describe("a new cluster", () => {
     const padding = "x".repeat(300);
     const keys = [0, 1, 2].flatMap((n) => [`${tenant}${n}`, `/z${padding}${n}${padding}`]);
     for (const key of keys) await cluster.request("PUT", `/v1/raw/keys/${encodeURIComponent(key)}`, "v");
-    const page = await open(cluster, "data?space=raw&prefix=/");
+    const page = await open(cluster, "data?space=raw&prefix=/&by=none");
     await page.getByRole("cell", { name: `${tenant}2`, exact: true }).waitFor();
     assert.equal(new Set(await page.locator("tbody td:first-child").allTextContents()).size, keys.length);
     assert.deepEqual(await flaws(page), []);

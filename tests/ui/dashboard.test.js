@@ -157,7 +157,7 @@ describe("a shop on three nodes", () => {
       const page = await (await newWindow({ width, colorScheme })).newPage();
       for (const [name, route] of Object.entries({ ...Object.fromEntries(LISTS.map((name) => [name, name])), ...details })) {
         assert.deepEqual(await flaws(await show(page, cluster, route)), [], `${name} at ${width} px`);
-        if (width === 1440 && name === "overview") await until("the lines are drawn", () => page.$eval(".tile polyline", (line) => line.points.length > 20));
+        if (width === 1440 && name === "overview") await until("the lines are drawn", () => page.$eval(".tile polyline", (line) => line.points.length > 3));
         if (width === 1440) await picture(page, name);
         else if (["overview", "actors", "trace"].includes(name) && colorScheme === "dark" && width === 1024) await picture(page, `${name}-dark`);
       }

@@ -26,8 +26,18 @@ pub enum Feature {
     BulkData,
     /// Commits enforce unique indexes, and the catalog records failed builds.
     UniqueIndexes,
+    /// Nodes report their figures of the last 24 hours.
+    NodeHistory,
+    /// Nodes report the slow calls of a transaction.
+    TxnCalls,
+    /// Nodes report the text of their slow queries.
+    SlowQueries,
+    /// Leaders evaluate conditions and sums within a prewrite.
+    Formulas,
     /// The owner of an interactive transaction runs patches.
     Patches,
+    /// PD counts Regions without a majority, Stores list old locks, and nodes report their vitals.
+    Problems,
 }
 
 impl Feature {
@@ -37,7 +47,9 @@ impl Feature {
         match self {
             Self::ClientHints | Self::Restrictions | Self::ClockChecks => ClusterVersion(1),
             Self::BulkData => ClusterVersion(2),
-            Self::UniqueIndexes | Self::Patches => ClusterVersion(3),
+            Self::NodeHistory => ClusterVersion(3),
+            Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
+            Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
         }
     }
 }

@@ -18,11 +18,13 @@
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
+//! | [`problems`] | the cluster's problems and its old locks |
 //! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 //! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
 pub mod auth;
 pub mod bytes;
+pub mod calls;
 pub mod changes;
 pub mod check;
 pub mod clock;
@@ -37,9 +39,11 @@ pub mod lines;
 pub mod live;
 pub mod modules;
 pub mod node;
+pub mod node_history;
 mod objects;
 pub mod operators;
 pub mod placement;
+pub mod problems;
 pub mod query;
 pub mod ranges;
 pub mod reply;

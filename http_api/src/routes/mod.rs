@@ -28,16 +28,20 @@
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
 //! | [`ranges`] | `/v1/regions/{id}/{split,merge}`, `/v1/regions/history` |
 //! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
+//! | [`problems`] | `/v1/problems`, `/v1/old-locks` |
 //! | [`check`] | `/v1/regions/{id}/consistency-check` |
+//! | [`calls`] | `/v1/requests/txn` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`debug`] | `/v1/actors/{id}/recording`, `/v1/profile` |
 //! | [`live`], [`stream`] | `/v1/nodes`, `/v1/requests`, `/v1/log`, `/v1/heatmap`, `/v1/stream` |
+//! | [`node_history`] | `/v1/nodes/history` |
 //! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
 //! | [`auth`], [`joining`], [`audit`] | `/v1/auth`, `/v1/join-tokens`, `/v1/join`, `/v1/audit` |
 pub mod audit;
 pub(crate) mod auth;
 pub mod batch;
 pub mod boundaries;
+pub mod calls;
 pub mod cas;
 pub mod check;
 pub mod cluster;
@@ -57,11 +61,13 @@ pub mod live;
 pub mod locks;
 pub mod modules;
 pub mod node;
+pub mod node_history;
 pub mod operation;
 pub mod operators;
 mod pages;
 mod params;
 pub mod placement;
+pub mod problems;
 pub mod query;
 pub mod range;
 pub mod ranges;
@@ -128,6 +134,7 @@ pub fn all() -> Vec<&'static Operation> {
         locks::OPERATIONS,
         gc::OPERATIONS,
         cluster::OPERATIONS,
+        problems::OPERATIONS,
         settings::OPERATIONS,
         auth::OPERATIONS,
         joining::OPERATIONS,
@@ -142,7 +149,9 @@ pub fn all() -> Vec<&'static Operation> {
         node::OPERATIONS,
         debug::OPERATIONS,
         traces::OPERATIONS,
+        calls::OPERATIONS,
         live::OPERATIONS,
+        node_history::OPERATIONS,
         stream::OPERATIONS,
         system::OPERATIONS,
         docs::OPERATIONS,
