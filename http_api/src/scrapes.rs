@@ -38,6 +38,7 @@ impl Scrapes {
         let render = move || Ok(Bytes::from(state.metrics.render(&state)));
         let text = offload_with(&self.rendering, call, render).await?;
         *self.latest.lock() = Some(text.clone());
+        crate::problems::refresh(&call.state);
         Ok(text)
     }
 }

@@ -129,6 +129,10 @@ pub enum RegionBody {
     WaitTag { waiter: Timestamp, key: Key },
     /// Prepares a drop or a bulk write.
     Bulk(Box<crate::bulk::BulkQuery>),
+    /// Lists the first locks of transactions that started at or before `max_ts`, from all Regions that
+    /// the Store leads. Returns [`RegionReply::StoreLocks`], which clears no range. Needs
+    /// [`crate::version::Feature::Problems`].
+    OldLocks { max_ts: Timestamp },
 }
 
 /// A change to a Raft group.

@@ -17,7 +17,7 @@ use troupe_actors::testing::{FakeTransport, MemoryStore, PausedClock};
 use troupe_config::Config;
 use troupe_types::bulk::{Pace, Share};
 use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
-use troupe_types::command::ReadCommand;
+use troupe_types::command::{ReadCommand, ReadReply};
 use troupe_types::error::UnknownReason;
 use troupe_types::key::{raw_key, txn_key};
 use troupe_types::pd::indexes::Catalog;
@@ -29,7 +29,7 @@ use troupe_types::request::{
     Consistency, PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult,
 };
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
-use troupe_types::txn::gc::{GcRound, GcState};
+use troupe_types::txn::gc::{Coverage, GcRound, GcState};
 use troupe_types::txn::session::SessionReply;
 use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{
@@ -179,6 +179,7 @@ impl Fake {
             request.body,
             RegionBody::Write(_)
                 | RegionBody::Txn(_)
+                | RegionBody::HintedTxn(..)
                 | RegionBody::Release { .. }
                 | RegionBody::Check(_)
         );
@@ -226,12 +227,11 @@ impl Fake {
             RegionBody::Bulk(_) if self.is_compacting.load(Ordering::Relaxed) => {
                 Ok(RegionReply::Pace(Pace { engine: Share::NONE, ..Pace::FULL }))
             }
-            RegionBody::PollChanges(_)
-            | RegionBody::Bulk(_)
-            | RegionBody::HintedTxn(..)
-            | RegionBody::WaitTag { .. } => Err(RegionError::DeadlineExceeded),
+            RegionBody::PollChanges(_) | RegionBody::Bulk(_) | RegionBody::WaitTag { .. } => {
+                Err(RegionError::DeadlineExceeded)
+            }
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
-            RegionBody::Txn(command) => {
+            RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => {
                 let refusal = self.refuse_txn.lock().unwrap().clone();
                 if let Some(refusal) = refusal {
                     return Err(refusal);
@@ -249,6 +249,15 @@ impl Fake {
                 Ok(RegionReply::MiddleKey(self.middle_key.lock().unwrap().clone()))
             }
             RegionBody::ReportAll => Ok(RegionReply::Reporting),
+            RegionBody::OldLocks { max_ts } => {
+                let (range, max_ts) = (KeyRange::txn_space(), *max_ts);
+                let scan = ReadCommand::ScanLocks { range, max_ts, limit: 256 };
+                let ReadReply::Locks { locks, .. } = self.store.read(&scan, SystemClock.unix())
+                else {
+                    panic!("a scan for locks returns locks")
+                };
+                Ok(RegionReply::StoreLocks { locks, clear: Coverage::default() })
+            }
             RegionBody::LockWaits => {
                 Ok(RegionReply::Session(Box::new(Ok(SessionReply::Waits(vec![])))))
             }

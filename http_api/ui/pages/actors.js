@@ -1,6 +1,6 @@
 // Who is working, who is waiting, and who has crashed?
 import { useState } from "../vendor/hooks.js";
-import { disksOf, isSlow, recentCrashes } from "../findings.js";
+import { disksOf, recentCrashes, slowStores } from "../findings.js";
 import { capital, count, most, ms, plural, ranked, rate, size, sum, time, words } from "../format.js";
 import { useTopic } from "../live.js";
 import { Action, Bar, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
@@ -66,13 +66,13 @@ function Squares({ node, kind }) {
 }
 
 /** One node's supervision tree. A Store's actors are named after it, and indented below it. */
-function Node({ node, disks, chosen }) {
+function Node({ node, disks, slow, chosen }) {
   if (!node.figures) return html`<div class="node"><ul><li><b>Node ${node.id}</b></li></ul><p class="squares trouble">✕ It does not respond: ${node.error}.</p></div>`;
   const kinds = new Map(node.figures.kinds.map((kind) => [kind.kind, kind]));
   const singles = actorsOf(node).filter((actor) => !GROUPS[actor.kind]).sort((a, b) => a.name.localeCompare(b.name));
   const single = (actor) => {
     const [, store, child] = actor.name.match(/^store-(\d+)\/(.*)/) ?? [];
-    const waitsForDisk = actor.kind === "log_writer" && isSlow(Number(store), disks);
+    const waitsForDisk = actor.kind === "log_writer" && slow.includes(Number(store)) && disks.get(Number(store))?.p50_us;
     const label = waitsForDisk ? `${child}: ${ms(disks.get(Number(store)).p50_us)} ms a sync` : child ?? actor.name;
     return html`<${Line} label=${label} href=${actorLink(node.id, actor.id)} work=${actor} isChild=${child}
       isBad=${isOut(actor) || isLate(actor) || waitsForDisk} isChosen=${chosen === `${node.id}/${actor.id}`} />`;
@@ -136,10 +136,9 @@ function Crashes({ nodes }) {
   <//>`;
 }
 
-function headline(actors, disks, [crash]) {
+function headline(actors, [slow], [crash]) {
   const out = actors.filter(isOut);
   const [late] = ranked(actors.filter(isLate), (actor) => actor.recent.wait_us);
-  const slow = [...disks.keys()].find((store) => isSlow(store, disks));
   if (out.length) return out.length === 1 ? `${fullName(out[0])} is out of service` : `${out.length} actors are out of service`;
   if (crash) return `${fullName(crash)} crashed at ${time(crash.at)}`;
   if (slow) return `store-${slow}/log-writer is waiting for its disk`;
@@ -149,6 +148,7 @@ function headline(actors, disks, [crash]) {
 export function Actors({ params }) {
   const first = Number(params.first) || null;
   const topic = useTopic(`nodes${query({ actors: ACTORS_PER_KIND, first_node: first })}`);
+  const slow = slowStores(useTopic("problems").data);
   if (!topic.data) return html`<${Heading} title="Actors" /><${Card}><${Pending} of=${topic} /><//>`;
   const { items: nodes, total } = topic.data;
   const [actors, disks, kinds] = [nodes.flatMap(actorsOf), disksOf(nodes), nodes.flatMap((node) => node.figures?.kinds ?? [])];
@@ -159,12 +159,12 @@ export function Actors({ params }) {
   const [node, id] = Number(params.actor) ? [Number(params.node), Number(params.actor)] : [writer?.node, writer?.id];
   const [all, longest] = [sum(kinds, (kind) => kind.count), most(rows, (actor) => actor.recent.wait_us)];
   return html`
-    <${Heading} title=${headline(actors, disks, recentCrashes(nodes))}
+    <${Heading} title=${headline(actors, slow, recentCrashes(nodes))}
       lead="${plural(all, "actor")} on ${plural(nodes.length, "node")} handle ${count(sum(kinds, (kind) => kind.recent.messages_per_second))} messages a second. Each has a mailbox, and can crash and restart alone.">
       ${total > nodes.length && html`<a class="button" href=${changed({ first: null })}>First nodes</a><a class="button" href=${changed({ first: nodes.at(-1)?.id + 1 })}>Next nodes</a>`}
     <//>
     <${Card} footer=${html`<${Legend} items=${[["fill-work", "a replica at work"], ["fill-wait", "with a long queue"], ["fill-idle", "awake"], ["fill-empty", "asleep"], ["fill-trouble", "out of service"]]} />`}>
-      <div class="nodes">${nodes.map((it) => html`<${Node} key=${it.id} node=${it} disks=${disks} chosen="${node}/${id}" />`)}</div>
+      <div class="nodes">${nodes.map((it) => html`<${Node} key=${it.id} node=${it} disks=${disks} slow=${slow} chosen="${node}/${id}" />`)}</div>
     <//>
     <div class="split">
       <div class="stack">

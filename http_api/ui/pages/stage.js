@@ -54,7 +54,7 @@ function Play({ trace, request }) {
     footer=${html`<code>${request.operation}</code> at ${time(request.at)}.
       ${delay && ` The longest part, ${ms(delay.took_us, 2)} ms, was ${cause(delay)}. `}
       <a href="#/trace/${trace.id}">See all ${plural(messages.length, "message")}</a>`}>
-    <div class="body"><svg class="wide" viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="The actors that the request passed">
+    <div class="body stage"><svg class="wide" viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="The actors that the request passed">
       ${boxes.map(({ node, left, width }) => html`<rect class="fill-panel" x=${left} width=${width} height=${HEIGHT} rx="6" /><text x=${left + 10} y="18">node ${node}</text>`)}
       <path class="stroke faint" d=${messages.map(line).join("")} />
       <path class="stroke" d=${steps.map(line).join("")} />

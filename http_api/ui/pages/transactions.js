@@ -1,15 +1,53 @@
 // Which transactions are open, what do they lock, and who waits for whom?
 import { useState } from "../vendor/hooks.js";
-import { bytes, count, duration, plural, ranked, time } from "../format.js";
+import { count, duration, keyName, plural, ranked, time } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
-import { Card, Field, Heading, Table, html } from "../parts.js";
+import { Card, Facts, Field, Heading, Pending, Table, html } from "../parts.js";
 import { query } from "../route.js";
 
 const SHOWN = 25;
 
 /** A transaction is known by its start timestamp, whose last digits tell recent ones apart. */
-const txn = (ts) => html`<code title=${ts}>…${ts.slice(-8)}</code>`;
-const key = (it) => html`<code>${bytes(it.key, 40)}</code>`;
+const txn = (ts) => html`<a href="#/calls/${ts}"><code title=${ts}>…${ts.slice(-8)}</code></a>`;
+const key = (it) => html`<code>${keyName(it.key, 40)}</code>`;
+
+/** The time in a timestamp. */
+const timeOf = (ts) => (ts === "0" ? "not set yet" : time(Number(BigInt(ts) >> 18n)));
+
+function OldLocks({ topic, chosen, waits }) {
+  const rows = topic.data && ranked(topic.data.items, ({ lock }) => lock.start_ts === chosen);
+  return html`<${Card} title="Locks older than 30 seconds" note=${rows?.length > SHOWN && `${SHOWN} of ${count(rows.length)} transactions`}
+    footer=${topic.data?.silent.length > 0 && `These Stores did not respond: ${topic.data.silent.join(", ")}.`}>
+    <${Table} source=${topic} rows=${rows} limit=${SHOWN} empty="There are none." mark=${({ lock }) => lock.start_ts === chosen && "troubled"} columns=${[
+      ["Transaction", ({ lock }) => html`<a href="#/calls/${lock.start_ts}"><code>${lock.start_ts}</code></a>`, "nowrap"],
+      ["Holder", (it) => (it.txn ? html`<code>${it.txn}</code>` : "probably a TiKV client")],
+      ["Key", (it) => html`${key(it.lock)}${it.keyspace > 0 && html` <span class="soft">in keyspace ${it.keyspace}</span>`}`],
+      ["Kind", ({ lock }) => lock.kind],
+      ["Locks found", (it) => count(it.locks), "number"],
+      ["Waiting", ({ lock }) => count(waits?.filter((wait) => wait.holder === lock.start_ts).length), "number"],
+      ["Age", ({ lock }) => duration(lock.age_ms), "number"],
+      ["Expires in", ({ lock }) => (lock.expired ? "expired" : duration(lock.ttl_ms)), "number"],
+    ]} />
+  <//>`;
+}
+
+function GarbageCollection() {
+  const gc = useFetch("/v1/gc");
+  if (!gc.data) return html`<${Card} title="Garbage collection"><${Pending} of=${gc} /><//>`;
+  const { gc_safe_point, barriers, round } = gc.data;
+  return html`<${Card} title="Garbage collection" note="When this page was opened">
+    <div class="body"><${Facts} prose facts=${[
+      ["Safe point", timeOf(gc_safe_point)],
+      ["Round", round ? `${round.phase}, begun at ${time(round.began_at_ms)}` : "none yet"],
+      ["Last error", round?.last_error && html`<code>${round.last_error}</code>`],
+    ]} /></div>
+    <${Table} rows=${ranked(barriers, (it) => -it.at)} limit=${SHOWN} empty="No barrier holds it back." columns=${[
+      ["Barrier", (it) => html`<code>${it.service}</code>`],
+      ["Keeps versions from", (it) => timeOf(it.at), "nowrap"],
+      ["Expires", (it) => (it.expires_at_ms ? time(it.expires_at_ms) : "never"), "nowrap"],
+    ]} />
+  <//>`;
+}
 
 /** Listing locks visits every Region in the range, so it happens only on request. */
 function Locks() {
@@ -30,13 +68,19 @@ function Locks() {
   <//>`;
 }
 
-export function Transactions() {
+export function Transactions({ params }) {
   const [open, graph, { data: cluster }] = [useTopic("txns"), useTopic("deadlocks"), useTopic("cluster")];
   const waits = graph.data && ranked(graph.data.waits, (it) => it.waited_ms);
+  const old = useTopic("old-locks");
+  const held = old.data?.items.find(({ lock }) => lock.start_ts === params.txn)?.lock;
+  const [title, lead] = held ? [`Transaction ${held.start_ts} holds a lock on ${keyName(held.key)}`, `It began ${duration(held.age_ms)} ago.`]
+    : waits?.length ? [`${plural(waits.length, "transaction is", "transactions are")} waiting for a lock`, `The longest wait is ${duration(waits[0].waited_ms)}, for ${keyName(waits[0].key)}.`]
+    : [waits ? "No transaction is waiting for a lock" : "Transactions", "A pessimistic transaction waits for locks. If several wait in a circle, one is rolled back."];
   const others = cluster?.nodes.filter((node) => node.id !== open.data?.node).slice(0, 10) ?? [];
   return html`
-    <${Heading} title=${!waits ? "Transactions" : waits.length ? `${plural(waits.length, "transaction is", "transactions are")} waiting for a lock` : "No transaction is waiting for a lock"}
-      lead=${waits?.length ? `The longest wait is ${duration(waits[0].waited_ms)}, for ${bytes(waits[0].key)}.` : "A pessimistic transaction waits for locks. If several wait in a circle, one is rolled back."} />
+    <${Heading} title=${title} lead=${lead} />
+    ${params.show === "gc" && html`<${GarbageCollection} />`}
+    ${(params.txn || old.data?.items.length > 0) && html`<${OldLocks} topic=${old} chosen=${params.txn} waits=${waits} />`}
     <div class="split halves">
       <${Card} title="Who waits for whom">
         <${Table} source=${graph} rows=${waits} limit=${SHOWN} empty="Nobody is waiting." columns=${[
@@ -66,5 +110,6 @@ export function Transactions() {
         ["Keys", (it) => count(it.keys), "number"],
       ]} />
     <//>
-    <${Locks} />`;
+    <${Locks} />
+    ${params.show !== "gc" && html`<${GarbageCollection} />`}`;
 }

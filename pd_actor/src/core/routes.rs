@@ -1,11 +1,11 @@
 //! Maps keys to Regions and their leaders. Rebuilt from reports and never persisted.
 mod index;
 
-pub use index::{BusySet, HotSet, StoreRegions};
+pub use index::{BusySet, HotSet, StoreRegions, Voters};
 
 use super::tally::{Figures, Tally};
 use index::{Index, fingerprint};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{RegionReport, RegionRoute};
@@ -364,6 +364,12 @@ impl Routes {
     #[must_use]
     pub fn tally(&self, store: StoreId) -> Tally {
         self.on(store).map(|regions| regions.tally).unwrap_or_default()
+    }
+
+    /// Returns the Regions, grouped by the Stores of their voters.
+    #[must_use]
+    pub fn by_voters(&self) -> &BTreeMap<Voters, BTreeSet<RegionId>> {
+        &self.index.by_voters
     }
 
     /// Returns all hot Regions.

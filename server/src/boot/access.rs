@@ -50,7 +50,12 @@ impl AccessTasks {
         let spawner = self.env.spawner.clone();
         let saver = self.tls.is_some().then(|| files::Saver::start(revoked_file(data)));
         if let Some(tls) = self.tls.clone() {
-            spawner.spawn_local(Box::pin(self.clone().keep_renewing(tls)));
+            spawner.spawn_local(Box::pin(self.clone().keep_renewing(tls.clone())));
+            let dates = move || {
+                let certificate = tls.certificate();
+                (certificate.valid_from, certificate.valid_until)
+            };
+            self.env.observer.certificate.get_or_init(|| Box::new(dates));
         }
         spawner.spawn_local(Box::pin(async move {
             // The node is not ready before its first poll, so by then join tokens can be created.

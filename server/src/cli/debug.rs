@@ -5,6 +5,16 @@ use std::path::PathBuf;
 /// The subcommands of `troupe debug`.
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
+    /// Collect what a bug report needs from all nodes, without keys, values or secrets
+    ///
+    /// The archive holds versions, settings, problems, Stores, jobs, metrics and their history, actors,
+    /// recent logs and slow traces. It does hold the addresses of nodes, paths, and the names of jobs and
+    /// users. The command exits with 6 if it wrote the archive without some parts.
+    Bundle {
+        /// Where to write the archive; the file must not exist
+        #[arg(default_value = "troupe-bundle.tar.gz")]
+        file: PathBuf,
+    },
     /// Save an actor's last inputs to a file in its node's data directory
     Record {
         /// Id of the actor, from `troupe ctl actors`

@@ -1,5 +1,5 @@
 //! Tests for each command's `--show-curl` output and for how outcomes are reported.
-use super::{outcome, question, request, safe_point_note, tables};
+use super::{outcome, problems, question, request, safe_point_note, tables};
 use crate::api::tests::check_curl;
 use crate::cli::{Cli, Command, CtlCommand};
 use crate::exit::Exit;
@@ -32,6 +32,21 @@ fn an_awaited_change_reports_its_outcome() {
     assert_eq!(exit(json!({"state": "running", "id": 881})), Exit::OutcomeUnknown);
     assert_eq!(exit(json!({"state": "unknown"})), Exit::OutcomeUnknown);
     assert_eq!(exit(json!({"state": "timed_out"})), Exit::Failed);
+    assert_eq!(exit(json!({})), Exit::Failed);
+}
+
+#[test]
+fn problems_decide_the_exit_code_and_cannot_control_the_terminal() {
+    let exit = |answer| problems::outcome(&answer).map_or_else(|error| error.exit(), |()| Exit::Ok);
+    let item =
+        json!({"severity": "warning", "title": "A\u{1b}[2J", "why": "B.", "next_step": "C."});
+    let unchecked = json!([{"what": "jobs", "why": "no reply"}]);
+    let both = json!({"items": [item], "unchecked": unchecked});
+    let text = "warning: A [2J\n  why    B.\n  next   C.\n\ncould not check jobs: no reply\n";
+    assert_eq!(problems::render(&both), text);
+    assert_eq!(exit(both), Exit::Failed);
+    assert_eq!(exit(json!({"items": [], "unchecked": unchecked})), Exit::Partial);
+    assert_eq!(exit(json!({"items": [], "unchecked": []})), Exit::Ok);
     assert_eq!(exit(json!({})), Exit::Failed);
 }
 

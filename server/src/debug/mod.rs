@@ -1,4 +1,5 @@
-//! `troupe debug`: recordings and profiles.
+//! `troupe debug`: bundles, recordings and profiles.
+mod bundle;
 pub mod replay;
 
 use crate::api::{ApiRequest, Client, curl_line};
@@ -11,6 +12,7 @@ use reqwest::Method;
 pub async fn run(client: &ClientArgs, command: &DebugCommand) -> Result<(), CliError> {
     let post = |path| ApiRequest::new(Method::POST, path).with_timeout(client.timeout);
     let request = match command {
+        DebugCommand::Bundle { file } => return bundle::run(client, file).await,
         DebugCommand::Replay { file, show_data } => return replay::run(file, *show_data),
         DebugCommand::Record { actor, node } => {
             post(format!("/v1/actors/{actor}/recording")).with_optional("node", *node)

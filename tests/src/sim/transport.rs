@@ -238,7 +238,10 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
         let patience = self.patience(deadline);
         let what = request_line(&request);
-        let is_txn = matches!(request.body, RegionBody::Txn(_));
+        let is_txn = match &request.body {
+            RegionBody::HintedTxn(_, hints) => hints.is_background,
+            body => matches!(body, RegionBody::Txn(_)),
+        };
         let echo = is_txn.then(|| self.net.echo()).flatten();
         if let Some(wait) = echo {
             self.repeat(&request, (wait, patience));
@@ -441,6 +444,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
         RegionBody::StoreLocks { .. } => "store-locks",
+        RegionBody::OldLocks { .. } => "old-locks",
         RegionBody::Bulk(_) => "bulk",
         RegionBody::History(_) => "history",
         RegionBody::PollChanges(_) => "poll-changes",

@@ -381,6 +381,8 @@ pub enum ScheduleRequest {
         outage: lost::Outage,
         ranges: Vec<KeyRange>,
     },
+    /// Returns [`ScheduleReply::WithoutMajority`]. Needs [`crate::version::Feature::Problems`].
+    WithoutMajority,
 }
 
 impl ScheduleRequest {
@@ -402,6 +404,7 @@ impl ScheduleRequest {
             | Self::SetRestrictions(_)
             | Self::Scores
             | Self::FindUnserved { .. }
+            | Self::WithoutMajority
             | Self::Schedulers
             | Self::Operators(_)
             | Self::PlanOperator { .. }
@@ -454,6 +457,7 @@ pub enum ScheduleReply {
     /// Oldest first.
     Heat(Vec<HeatColumn>),
     Unserved(Box<lost::Unserved>),
+    WithoutMajority(lost::WithoutMajority),
 }
 
 /// The busiest Regions at one time.

@@ -15,7 +15,8 @@ pub use crate::types::{
 };
 pub(crate) use commands::ROWS_PER_SCAN;
 pub use commands::{
-    ExternalScan, KvService, LocalScan, Location, Loss, OpenScan, RowLimits, Staleness,
+    ExternalScan, KvService, LocalScan, Location, LockHolder, Loss, OldLocks, OpenScan, RowLimits,
+    Staleness,
 };
 
 #[cfg(test)]

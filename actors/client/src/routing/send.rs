@@ -304,6 +304,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::PollChanges(_)
         | RegionBody::WaitTag { .. }
         | RegionBody::Bulk(_)
+        | RegionBody::OldLocks { .. }
         | RegionBody::LockWaits => false,
     }
 }
@@ -338,6 +339,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::StoreLocks { .. }
         | RegionBody::PollChanges(_)
         | RegionBody::WaitTag { .. }
+        | RegionBody::OldLocks { .. }
         | RegionBody::LockWaits => true,
     }
 }

@@ -167,6 +167,9 @@ impl LocalStores {
             RegionBody::StoreLocks { safe_point } => {
                 store.store_locks(target.region, safe_point, deadline).boxed()
             }
+            RegionBody::OldLocks { max_ts } => {
+                store.old_locks(target.region, max_ts, deadline).boxed()
+            }
             RegionBody::History(read) => store.read_history(target, *read, deadline).boxed(),
             RegionBody::PollChanges(poll) => store.poll_changes(target, *poll, deadline).boxed(),
             RegionBody::LockWaits => store.lock_waits(target, deadline).boxed(),

@@ -293,6 +293,7 @@ pub(crate) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::ReportAll
         | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
+        | RegionBody::OldLocks { .. }
         | RegionBody::LockWaits => 0,
     };
     BASE + body

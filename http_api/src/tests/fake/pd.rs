@@ -199,6 +199,7 @@ impl Fake {
                 ScheduleReply::Rules(rules.collect())
             }
             ScheduleRequest::FindUnserved { .. } => ScheduleReply::Unserved(Box::default()),
+            ScheduleRequest::WithoutMajority => ScheduleReply::WithoutMajority(Default::default()),
             ScheduleRequest::Settings => ScheduleReply::Settings(settings().clone()),
             ScheduleRequest::ChangeSettings { version, changes } => {
                 let values =

@@ -3,13 +3,36 @@ use super::Entry;
 use crate::core::tally::Tally;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::raw_value::value_hash;
-use troupe_types::{KeyRange, RegionId, StoreId};
+use troupe_types::{KeyRange, PeerRole, Region, RegionId, StoreId};
 
 /// Hot Regions by load.
 pub type HotSet = BTreeSet<(i64, RegionId)>;
 
 /// Regions that get any requests, by their rate.
 pub type BusySet = BTreeSet<(u64, RegionId)>;
+
+/// The Stores of a Region's voters, in the new and the old half of its configuration.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Voters([Vec<StoreId>; 2]);
+
+impl Voters {
+    /// Returns the voters of `region`.
+    #[must_use]
+    pub fn of(region: &Region) -> Self {
+        Self([PeerRole::IncomingVoter, PeerRole::DemotingVoter].map(|half| {
+            let voters =
+                region.peers.iter().filter(|it| [PeerRole::Voter, half].contains(&it.role));
+            let mut stores: Vec<StoreId> = voters.map(|it| it.store).collect();
+            stores.sort_unstable();
+            stores
+        }))
+    }
+
+    /// Returns whether the Stores that are up form a majority of both halves.
+    pub fn have_majority(&self, is_up: impl Fn(StoreId) -> bool) -> bool {
+        self.0.iter().all(|half| half.iter().filter(|it| is_up(**it)).count() * 2 > half.len())
+    }
+}
 
 /// The Regions that have a replica on one Store.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +48,8 @@ pub struct StoreRegions {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
     pub stores: BTreeMap<StoreId, StoreRegions>,
+    /// Regions with the same voters keep or lose their majority together. No set is empty.
+    pub by_voters: BTreeMap<Voters, BTreeSet<RegionId>>,
     pub hot: HotSet,
     pub busy: BusySet,
     /// The number of routes that no leader has reported.
@@ -67,6 +92,12 @@ impl Index {
         }
         hot.into_iter().for_each(|hot| set(&mut self.hot, hot, is_added));
         self.update_busy(entry, is_added);
+        let voters = Voters::of(region);
+        let alike = self.by_voters.entry(voters.clone()).or_default();
+        set(alike, region.id, is_added);
+        if alike.is_empty() {
+            self.by_voters.remove(&voters);
+        }
         for peer in &region.peers {
             let store = self.stores.entry(peer.store).or_default();
             let mut tally = figures.replica();

@@ -58,6 +58,7 @@ impl Serving {
             Request::FindUnserved { from } => {
                 self.find_unserved(&from, now).map(|it| Reply::Unserved(it.into()))
             }
+            Request::WithoutMajority => self.without_majority(now).map(Reply::WithoutMajority),
             Request::GiveUp { outage, ranges } => self.on_give_up(&outage, ranges, turn).map(done),
             Request::Scatter(range) => self.on_scatter(range).map(done),
             Request::HotRegions { limit } => {

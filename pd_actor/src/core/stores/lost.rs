@@ -11,10 +11,11 @@
 //! Step 2 could miss a replica that moves between two Stores meanwhile. But a replica moves only in
 //! reply to its leader's reports, which step 3 would see.
 use crate::core::Turn;
+use crate::core::routes::Voters;
 use crate::core::rows::{initial_key, put};
 use crate::core::schedule::Draft;
 use crate::core::serving::{MAX_PAGE, Serving, refuse};
-use troupe_types::pd::schedule::lost::{MAX_GIVEN_UP, Outage, Unserved};
+use troupe_types::pd::schedule::lost::{MAX_GIVEN_UP, Outage, Unserved, WithoutMajority};
 use troupe_types::pd::{PdError, RegionReport, RegionRoute};
 use troupe_types::{
     Code, Key, KeyRange, Moment, Peer, PeerRole, Region, RegionEpoch, RegionId, StoreId, Term,
@@ -36,6 +37,26 @@ fn conflict<T>(why: &str) -> Result<T, PdError> {
 }
 
 impl Serving {
+    /// Counts the Regions without a majority. Looks at each group of voters once, and only in an outage.
+    pub(in crate::core) fn without_majority(
+        &self,
+        now: Moment,
+    ) -> Result<WithoutMajority, PdError> {
+        let is_up = |store| self.state.live_store(store).is_ok() && !self.is_missing(store, now);
+        let is_bootstrapped = self.cluster()?.bootstrapped;
+        if self.state.stores.keys().all(|store| self.is_removed(*store) || is_up(*store)) {
+            return Ok(WithoutMajority::default());
+        }
+        let groups = self.routes.by_voters().iter();
+        let lost = groups.filter(|(voters, _)| !voters.have_majority(is_up));
+        let lost: Vec<_> = lost.map(|(_, regions)| regions).collect();
+        Ok(WithoutMajority {
+            count: lost.iter().map(|regions| regions.len() as u64).sum(),
+            first: lost.iter().filter_map(|regions| regions.first().copied()).min(),
+            has_unreported: is_bootstrapped && !self.routes.cover_all_keys(),
+        })
+    }
+
     /// Step 1, for a page of routes.
     pub(in crate::core) fn find_unserved(
         &self,
@@ -77,8 +98,8 @@ impl Serving {
         found
     }
 
-    fn survives(&self, peer: &Peer, outage: &Outage) -> bool {
-        !outage.down.contains(&peer.store) && self.state.live_store(peer.store).is_ok()
+    fn survives(&self, store: StoreId, outage: &Outage) -> bool {
+        !outage.down.contains(&store) && self.state.live_store(store).is_ok()
     }
 
     /// Returns whether a survivor leads the Region, or has yet to create it.
@@ -86,21 +107,18 @@ impl Serving {
         let planned = self.state.initial.get(&route.region.id);
         let will_create = |peer: &Peer| planned.is_some_and(|it| self.must_create(peer.store, it));
         match &route.leader {
-            Some(leader) => self.survives(leader, outage),
-            None => {
-                route.region.peers.iter().any(|it| will_create(it) && self.survives(it, outage))
-            }
+            Some(leader) => self.survives(leader.store, outage),
+            None => route
+                .region
+                .peers
+                .iter()
+                .any(|it| will_create(it) && self.survives(it.store, outage)),
         }
     }
 
     /// Once the Stores are removed, their return could no longer save a Region that needs their votes.
     fn check_majority(&self, region: &Region, outage: &Outage) -> Result<(), PdError> {
-        let has_majority = |half: PeerRole| {
-            let voters =
-                region.peers.iter().filter(|it| [PeerRole::Voter, half].contains(&it.role));
-            voters.clone().filter(|it| self.survives(it, outage)).count() * 2 > voters.count()
-        };
-        if has_majority(PeerRole::IncomingVoter) && has_majority(PeerRole::DemotingVoter) {
+        if Voters::of(region).have_majority(|store| self.survives(store, outage)) {
             return Ok(());
         }
         let detail = format!(

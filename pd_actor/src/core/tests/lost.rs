@@ -4,7 +4,7 @@
 //! its own on Store 3 or 4, and must never be given up.
 use super::*;
 use troupe_types::key::raw_key;
-use troupe_types::pd::schedule::lost::Unserved;
+use troupe_types::pd::schedule::lost::{Unserved, WithoutMajority};
 
 const LOST: u64 = 2;
 
@@ -210,6 +210,25 @@ fn a_region_that_needs_the_lost_store_for_its_majority_prevents_it() {
     model.report(region(2, KeyRange::txn_space(), &[1, LOST]));
     let refusal = model.pd.ask(ScheduleRequest::FindUnserved { from: Key::new() }.into());
     assert!(refusal.unwrap_err().to_string().contains("Region 2 has no majority"));
+}
+
+#[test]
+fn regions_without_a_majority_are_counted_until_their_store_returns() {
+    let count = |model: &mut Model| match model.pd.schedule(ScheduleRequest::WithoutMajority) {
+        ScheduleReply::WithoutMajority(WithoutMajority { count, first, has_unreported }) => {
+            (count, first.map(RegionId::get), has_unreported)
+        }
+        other => panic!("unexpected {other:?}"),
+    };
+    assert_eq!(count(&mut Model::new(Knowledge::Nothing)), (0, None, true));
+    let mut model = Model::new(Knowledge::Current);
+    assert_eq!(count(&mut model), (1, Some(50), false));
+    model.report(region(2, KeyRange::txn_space(), &[1, LOST]));
+    assert_eq!(count(&mut model), (2, Some(2), false));
+    model.report(region(2, KeyRange::txn_space(), &[1, LOST, 3]));
+    assert_eq!(count(&mut model), (1, Some(50), false));
+    model.happen(Event::LostReturns);
+    assert_eq!(count(&mut model), (0, None, false));
 }
 
 #[test]

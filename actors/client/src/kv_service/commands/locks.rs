@@ -3,14 +3,17 @@ use super::KvService;
 use crate::routing::{Causes, Read, RequestOutcome};
 use crate::transactions::resolver::LockFilter;
 use crate::{CallOptions, ResolvedLocks, ServiceError};
-use futures::StreamExt;
+use futures::{Stream, StreamExt};
+use std::collections::BTreeMap;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, LockWait, WaitEdge};
-use troupe_types::txn::session::SessionReply;
+use troupe_types::txn::session::{SessionReply, SessionRequest, TxnId};
 use troupe_types::txn::{LockInfo, MvccHistory};
+use troupe_types::version::Feature;
 use troupe_types::{
-    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp, codec,
+    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, StoreId, Timestamp,
+    codec,
 };
 
 /// Stores are asked concurrently, so that a silent one does not hide the others.
@@ -18,7 +21,96 @@ const STORES_AT_ONCE: usize = 32;
 /// No further Stores are asked for their lock waits once the list has this size.
 const MAX_WAITS_BYTES: usize = 1 << 20;
 
+/// Maximum number of transactions in [`OldLocks`].
+const MAX_HOLDERS: usize = 100;
+
+/// A transaction that has old locks.
+#[derive(Clone, Debug)]
+pub struct LockHolder {
+    /// The one that expires last. Only the lock on a primary key is kept alive.
+    pub lock: LockInfo,
+    /// Number of its locks that were found. It may have more.
+    pub locks: u64,
+    /// Set if it is an interactive transaction.
+    pub session: Option<TxnId>,
+}
+
+/// The result of [`KvService::old_locks`].
+#[derive(Clone, Debug, Default)]
+pub struct OldLocks {
+    /// Oldest first.
+    pub holders: Vec<LockHolder>,
+    /// The Stores that did not reply.
+    pub silent: Vec<StoreId>,
+}
+
 impl KvService {
+    /// Returns the transactions that started at or before `max_ts` and still have locks. Asks each Store
+    /// instead of each Region, and sees only the first few hundred such locks on each.
+    ///
+    /// # Errors
+    /// `NOT_SUPPORTED` until all nodes have been upgraded.
+    pub async fn old_locks(
+        &self,
+        max_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<OldLocks, ServiceError> {
+        options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
+        if !self.cluster_version().allows(Feature::Problems) {
+            let detail = "old locks can be listed once all nodes have been upgraded";
+            return Err(ServiceError::new(Code::NotSupported, detail));
+        }
+        let (mut holders, mut silent) = (BTreeMap::<Timestamp, LockHolder>::new(), Vec::new());
+        // A silent Store must leave time for the second question.
+        let first = CallOptions { deadline: self.client.half_time(options), ..options.clone() };
+        let mut replies = self.ask_every_store(RegionBody::OldLocks { max_ts }, &first);
+        while let Some((store, reply)) = replies.next().await {
+            let Some(RegionReply::StoreLocks { locks, .. }) = reply else {
+                silent.push(store);
+                continue;
+            };
+            for lock in locks {
+                let new = || LockHolder { lock: lock.clone(), locks: 0, session: None };
+                let holder = holders.entry(lock.start_ts).or_insert_with(new);
+                holder.locks += 1;
+                if lock.ttl_ms > holder.lock.ttl_ms {
+                    holder.lock = lock;
+                }
+                if holders.len() > MAX_HOLDERS {
+                    holders.pop_last();
+                }
+            }
+        }
+        if !holders.is_empty() {
+            let list = RegionBody::Session(Box::new(SessionRequest::List));
+            let mut replies = self.ask_every_store(list, options);
+            while let Some((_, reply)) = replies.next().await {
+                let Some(RegionReply::Session(reply)) = reply else { continue };
+                let Ok(SessionReply::Open(open)) = *reply else { continue };
+                for id in open.into_iter().map(|session| session.id) {
+                    holders.entry(id.start_ts).and_modify(|holder| holder.session = Some(id));
+                }
+            }
+        }
+        silent.sort_unstable();
+        Ok(OldLocks { holders: holders.into_values().collect(), silent })
+    }
+
+    /// Sends `body` to every Store, and yields the replies as they arrive.
+    fn ask_every_store<'a>(
+        &'a self,
+        body: RegionBody,
+        options: &'a CallOptions,
+    ) -> impl Stream<Item = (StoreId, Option<RegionReply>)> + 'a {
+        let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
+        let ask = move |store| {
+            let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+            let request = RegionRequest { store, target, body: body.clone() };
+            async move { (store, self.client.send_to_store(request, false, options).await.ok()) }
+        };
+        futures::stream::iter(stores).map(ask).buffer_unordered(STORES_AT_ONCE)
+    }
+
     /// Returns up to `limit` locks in `range`, and the range left to list. If `max_ts` is given,
     /// includes only transactions that started at or below it.
     pub async fn txn_locks(
@@ -111,17 +203,11 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<(Vec<LockWait>, bool), ServiceError> {
         options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
-        let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
         let (mut waits, mut bytes, mut answered) = (Vec::new(), 0, false);
-        let ask = |store| {
-            let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
-            let request = RegionRequest { store, target, body: RegionBody::LockWaits };
-            self.client.send_to_store(request, false, options)
-        };
-        let mut replies = futures::stream::iter(stores).map(ask).buffer_unordered(STORES_AT_ONCE);
-        while let Some(reply) = replies.next().await {
+        let mut replies = self.ask_every_store(RegionBody::LockWaits, options);
+        while let Some((_, reply)) = replies.next().await {
             // Skip an unresponsive Store: no request keeps waiting there for long.
-            let Ok(RegionReply::Session(reply)) = reply else { continue };
+            let Some(RegionReply::Session(reply)) = reply else { continue };
             if let Ok(SessionReply::Waits(more)) = *reply {
                 if bytes >= MAX_WAITS_BYTES && !more.is_empty() {
                     return Ok((waits, true));

@@ -51,6 +51,7 @@ mod txn;
 
 pub use external::{ExternalScan, LocalScan, Location, OpenScan};
 pub(crate) use gc::ROWS_PER_SCAN;
+pub use locks::{LockHolder, OldLocks};
 pub use lost::Loss;
 pub use sizes::RowLimits;
 pub use stale::Staleness;

@@ -147,6 +147,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::ReportAll => "report_all",
         RegionBody::MiddleKey => "middle_key",
         RegionBody::StoreLocks { .. } => "store_locks",
+        RegionBody::OldLocks { .. } => "old_locks",
         RegionBody::Bulk(_) => "bulk",
         RegionBody::Resolved(_) => "resolved",
     }
@@ -209,6 +210,7 @@ impl World {
             | RegionBody::WaitTag { .. }
             | RegionBody::StoreLocks { .. }
             | RegionBody::Bulk(_)
+            | RegionBody::OldLocks { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }

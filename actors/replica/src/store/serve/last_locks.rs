@@ -41,6 +41,29 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let max_ts = self.stop_locking_below(region, safe_point, deadline).await?;
+        let (locks, clear) = self.led_locks(region, max_ts, deadline).await?;
+        Ok(RegionReply::StoreLocks { locks, clear })
+    }
+
+    /// The same scan for operators. Commands may still add such locks, so it clears no range.
+    pub(super) async fn old_locks(
+        &self,
+        region: RegionId,
+        max_ts: Timestamp,
+        deadline: Moment,
+    ) -> RegionResult {
+        let (locks, _) = self.led_locks(region, max_ts, deadline).await?;
+        Ok(RegionReply::StoreLocks { locks, clear: Coverage::default() })
+    }
+
+    /// Returns the first locks up to `max_ts` in the Regions that this Store leads, or the ranges that
+    /// had none.
+    async fn led_locks(
+        &self,
+        region: RegionId,
+        max_ts: Timestamp,
+        deadline: Moment,
+    ) -> Result<(Vec<LockInfo>, Coverage), RegionError> {
         let wanted = (KeyRange::txn_space(), (max_ts, STORE_PAGE as usize));
         let mut locks = self.remembered_locks(None, wanted, deadline).await?;
         let before = self.router.tenures(self.env.now());
@@ -61,7 +84,7 @@ impl StoreHandle {
             let handle = holder.and_then(|region| self.router.get(region));
             handle.is_some_and(|it| it.view.leads(self.env.now()))
         });
-        Ok(RegionReply::StoreLocks { locks, clear })
+        Ok((locks, clear))
     }
 
     /// Waits until no command can add a lock below `safe_point`. Returns the last timestamp below it.

@@ -1,0 +1,232 @@
+//! Decides from the cluster's facts what needs attention. Pure.
+//!
+//! | file | finds |
+//! |---|---|
+//! | `stores` | what is wrong with PD, majorities, Stores and their disks |
+//! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
+//! | `work` | failing jobs, stalled garbage collection and old locks |
+//!
+//! Monitors see the findings, so only [`Finding::error`] may contain keys or values.
+mod nodes;
+mod stores;
+mod work;
+
+pub use work::old_lock_limit;
+
+use troupe_actors::client::kv_service::OldLocks;
+use troupe_actors::runtime::observe::pulse::Pulse;
+use troupe_actors::runtime::observe::vitals::Vitals;
+use troupe_types::pd::schedule::StoreScore;
+use troupe_types::pd::schedule::lost::WithoutMajority;
+use troupe_types::pd::{ClusterView, NodeInfo};
+use troupe_types::txn::gc::{GcRound, GcState};
+use troupe_types::{NodeId, StoreId, UnixMillis};
+
+/// A fact, or the reason why it is not known.
+pub type Answer<T> = Result<T, String>;
+
+/// Everything that a survey has learned.
+pub struct Facts {
+    /// By the clock of timestamps, which may be ahead of `date`.
+    pub now: UnixMillis,
+    pub date: UnixMillis,
+    /// A Store that has not reported for this long is down.
+    pub silent_after_ms: u64,
+    pub cluster: Answer<ClusterView>,
+    pub scores: Answer<Vec<StoreScore>>,
+    pub majority: Answer<WithoutMajority>,
+    pub gc: Answer<GcFacts>,
+    pub jobs: Answer<Vec<JobFacts>>,
+    pub locks: Answer<OldLocks>,
+    pub nodes: Vec<NodeFacts>,
+}
+
+/// The state of garbage collection, and its settings.
+pub struct GcFacts {
+    pub state: GcState,
+    pub round: Option<GcRound>,
+    pub life_time_ms: u64,
+    pub interval_ms: u64,
+}
+
+/// A job, in the words of `/v1/jobs`.
+pub struct JobFacts {
+    pub name: String,
+    pub kind: &'static str,
+    pub state: &'static str,
+    pub node: NodeId,
+    pub error: Option<String>,
+}
+
+/// What a node has said about itself.
+pub struct NodeFacts {
+    pub info: NodeInfo,
+    pub pulse: Answer<Pulse>,
+    pub vitals: Answer<Vitals>,
+}
+
+/// The kinds of problem. Causes come before their effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    PdDown,
+    NoMajority,
+    StoreDown,
+    NodeSilent,
+    DiskFull,
+    DiskStalled,
+    ReplicasHalted,
+    SlowDisk,
+    LowSpace,
+    WrongClock,
+    CertificateExpiring,
+    ActorCrashed,
+    JobFailing,
+    OldLocks,
+    GcStalled,
+    MixedVersions,
+    RequestsFailing,
+}
+
+impl Kind {
+    /// All kinds, in order.
+    pub const ALL: [Self; 17] = [
+        Self::PdDown,
+        Self::NoMajority,
+        Self::StoreDown,
+        Self::NodeSilent,
+        Self::DiskFull,
+        Self::DiskStalled,
+        Self::ReplicasHalted,
+        Self::SlowDisk,
+        Self::LowSpace,
+        Self::WrongClock,
+        Self::CertificateExpiring,
+        Self::ActorCrashed,
+        Self::JobFailing,
+        Self::OldLocks,
+        Self::GcStalled,
+        Self::MixedVersions,
+        Self::RequestsFailing,
+    ];
+
+    /// Returns the name in the API and in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::PdDown => "pd_down",
+            Self::NoMajority => "no_majority",
+            Self::StoreDown => "store_down",
+            Self::NodeSilent => "node_silent",
+            Self::DiskFull => "disk_full",
+            Self::DiskStalled => "disk_stalled",
+            Self::ReplicasHalted => "replicas_halted",
+            Self::SlowDisk => "slow_disk",
+            Self::LowSpace => "low_space",
+            Self::WrongClock => "wrong_clock",
+            Self::CertificateExpiring => "certificate_expiring",
+            Self::ActorCrashed => "actor_crashed",
+            Self::JobFailing => "job_failing",
+            Self::OldLocks => "old_locks",
+            Self::GcStalled => "gc_stalled",
+            Self::MixedVersions => "mixed_versions",
+            Self::RequestsFailing => "requests_failing",
+        }
+    }
+}
+
+/// How soon somebody must act.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Work has stopped, or one more fault would stop it.
+    Critical,
+    Warning,
+}
+
+impl Severity {
+    /// Returns the name in the API and in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// One problem.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub kind: Kind,
+    pub severity: Severity,
+    pub title: String,
+    /// The evidence and the effect, in sentences.
+    pub why: String,
+    pub next_step: String,
+    /// The address of the dashboard's page that shows the cause, after `#/`.
+    pub page: Option<String>,
+    pub node: Option<NodeId>,
+    pub store: Option<StoreId>,
+    /// The error behind it, for administrators only.
+    pub error: Option<String>,
+}
+
+impl Finding {
+    fn new(kind: Kind, severity: Severity, title: String) -> Self {
+        let (why, next_step) = (String::new(), String::new());
+        Self {
+            kind,
+            severity,
+            title,
+            why,
+            next_step,
+            page: None,
+            node: None,
+            store: None,
+            error: None,
+        }
+    }
+}
+
+/// The problems of a cluster.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    pub at: UnixMillis,
+    /// Most urgent first.
+    pub findings: Vec<Finding>,
+    /// What could not be checked, and why.
+    pub unchecked: Vec<(String, String)>,
+}
+
+impl Survey {
+    /// Examines `facts`.
+    #[must_use]
+    pub fn of(facts: &Facts) -> Self {
+        let mut survey = Self { at: facts.date, findings: Vec::new(), unchecked: Vec::new() };
+        stores::check(facts, &mut survey);
+        nodes::check(facts, &mut survey);
+        work::check(facts, &mut survey);
+        survey.findings.sort_by_key(|it| (it.severity, it.kind));
+        survey
+    }
+
+    /// Returns the fact, or notes that `what` could not be checked.
+    fn known<'a, T>(&mut self, what: &str, answer: &'a Answer<T>) -> Option<&'a T> {
+        answer
+            .as_ref()
+            .inspect_err(|why| self.unchecked.push((what.to_owned(), (*why).clone())))
+            .ok()
+    }
+}
+
+fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn duration(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}

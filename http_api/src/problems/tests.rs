@@ -1,0 +1,284 @@
+//! Tests which facts make which findings.
+use super::core::{Facts, GcFacts, JobFacts, Kind, NodeFacts, Survey};
+use crate::json::problems::ProblemsOut;
+use std::time::Duration;
+use troupe_actors::client::kv_service::{LockHolder, OldLocks};
+use troupe_actors::runtime::observe::histogram::{Counts, Histogram};
+use troupe_actors::runtime::observe::pulse::{Crash, Pulse, Timing};
+use troupe_actors::runtime::observe::vitals::Vitals;
+use troupe_types::key::txn_key;
+use troupe_types::pd::schedule::lost::WithoutMajority;
+use troupe_types::pd::schedule::{StoreHealth, StoreScore, StoreTuning};
+use troupe_types::pd::{ClusterView, NodeInfo, StoreInfo, StoreState, StoreStats, StoreView};
+use troupe_types::txn::gc::{GcBarrier, GcPhase, GcRound, GcState};
+use troupe_types::txn::{LockInfo, LockKind};
+use troupe_types::{ClusterId, NodeId, RegionId, StoreId, Timestamp, UnixMillis};
+
+const HOUR: u64 = 3_600_000;
+const DAY: u64 = 24 * HOUR;
+const NOW: u64 = 20_000 * DAY;
+
+fn ago(ms: u64) -> Timestamp {
+    Timestamp::compose(NOW - ms, 0)
+}
+
+fn times(count: usize, ms: u64) -> Counts {
+    let histogram = Histogram::default();
+    (0..count).for_each(|_| histogram.record(Duration::from_millis(ms)));
+    histogram.counts()
+}
+
+fn node(id: u64) -> NodeFacts {
+    let (grpc_address, http_address) = (String::new(), String::new());
+    let syncs = Timing { recent: times(5, 1), earlier: times(5, 1) };
+    let reads = Timing { recent: times(200, 1), ..Timing::default() };
+    NodeFacts {
+        info: NodeInfo {
+            id: NodeId(id),
+            grpc_address,
+            http_address,
+            version: "1.0.0+3".to_owned(),
+        },
+        pulse: Ok(Pulse { syncs: vec![(format!("store-{id}"), syncs)], reads, ..Pulse::default() }),
+        vitals: Ok(Vitals::default()),
+    }
+}
+
+fn healthy() -> Facts {
+    let store = |id| StoreView {
+        info: StoreInfo {
+            id: StoreId(id),
+            node: NodeId(id),
+            identity: id,
+            state: StoreState::Up,
+            labels: Vec::new(),
+            bootstrapped: true,
+        },
+        stats: StoreStats::default(),
+        silent_ms: Some(500),
+    };
+    let score = |id| StoreScore {
+        store: StoreId(id),
+        tuning: StoreTuning::default(),
+        is_down: false,
+        is_slow: false,
+        is_low_on_space: false,
+        health: StoreHealth::default(),
+        bytes: 0,
+        region_score: 0,
+        leader_score: 0,
+        leader_load: 0,
+        write_load: 0,
+    };
+    let state = GcState { txn_safe_point: ago(HOUR), gc_safe_point: ago(HOUR), barriers: vec![] };
+    Facts {
+        now: UnixMillis(NOW),
+        date: UnixMillis(NOW),
+        silent_after_ms: 10_000,
+        cluster: Ok(ClusterView {
+            cluster: ClusterId(1),
+            name: "test".to_owned(),
+            pd_leader: NodeId(1),
+            bootstrapped: true,
+            replicas: 3,
+            nodes: Vec::new(),
+            stores: (1..=3).map(store).collect(),
+            regions: 3,
+            pd_replicas: 3,
+        }),
+        scores: Ok((1..=3).map(score).collect()),
+        majority: Ok(WithoutMajority::default()),
+        gc: Ok(GcFacts { state, round: None, life_time_ms: HOUR, interval_ms: 60_000 }),
+        jobs: Ok(Vec::new()),
+        locks: Ok(OldLocks::default()),
+        nodes: (1..=3).map(node).collect(),
+    }
+}
+
+/// Changes to the second node and its Store, and to the cluster's work.
+impl Facts {
+    fn store(&mut self) -> &mut StoreView {
+        &mut self.cluster.as_mut().unwrap().stores[1]
+    }
+
+    fn score(&mut self) -> &mut StoreScore {
+        &mut self.scores.as_mut().unwrap()[1]
+    }
+
+    fn pulse(&mut self) -> &mut Pulse {
+        self.nodes[1].pulse.as_mut().unwrap()
+    }
+
+    fn vitals(&mut self) -> &mut Vitals {
+        self.nodes[1].vitals.as_mut().unwrap()
+    }
+
+    fn silence(&mut self, silent_ms: Option<u64>) {
+        self.store().silent_ms = silent_ms;
+        self.nodes[1].pulse = Err("refused".to_owned());
+    }
+
+    fn certificate(&mut self, used: u64, left: u64) {
+        self.vitals().certificate = Some((UnixMillis(NOW - used), UnixMillis(NOW + left)));
+    }
+
+    fn crash(&mut self, age: u64) {
+        let [name, verdict, panic] = ["gc", "restart", "oops"].map(String::from);
+        self.pulse().crashes =
+            vec![Crash { at: UnixMillis(NOW - age), actor: 7, name, verdict, panic }];
+    }
+
+    fn job(&mut self, state: &'static str, error: Option<&str>) {
+        let (name, error) = ("orders".to_owned(), error.map(String::from));
+        self.jobs = Ok(vec![JobFacts { name, kind: "feed", state, node: NodeId(2), error }]);
+    }
+
+    fn barrier(&mut self, service: &str, age: u64) {
+        let barrier = GcBarrier { service: service.to_owned(), ts: ago(age), expires_at: None };
+        self.gc.as_mut().unwrap().state.barriers.push(barrier);
+    }
+
+    /// Starts a round `age` ago, with the safe point a day behind.
+    fn round(&mut self, age: u64, error: Option<&str>) {
+        let (gc, began_at) = (self.gc.as_mut().unwrap(), UnixMillis(NOW - age));
+        let (phase, last_error) = (GcPhase::Resolving, error.map(String::from));
+        gc.round = Some(GcRound { number: 1, phase, began_at, last_error, ..GcRound::default() });
+        gc.state.gc_safe_point = ago(DAY);
+    }
+
+    fn lock(&mut self, ttl_ms: u64) {
+        let lock = LockInfo {
+            key: txn_key(0, b"secret"),
+            primary: txn_key(0, b"secret"),
+            start_ts: ago(60_000),
+            kind: LockKind::Pessimistic,
+            ttl_ms,
+            txn_size: 1,
+            for_update_ts: ago(60_000),
+            min_commit_ts: Timestamp::ZERO,
+            use_async_commit: false,
+            secondaries: Vec::new(),
+        };
+        self.locks.as_mut().unwrap().holders.push(LockHolder { lock, locks: 1, session: None });
+    }
+}
+
+type Change = fn(&mut Facts);
+
+fn survey(change: Change) -> Survey {
+    let mut facts = healthy();
+    change(&mut facts);
+    Survey::of(&facts)
+}
+
+#[test]
+fn each_fault_is_one_finding_with_a_next_step() {
+    let cases: &[(Change, &str)] = &[
+        (
+            |it| it.cluster = Err("down".to_owned()),
+            "critical: The Placement Driver does not respond",
+        ),
+        (
+            |it| {
+                it.majority = Ok(WithoutMajority {
+                    count: 2,
+                    first: Some(RegionId(4)),
+                    has_unreported: false,
+                })
+            },
+            "critical: 2 Regions have no majority",
+        ),
+        (
+            |it| it.majority.as_mut().unwrap().has_unreported = true,
+            "critical: Some Regions have no leader",
+        ),
+        (|it| it.silence(Some(20_000)), "critical: Store 2 does not respond"),
+        (|it| it.silence(None), "critical: Store 2 does not respond"),
+        (|it| it.silence(Some(900)), "critical: Node 2 does not respond"),
+        (|it| it.score().health.is_full = true, "critical: Store 2 has a full disk"),
+        (|it| it.score().health.is_stalled = true, "critical: Store 2 cannot write"),
+        (|it| it.score().is_low_on_space = true, "warning: Store 2 is low on space"),
+        (|it| it.score().is_slow = true, "warning: Store 2 is waiting for its disk"),
+        (
+            |it| it.pulse().syncs[0].1.recent = times(5, 40),
+            "warning: Store 2 is waiting for its disk",
+        ),
+        (|it| it.store().stats.halted = 1, "critical: Store 2 has 1 replica out of service"),
+        (|it| it.vitals().clock_offset_ms = -5000, "warning: The clock of node 2 is wrong"),
+        (
+            |it| it.certificate(80 * DAY, 10 * DAY),
+            "warning: The certificate of node 2 expires in 10 days",
+        ),
+        (|it| it.certificate(DAY, 0), "critical: The certificate of node 2 has expired"),
+        (|it| it.crash(1000), "warning: The actor gc has crashed on node 2"),
+        (
+            |it| it.nodes[1].info.version = "0.9.0+2".to_owned(),
+            "warning: The nodes run different versions",
+        ),
+        (|it| it.pulse().failures = 6, "critical: Requests are failing"),
+        (|it| it.job("running", Some("refused")), "warning: The feed “orders” is failing"),
+        (|it| it.job("failed", Some("refused")), "critical: The feed “orders” has failed"),
+        (
+            |it| it.barrier("job.orders.7", DAY),
+            "warning: Garbage collection is held back by the job “orders”",
+        ),
+        (
+            |it| it.barrier("br", DAY),
+            "warning: Garbage collection is held back by the barrier “br”",
+        ),
+        (|it| it.round(0, Some("no leader")), "warning: Garbage collection has stalled"),
+        (|it| it.round(2 * HOUR, None), "warning: Garbage collection has stalled"),
+        (
+            |it| it.lock(70_000),
+            "warning: Transaction 452984816271360000 still holds locks after 60 s",
+        ),
+    ];
+    let mut kinds = Vec::new();
+    for (change, expected) in cases {
+        let findings = survey(*change).findings;
+        let [found] = &findings[..] else { panic!("{expected}: {findings:?}") };
+        assert_eq!(format!("{}: {}", found.severity.name(), found.title), *expected);
+        assert!(found.why.ends_with('.') && found.next_step.ends_with('.'), "{found:?}");
+        assert!(!format!("{found:?}").contains("secret"), "{found:?}");
+        kinds.push(found.kind);
+    }
+    kinds.sort();
+    kinds.dedup();
+    assert_eq!(kinds, Kind::ALL);
+}
+
+#[test]
+fn normal_states_are_no_problem() {
+    let cases: &[Change] = &[
+        |_| {},
+        |it| it.store().silent_ms = None,
+        |it| it.pulse().syncs[0].1.recent = times(5, 8),
+        |it| it.vitals().clock_offset_ms = 900,
+        |it| it.certificate(HOUR, 2 * HOUR),
+        |it| it.crash(HOUR),
+        |it| it.pulse().failures = 5,
+        |it| it.job("running", None),
+        |it| it.job("paused", Some("refused")),
+        |it| it.barrier("br", 2 * HOUR),
+        |it| it.round(60_000, None),
+        |it| it.lock(3000),
+    ];
+    for (number, change) in cases.iter().enumerate() {
+        let Survey { findings, unchecked, .. } = survey(*change);
+        assert!(
+            findings.is_empty() && unchecked.is_empty(),
+            "{number}: {findings:?} {unchecked:?}"
+        );
+    }
+}
+
+#[test]
+fn critical_problems_come_first_and_monitors_get_no_errors() {
+    let survey = survey(|it| {
+        it.score().is_slow = true;
+        it.job("failed", Some("secret"));
+    });
+    let shown = |is_admin| serde_json::to_string(&ProblemsOut::new(&survey, is_admin)).unwrap();
+    assert_eq!(survey.findings[0].kind, Kind::JobFailing);
+    assert!(shown(true).contains("secret") && !shown(false).contains("secret"));
+}
