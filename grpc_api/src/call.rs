@@ -8,6 +8,7 @@ use crate::view::View;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
@@ -16,11 +17,15 @@ use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind};
+use troupe_actors::runtime::trace::traceparent::TraceParent;
 use troupe_actors::transport::clients::Remote;
 use troupe_config::TikvListener;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::request::Consistency;
 use troupe_types::{Code, TraceTags};
+
+/// A `BatchCommands` stream lasts as long as its client, so its `traceparent` covers only its first calls.
+const MAX_TRACED_CALLS: u8 = 100;
 
 pub(crate) struct Client {
     usage: Option<Arc<Usage>>,
@@ -33,6 +38,9 @@ pub(crate) struct Client {
     remote: Arc<Remote>,
     credential: Credential,
     timeout: Option<Duration>,
+    /// The trace of a sampled `traceparent` header.
+    trace: Option<Box<TraceParent>>,
+    traced_calls: Cell<u8>,
     /// Bytes that the next call pays for once it is admitted. If they were charged earlier, a message
     /// that exceeds a second's worth of the user's limit would be refused for its own size.
     pub(crate) received: Cell<usize>,
@@ -73,6 +81,11 @@ impl Client {
                 shared.parts.has_tls,
             ),
             timeout: request.headers().get("grpc-timeout").and_then(parse_timeout),
+            trace: request
+                .headers()
+                .get("traceparent")
+                .and_then(|it| TraceParent::sampled(it.to_str().ok()?, 0).map(Box::new)),
+            traced_calls: Cell::new(0),
             received: Cell::new(0),
             remote,
         };
@@ -115,6 +128,13 @@ impl Client {
         self.uri.path().ends_with("/BatchCommands")
     }
 
+    /// Continues the client's trace with `span`, if it has asked for that.
+    pub(crate) fn continue_trace(&self, span: u64) -> Option<TraceParent> {
+        let trace = self.trace.as_deref().filter(|_| self.traced_calls.get() < MAX_TRACED_CALLS)?;
+        self.traced_calls.set(self.traced_calls.get() + 1);
+        Some(TraceParent { span, ..*trace })
+    }
+
     /// Returns whether a call of this client may also carry the requests of `other`. A user's limits
     /// count each request, so its requests never share one.
     pub(crate) fn can_act_for(&self, other: &Self) -> bool {
@@ -125,6 +145,7 @@ impl Client {
         };
         is_as_patient
             && self.listener == other.listener
+            && self.trace == other.trace
             && match (self.caller(), other.caller()) {
                 (Ok(Caller::Trusted), Ok(Caller::Trusted)) => true,
                 (Ok(Caller::User(ours)), Ok(Caller::User(theirs))) => {
@@ -184,6 +205,16 @@ impl Client {
 
     /// Admits one call, which keeps the memory of the `message` that it has arrived in.
     pub(crate) fn begin(
+        self: &Rc<Self>,
+        message: Option<Arc<MemoryShare>>,
+    ) -> Result<Call, ServiceError> {
+        self.try_begin(message).inspect_err(|_| {
+            self.shared.env().observer.methods.refused.fetch_add(1, Relaxed);
+        })
+    }
+
+    /// Like [`Self::begin`], for a shortcut whose requests get another chance if it is refused.
+    pub(crate) fn try_begin(
         self: &Rc<Self>,
         message: Option<Arc<MemoryShare>>,
     ) -> Result<Call, ServiceError> {

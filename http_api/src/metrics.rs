@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_actors::runtime::observe::histogram::Counts;
+use troupe_actors::runtime::observe::methods::MethodCounts;
 use troupe_actors::runtime::registry::Totals;
 
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
@@ -48,7 +49,6 @@ pub struct Metrics {
     registry: Registry,
     routes: Vec<Route>,
     refused: IntCounterVec,
-    pub(crate) skipped_traces: IntCounter,
 }
 
 impl Metrics {
@@ -77,11 +77,6 @@ impl Metrics {
         );
         let latency =
             prometheus::HistogramVec::new(options.buckets(BUCKETS.to_vec()), &["operation"])?;
-        let skipped_traces = IntCounter::new(
-            "troupe_traces_skipped_total",
-            "Traces that were not kept or exported because they were too many or too large.",
-        )?;
-        registry.register(Box::new(skipped_traces.clone()))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(latency.clone()))?;
@@ -89,12 +84,7 @@ impl Metrics {
             classes: CLASSES.map(|class| requests.with_label_values(&[operation.name, class])),
             latency: latency.with_label_values(&[operation.name]),
         };
-        Ok(Self {
-            routes: routes::all().into_iter().map(route).collect(),
-            registry,
-            refused,
-            skipped_traces,
-        })
+        Ok(Self { routes: routes::all().into_iter().map(route).collect(), registry, refused })
     }
 
     /// Records a response from the operation at `index`.
@@ -118,9 +108,27 @@ impl Metrics {
         let mut samples = gate(state);
         samples.extend(actors(&state.parts.env.registry.totals()));
         samples.extend(clocks(state));
+        samples.extend(state.surveys.samples());
         samples.extend((state.parts.extra_metrics)());
+        let methods = state.parts.env.observer.methods.counts();
+        samples.extend(methods.iter().flat_map(outcomes));
         write_samples(&mut text, &samples);
-        write_syncs(&mut text, &state.parts.env.observer.syncs());
+        let syncs = state.parts.env.observer.syncs();
+        write_histograms(
+            &mut text,
+            (
+                "troupe_raft_log_sync_duration_seconds",
+                "Time to write and sync a batch of the Raft log.",
+            ),
+            "store",
+            syncs.iter().map(|(store, syncs)| (store.trim_start_matches("store-"), syncs)),
+        );
+        write_histograms(
+            &mut text,
+            ("troupe_tikv_request_seconds", "Time to serve a request of TiKV's protocol."),
+            "method",
+            methods.iter().map(|it| (it.method, &it.latencies)),
+        );
         text
     }
 }
@@ -143,26 +151,38 @@ fn write_samples(text: &mut String, samples: &[Sample]) {
     }
 }
 
-fn write_syncs(text: &mut String, stores: &BTreeMap<String, Counts>) {
-    const NAME: &str = "troupe_raft_log_sync_duration_seconds";
-    let _ = write!(
-        text,
-        "# HELP {NAME} Time to write and sync a batch of the Raft log.\n# TYPE {NAME} histogram\n"
-    );
-    for (store, syncs) in stores {
-        let (store, seconds) = (store.trim_start_matches("store-"), |us| to_f64(us) / 1e6);
+/// Writes one histogram for each value of `label`. The values need no escaping.
+fn write_histograms<'a>(
+    text: &mut String,
+    (name, help): (&str, &str),
+    label: &str,
+    histograms: impl Iterator<Item = (&'a str, &'a Counts)>,
+) {
+    let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} histogram\n");
+    for (value, counts) in histograms {
+        let (label, seconds) = (format!("{label}=\"{value}\""), |us| to_f64(us) / 1e6);
         for us in (6..24).map(|power| 1 << power) {
             let _ = writeln!(
                 text,
-                "{NAME}_bucket{{store=\"{store}\",le=\"{}\"}} {}",
+                "{name}_bucket{{{label},le=\"{}\"}} {}",
                 seconds(us),
-                syncs.below(us)
+                counts.below(us)
             );
         }
-        let _ = writeln!(text, "{NAME}_bucket{{store=\"{store}\",le=\"+Inf\"}} {}", syncs.total());
-        let _ = writeln!(text, "{NAME}_sum{{store=\"{store}\"}} {}", seconds(syncs.sum_us));
-        let _ = writeln!(text, "{NAME}_count{{store=\"{store}\"}} {}", syncs.total());
+        let _ = writeln!(text, "{name}_bucket{{{label},le=\"+Inf\"}} {}", counts.total());
+        let _ = writeln!(text, "{name}_sum{{{label}}} {}", seconds(counts.sum_us));
+        let _ = writeln!(text, "{name}_count{{{label}}} {}", counts.total());
     }
+}
+
+fn outcomes(counts: &MethodCounts) -> [Sample; 4] {
+    counts.outcomes.map(|(outcome, requests)| Sample {
+        name: "troupe_tikv_requests_total",
+        help: "Requests of TiKV's protocol by method and outcome.",
+        kind: SampleKind::Counter,
+        labels: vec![("method", counts.method.to_owned()), ("outcome", outcome.name().to_owned())],
+        value: to_f64(requests),
+    })
 }
 
 fn labels(labels: &[(&'static str, String)]) -> String {
@@ -237,6 +257,18 @@ fn gate(state: &HttpState) -> Vec<Sample> {
             "Data requests that failed, or took longer than http.slow-request.",
             SampleKind::Counter,
             state.parts.env.observer.requests.slow_total(),
+        ),
+        sample(
+            "troupe_traces_skipped_total",
+            "Traces that were not kept or exported because they were too many or too large.",
+            SampleKind::Counter,
+            state.parts.env.observer.to_gather.skipped.load(Ordering::Relaxed),
+        ),
+        sample(
+            "troupe_tikv_refused_total",
+            "Calls of TiKV's protocol that were not admitted, mostly because of a limit.",
+            SampleKind::Counter,
+            state.parts.env.observer.methods.refused.load(Ordering::Relaxed),
         ),
         sample(
             "troupe_recorder_bytes",

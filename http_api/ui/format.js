@@ -1,4 +1,5 @@
 // Turns figures into text. Pure.
+import { tidbKey } from "./tidb.js";
 
 export const count = (n) => (n == null ? "–" : Math.round(n).toLocaleString("en"));
 export const rate = (n) => (n > 0 && n < 10 ? n.toFixed(1) : count(n));
@@ -39,9 +40,18 @@ export function bytes(value, max = 60) {
   return text.length > max ? `${text.slice(0, max)}…` : text;
 }
 
+/** TiDB's keys are never valid text. */
+export const asTidbKey = (key) => (key?.b64 ? tidbKey(atob(key.b64)) : null);
+
+/** Formats a key from the API. One of TiDB's appears as its table and its row or index, abbreviated if need be. */
+export function keyName(key, max = 60) {
+  const name = asTidbKey(key);
+  return bytes(name ? (name.long.length <= max ? name.long : name.short) : key, max);
+}
+
 /** Formats sorted keys. A long one keeps its start, and the places where it first differs from its neighbours. */
 export function distinctKeys(keys, max = 100) {
-  const texts = keys.map((key) => [...bytes(key, Infinity)]);
+  const texts = keys.map((key) => [...keyName(key, Infinity)]);
   return texts.map((text, row) => {
     if (text.length <= max) return text.join("");
     const forks = [texts[row - 1], texts[row + 1]].filter(Boolean).map((other) => text.findIndex((c, at) => c !== other[at]));
@@ -62,8 +72,8 @@ export const spaceName = ({ space, keyspace }) => (keyspace ? `${space}@${keyspa
 export function range(it) {
   const [space, { start, end }] = [spaceName(it), it];
   if (space === "system") return "PD's own data";
-  if (start == null) return end == null ? `all ${space} keys` : `${space} keys before ${bytes(end)}`;
-  return `${space} keys from ${bytes(start)}${end == null ? "" : ` to ${bytes(end)}`}`;
+  if (start == null) return end == null ? `all ${space} keys` : `${space} keys before ${keyName(end)}`;
+  return `${space} keys from ${keyName(start)}${end == null ? "" : ` to ${keyName(end)}`}`;
 }
 
 /** Says what a request spent most of its time on, as in "the disk of Store 2". */
@@ -72,7 +82,7 @@ export function cause({ activity, node, place }) {
   const causes = {
     disk: `the disk of Store ${store}`,
     network: `the network to node ${node}`,
-    queue: `the queue of ${place}`,
+    queue: place.endsWith("/locks") ? `a lock on Store ${store}` : `the queue of ${place}`,
     work: `the work of ${place}`,
     gateway: `the gateway of node ${node}`,
     pd: "the Placement Driver",
@@ -81,16 +91,17 @@ export function cause({ activity, node, place }) {
 }
 
 /** Returns the shell command that sends the same request. */
-export function curl(origin, { method = "GET", path, body, headers = {} }, hasToken) {
+export function curl(origin, { method = "GET", path, body, file = "", headers = {} }, hasToken) {
   const quote = (text) => (/^[\w./:=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
   const parts = ["curl"];
   if (origin.startsWith("https:")) parts.push('--cacert "$TROUPE_CERTS/ca.crt"');
   if (hasToken) parts.push('-H "Authorization: Bearer $TROUPE_TOKEN"');
   else if (origin.startsWith("https:")) parts.push('--cert "$TROUPE_CERTS/client.crt" --key "$TROUPE_CERTS/client.key"');
   if (method !== (body ? "POST" : "GET")) parts.push("-X", method);
-  if (/[[{]/.test(path)) parts.push("-g");
+  if (/[[{]/.test(path + file)) parts.push("-g");
   parts.push(quote(origin + path));
   for (const [name, value] of Object.entries(headers)) parts.push("-H", quote(`${name}: ${value}`));
+  if (file) parts.push("-T", quote(file).replace(/^(?=[.-]$)/, "./"));
   if (body) parts.push(body.startsWith("@") ? "--data-raw" : "-d", quote(body));
   return parts.join(" ");
 }

@@ -21,10 +21,14 @@ export function changed(change) {
 
 export const change = (params) => location.replace(changed(params));
 
+/** Returns the timestamp in `text`, which may be a line of TiDB's slow log. It stays text, because it exceeds 2^53. */
+export const startTs = (text) => text.match(/^\s*(\d{17,20})\s*$/)?.[1] ?? text.match(/txn_?start_?ts\W*(\d+)/i)?.[1];
+
 /** Guesses from its form what `text` names. Anything else is taken for a key. */
 export function search(text) {
   const region = text.match(/^(?:region[ -]?)?(\d{1,15})$/i);
   if (/^[0-9a-f]{16}$/.test(text)) return link(`trace/${text}`);
+  if (startTs(text)) return link(`calls/${startTs(text)}`);
   if (region) return link(`region/${region[1]}`);
   return /^(store-\d|link-\d|pd(\/|$))/.test(text) ? link("actors", { find: text }) : link("data", { prefix: text });
 }

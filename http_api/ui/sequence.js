@@ -9,7 +9,7 @@ export const isWaiting = (activity) => activity !== "work" && activity !== "gate
 /** Disks and engines appear in the lane of the actor that uses them. */
 function laneOf({ kind, name, node }) {
   if (node == null) return CLIENT;
-  const own = { http: "gateway", kv_service: "gateway", raft_log: "log-writer" }[kind];
+  const own = { http: "gateway", grpc: "gateway", kv_service: "gateway", raft_log: "log-writer" }[kind];
   const store = name.match(/^store-\d+\//)?.[0] ?? "";
   const label = own ?? name.slice(store.length);
   return { id: `${node}/${store}${label}`, node, label };

@@ -11,12 +11,14 @@
 //! |---|---|
 //! | [`span`] | spans and each node's ring buffer |
 //! | [`hop`] | propagation between nodes |
+//! | [`traceparent`] | W3C trace context |
 //! | [`assemble`] | pure: builds a trace from all nodes' spans, ordering them and correcting clocks |
 //! | [`path`] | pure: finds what the request was waiting for at each moment |
 pub mod assemble;
 pub mod hop;
 pub mod path;
 pub mod span;
+pub mod traceparent;
 
 pub use assemble::{Trace, assemble};
 pub use hop::TraceHeader;

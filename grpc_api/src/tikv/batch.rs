@@ -194,7 +194,7 @@ impl Requests {
         }
         let answer = |(id, result): (usize, Result<_, _>)| (id, result.ok().map(Response::RawPut));
         for group in puts::group(puts) {
-            match (group.len() > 1).then(|| self.client.begin(Some(memory.clone()))) {
+            match (group.len() > 1).then(|| self.client.try_begin(Some(memory.clone()))) {
                 Some(Ok(call)) => self.spawn(call, ids, |call| {
                     group.write(call).map(move |all| all.into_iter().map(answer).collect())
                 }),

@@ -81,10 +81,15 @@ pub(super) fn all_written(outcome: WriteOutcome) -> Result<(), ServiceError> {
 pub(super) trait Fallible {
     fn with_region_error(error: Box<errorpb::Error>) -> Self;
     fn with_key_error(error: KeyError) -> Self;
+
+    /// Returns the first error in a response that its method has built itself.
+    fn key_error(&self) -> Option<&KeyError> {
+        None
+    }
 }
 
 macro_rules! fallible {
-    ($field:ident = $convert:expr; $($response:ty),*) => {$(
+    ($field:ident = $convert:expr, $find:expr; $($response:ty),*) => {$(
         impl Fallible for $response {
             fn with_region_error(error: Box<errorpb::Error>) -> Self {
                 Self { region_error: Some(error), ..Self::default() }
@@ -93,21 +98,25 @@ macro_rules! fallible {
             fn with_key_error(error: KeyError) -> Self {
                 Self { $field: $convert(error), ..Self::default() }
             }
+
+            fn key_error(&self) -> Option<&KeyError> {
+                $find(&self.$field)
+            }
         }
     )*};
 }
 
-fallible!(error = |error| Some(Box::new(error)); GetResponse, BufferBatchGetResponse, CommitResponse,
+fallible!(error = |error| Some(Box::new(error)), Option::as_deref; GetResponse, BufferBatchGetResponse, CommitResponse,
     BatchRollbackResponse, TxnHeartBeatResponse, CheckTxnStatusResponse, CheckSecondaryLocksResponse,
     CleanupResponse, ResolveLockResponse, ScanLockResponse, GcResponse);
 // The Rust and Java clients ignore `error`, and would see an empty result.
-fallible!(pairs = |error| vec![KvPair { error: Some(Box::new(error)), ..Default::default() }]; BatchGetResponse, ScanResponse);
-fallible!(errors = |error| vec![error]; PrewriteResponse, FlushResponse, PessimisticLockResponse,
+fallible!(pairs = |error| vec![KvPair { error: Some(Box::new(error)), ..Default::default() }], first_error; BatchGetResponse, ScanResponse);
+fallible!(errors = |error| vec![error], <[_]>::first; PrewriteResponse, FlushResponse, PessimisticLockResponse,
     PessimisticRollbackResponse);
-fallible!(error = text; RawGetResponse, RawGetKeyTtlResponse, RawChecksumResponse, RawPutResponse,
+fallible!(error = text, |_| None; RawGetResponse, RawGetKeyTtlResponse, RawChecksumResponse, RawPutResponse,
     RawBatchPutResponse, RawDeleteResponse, RawBatchDeleteResponse, RawDeleteRangeResponse, RawCasResponse,
     MvccGetByKeyResponse, MvccGetByStartTsResponse, DeleteRangeResponse, UnsafeDestroyRangeResponse, Unsupported);
-fallible!(region_error = final_region_error; RawBatchGetResponse, RawScanResponse, RawBatchScanResponse,
+fallible!(region_error = final_region_error, |_| None; RawBatchGetResponse, RawScanResponse, RawBatchScanResponse,
     SplitRegionResponse);
 
 impl Fallible for coprocessor::Response {
@@ -125,6 +134,10 @@ impl Fallible for coprocessor::Response {
             None => Self { other_error: text(error), ..Self::default() },
         }
     }
+}
+
+fn first_error(pairs: &[KvPair]) -> Option<&KeyError> {
+    pairs.iter().find_map(|it| it.error.as_deref())
 }
 
 fn text(error: KeyError) -> String {

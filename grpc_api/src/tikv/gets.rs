@@ -5,10 +5,12 @@
 //! locked. Any other get is handed back unchanged, so `read` alone decides what a client sees of it.
 use super::batch::Answer;
 use super::context::{MAX_RESOLVED_LOCKS, RegionCall, may_read_at_once, target_of};
-use super::record::Record;
-use super::{Access, Method, Request, Response, read};
+use super::record::{Record, Subject};
+use super::{Method, Request, Response, read};
 use crate::call::Client;
-use crate::proto::kvrpcpb::{BatchGetResponse, Context, GetRequest, IsolationLevel};
+use crate::proto::kvrpcpb::{
+    BatchGetRequest, BatchGetResponse, Context, GetRequest, IsolationLevel,
+};
 use crate::view::View;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -55,6 +57,11 @@ impl<'a> Get<'a> {
         (region_id, region_epoch.map(|it| it.version), api_version, keyspace_id, cluster_id)
     }
 
+    fn subject(&self) -> Subject {
+        let plain = if self.is_batch { BatchGetRequest::SUBJECT } else { GetRequest::SUBJECT };
+        Subject { start_ts: Timestamp(self.version), ..plain }
+    }
+
     fn response(&self, values: Vec<TxnValue>, view: View) -> Response {
         let mut pairs = read::pairs(values, view, self.needs_commit_ts);
         if self.is_batch {
@@ -97,20 +104,23 @@ fn read_group(
     gets: &[Get<'_>],
     mut answer: impl FnMut(&Get<'_>, Response),
 ) -> Option<()> {
-    let mut call = client.begin(None).ok()?;
-    let record = Record::begin(&mut call, if gets[0].is_batch { "KvBatchGet" } else { "KvGet" });
+    let mut call = client.try_begin(None).ok()?;
+    let record = Record::begin(&mut call, gets[0].subject());
     let entered = RegionCall::enter(call, gets[0].context.clone(), GetRequest::KIND);
     let call = entered.now_or_never()?.ok()?;
     let stored = |get: &Get<'_>| Some((call.keys(get.keys.to_vec()).ok()?, Timestamp(get.version)));
     let reads = gets.iter().map(stored).collect::<Option<_>>()?;
     let found =
         call.service().external_gets_at_once(target_of(&call.context), reads, &call.options);
-    let mut answered = 0;
+    // Those with the method of the first, and the others.
+    let mut answered = [0, 0];
     for (get, values) in gets.iter().zip(found) {
         if let Some(values) = values {
             answer(get, get.response(values, call.view()));
-            answered += 1;
+            answered[usize::from(get.is_batch != gets[0].is_batch)] += 1;
         }
     }
-    (answered > 0).then(|| record.end_many(answered, &call, Access::Read, None))
+    let other = if gets[0].is_batch { GetRequest::SUBJECT } else { BatchGetRequest::SUBJECT };
+    record.end_gets(&call, answered[0], Subject { requests: answered[1], ..other });
+    Some(())
 }

@@ -9,7 +9,7 @@
 //! | `health` | tells clients how slow this node is |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
-//! | `record` | latencies, traces and slow requests |
+//! | `record` | metrics, traces, slow requests and what they waited for |
 //! | `raw`, `read`, `write`, `locks`, `store` | the methods |
 //! | `coprocessor` | TiDB's pushed-down requests |
 mod batch;
@@ -42,11 +42,12 @@ use crate::view::Space;
 use failure::Fallible;
 use futures::future::LocalBoxFuture;
 use prost::Message;
-use record::Record;
+use record::{Record, Subject};
 use std::sync::Arc;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
+use troupe_types::Timestamp;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -56,17 +57,24 @@ pub(crate) enum Access {
     Write,
 }
 
-/// Each line has a method, its name in a batch if it has one, its request, and how it is served.
-/// A method that has limits of its own also names the function that admits it.
+/// Each line has a method, its name in a batch if it has one, its request with the field that names
+/// the transaction, and how it is served. A method that has limits of its own also names the function
+/// that admits it.
 macro_rules! methods {
-    ($($name:literal $($arm:ident)? ($request:ty) => $space:ident $access:ident $serve:path $(| $admit:path)?,)*) => {
+    ($($name:literal $($arm:ident)? ($request:ty $(, $start_ts:ident)?) => $space:ident $access:ident $serve:path $(| $admit:path)?,)*) => {
+        const METHODS: &[&str] = &[$($name),*];
+
         $(impl Method for $request {
-            const NAME: &str = $name;
+            const SUBJECT: Subject = Subject::of($name, Access::$access);
             const KIND: (Space, Access) = (Space::$space, Access::$access);
 
             fn take_context(&mut self) -> Context {
                 self.context.take().unwrap_or_default()
             }
+
+            $(fn subject(&self) -> Subject {
+                Subject { start_ts: Timestamp(self.$start_ts), ..Self::SUBJECT }
+            })?
 
             $(fn admit(&self, call: &mut Call) -> Result<Option<Arc<MemoryShare>>, ServiceError> {
                 $admit(call, self)
@@ -112,34 +120,38 @@ methods! {
     "RawBatchDelete" RawBatchDelete (RawBatchDeleteRequest) => Raw Write raw::batch_delete,
     "RawDeleteRange" RawDeleteRange (RawDeleteRangeRequest) => Raw Write raw::delete_range,
     "RawCompareAndSwap" (RawCasRequest) => Raw Write raw::compare_and_swap,
-    "KvGet" Get (GetRequest) => Txn Read read::get,
-    "KvBatchGet" BatchGet (BatchGetRequest) => Txn Read read::batch_get,
-    "KvScan" Scan (ScanRequest) => Txn Read read::scan,
-    "KvBufferBatchGet" BufferBatchGet (BufferBatchGetRequest) => Txn Read read::buffer_get,
+    "KvGet" Get (GetRequest, version) => Txn Read read::get,
+    "KvBatchGet" BatchGet (BatchGetRequest, version) => Txn Read read::batch_get,
+    "KvScan" Scan (ScanRequest, version) => Txn Read read::scan,
+    "KvBufferBatchGet" BufferBatchGet (BufferBatchGetRequest, version) => Txn Read read::buffer_get,
     "MvccGetByKey" (MvccGetByKeyRequest) => Txn Read read::history,
     "MvccGetByStartTs" (MvccGetByStartTsRequest) => Txn Read read::history_by_start,
-    "KvPrewrite" Prewrite (PrewriteRequest) => Txn Write write::prewrite,
-    "KvFlush" Flush (FlushRequest) => Txn Write write::flush,
-    "KvCommit" Commit (CommitRequest) => Txn Write write::commit,
-    "KvBatchRollback" BatchRollback (BatchRollbackRequest) => Txn Write write::roll_back,
+    "KvPrewrite" Prewrite (PrewriteRequest, start_version) => Txn Write write::prewrite,
+    "KvFlush" Flush (FlushRequest, start_ts) => Txn Write write::flush,
+    "KvCommit" Commit (CommitRequest, start_version) => Txn Write write::commit,
+    "KvBatchRollback" BatchRollback (BatchRollbackRequest, start_version) => Txn Write write::roll_back,
     "KvDeleteRange" DeleteRange (DeleteRangeRequest) => Txn Write write::delete_range,
-    "KvPessimisticLock" PessimisticLock (PessimisticLockRequest) => Txn Write locks::acquire,
-    "KVPessimisticRollback" PessimisticRollback (PessimisticRollbackRequest) => Txn Write locks::release,
-    "KvTxnHeartBeat" TxnHeartBeat (TxnHeartBeatRequest) => Txn Write locks::keep_alive,
-    "KvCheckTxnStatus" CheckTxnStatus (CheckTxnStatusRequest) => Txn Write locks::check_status,
+    "KvPessimisticLock" PessimisticLock (PessimisticLockRequest, start_version) => Txn Write locks::acquire,
+    "KVPessimisticRollback" PessimisticRollback (PessimisticRollbackRequest, start_version) => Txn Write locks::release,
+    "KvTxnHeartBeat" TxnHeartBeat (TxnHeartBeatRequest, start_version) => Txn Write locks::keep_alive,
+    "KvCheckTxnStatus" CheckTxnStatus (CheckTxnStatusRequest, caller_start_ts) => Txn Write locks::check_status,
     "KvCheckSecondaryLocks" CheckSecondaryLocks (CheckSecondaryLocksRequest) => Txn Write locks::check_secondaries,
     "KvCleanup" Cleanup (CleanupRequest) => Txn Write locks::clean_up,
     "KvResolveLock" ResolveLock (ResolveLockRequest) => Txn Write locks::resolve,
     "KvScanLock" ScanLock (ScanLockRequest) => Txn Read locks::scan,
-    "Coprocessor" Coprocessor (crate::proto::coprocessor::Request) => Txn Query coprocessor::unary | coprocessor::backlog::admit,
+    "Coprocessor" Coprocessor (crate::proto::coprocessor::Request, start_ts) => Txn Query coprocessor::unary | coprocessor::backlog::admit,
 }
 
 /// A request to one Region.
 trait Method: Message + Default {
-    const NAME: &str;
+    const SUBJECT: Subject;
     const KIND: (Space, Access);
 
     fn take_context(&mut self) -> Context;
+
+    fn subject(&self) -> Subject {
+        Self::SUBJECT
+    }
 
     /// Returns the request's place within the method's own limits, if it has any.
     fn admit(&self, _call: &mut Call) -> Result<Option<Arc<MemoryShare>>, ServiceError> {
@@ -173,18 +185,39 @@ async fn unary_raw_scan(exchange: &mut Exchange) -> Result<(), Status> {
     }
 }
 
-async fn run<Q: Method, R>(
+/// Not `async`, which would need room for the request twice.
+fn run<Q: Method, R: Fallible>(
+    call: Result<Call, ServiceError>,
+    request: Q,
+    serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
+) -> impl Future<Output = Result<R, Failure>> {
+    run_as(request.subject(), call, request, serve)
+}
+
+/// Serves `request`, and records it as `subject`.
+async fn run_as<Q: Method, R: Fallible>(
+    subject: Subject,
     call: Result<Call, ServiceError>,
     mut request: Q,
     serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
 ) -> Result<R, Failure> {
     let mut call = call?;
-    let _place = request.admit(&mut call)?;
-    let record = Record::begin(&mut call, Q::NAME);
-    let call = RegionCall::enter(call, request.take_context(), Q::KIND).await?;
+    let record = Record::begin(&mut call, subject);
+    let _place = request.admit(&mut call).inspect_err(|_| record.refuse())?;
+    let context = request.take_context();
+    let region = context.region_id;
+    let call = match RegionCall::enter(call, context, Q::KIND).await {
+        Ok(call) => call,
+        Err(failure) => {
+            record.turn_away(region, &failure);
+            return Err(failure);
+        }
+    };
     let result = serve(&call, request).await;
-    record.end(&call, Q::KIND.1, result.as_ref().err());
-    result.map_err(|error| fail(&call, error))
+    let class = result.as_ref().err().map(|it| it.code.class());
+    let result = result.map_err(|error| fail(&call, error));
+    record.end(&call, class, result.as_ref().map(R::key_error));
+    result
 }
 
 fn fail(call: &RegionCall, mut error: ServiceError) -> Failure {

@@ -1,7 +1,8 @@
 //! Runs small puts that arrive together and go to the same Region as a single write. They may be in
 //! one batch, or be unary calls on any connections. They are concurrent, so any order is valid.
 use super::failure::{Failure, Fallible};
-use super::{raw, run, unary};
+use super::record::Subject;
+use super::{Method, raw, run, run_as, unary};
 use crate::call::{Call, Client};
 use crate::exchange::Exchange;
 use crate::proto::errorpb;
@@ -122,9 +123,9 @@ impl<T> Group<T> {
 
     pub(super) async fn write(self, call: Call) -> Vec<Answer<T>> {
         let (client, view) = (call.client.clone(), call.view());
-        let (env, _message) = (client.shared.env(), call.message.clone());
-        let began = env.now();
-        let result = match run(Ok(call), self.as_batch(), raw::batch_put).await {
+        let _message = call.message.clone();
+        let subject = Subject { requests: self.len() as u64, ..self.puts[0].request.subject() };
+        let result = match run_as(subject, Ok(call), self.as_batch(), raw::batch_put).await {
             Ok(_) => {
                 self.report_load(&client.shared, view);
                 Ok(RawPutResponse::default())
@@ -136,9 +137,6 @@ impl<T> Group<T> {
             // Nothing was written, and one bad put must not fail the others.
             Err(Failure::Region(_) | Failure::Key(_)) => return self.write_separately().await,
         };
-        // `run` has counted the first.
-        let took = env.now().since(began);
-        self.puts[1..].iter().for_each(|_| env.observer.writes.record(took));
         self.into_puts().map(|put| (put.id, result.clone())).collect()
     }
 }
@@ -169,7 +167,7 @@ async fn serve_late(mut exchange: Exchange) {
 }
 
 async fn serve_group(group: Group<Unary>) {
-    let answers = match (group.len() > 1).then(|| group.puts[0].client.begin(None)) {
+    let answers = match (group.len() > 1).then(|| group.puts[0].client.try_begin(None)) {
         Some(Ok(call)) => group.write(call).await,
         Some(Err(_)) | None => group.write_separately().await,
     };

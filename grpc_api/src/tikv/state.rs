@@ -2,8 +2,10 @@
 use super::coprocessor::backlog::Backlog;
 use super::coprocessor::lanes::LanesByUser;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::observe::methods::MethodCounters;
 use troupe_config::LimitsConfig;
 
 pub(crate) struct TikvState {
@@ -11,6 +13,8 @@ pub(crate) struct TikvState {
     pub(super) lanes: Mutex<LanesByUser>,
     /// Starts at a random value, because it also identifies traces.
     pub(super) next_request_id: AtomicU64,
+    /// In the order of [`super::METHODS`].
+    pub(super) counters: Vec<Arc<MethodCounters>>,
 }
 
 impl TikvState {
@@ -20,6 +24,7 @@ impl TikvState {
             backlog: Backlog::new(limits),
             lanes: Mutex::default(),
             next_request_id: first_id.into(),
+            counters: super::METHODS.iter().map(|it| env.observer.methods.counters(it)).collect(),
         }
     }
 }

@@ -18,7 +18,6 @@
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |
-//! | [`traceparent`] | W3C trace context |
 //! | `record` | latencies, the slow log, and traces to keep or export |
 pub mod admission;
 pub(crate) mod answer;
@@ -34,7 +33,6 @@ pub(crate) mod listener;
 mod places;
 pub(crate) mod record;
 pub(crate) mod socket;
-pub mod traceparent;
 mod waiting;
 
 use crate::error::{Effect, Problem, problem_of_status, status_of};
@@ -61,6 +59,7 @@ use std::sync::Arc;
 use traceparent::TraceParent;
 use troupe_actors::client::access::Credential;
 use troupe_actors::client::memory::MemoryShare;
+pub use troupe_actors::runtime::trace::traceparent;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
 use troupe_types::{Code, Moment, to_millis};
 

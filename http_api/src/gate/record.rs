@@ -7,15 +7,13 @@ use actix_web::http::StatusCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use troupe_actors::runtime::observe::gather::Traced;
 use troupe_actors::runtime::observe::requests::RequestRecord;
 use troupe_actors::runtime::trace::assemble::retain_effects;
 use troupe_actors::runtime::trace::path::{critical_path, longest_delay};
 use troupe_actors::runtime::trace::{assemble, micros};
 use troupe_types::Moment;
 
-/// Number of traces that may wait to be gathered. Any more are skipped.
-pub const MAX_WAITING: usize = 32;
 /// Followers apply a write after its response, and their spans belong to the trace too.
 const SETTLE: Duration = Duration::from_millis(500);
 /// Gathering a trace costs every node a search, so there is a pause after each: this long per node.
@@ -74,41 +72,47 @@ impl Finished {
         } else {
             observer.requests.add_traced(record);
         }
-        let is_wanted = self.trace.is_some() && (is_slow || state.parts.exporter.is_some());
-        // Clients may sample every request, which must not crowd out the slow ones.
-        let has_room = is_slow || state.to_gather.capacity() > MAX_WAITING / 2;
-        if is_wanted && !(has_room && state.to_gather.try_send(self).is_ok()) {
-            state.metrics.skipped_traces.inc();
+        if let Some((context, root)) = self.trace {
+            observer.to_gather.offer(Traced {
+                request: self.id,
+                context,
+                root,
+                at: self.at,
+                is_slow,
+            });
         }
     }
 }
 
-/// Gathers the trace of `request` from all nodes, to keep or to export it. Returns `None` if it is lost.
-async fn gather(state: &HttpState, request: &Finished) -> Option<()> {
-    let (env, service, (context, root)) = (&state.parts.env, &state.parts.service, request.trace?);
-    env.spawner.sleep(request.at.after(SETTLE).since(env.now())).await;
+/// Gathers a trace from all nodes, to keep or to export it. Returns `None` if it is lost.
+async fn gather(state: &HttpState, traced: Traced) -> Option<()> {
+    let (env, service) = (&state.parts.env, &state.parts.service);
+    let Traced { request, context, root, at, is_slow } = traced;
+    env.spawner.sleep(at.after(SETTLE).since(env.now())).await;
     let gathered = service.gather(context.id(), env.now().after(GATHER_TIMEOUT)).await;
     let (mut spans, silent) = gathered.ok()?;
     retain_effects(&mut spans, context.id(), root);
     let trace = assemble(context.id(), spans.clone(), silent);
-    if request.is_slow(state) {
-        env.observer.requests.keep(
-            request.id,
-            spans,
-            longest_delay(&trace, &critical_path(&trace)),
-        );
+    if is_slow {
+        let delay = longest_delay(&trace, &critical_path(&trace));
+        if let Some(delay) = &delay {
+            env.observer.calls.explain(request, delay.clone());
+        }
+        env.observer.requests.keep(request, spans, delay);
     }
     let Some(export) = &state.parts.exporter else { return Some(()) };
     (trace.spans.len() <= MAX_EXPORTED_SPANS && export(to_otlp(context, &trace))).then_some(())
 }
 
-/// Handles the traces that are `waiting`, for as long as the server runs.
-pub async fn gather_traces(state: Arc<HttpState>, mut waiting: mpsc::Receiver<Finished>) {
+/// Handles the traces of both gateways, for as long as the server runs.
+pub async fn gather_traces(state: Arc<HttpState>) {
     let (env, service) = (&state.parts.env, &state.parts.service);
-    while let Some(request) = waiting.recv().await {
-        let is_recent = env.now().since(request.at) <= MAX_AGE;
-        if !is_recent || gather(&state, &request).await.is_none() {
-            state.metrics.skipped_traces.inc();
+    let queue = &env.observer.to_gather;
+    loop {
+        let traced = queue.next().await;
+        let is_recent = env.now().since(traced.at) <= MAX_AGE;
+        if !is_recent || gather(&state, traced).await.is_none() {
+            queue.skipped.fetch_add(1, Ordering::Relaxed);
         }
         if is_recent {
             env.spawner.sleep(PAUSE * u32::try_from(service.nodes().len()).unwrap_or(1)).await;

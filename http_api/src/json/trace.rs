@@ -33,7 +33,8 @@ pub struct TracesOut {
 /// Sender or receiver of a message.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PartyOut {
-    /// Kind of actor, or `client`, `http`, `kv_service`, `pd`, `transport`, `raft_log`, `engine`.
+    /// Kind of actor, or `client`, `http`, `grpc`, `kv_service`, `pd`, `transport`, `raft_log`, `engine`,
+    /// `locks`.
     pub kind: String,
     /// Name on its node.
     pub name: String,
@@ -190,7 +191,7 @@ pub struct PathStep {
     /// Id of the span that it belongs to.
     pub span: usize,
     /// `work` (of a handler or the storage engine), `gateway` (including pauses between attempts), `queue`
-    /// (for a mailbox, the end of a batch or a thread), `network`, `disk`, `pd` or `unknown`.
+    /// (for a mailbox, the end of a batch, a thread or a lock), `network`, `disk`, `pd` or `unknown`.
     pub activity: &'static str,
     /// Its start, in microseconds since the trace began.
     pub from_us: u64,

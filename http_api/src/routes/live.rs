@@ -21,7 +21,7 @@ use troupe_types::range_change::RegionLoad;
 use troupe_types::{Code, NodeId};
 
 /// The most nodes that one request asks.
-const NODES_PER_PAGE: usize = 32;
+pub(super) const NODES_PER_PAGE: usize = 32;
 /// A node that takes longer counts as silent, so that it does not hold up the others' figures.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long to measure if nobody has asked for figures recently.
@@ -124,12 +124,12 @@ pub const OPERATIONS: &[Operation] = &[
 ];
 
 /// Returns a parameter whose range has already been checked.
-fn count(call: &Call, name: &str, default: usize) -> Result<usize, Problem> {
+pub(super) fn count(call: &Call, name: &str, default: usize) -> Result<usize, Problem> {
     let number = call.query.number(name, 0, u64::MAX)?;
     Ok(number.and_then(|number| usize::try_from(number).ok()).unwrap_or(default))
 }
 
-async fn ask(call: &Call, node: NodeId, query: Query) -> Result<Report, String> {
+pub(super) async fn ask(call: &Call, node: NodeId, query: Query) -> Result<Report, String> {
     let parts = &call.state.parts;
     if node == parts.node.id {
         return tokio::select! {
@@ -142,7 +142,7 @@ async fn ask(call: &Call, node: NodeId, query: Query) -> Result<Report, String> 
 }
 
 /// Returns all nodes by id, including this one even if PD has not listed it yet.
-fn all_nodes(call: &Call) -> Vec<NodeInfo> {
+pub(super) fn all_nodes(call: &Call) -> Vec<NodeInfo> {
     let (mut nodes, own) = (call.service().nodes(), &call.state.parts.node);
     if let Err(at) = nodes.binary_search_by_key(&own.id, |node| node.id) {
         nodes.insert(at, own.clone());

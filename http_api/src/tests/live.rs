@@ -11,12 +11,14 @@ use actix_web::test::call_service;
 use serde_json::{Value, json};
 use std::pin::Pin;
 use std::time::Duration;
+use troupe_actors::runtime::observe::calls::{LockMet, TxnCall};
 use troupe_actors::runtime::observe::log::Level;
+use troupe_actors::runtime::observe::requests::RequestRecord;
 use troupe_config::Config;
 use troupe_types::key::txn_key;
 use troupe_types::pd::schedule::HeatColumn;
 use troupe_types::range_change::RegionLoad;
-use troupe_types::{KeyRange, UnixMillis};
+use troupe_types::{KeyRange, RegionId, Timestamp, UnixMillis};
 
 #[actix_web::test]
 async fn slow_requests_are_listed_and_the_next_one_is_traced() {
@@ -155,7 +157,7 @@ async fn sampled_requests_leave_room_for_the_traces_of_slow_ones() {
         let (status, trace) = (StatusCode::OK, Some((TraceParent::root(1), 1)));
         Finished { id: 1, operation, status, took, at: state.parts.env.now(), trace }
             .record(&state);
-        state.metrics.skipped_traces.get()
+        state.parts.env.observer.to_gather.skipped.load(std::sync::atomic::Ordering::Relaxed)
     };
     let skipped = (0..100).map(|_| finish(Duration::ZERO)).max().unwrap();
     assert!(skipped > 0);
@@ -186,4 +188,38 @@ async fn events_have_their_own_memory_limit() {
     assert_eq!(next_event(&mut body).await.unwrap()["body"]["code"], "SERVER_BUSY");
     drop(unread);
     assert_eq!(next_event(&mut body).await.unwrap()["status"], 200);
+}
+
+#[actix_web::test]
+async fn the_calls_of_a_transaction_show_keys_only_to_administrators() {
+    const WAITER: u64 = (1 << 60) + 1;
+    let (state, _fake) = super::fake::gateway_with_sessions(Config::default());
+    let (at, operation, key) = (UnixMillis(0), "KvGet".to_owned(), txn_key(0, b"secret"));
+    let (holder, primary) = (Timestamp(7), Some(key.clone()));
+    let call = TxnCall {
+        request: RequestRecord {
+            id: 1,
+            at,
+            operation,
+            status: 409,
+            took_us: 9,
+            trace: None,
+            delay: None,
+        },
+        start_ts: Timestamp(WAITER),
+        region: RegionId(2),
+        outcome: "locked".to_owned(),
+        lock: Some(LockMet { holder, key, primary, after_us: 1, waited_us: 8 }),
+    };
+    state.parts.env.observer.calls.add(call, true);
+    let gateway = super::access::Gateway::of(state).await;
+    let own = gateway.ok("", &format!("GET /v1/requests/txn/{WAITER}"), "").await;
+    assert_eq!(own["items"][0]["start_ts"], WAITER.to_string());
+    assert_eq!(own["items"][0]["lock"]["primary"], "secret");
+    let of_holder = gateway.ok("", "GET /v1/requests/txn/7", "").await;
+    assert_eq!((&of_holder["items"], &of_holder["blocked"]), (&json!([]), &own["items"]));
+    let monitor = gateway.user("ann", json!({ "cluster": "monitor" })).await;
+    let all = gateway.ok(&monitor, "GET /v1/requests/txn", "").await;
+    assert_eq!(all["items"][0]["lock"], json!({ "holder": "7", "after_us": 1, "waited_us": 8 }));
+    assert_eq!(gateway.send("", "GET /v1/requests/txn/7x", "").await.status, 400);
 }

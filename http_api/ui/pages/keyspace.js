@@ -1,6 +1,6 @@
 // Which keys are busy, and since when?
 import { useMemo } from "../vendor/hooks.js";
-import { bytes, capital, count, encodeKey, most, plural, range, ranked, size, spaceName, sum, time } from "../format.js";
+import { asTidbKey, capital, count, encodeKey, keyName, most, plural, range, ranked, size, spaceName, sum, time } from "../format.js";
 import { useTopic } from "../live.js";
 import { Card, Choice, Heading, Legend, Pending, Table, html, percent, regionLink } from "../parts.js";
 import { change } from "../route.js";
@@ -29,7 +29,7 @@ function HeatMap({ heat: { times, rows }, metric }) {
   if (!top) return html`<p class="body soft">No Region has had such requests in this period.</p>`;
   const format = metric === "bytes" ? size : count;
   const every = Math.ceil(rows.length / LABELS);
-  const name = (row, max) => `${spaceName(row) === "kv" ? "" : `${spaceName(row)}: `}${bytes(row.start, max) || "(start)"}`;
+  const name = (row, max) => `${spaceName(row) === "kv" || asTidbKey(row.start) ? "" : `${spaceName(row)}: `}${keyName(row.start, max) || "(start)"}`;
   const regionsAt = (row) => `#/regions?space=${row.space === "raw" ? "raw" : "kv"}${row.keyspace ? `&keyspace=${row.keyspace}` : ""}&start=${row.start.b64 ? `${encodeKey(row.start).replaceAll("%", "")}&kenc=hex` : encodeKey(row.start)}`;
   return html`<div class="body stack tight">
     <svg class="wide" height=${HEIGHT + 20} role="group" aria-label="Load over time, by range of keys">
@@ -40,7 +40,7 @@ function HeatMap({ heat: { times, rows }, metric }) {
       ${rows.map((row, i) => html`<a href=${regionsAt(row)} tabindex=${i % every ? -1 : 0}>
         <title>From ${name(row)}: ${format(row.load.at(-1))} a second now, at most ${format(Math.max(...row.load))}</title>
         <rect class="pick" y=${(i * HEIGHT) / rows.length} width="100%" height=${HEIGHT / rows.length} />
-        ${i % every === 0 && html`<text x="13%" y=${((i + 0.5) * HEIGHT) / rows.length + 4} text-anchor="end">${name(row, 15)}</text>`}
+        ${i % every === 0 && html`<text x="13%" y=${((i + 0.5) * HEIGHT) / rows.length + 4} text-anchor="end">${name(row, asTidbKey(row.start) ? 20 : 15)}</text>`}
       </a>`)}
       <text x="14%" y=${HEIGHT + 16}>${time(times[0])}</text>
       <text x="100%" y=${HEIGHT + 16} text-anchor="end">${time(times.at(-1))}</text>
@@ -69,7 +69,7 @@ function Strip({ regions }) {
 
 export const History = ({ topic }) => html`<${Table} source=${topic} rows=${topic.data?.items} empty="There has been no split or merge." columns=${[
   ["Time", (it) => time(it.at), "nowrap"],
-  ["Change", (it) => html`Region ${regionLink(it.region)} ${it.kind === "split" ? html`split at <code>${bytes(it.keys[0], 30)}</code>` : `absorbed Region ${it.others[0]}`}
+  ["Change", (it) => html`Region ${regionLink(it.region)} ${it.kind === "split" ? html`split at <code>${keyName(it.keys[0], 30)}</code>` : `absorbed Region ${it.others[0]}`}
     ${it.kind === "split" && it.keys.length > 1 && ` and ${plural(it.keys.length - 1, "more key")}`}`],
   ["Why", (it) => capital(it.reason)],
   ["", (it) => it.trace && html`<a href="#/trace/${it.trace}">Trace</a>`, "number"],
@@ -95,7 +95,7 @@ export function KeySpace({ params }) {
       <${Card} title="Hot Regions">
         <${Table} source=${hot} rows=${hot.data?.items} steadyBy=${(it) => it.id} empty=${html`None gets as many requests as <a href="#/settings?find=hot-requests">schedule.hot-requests</a>.`} columns=${[
           ["Region", (it) => regionLink(it.id)],
-          ["Starts at", (it) => html`<code>${bytes(it.range.start, 12)}</code>`],
+          ["Starts at", (it) => html`<code>${keyName(it.range.start, 14)}</code>`],
           ["Requests/s", (it) => count(requests(it)), "number"],
         ]} />
       <//>

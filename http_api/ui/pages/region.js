@@ -1,5 +1,5 @@
 // The list of Regions, and one Region: do its replicas agree, and who holds it up?
-import { bytes, capital, count, most, plural, range, size, spaceName, words } from "../format.js";
+import { capital, count, keyName, most, plural, range, size, spaceName, words } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
 import { Action, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html, percent, regionLink } from "../parts.js";
 import { change, changed, link, query } from "../route.js";
@@ -30,7 +30,7 @@ export function Regions({ params: { start, kenc, store, cursor, space, keyspace 
       <${Table} source=${topic} rows=${topic.data?.items} empty="No Region on this page matches." mark=${(it) => isTroubled(it) && "troubled"} columns=${[
         ["Region", (it) => regionLink(it.id)],
         ["Space", (it) => spaceName(it.range)],
-        ["Starts at", (it) => (it.range.start == null ? html`<span class="soft">the first key</span>` : html`<code>${bytes(it.range.start, 40)}</code>`)],
+        ["Starts at", (it) => (it.range.start == null ? html`<span class="soft">the first key</span>` : html`<code>${keyName(it.range.start, 40)}</code>`)],
         ["Leader", (it) => (it.leader ? `Store ${it.leader.store}` : "–")],
         ["Replicas on", (it) => html`${it.peers.map((peer) => peer.store).sort((a, b) => a - b).join(", ")}${isTroubled(it) && html` <b class="trouble">▲ ${it.down.length ? `${it.down.length} down` : `${it.pending.length} behind`}</b>`}`],
         ["Size", (it) => size(it.approximate_bytes), "number"],

@@ -5,7 +5,9 @@ import { download, useFetch, useTopic } from "../live.js";
 import { Card, Choice, Curl, Facts, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
 import { change, changed } from "../route.js";
 import { isWaiting, sequence, tookUs, totals } from "../sequence.js";
+import { SlowTransactions, withTxnLink } from "./calls.js";
 import { MAX_ROWS, Messages, PathBar, Waterfall } from "./diagram.js";
+import { QueryOfTrace } from "./slow-queries.js";
 import { FIRST_TRACE } from "./stage.js";
 
 const ACTIVITIES = { work: "Working", gateway: "In the gateway", disk: "Disk", network: "Network", queue: "In queues", pd: "Asking PD", unknown: "Unexplained" };
@@ -30,6 +32,7 @@ export function Traces() {
   const title = !recent ? "Traces" : causes[0]?.[1].length > 1 ? `Slow requests spend their time on ${causes[0][0]}` : recent.length ? "Some requests were slow in the last minute" : "No request was slow in the last minute";
   return html`
     <${Heading} title=${title + scope} lead="A trace shows every message that a request caused, on all nodes. Nodes trace a sample of requests, and more while some are slow." />
+    <${SlowTransactions} version=${slow.data?.items[0]?.id} />
     <div class="split halves">
       <${Card} title="Slow or failed" note=${slow.data?.silent.length > 0 && `No response from node ${slow.data.silent.join(", ")}`}>
         <${Table} source=${slow} rows=${slow.data?.items} steadyBy=${(it) => it.id} empty="No request has been slow or has failed."
@@ -63,7 +66,7 @@ function Span({ span, trace }) {
   const sync = trace.spans.find((it) => it.parent === span.id && it.kind === "log_sync");
   const shared = (sync ?? span).shared_with;
   return html`<${Card} title=${span.name} note=${words(span.kind)}><div class="body" aria-live="polite"><${Facts} facts=${[
-    ["About", span.about],
+    ["About", withTxnLink(span.about)],
     ["From", party(span.from)],
     ["To", span.to.region ? html`<a href="#/region/${span.to.region}">${party(span.to)}</a>` : party(span.to)],
     ["Sent at", `${ms(span.sent_us, 2)} ms`],
@@ -123,6 +126,7 @@ export function Trace({ id, params }) {
       <//>
       <div class="stack">
         <${Span} span=${span} trace=${trace} />
+        <${QueryOfTrace} trace=${trace} />
         <${Others} trace=${trace} />
         <${Card} title="Download"><div class="body row">
           ${Object.entries(DOWNLOADS).map(([format, [name, ending]]) => html`<button onClick=${() => download(`/v1/traces/${id}?format=${format}`, `trace-${id}.${ending}`)}>${name}</button>`)}

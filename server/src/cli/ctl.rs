@@ -17,6 +17,10 @@ pub struct CtlArgs {
 pub enum CtlCommand {
     /// Show the cluster's nodes and the Placement Driver leader
     Cluster,
+    /// List what is wrong with the cluster, and what to do about it
+    ///
+    /// Exits with 1 if there is a problem, and with 6 if none was found but some checks could not be made.
+    Problems,
     /// List all Stores
     Stores,
     /// Show, drain or remove a Store, or set its weights
@@ -79,7 +83,11 @@ pub enum CtlCommand {
     /// List actor crashes on the node at --url
     Restarts,
     /// List recent requests that were slow or failed, on all nodes
-    Slow,
+    Slow {
+        /// List the calls of one TiDB or TiKV transaction, with the locks that they met
+        #[arg(long, value_name = "START_TS")]
+        txn: Option<u64>,
+    },
     /// List recent traces, or show one request's steps and timings across all nodes
     Traces {
         /// Trace id; omit it to list recent traces

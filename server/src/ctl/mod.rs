@@ -5,6 +5,7 @@ mod check;
 mod config;
 pub mod give_up;
 mod placement;
+mod problems;
 mod request;
 mod tables;
 
@@ -57,6 +58,9 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     }
     if let CtlCommand::Region(RegionCommand::Check { .. }) = args.command {
         return check::outcome(&answer);
+    }
+    if let CtlCommand::Problems = args.command {
+        return problems::outcome(&answer);
     }
     outcome(&args.command, &request, &answer)
 }
@@ -123,6 +127,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             | RegionCommand::Check { .. },
         )
         | CtlCommand::Cluster
+        | CtlCommand::Problems
         | CtlCommand::Stores
         | CtlCommand::Regions(_)
         | CtlCommand::Boundary(_)
@@ -130,7 +135,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Actors { .. }
         | CtlCommand::Actor { .. }
         | CtlCommand::Restarts
-        | CtlCommand::Slow
+        | CtlCommand::Slow { .. }
         | CtlCommand::Traces { .. }
         | CtlCommand::Operators(_)
         | CtlCommand::Hot { .. }
@@ -158,6 +163,12 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
             write_stdout(tables::misfits(answer).as_bytes())?;
             print_cursor(answer);
             Ok(())
+        }
+        (CtlCommand::Slow { .. }, OutputFormat::Table) => {
+            write_stdout(tables::txn_calls(answer).as_bytes())
+        }
+        (CtlCommand::Problems, OutputFormat::Table) => {
+            write_stdout(problems::render(answer).as_bytes())
         }
         (CtlCommand::Deadlocks, OutputFormat::Table) => {
             write_stdout(tables::deadlocks(answer)?.as_bytes())

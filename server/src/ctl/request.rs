@@ -15,6 +15,7 @@ use troupe_config::units::duration::to_text;
 pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
     Some(match command {
         CtlCommand::Cluster => ApiRequest::get("/v1/cluster"),
+        CtlCommand::Problems => ApiRequest::get("/v1/problems"),
         CtlCommand::Stores => ApiRequest::get("/v1/stores"),
         CtlCommand::Store(command) => store(command),
         CtlCommand::Regions(args) => ApiRequest::get("/v1/regions")
@@ -35,7 +36,8 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
             .with_optional("limit", *limit),
         CtlCommand::Actor { id } => ApiRequest::get(format!("/v1/actors/{}", path_segment(id))),
         CtlCommand::Restarts => ApiRequest::get("/v1/actors/restarts"),
-        CtlCommand::Slow => ApiRequest::get("/v1/requests"),
+        CtlCommand::Slow { txn: None } => ApiRequest::get("/v1/requests"),
+        CtlCommand::Slow { txn: Some(txn) } => ApiRequest::get(format!("/v1/requests/txn/{txn}")),
         CtlCommand::Traces { id: None, .. } => ApiRequest::get("/v1/traces"),
         CtlCommand::Traces { id: Some(id), format, all } => {
             ApiRequest::get(format!("/v1/traces/{}", path_segment(id)))

@@ -95,6 +95,20 @@ const SLOW: &[Column] = &[
     column("WHERE", "/delay/place", Cell::Plain),
 ];
 
+const TXN_CALLS: &[Column] = &[
+    column("ENDED", "/request/at", Cell::Plain),
+    column("START TS", "/start_ts", Cell::Plain),
+    column("NODE", "/request/node", Cell::Plain),
+    column("REGION", "/region", Cell::Plain),
+    column("CALL", "/request/operation", Cell::Plain),
+    column("OUTCOME", "/outcome", Cell::Plain),
+    column("TOOK MS", "/request/took_us", Cell::Micros),
+    column("LONGEST PART", "/request/delay/place", Cell::Plain),
+    column("HOLDER", "/lock/holder", Cell::Plain),
+    column("KEY", "/lock/key", Cell::Plain),
+    column("TRACE", "/request/trace", Cell::Plain),
+];
+
 const TRACES: &[Column] = &[
     column("ID", "/id", Cell::Plain),
     column("AT", "/started_ms", Cell::Time),
@@ -184,6 +198,24 @@ const BROKEN: &[Column] = &[
     column("CYCLE", "/cycle", Cell::Plain),
 ];
 
+/// Renders the calls of a transaction, and those that its locks held up.
+pub(super) fn txn_calls(answer: &Value) -> String {
+    let list = |name: &str| answer[name].as_array().map_or(&[][..], Vec::as_slice);
+    let mut text = match list("items") {
+        [] => {
+            "no node remembers a call of this transaction that was slow or met a lock\n".to_owned()
+        }
+        own => table(TXN_CALLS, own),
+    };
+    if !list("blocked").is_empty() {
+        text += &format!("\nheld up by its locks:\n{}", table(TXN_CALLS, list("blocked")));
+    }
+    if !list("silent").is_empty() {
+        text += &format!("\nnodes that did not respond: {}\n", cell(&answer["silent"]));
+    }
+    text
+}
+
 /// Renders waiting commands and resolved deadlocks, newest last. The detector's edges duplicate the
 /// waits, so they appear only in JSON output.
 pub(super) fn deadlocks(answer: &Value) -> Result<String, CliError> {
@@ -253,7 +285,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
-        CtlCommand::Slow => Some(SLOW),
+        CtlCommand::Slow { txn: None } => Some(SLOW),
         CtlCommand::Traces { id: None, .. } => Some(TRACES),
         CtlCommand::Operators(OperatorsArgs { id: None, .. }) => Some(OPERATORS),
         CtlCommand::Schedulers => Some(SCHEDULERS),
@@ -264,10 +296,12 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
             Some(LOCKS)
         }
         CtlCommand::Cluster
+        | CtlCommand::Problems
         | CtlCommand::Store(_)
         | CtlCommand::Region(_)
         | CtlCommand::Boundary(BoundaryCommand::Unpin { .. })
         | CtlCommand::Actor { .. }
+        | CtlCommand::Slow { txn: Some(_) }
         | CtlCommand::Traces { id: Some(_), .. }
         | CtlCommand::Operators(_)
         | CtlCommand::Scheduler(_)

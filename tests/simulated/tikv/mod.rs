@@ -19,6 +19,7 @@ mod resource_groups;
 mod rest;
 mod routes;
 mod shared_locks;
+mod slow_calls;
 mod takeover;
 mod transactions;
 mod workload;
@@ -61,6 +62,7 @@ struct Wire {
     listener: Cell<Option<TikvListener>>,
     /// The `grpc-timeout` of requests.
     timeout: Cell<Option<Duration>>,
+    traceparent: Cell<Option<&'static str>>,
     /// The connection of the next request. Each request leaves a new one here.
     remote: RefCell<Arc<Remote>>,
 }
@@ -107,6 +109,7 @@ impl Wire {
             token: Cell::new(""),
             listener: Cell::new(None),
             timeout: Cell::new(None),
+            traceparent: Cell::new(None),
             remote: RefCell::default(),
         };
         wire.gateways.replace(wire.world.ids().into_iter().map(|it| wire.start(it)).collect());
@@ -163,6 +166,9 @@ impl Wire {
             .header("content-type", "application/grpc");
         if let Some(timeout) = self.timeout.get() {
             request = request.header("grpc-timeout", format!("{}m", timeout.as_millis()));
+        }
+        if let Some(header) = self.traceparent.get() {
+            request = request.header("traceparent", header);
         }
         let port = match self.listener.get() {
             Some(listener) => self.gateway(node).at(listener),

@@ -30,6 +30,10 @@ pub struct LogWriter {
     me: Mailbox<Self>,
 }
 
+fn store_of(writer: &Mailbox<LogWriter>) -> &str {
+    writer.entry().name.split('/').next().unwrap_or_default()
+}
+
 impl LogWriter {
     /// Creates an actor that writes to `log` on `thread`, which must be single-threaded.
     #[must_use]
@@ -40,7 +44,6 @@ impl LogWriter {
         router: Arc<Router>,
         (space, slow_disk): (Arc<DiskSpace>, Arc<SlowDisk>),
     ) -> Self {
-        let store = me.entry().name.split('/').next().unwrap_or_default();
         Self {
             core: LogWriterCore::default(),
             log,
@@ -48,7 +51,7 @@ impl LogWriter {
             router,
             space,
             slow_disk,
-            syncs: me.env().observer.syncs_of(store),
+            syncs: me.env().observer.syncs_of(store_of(me)),
             me: me.clone(),
         }
     }
@@ -91,7 +94,10 @@ impl LogWriter {
             let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
             let ended = me.env().now();
             slow_disk.end(ended);
-            syncs.inspect(|syncs| syncs.record(ended.since(began)));
+            if let Some(syncs) = syncs {
+                syncs.record(ended.since(began));
+                me.env().observer.waits.add_sync(store_of(&me), queued, ended);
+            }
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
             let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());

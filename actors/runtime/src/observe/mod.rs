@@ -7,16 +7,29 @@
 //! |---|---|
 //! | [`histogram`] | counts durations |
 //! | [`pulse`] | a node's figures over the last few seconds |
+//! | [`history`] | its figures over the last 24 hours |
 //! | [`requests`] | recent slow, failed and traced requests |
+//! | [`queries`] | the text of recent slow queries |
+//! | [`vitals`] | the node's clock and certificate |
+//! | [`gather`] | traces that wait to be kept or exported |
+//! | [`methods`] | counts the requests of TiKV's clients |
+//! | [`calls`], [`waits`] | the slow calls of their transactions, and the locks and syncs that held them up |
 //! | [`recording`] | an actor's last inputs, as a file |
 //! | [`log`] | the most recent log lines |
 //! | [`audit`] | administration, sign-ins and refusals |
 pub mod audit;
+pub mod calls;
+pub mod gather;
 pub mod histogram;
+pub mod history;
 pub mod log;
+pub mod methods;
 pub mod pulse;
+pub mod queries;
 pub mod recording;
 pub mod requests;
+pub mod vitals;
+pub mod waits;
 
 use super::env::Env;
 use super::registry::{ActorEntry, ActorId};
@@ -26,13 +39,14 @@ use histogram::Histogram;
 use log::{LogLine, LogRing};
 use parking_lot::Mutex;
 use pulse::{ActorPulse, Pulse, Window};
+use queries::{QueryLog, SlowQuery};
 use recording::{Archive, Cause, Recording};
 use requests::{RequestLog, RequestRecord, Selection};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use troupe_types::{NodeId, StoreId};
+use troupe_types::{NodeId, StoreId, Timestamp};
 
 /// A question to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +67,14 @@ pub enum Query {
     Audit { kind: AuditKind, limit: usize },
     /// Raises [`Observer::etcd_notices`], and returns [`Report::Noted`]. Best effort.
     EtcdChanged,
+    /// Returns [`Report::SlowQueries`]. Needs `Feature::SlowQueries`.
+    SlowQueries,
+    /// Returns [`Report::Vitals`]. Needs [`troupe_types::version::Feature::Problems`].
+    Vitals,
+    /// Returns [`Report::Calls`]; see [`calls::CallLog::find`]. Needs `Feature::TxnCalls`.
+    Calls(Option<Timestamp>),
+    /// Returns [`Report::History`]. Needs `Feature::NodeHistory`.
+    History(history::Grid),
 }
 
 /// A node's answer to a [`Query`].
@@ -71,6 +93,11 @@ pub enum Report {
     /// Newest first.
     Audit(Vec<AuditEvent>),
     Noted,
+    /// Newest first.
+    SlowQueries(Vec<SlowQuery>),
+    Vitals(vitals::Vitals),
+    Calls(Vec<calls::TxnCall>),
+    History(Box<history::NodeHistory>),
 }
 
 /// A recording that was saved on request.
@@ -84,18 +111,26 @@ pub struct Saved {
 /// A node's measurements.
 #[derive(Default)]
 pub struct Observer {
-    /// Latencies of the data requests that this node's gateway has served.
+    /// Latencies of the data requests that this node's gateways have served.
     pub reads: Histogram,
     pub writes: Histogram,
     /// Data requests that failed through no fault of the client.
     pub failures: AtomicU64,
+    pub history: history::History,
     pub requests: RequestLog,
+    pub to_gather: gather::GatherQueue,
+    pub methods: methods::Methods,
+    pub calls: calls::CallLog,
+    pub waits: waits::WaitLog,
+    pub queries: QueryLog,
     /// Shared by all nodes in a process.
     pub log: Arc<LogRing>,
     pub archive: Option<Arc<dyn Archive>>,
     pub audit: Option<Arc<dyn AuditLog>>,
     /// The memory that the tapes of all actors take.
     pub tape_bytes: Arc<AtomicUsize>,
+    /// Set only with TLS.
+    pub certificate: std::sync::OnceLock<vitals::CertificateDates>,
     /// Counts the notices from other nodes that they have changed etcd's keys. Watchers wait on it.
     pub etcd_notices: tokio::sync::watch::Sender<u64>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
@@ -171,11 +206,15 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         Query::Actor(id) => Report::Actor(env.registry.get(ActorId(id)).map(|entry| {
             Box::new((observer.window.lock().actor(&entry, env.now()), entry.recorder.lines()))
         })),
+        Query::History(grid) => Report::History(Box::new(observer.history.report(grid, env.now()))),
         Query::Requests(selection) => Report::Requests(observer.requests.list(selection)),
+        Query::SlowQueries => Report::SlowQueries(observer.queries.list()),
+        Query::Calls(txn) => Report::Calls(observer.calls.find(txn)),
         Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),
         Query::Audit { kind, limit } => {
             Report::Audit(observer.audit.iter().flat_map(|log| log.last(kind, limit)).collect())
         }
+        Query::Vitals => Report::Vitals(vitals::Vitals::of(env)),
         Query::EtcdChanged => {
             observer.etcd_notices.send_modify(|count| *count += 1);
             Report::Noted

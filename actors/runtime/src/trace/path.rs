@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 /// Bounds the search in a huge trace. Any time that is left counts as unknown.
 const MAX_SPANS: usize = 1000;
 
+/// The kind of place of a span that shows a wait in the queue for a lock.
+pub const LOCKS: &str = "locks";
+
 /// What time was spent on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Activity {
@@ -18,7 +21,7 @@ pub enum Activity {
     Work,
     /// The gateway was running, or pausing between attempts.
     Gateway,
-    /// Waiting in a mailbox, for the end of a batch, or for a thread.
+    /// Waiting in a mailbox, for the end of a batch, for a thread, or for a lock.
     Queue,
     Network,
     /// Waiting for a sync of the Raft log.
@@ -119,6 +122,7 @@ impl<'a> Search<'a> {
         effects
             .filter(|it| may_reply(it) || (encloses(span) && it.parent == Some(span.id)))
             .filter(|it| it.to.node == span.to.node && !self.is_visited[it.id])
+            .filter(|it| it.to.place.kind != LOCKS)
             .filter(|it| (idle_from..self.until).contains(&it.began_us))
             .max_by_key(|it| (it.done_us.min(self.until), it.began_us))
     }
@@ -161,7 +165,17 @@ pub fn critical_path(trace: &Trace) -> Vec<Step> {
     }
     search.explain(first, Activity::Unknown, first.sent_us);
     search.steps.reverse();
-    search.steps
+    let is_lock_wait = |it: &&TraceSpan| it.to.place.kind == LOCKS && it.parent == Some(first.id);
+    spans.iter().filter(is_lock_wait).fold(search.steps, with_wait)
+}
+
+/// Replaces what the search has guessed about the time of a known `wait`.
+fn with_wait(steps: Vec<Step>, wait: &TraceSpan) -> Vec<Step> {
+    let (from_us, to_us) = (wait.sent_us, wait.began_us);
+    let before = steps.iter().map(|it| Step { to_us: it.to_us.min(from_us), ..*it });
+    let after = steps.iter().map(|it| Step { from_us: it.from_us.max(to_us), ..*it });
+    let during = Step { span: wait.id, activity: Activity::Queue, from_us, to_us };
+    before.chain([during]).chain(after).filter(|it| it.from_us < it.to_us).collect()
 }
 
 /// Returns the activity and place that account for the largest part of `path`.

@@ -180,6 +180,7 @@ pub struct OpenSpan {
     ring: Arc<TraceRing>,
     /// `done` is set on drop.
     pub span: Span,
+    ended: Option<Moment>,
 }
 
 impl OpenSpan {
@@ -209,7 +210,7 @@ impl OpenSpan {
             began: now,
             done: now,
         };
-        Some(Self { clock: env.clock.clone(), ring: env.traces.clone(), span })
+        Some(Self { clock: env.clock.clone(), ring: env.traces.clone(), span, ended: None })
     }
 
     /// Sets the time at which the work was queued.
@@ -218,6 +219,11 @@ impl OpenSpan {
     pub fn queued_at(mut self, queued: Moment) -> Self {
         self.span.sent = queued;
         self
+    }
+
+    /// Records a span for something that has ended earlier.
+    pub fn end_at(mut self, ended: Moment) {
+        self.ended = Some(ended);
     }
 
     /// Returns the tags for work caused by this span.
@@ -230,7 +236,7 @@ impl OpenSpan {
 
 impl Drop for OpenSpan {
     fn drop(&mut self) {
-        self.span.done = self.clock.now();
+        self.span.done = self.ended.unwrap_or_else(|| self.clock.now());
         self.ring.push(self.span.clone());
     }
 }

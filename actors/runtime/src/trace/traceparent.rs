@@ -1,5 +1,9 @@
 //! W3C trace context. Inside the cluster, a trace is known by the lower half of its id.
-use crate::json::strict::hex64;
+
+fn hex64(text: &str) -> Option<u64> {
+    let is_hex = text.len() == 16 && text.bytes().all(|c| c.is_ascii_hexdigit());
+    is_hex.then(|| u64::from_str_radix(text, 16).ok())?
+}
 
 /// The identity of a traced request, as other tracing systems see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
