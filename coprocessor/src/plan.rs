@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum total length of a plan's expressions. Each task parses them.
 const MAX_TEXT_BYTES: usize = 16 << 10;
-/// Maximum number of columns, and of columns to sort by.
+/// Maximum number of columns besides `key`, and of columns to sort by.
 pub(crate) const MAX_COLUMNS: usize = 64;
 /// Maximum number of modules in a plan. A task may have to carry the code of them all.
 const MAX_MODULES: usize = 4;
@@ -197,8 +197,11 @@ impl Plan {
     }
 
     fn check(&self) -> Result<(), QueryError> {
-        let bytes: usize = self.expressions().map(String::len).sum();
-        let columns = self.select.len() + self.group_by.len() + self.aggregates.len();
+        // Paging spells out the default columns and adds `key`, which must not make a plan invalid.
+        let counted = self.expressions().filter(|it| !matches!(it.as_str(), "key" | "value"));
+        let bytes: usize = counted.map(String::len).sum();
+        let selected = self.select.len() - usize::from(self.select.iter().any(|it| it == "key"));
+        let columns = selected + self.group_by.len() + self.aggregates.len();
         let problem = if bytes > MAX_TEXT_BYTES {
             format!("the expressions have {bytes} bytes in total; the limit is {MAX_TEXT_BYTES}")
         } else if columns.max(self.order_by.len()) > MAX_COLUMNS {

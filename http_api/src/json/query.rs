@@ -2,17 +2,19 @@
 use crate::error::Problem;
 use crate::json::bytes::{BytesIn, BytesOut, Enc};
 use crate::json::formats::Time;
-use crate::json::reply::Decimal;
+use crate::json::reply::{Decimal, Hex64};
 use crate::json::strict::unknown;
+use crate::json::txn::when::WallTime;
 use serde::ser::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use troupe_actors::client::kv_service::QueryStats;
+use troupe_actors::runtime::observe::queries::SlowQuery;
 use troupe_coprocessor::{
     Aggregate, Executor, Function, IndexChoice, Notice, NoticeKind, Number, Order, Plan, Row, Value,
 };
-use troupe_types::Code;
+use troupe_types::{Code, NodeId};
 use utoipa::ToSchema;
 
 /// A query. Expressions are CEL over `key`, `value` and `json`, the value as a document.
@@ -331,4 +333,52 @@ impl From<QueryStats> for Explanation {
             executors: executors.collect(),
         }
     }
+}
+
+/// A query that was slow or failed.
+#[derive(Serialize, ToSchema)]
+pub struct SlowQueryOut {
+    /// Its `Kv-Request-Id`.
+    #[schema(value_type = String)]
+    pub id: Hex64,
+    /// Id of the node that received it.
+    pub node: u64,
+    /// When its response began.
+    #[schema(value_type = String, format = DateTime)]
+    pub at: WallTime,
+    /// The HTTP status of its response.
+    pub status: u16,
+    pub took_us: u64,
+    /// Id of its trace, if it was traced.
+    #[schema(value_type = Option<String>)]
+    pub trace: Option<Hex64>,
+    /// The body of the request; null unless you may read the whole range of the query.
+    pub text: Option<String>,
+    /// Whether `text` is only the first 4 KiB of the body.
+    pub truncated: bool,
+}
+
+impl SlowQueryOut {
+    pub(crate) fn new(node: NodeId, query: SlowQuery, shows_text: bool) -> Self {
+        let SlowQuery { request, text, is_cut, .. } = query;
+        Self {
+            id: Hex64(request.id),
+            node: node.get(),
+            at: WallTime(request.at),
+            status: request.status,
+            took_us: request.took_us,
+            trace: request.trace.map(Hex64),
+            text: shows_text.then_some(text),
+            truncated: shows_text && is_cut,
+        }
+    }
+}
+
+/// Recent slow queries.
+#[derive(Serialize, ToSchema)]
+pub struct SlowQueriesOut {
+    /// Newest first.
+    pub items: Vec<SlowQueryOut>,
+    /// Ids of the nodes whose queries are missing.
+    pub silent: Vec<u64>,
 }

@@ -1,37 +1,26 @@
 //! `/v1/{kv,raw}/keys/{key}`: a single key. The body is the value; see [`crate::rows::unquoted`].
 //!
-//! Both spaces share the handler for reads. Writes have one handler per space: a raw write is a
-//! single command to a Region, whereas a transactional write is a transaction of its own.
+//! Both spaces share the handler in `read`. Writes have one file per space, `raw` and `kv`.
+mod kv;
+mod raw;
+mod read;
+
 use super::operation::{
     Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path, query,
     schema,
 };
 use super::params::{ENC, IDEMPOTENCY, KENC, MAX_STALENESS};
-use super::txn::COMMIT_TS;
-use super::{HandlerResult, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::BodyKind;
 use crate::gate::call::Call;
-use crate::json::bytes::{BytesOut, Enc};
-use crate::json::reply::{Decimal, Hex64, KeyWritten, RowOut};
+use crate::json::reply::{KeyWritten, RowOut};
 use crate::json::txn::patch::{KvPatched, PatchBody};
-use crate::json::txn::row::{KvRow, KvWritten, RowStyle};
-use crate::json::txn::when::WallTime;
-use crate::precondition::Precondition;
-use crate::rows::{expiry, key_in_path, mismatch, new_ttl_ms, not_found, ttl_ms};
-use crate::space::{Row, Space};
-use crate::txn::steps::{Steps, check_size, leased};
-use crate::txn::{idempotency, moment, patch};
+use crate::json::txn::row::{KvRow, KvWritten};
+use crate::rows::{new_ttl_ms, ttl_ms};
+use crate::space::Space;
 use actix_web::http::header;
-use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
-use troupe_actors::client::kv_service::ServedBy;
-use troupe_types::command::{RawChange, RawExpectation};
-use troupe_types::raw_value::value_hash;
-use troupe_types::txn::patch::Patch;
-use troupe_types::txn::session::{
-    Condition, Idempotency, OneShot, OneShotOutcome, TxnCompare, TxnOp, TxnOpResult,
-};
-use troupe_types::{Code, Key, Timestamp};
+use actix_web::{HttpResponse, HttpResponseBuilder, web};
+use troupe_types::Code;
 
 const KV_PATH: &str = "/v1/kv/keys/{key:.*}";
 const RAW_PATH: &str = "/v1/raw/keys/{key:.*}";
@@ -102,7 +91,7 @@ const GET: Operation = Operation {
     summary: "Read a key",
     data: true,
     audience: Audience::Users,
-    route: || web::to(get),
+    route: || web::to(read::get),
     ..READ
 };
 const PUT: Operation = Operation {
@@ -248,7 +237,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         errors: KV_WRITE_ERRORS,
         curl: "curl -X PUT localhost:20180/v1/kv/keys/user/42 -d '{\"name\":\"Ada\"}'",
-        route: || web::to(kv_put),
+        route: || web::to(kv::kv_put),
         ..PUT
     },
     Operation {
@@ -275,7 +264,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         errors: &[Code::CasMismatch, Code::BadEncoding, Code::TooLarge],
         curl: "curl -X PUT localhost:20180/v1/raw/keys/greeting -d 'hello, world'",
-        route: || web::to(raw_put),
+        route: || web::to(raw::raw_put),
         ..PUT
     },
     Operation {
@@ -287,7 +276,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<KvWritten>(200, "The key is now absent.")],
         errors: KV_WRITE_ERRORS,
         curl: "curl -X DELETE localhost:20180/v1/kv/keys/user/42",
-        route: || web::to(kv_delete),
+        route: || web::to(kv::kv_delete),
         ..DELETE
     },
     Operation {
@@ -299,7 +288,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<KeyWritten>(200, "The key is now absent.")],
         errors: &[Code::CasMismatch, Code::BadEncoding, Code::TooLarge],
         curl: "curl -X DELETE localhost:20180/v1/raw/keys/greeting",
-        route: || web::to(raw_delete),
+        route: || web::to(raw::raw_delete),
         ..DELETE
     },
     Operation {
@@ -332,7 +321,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<KvPatched>(200, "Updated.")],
         errors: KV_PATCH_ERRORS,
         curl: "curl -X PATCH 'localhost:20180/v1/kv/keys/user/42?create' -d '{\"city\":\"London\"}'",
-        route: || web::to(kv_patch),
+        route: || web::to(kv::kv_patch),
         ..TOUCH
     },
     Operation {
@@ -344,251 +333,10 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[Reply::json::<KeyWritten>(200, "Updated.")],
         errors: &[Code::KeyNotFound, Code::CasMismatch, Code::BadEncoding, Code::TooLarge],
         curl: "curl -X PATCH 'localhost:20180/v1/raw/keys/greeting?ttl=30m'",
-        route: || web::to(raw_touch),
+        route: || web::to(raw::raw_touch),
         ..TOUCH
     },
 ];
-
-async fn get(request: HttpRequest, space: Space, call: Call) -> HandlerResult {
-    let (key, enc) = (key_in_path(&request, &call)?, call.enc()?);
-    let is_bare = call.query.switch("raw")? || accepts(&request, "application/octet-stream");
-    let precondition = Precondition::of_read(space, &request)?;
-    let options = call.options();
-    let at = moment::optional(&call, "at", call.query.get("at"), &options).await?;
-    let read = async |at, options| space.get(&call, &key, at, &options).await;
-    let ((row, by), at) = call.read_at(at, read).await?;
-    let (row, at) = (row.ok_or_else(|| not_found(&key))?, at.filter(|_| space == Space::Txn));
-    let etag = space.etag(&row);
-    let is_modified = precondition.is_none_or(|precondition| precondition.holds_for(etag));
-    let mut reply = if is_modified { HttpResponse::Ok() } else { HttpResponse::NotModified() };
-    reply.insert_header((header::ETAG, space.etag_header(etag)));
-    served_by(&mut reply, by);
-    if let Some(at) = at {
-        reply.insert_header((READ_TS.clone(), decimal(at)));
-    }
-    if !is_modified {
-        return Ok(reply.finish());
-    }
-    if is_bare {
-        reply.insert_header((header::CONTENT_TYPE, "application/octet-stream"));
-        reply.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
-        return Ok(reply.body(row.value));
-    }
-    let style = RowStyle { enc, keys_only: false, now: space.now(&call) };
-    match space {
-        Space::Raw => json_rows(&call, reply, row, move |row| RowOut::new(row.raw(), style)).await,
-        Space::Txn => {
-            let (read_ts, committed_at) = (
-                at.map(|at| Decimal(at.get())),
-                Some(WallTime::from(row.version).dated(call.shift())),
-            );
-            let show =
-                move |row: Row| KvRow { read_ts, committed_at, ..KvRow::new(row.txn(), style) };
-            json_rows(&call, reply, row, show).await
-        }
-    }
-}
-
-async fn raw_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let body = crate::rows::unquoted(&request, body)?;
-    let key = key_in_path(&request, &call)?;
-    let expires_at = ttl(&call)?.map(|ttl_ms| expiry(&call, ttl_ms));
-    let expect = Precondition::of_write(Space::Raw, &request)?;
-    let (is_new, etag) = (expect == Some(RawExpectation::Absent), value_hash(&body.0));
-    let by = raw_write(&call, &key, RawChange::Put { value: body.0, expires_at }, expect).await?;
-    raw_reply(put_reply(Space::Raw, is_new, etag), key, by, Some(etag))
-}
-
-async fn raw_delete(request: HttpRequest, call: Call) -> HandlerResult {
-    let key = key_in_path(&request, &call)?;
-    let expect = Precondition::of_write(Space::Raw, &request)?;
-    let by = raw_write(&call, &key, RawChange::Delete, expect).await?;
-    raw_reply(HttpResponse::Ok(), key, by, None)
-}
-
-async fn raw_touch(request: HttpRequest, call: Call) -> HandlerResult {
-    let key = key_in_path(&request, &call)?;
-    let expires_at = new_ttl(&call)?.map(|ttl_ms| expiry(&call, ttl_ms));
-    let expect = Precondition::of_write(Space::Raw, &request)?;
-    let is_conditional = expect.is_some();
-    let expect = expect.or(Some(RawExpectation::Present));
-    match raw_write(&call, &key, RawChange::Touch { expires_at }, expect).await {
-        Err(problem) if problem.code == Code::CasMismatch && !is_conditional => {
-            Err(not_found(&key))
-        }
-        by => raw_reply(HttpResponse::Ok(), key, by?, None),
-    }
-}
-
-/// Applies `change` to the user key `key`, reporting a failed `expect` as a mismatch.
-async fn raw_write(
-    call: &Call,
-    key: &Key,
-    change: RawChange,
-    expect: Option<RawExpectation>,
-) -> Result<Option<ServedBy>, Problem> {
-    let (service, stored, options) = (call.service(), Space::Raw.key(call, key), call.options());
-    let Some(expect) = expect else {
-        let outcome = service.raw_write(vec![(stored, change)], &options).await;
-        return match outcome.failed.into_iter().next() {
-            Some((_, error)) => Err(error.into()),
-            None => Ok(outcome.served_by),
-        };
-    };
-    let (succeeded, found, by) = match change {
-        RawChange::Touch { expires_at } => {
-            service.raw_touch(stored, expect, expires_at, &options).await?
-        }
-        change => service.raw_cas(stored, expect, change, 0, &options).await?,
-    };
-    if succeeded { Ok(Some(by)) } else { Err(mismatch(key, "etag", found.hash().map(Hex64))) }
-}
-
-fn raw_reply(
-    mut reply: HttpResponseBuilder,
-    key: Key,
-    by: Option<ServedBy>,
-    etag: Option<u64>,
-) -> HandlerResult {
-    if let Some(by) = by {
-        served_by(&mut reply, by);
-    }
-    json_with(reply, &KeyWritten { key: BytesOut::key(key, Enc::Auto), etag: etag.map(Hex64) })
-}
-
-async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let body = crate::rows::unquoted(&request, body)?;
-    let key = key_in_path(&request, &call)?;
-    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl(&call)?);
-    let reads_first = call.query.switch("created")?;
-    let condition = Precondition::of_write(Space::Txn, &request)?;
-    let idempotency = idempotency::of_request(&request, &body.0)?;
-    let put = TxnOp::Put { key: stored.clone(), value: body.0, ttl_ms };
-    let mut then = vec![leased(put, call.query.get("lease"))?];
-    if reads_first {
-        then.insert(0, get_version(stored.clone()));
-    }
-    let is_insert = condition == Some(Condition::Exists(false));
-    let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
-    let is_new = is_insert || (reads_first && found_version(&outcome).is_none());
-    kv_reply(&call, put_reply(Space::Txn, is_new, outcome.commit_ts.get()), key, outcome.commit_ts)
-}
-
-async fn kv_delete(request: HttpRequest, call: Call) -> HandlerResult {
-    let key = key_in_path(&request, &call)?;
-    let stored = Space::Txn.key(&call, &key);
-    let idempotency = idempotency::of_request(&request, b"")?;
-    let condition = Precondition::of_write(Space::Txn, &request)?;
-    let then = vec![TxnOp::Delete { key: stored.clone() }];
-    let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
-    kv_reply(&call, HttpResponse::Ok(), key, outcome.commit_ts)
-}
-
-async fn kv_patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let (ttl, create) = (call.query.get("ttl"), call.query.switch("create")?);
-    // Many HTTP libraries send `{}` when there is nothing to send.
-    match body.0.trim_ascii() {
-        b"" if create || ttl.is_none() => {
-            let detail =
-                "give fields or operations in the body, or only a `ttl` such as 30s or `none`";
-            return Err(Problem::bad_parameter(if create { "body" } else { "ttl" }, detail));
-        }
-        b"" | b"{}" if ttl.is_some() && !create => return kv_touch(request, call).await,
-        _ => {}
-    }
-    let key = key_in_path(&request, &call)?;
-    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl.map(new_ttl_ms).transpose()?);
-    let (enc, keys_only) = (call.enc()?.or_auto(), call.query.switch("keys_only")?);
-    let idempotency = idempotency::of_request(&request, &body.0)?;
-    let condition = Precondition::of_write(Space::Txn, &request)?;
-    let patch = Patch { ops: patch::of_body(&request, &call, body).await?, create };
-    let ops = std::iter::once(TxnOp::Patch { key: stored.clone(), patch, keys_only })
-        .chain(ttl_ms.map(|ttl_ms| TxnOp::Touch { key: stored.clone(), ttl_ms }))
-        .map(|op| leased(op, call.query.get("lease")));
-    let then = Steps { ops: ops.collect::<Result<_, _>>()?, asked: Vec::new() };
-    check_size(&call, &[], &[&then])?;
-    let outcome = kv_write(&call, &key, guarded(stored, condition, then.ops, idempotency)).await?;
-    let (at, shift) = (outcome.commit_ts, call.shift());
-    let mut reply = put_reply(Space::Txn, false, at.get());
-    insert_version(&mut reply, at);
-    let show = move |outcome: OneShotOutcome| KvPatched {
-        value: match outcome.results.into_iter().next() {
-            Some(TxnOpResult::Value(Some(row))) if !keys_only => {
-                Some(BytesOut::value(&key, row.value, enc))
-            }
-            _ => None,
-        },
-        key: BytesOut::key(key, enc),
-        version: Decimal(at.get()),
-        committed_at: WallTime::from(at).dated(shift),
-    };
-    json_rows(&call, reply, outcome, show).await
-}
-
-async fn kv_touch(request: HttpRequest, call: Call) -> HandlerResult {
-    let key = key_in_path(&request, &call)?;
-    let (stored, ttl_ms) = (Space::Txn.key(&call, &key), new_ttl(&call)?);
-    let idempotency = idempotency::of_request(&request, b"")?;
-    let condition = Precondition::of_write(Space::Txn, &request)?;
-    let then = vec![leased(TxnOp::Touch { key: stored.clone(), ttl_ms }, call.query.get("lease"))?];
-    let outcome = kv_write(&call, &key, guarded(stored, condition, then, idempotency)).await?;
-    if outcome.results == [TxnOpResult::Value(None)] {
-        return Err(not_found(&key));
-    }
-    kv_reply(&call, HttpResponse::Ok(), key, outcome.commit_ts)
-}
-
-/// Builds a transaction that runs `then` if `condition` holds for the stored key `key`, and
-/// otherwise reads the key's version.
-fn guarded(
-    key: Key,
-    condition: Option<Condition>,
-    then: Vec<TxnOp>,
-    idempotency: Option<Idempotency>,
-) -> OneShot {
-    let txn = OneShot { then, idempotency, ..OneShot::default() };
-    let Some(condition) = condition else { return txn };
-    let otherwise = vec![get_version(key.clone())];
-    OneShot { conditions: vec![TxnCompare { key, condition }], otherwise, ..txn }
-}
-
-fn get_version(key: Key) -> TxnOp {
-    TxnOp::Get { key, for_update: false, keys_only: true }
-}
-
-/// Returns the version that a first step of [`get_version`] found, if the key exists.
-fn found_version(outcome: &OneShotOutcome) -> Option<Timestamp> {
-    match outcome.results.first() {
-        Some(TxnOpResult::Value(Some(row))) => Some(row.commit_ts),
-        _ => None,
-    }
-}
-
-/// Runs `txn`, reporting a failed condition as a mismatch on the user key `key`.
-async fn kv_write(call: &Call, key: &Key, txn: OneShot) -> Result<OneShotOutcome, Problem> {
-    let outcome = call.service().txn_once(txn, &call.options()).await?;
-    if outcome.succeeded {
-        Ok(outcome)
-    } else {
-        Err(mismatch(key, "version", found_version(&outcome)))
-    }
-}
-
-fn insert_version(reply: &mut HttpResponseBuilder, at: Timestamp) {
-    let version = decimal(at);
-    reply
-        .insert_header((VERSION.clone(), version.clone()))
-        .insert_header((COMMIT_TS.clone(), version));
-}
-
-fn kv_reply(call: &Call, mut reply: HttpResponseBuilder, key: Key, at: Timestamp) -> HandlerResult {
-    insert_version(&mut reply, at);
-    let (key, version) = (BytesOut::key(key, Enc::Auto), Decimal(at.get()));
-    json_with(
-        reply,
-        &KvWritten { key, version, committed_at: WallTime::from(at).dated(call.shift()) },
-    )
-}
 
 /// Parses the optional `ttl` of a put.
 fn ttl(call: &Call) -> Result<Option<u64>, Problem> {

@@ -1,9 +1,9 @@
 //! `/v1/leases`: groups of keys that expire together.
 use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
 use super::pages::{CURSOR, LIMIT, Page};
-use super::params::ENC;
+use super::params::{ENC, KENC};
 use super::{HandlerResult, json_rows, json_with, ok};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
@@ -14,6 +14,7 @@ use crate::json::reply::{Decimal, user_part};
 use crate::json::txn::lease::{self, LeaseKey, LeaseKeysOut, LeaseOut, LeasesOut, RevokedOut};
 use crate::json::txn::request::LeaseBody;
 use crate::rows::ttl_ms;
+use crate::space::Space;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_actors::client::kv_service::Lease;
@@ -50,10 +51,25 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_list",
         tag: "lease",
         summary: "List leases",
-        about: "Lists all active leases.",
-        params: &[LIMIT, CURSOR],
+        about: "Lists all active leases. With `key`, each page searches `limit` leases, so it may be empty.",
+        params: &[
+            query(
+                "key",
+                ParamType::Text,
+                "Only the lease that this key is attached to. You must be allowed to write the key.",
+            ),
+            KENC,
+            LIMIT,
+            CURSOR,
+        ],
         replies: &[Reply::json::<LeasesOut>(200, "A page.")],
-        errors: &[Code::BadCursor, Code::PdUnavailable],
+        errors: &[
+            Code::BadCursor,
+            Code::BadEncoding,
+            Code::TooLarge,
+            Code::LockWaitTimeout,
+            Code::PdUnavailable,
+        ],
         curl: "curl localhost:20180/v1/leases",
         data: true,
         audience: Audience::Users,
@@ -145,8 +161,16 @@ async fn grant(call: Call, body: Body) -> HandlerResult {
 
 async fn list(call: Call) -> HandlerResult {
     let page = page_of(&call, Lease::records())?;
-    let (leases, rest) =
-        call.service().leases(page.rest.clone(), page.limit, &call.options()).await?;
+    let (service, options) = (call.service(), call.options());
+    let (leases, rest) = match call.query_key("key")? {
+        None => service.leases(page.rest.clone(), page.limit, &options).await?,
+        Some(key) => {
+            call.check_key(&key)?;
+            let (key, wanted) = (Space::Txn.key(&call, &key), (page.rest.clone(), page.limit));
+            let (lease, rest) = service.lease_of_key(&key, wanted, &options).await?;
+            (Vec::from_iter(lease), rest)
+        }
+    };
     ok(&LeasesOut {
         items: leases.iter().map(LeaseOut::from).collect(),
         next_cursor: page.next_cursor(rest),

@@ -1,7 +1,10 @@
 //! `/v1/query`: filters, sorts and aggregates documents on the Stores that hold them.
 mod paging;
+mod slow;
 
 use self::paging::Paging;
+use self::slow::QueryText;
+use super::live::FIRST_NODE;
 use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::MAX_STALENESS;
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
@@ -13,6 +16,7 @@ use crate::gate::call::Call;
 use crate::json::lines::QueryLine;
 use crate::json::query::{
     QueryBody, QueryEnd, QueryHead, QueryNotice, QueryProgress, QueryRange, QueryResult, ResultRow,
+    SlowQueriesOut,
 };
 use crate::json::reply::Decimal;
 use crate::json::txn::when::When;
@@ -32,7 +36,9 @@ use troupe_types::{Code, KeyRange, Timestamp};
 /// A stream reports progress after a round that ends this long after its last line. Only a write reveals that its client has gone.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-pub const OPERATIONS: &[Operation] = &[Operation {
+pub const OPERATIONS: &[Operation] = &[QUERY, SLOW];
+
+const QUERY: Operation = Operation {
     verb: Verb::Post,
     path: "/v1/query",
     name: "query",
@@ -75,7 +81,23 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     audience: Audience::Users,
     route: || web::to(query),
     ..READ
-}];
+};
+
+const SLOW: Operation = Operation {
+    path: "/v1/query/slow",
+    name: "query_slow",
+    tag: "node",
+    summary: "List slow queries with their text",
+    about: "Lists the last 50 queries that took longer than `http.slow-request` or got a status of 500 or above. \
+            A stream is timed until its first line. The text can contain keys and values, so you see it only if \
+            you may read the whole range of the query.",
+    params: &[FIRST_NODE],
+    replies: &[Reply::json::<SlowQueriesOut>(200, "The queries.")],
+    curl: "curl localhost:20180/v1/query/slow",
+    audience: Audience::Monitors,
+    route: || web::to(slow::list),
+    ..READ
+};
 
 struct Request {
     range: KeyRange,
@@ -108,6 +130,7 @@ fn notices(query: &Query) -> Vec<QueryNotice> {
 }
 
 async fn query(http: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let text = QueryText::of(&body.0);
     let mut body: QueryBody = call.json(body).await?;
     let plan = body.take_plan()?;
     let QueryRange { prefix, start, end } = body.from;
@@ -122,12 +145,15 @@ async fn query(http: HttpRequest, call: Call, body: Body) -> HandlerResult {
         }
         None => moment::optional(&call, "at", body.at.as_deref(), &call.options()).await?,
     };
-    let request = Request { range, plan, paging, at, explain: body.explain };
-    if accepts(&http, NDJSON) {
+    let request = Request { range: range.clone(), plan, paging, at, explain: body.explain };
+    let (state, context) = (call.state.clone(), call.context.clone());
+    let result = if accepts(&http, NDJSON) {
         respond_with_stream(call, request).await
     } else {
         respond(&call, request).await
-    }
+    };
+    text.keep_if_slow(&state, &context, range, &result);
+    result
 }
 
 async fn respond(call: &Call, request: Request) -> HandlerResult {

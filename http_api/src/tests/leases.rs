@@ -1,4 +1,5 @@
 //! Leases, end to end.
+use super::access::{Gateway, on, text};
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
 use std::time::Duration;
@@ -88,4 +89,26 @@ async fn a_missing_lease_accepts_no_keys() {
         assert_eq!(gone.code(), "LEASE_NOT_FOUND", "{method} {path}");
     }
     assert_eq!(send!(app, request("GET", "/v1/leases/x")).code(), "BAD_PARAMETER");
+}
+
+#[actix_web::test]
+async fn the_lease_of_a_key_can_be_found() {
+    let gateway = Gateway::new().await;
+    let ann = gateway.user("ann", on("a", "write")).await;
+    let bob = gateway.user("bob", on("a", "write")).await;
+    let mut id = String::new();
+    for _ in 0..2 {
+        id = text(&gateway.ok(&ann, "POST /v1/leases", json!({ "ttl": "1h" })).await["lease"]);
+        gateway.ok(&ann, &format!("PUT /v1/kv/keys/a?lease={id}"), "1").await;
+    }
+    // The first lease still has a binding, but of an old version.
+    let find = "GET /v1/leases?key=a";
+    let first = gateway.ok(&ann, &format!("{find}&limit=1"), "").await;
+    assert_eq!(first["items"], json!([]));
+    let next = format!("{find}&limit=1&cursor={}", text(&first["next_cursor"]));
+    assert_eq!(gateway.ok(&ann, &next, "").await["items"][0]["lease"], id);
+    assert_eq!(gateway.send(&bob, find, "").await.code(), "FORBIDDEN");
+    assert_eq!(gateway.send(&ann, "GET /v1/leases?key=b", "").await.code(), "PREFIX_FORBIDDEN");
+    gateway.ok(&bob, "PUT /v1/kv/keys/a", "2").await;
+    assert_eq!(gateway.ok(&ann, find, "").await, json!({ "items": [] }));
 }

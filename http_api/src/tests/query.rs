@@ -2,6 +2,7 @@
 mod notices;
 mod pages;
 mod plans;
+mod slow;
 
 use super::access::Gateway;
 use super::fake::{app, gateway, request, send};

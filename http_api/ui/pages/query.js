@@ -1,8 +1,11 @@
 // Runs a query, and shows its result as a table and a plot, beside what it cost.
-import { useState } from "../vendor/hooks.js";
-import { count, most, ms, plural, size, words } from "../format.js";
+import { useEffect, useState } from "../vendor/hooks.js";
+import { capital, count, most, ms, plural, size, words } from "../format.js";
+import { elements, fields } from "../json.js";
 import { send } from "../live.js";
 import { Bar, Card, Choice, Curl, Facts, Heading, Problem, Table, html } from "../parts.js";
+import { resultFile, saveFile } from "../result-file.js";
+import { SlowQueries } from "./slow-queries.js";
 
 const MAX_ROWS = 200;
 const MAX_BARS = 20;
@@ -15,11 +18,11 @@ const EXAMPLES = {
 
 const example = (name) => `{\n${Object.entries({ ...EXAMPLES[name], explain: true }).map(([field, value]) => `  "${field}": ${JSON.stringify(value)}`).join(",\n")}\n}`;
 
-/** Parses the rows again, so that numbers keep all their digits in browsers that allow it. */
-const exactRows = (text) => JSON.parse(text, (_, value, context) => (typeof value === "number" && JSON.rawJSON ? JSON.rawJSON(context.source) : value)).rows;
+/** Returns the cells of the first rows as the node wrote them, so that numbers keep all their digits. */
+const exactRows = (text) => elements(new Map(fields(text)).get("rows")).slice(0, MAX_ROWS).map(elements);
 
-function cell(value) {
-  const text = typeof value === "string" ? value : JSON.stringify(value);
+function cell(json) {
+  const text = json.startsWith('"') ? JSON.parse(json) : json;
   return text.length > MAX_CELL_CHARS ? `${text.slice(0, MAX_CELL_CHARS)}…` : text;
 }
 
@@ -61,16 +64,36 @@ const Cost = ({ explain }) => html`<${Card} title="Cost" footer="Times are summe
   ]} />
 <//>`;
 
-function title({ rows, explain }) {
-  return `${plural(rows.length, "row")}${explain ? ` from ${plural(explain.rows_scanned, "document")}` : ""}`;
+function title({ rows, explain, next_cursor }) {
+  return `${next_cursor ? "A page of " : ""}${plural(rows.length, "row")}${explain ? ` from ${plural(explain.rows_scanned, "document")}` : ""}`;
+}
+
+const Notices = ({ notices }) => notices?.map((notice) => html`<p role="status">Note: ${capital(notice.message)}.</p>`);
+
+/** Returns the state of the latest download, a function that starts one, and one that stops and forgets it. */
+function useDownload() {
+  const [state, setState] = useState({});
+  const { controller } = state;
+  useEffect(() => () => controller?.abort(), [controller]);
+  const start = async (body, format) => {
+    const controller = new AbortController();
+    const show = (state) => controller.signal.aborted || setState(state);
+    show({ controller, rows: 0 });
+    const { file, ...outcome } = await resultFile(body, format, controller.signal, (rows) => show({ controller, rows }));
+    if (file && !controller.signal.aborted) saveFile(file, `query.${format}`);
+    show(outcome);
+  };
+  return [state, start, () => (controller?.abort(), setState({}))];
 }
 
 export function Query() {
   const [body, setBody] = useState(example("Groups"));
   const [{ data, problem, exact, isBusy }, setReply] = useState({});
+  const [download, startDownload, stopDownload] = useDownload();
   const request = { method: "POST", path: "/v1/query", body };
   const submit = async (event) => {
     event.preventDefault();
+    if (!download.controller) stopDownload();
     setReply({ isBusy: true });
     const reply = await send(request);
     setReply({ ...reply, exact: reply.data && exactRows(reply.text) });
@@ -80,25 +103,32 @@ export function Query() {
       <${Choice} label="Examples" options=${Object.fromEntries(Object.keys(EXAMPLES).map((name) => [name, name]))}
         value=${Object.keys(EXAMPLES).find((name) => example(name) === body)} onChange=${(name) => setBody(example(name))} />
     <//>
-    <div class="split halves">
+    <div class="split halves query-page">
       <div class="stack">
         <${Card} title="Query" note=${html`<a href="/docs/">API reference</a>`}>
           <form class="body stack tight" onSubmit=${submit}>
             <textarea aria-label="Query" rows="8" spellcheck=${false} value=${body} onInput=${(event) => setBody(event.target.value)} />
             <${Curl} request=${{ ...request, body: body.replace(/\n\s*/g, "") }} />
-            <div><button class="primary" disabled=${isBusy}>Run</button></div>
-            <${Problem} problem=${problem} />
-            ${data?.notices?.map((notice) => html`<p role="status">Note: ${notice.message}.</p>`)}
+            <div class="row">
+              <button class="primary" disabled=${isBusy}>Run</button>
+              ${Object.entries({ csv: "CSV", jsonl: "JSON lines" }).map(([format, name]) =>
+                html`<button type="button" onClick=${() => download.controller || startDownload(body, format)}>Download ${name}</button>`)}
+              ${download.controller && html`<button type="button" onClick=${stopDownload}>Stop</button>`}
+            </div>
+            ${download.rows != null && html`<p role="status">${download.controller ? `Fetched ${plural(download.rows, "row")} so far…` : `Downloaded ${plural(download.rows, "row")}.`}</p>`}
+            <${Problem} problem=${download.problem ?? problem} />
+            <${Notices} notices=${download.notices ?? data?.notices} />
           </form>
         <//>
         ${data?.explain && html`<${Cost} explain=${data.explain} />`}
       </div>
       <div class="stack">
         ${data && html`<${Plot} columns=${data.columns} rows=${data.rows} exact=${exact} />`}
-        <${Card} title="Result" footer=${data?.rows.length > MAX_ROWS && `The first ${MAX_ROWS} rows.`}>
-          <${Table} rows=${isBusy ? null : (exact ?? [])} limit=${MAX_ROWS} empty=${data ? "No row matches." : "Run the query to see its rows."}
+        <${Card} title="Result" footer=${(data?.rows.length > MAX_ROWS || data?.next_cursor) && `The first ${plural(exact.length, "row")}. A download has the whole result.`}>
+          <${Table} rows=${isBusy ? null : (exact ?? [])} empty=${data ? "No row matches." : "Run the query to see its rows."}
             columns=${data?.columns.map((name, column) => [name, (row) => html`<code>${cell(row[column])}</code>`, isNumeric(data.rows, column) ? "number" : ""])} />
         <//>
+        <${SlowQueries} version=${data ?? problem} onChoose=${(text) => (setBody(text), document.querySelector("textarea").focus())} />
       </div>
     </div>`;
 }

@@ -4,7 +4,7 @@ use super::deletion::{BindingJob, FailedRegions};
 use super::expiry::{LISTED_WITHIN, LeaseList};
 use crate::access::Caller;
 use crate::transactions::coordinator::{
-    DIGITS, LEASES, bindings_of, lease_key, lease_not_found, lease_owner,
+    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
 };
 use crate::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
@@ -172,6 +172,26 @@ impl Leases {
         let leases =
             page.rows.iter().map(|row| lease_of(row, page.read_ts)).collect::<Result<_, _>>();
         Ok((leases?, page.rest))
+    }
+
+    /// Returns the one of `leases` that `key` is bound to.
+    pub(crate) async fn find_bound(
+        &self,
+        key: &Key,
+        leases: Vec<Lease>,
+        options: &CallOptions,
+    ) -> Result<Option<Lease>, ServiceError> {
+        if leases.is_empty() {
+            return Ok(None);
+        }
+        let bindings = leases.iter().map(|lease| binding(lease.id, key));
+        let keys = bindings.chain([key.clone()]).collect();
+        let (mut rows, _) = self.reader.batch_get(keys, None, options).await?;
+        let Some(current) = rows.pop().flatten() else { return Ok(None) };
+        let is_current = |row: &TxnRow| row.commit_ts == current.commit_ts;
+        let found =
+            leases.into_iter().zip(rows).find(|(_, row)| row.as_ref().is_some_and(is_current));
+        Ok(found.map(|(lease, _)| lease))
     }
 
     /// Returns a page of the keys bound to lease `id`, and the remaining range of its bindings.

@@ -87,3 +87,25 @@ async fn large_rows_end_a_page_early_and_a_stream_can_continue_from_it() {
         assert_eq!(send!(app, query(&other)).code(), "BAD_CURSOR");
     }
 }
+
+/// Regression: a page adds `key` to the plan, which pushed a plan at a limit beyond it.
+#[actix_web::test]
+async fn a_plan_at_its_limits_can_be_paged() {
+    let gateway = indexed(Config::default(), (0..3).map(|n| json!({ "n": n }))).await;
+    let columns = |count: usize| Vec::from_iter((0..count).map(|i| format!("json.n + {i}")));
+    let longest = format!("'{}' != ''", "x".repeat((16 << 10) - 8));
+    for mut body in [
+        json!({ "select": columns(64) }),
+        json!({ "select": columns(64), "order_by": columns(64) }),
+        json!({ "where": longest }),
+    ] {
+        let whole = explained(&gateway, &body).await;
+        body["page_size"] = json!(2);
+        let first = explained(&gateway, &body).await;
+        body["cursor"] = first["next_cursor"].clone();
+        let second = explained(&gateway, &body).await;
+        assert_eq!([rows(&first), rows(&second)].concat(), rows(&whole));
+    }
+    let too_wide = json!({ "select": columns(65), "page_size": 2 });
+    assert_eq!(gateway.send("", "POST /v1/query", too_wide).await.code(), "PLAN_INVALID");
+}

@@ -3,7 +3,7 @@ use super::KvService;
 use crate::kv_service::{CallOptions, Lease, LeaseRounds, Revoked, ServiceError};
 use crate::leases::Missing;
 use troupe_types::access::{Level, Need};
-use troupe_types::{Key, KeyRange, Timestamp};
+use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 impl KvService {
     /// Grants a lease that expires after `ttl_ms` without a keepalive.
@@ -72,6 +72,30 @@ impl KvService {
             .map_err(|error| options.caller.censor(error))?;
         leases.retain(|lease| lease.is_for(&options.caller));
         Ok((leases, rest))
+    }
+
+    /// Looks for the lease of the stored key `key` among up to `limit` live leases, because a row does not
+    /// name its lease. Also returns the range left to search. Pass `None` for the first page.
+    ///
+    /// # Errors
+    /// `FORBIDDEN` if the lease belongs to another user.
+    pub async fn lease_of_key(
+        &self,
+        key: &Key,
+        (range, limit): (Option<KeyRange>, u32),
+        options: &CallOptions,
+    ) -> Result<(Option<Lease>, Option<KeyRange>), ServiceError> {
+        let caller = &options.caller;
+        caller.check(Need::Key(Level::Write, key))?;
+        let censor = |error| caller.censor(error);
+        let (leases, rest) = self.leases.list(range, limit, options).await.map_err(censor)?;
+        match self.leases.find_bound(key, leases, options).await.map_err(censor)? {
+            None => Ok((None, rest)),
+            Some(lease) if lease.is_for(caller) => Ok((Some(lease), None)),
+            Some(_) => {
+                Err(ServiceError::new(Code::Forbidden, "the key's lease belongs to another user"))
+            }
+        }
     }
 
     /// Scans up to `limit` bindings of a lease. Returns the keys that are still bound and the range
