@@ -1,9 +1,8 @@
 // Gets data from the node: live topics through the worker's stream, and single requests.
-import { useEffect, useRef, useState } from "./vendor/hooks.js";
+import { useEffect, useState } from "./vendor/hooks.js";
 import { authorization, token } from "./token.js";
 
 const RENEW_MS = 5000;
-const HISTORY = 120;
 
 // Only tabs with the same token share a worker.
 const port = window.SharedWorker ? new SharedWorker("worker.js", { name: token.slice(0, 15) }).port : new Worker("worker.js");
@@ -129,9 +128,28 @@ export function useFetch(path, version) {
   return state.path === path ? state : {};
 }
 
-/** Returns the recent values of `value`, oldest first. */
-export function useHistory(value) {
-  const history = useRef([]);
-  if (value && history.current.at(-1) !== value) history.current = [...history.current.slice(1 - HISTORY), value];
-  return history.current;
+/**
+ * Like `useFetch`, but also gets `path` again `millis` after each response, while the page is visible and
+ * not held. Data stays while the node fails to respond. It stops after a refusal, which would fill the audit log.
+ */
+export function usePoll(path, millis, version = undefined) {
+  const [state, setState] = useState({});
+  useEffect(() => {
+    let [isWanted, timer] = [Boolean(path)];
+    const poll = async () => {
+      const reply = await send({ path });
+      if (!isWanted) return;
+      if (reply.status === 401) setConnection({ refusal: reply.problem });
+      const isRefused = [401, 403].includes(reply.status);
+      setState((last) => ({ path, data: last.path === path && !isRefused ? last.data : undefined, ...reply }));
+      if (!isRefused) wait();
+    };
+    const wait = () => (timer = setTimeout(() => (document.hidden || connection.isHeld ? wait() : poll()), millis));
+    if (isWanted) poll();
+    return () => {
+      isWanted = false;
+      clearTimeout(timer);
+    };
+  }, [path, millis, version]);
+  return state.path === path ? state : {};
 }

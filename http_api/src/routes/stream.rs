@@ -48,9 +48,9 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     params: &[query(
         "topics",
         ParamType::Text,
-        "Up to 24 paths below `/v1/` with their parameters, separated by commas: `nodes`, `requests`, `log`, \
-         `actors/{id}`, `cluster`, `stores`, `regions`, `regions/hot`, `regions/history`, `regions/{id}`, \
-         `heatmap`, `operators`, `schedulers`, `placement/rules`, `txns` or `deadlocks`.",
+        "Up to 24 paths below `/v1/` with their parameters, separated by commas: `nodes`, `nodes/history`, \
+         `requests`, `log`, `actors/{id}`, `cluster`, `stores`, `regions`, `regions/hot`, `regions/history`, `regions/{id}`, \
+         `problems`, `old-locks`, `heatmap`, `operators`, `schedulers`, `placement/rules`, `txns` or `deadlocks`.",
     )],
     replies: &[Reply {
         status: 200,
@@ -69,10 +69,13 @@ pub(crate) type Handler = fn(Call, u64) -> LocalBoxFuture<'static, HandlerResult
 /// The path of each topic, the seconds between two requests, and the handler.
 pub(crate) const TOPICS: &[(&str, u64, Handler)] = &[
     ("nodes", 1, |call, _| live::nodes(call).boxed_local()),
+    ("nodes/history", 5, |call, _| super::node_history::history(call).boxed_local()),
     ("requests", 2, |call, _| live::requests(call).boxed_local()),
     ("log", 1, |call, _| live::log(call).boxed_local()),
     ("actors/{id}", 1, |call, id| node::show(call, id).boxed_local()),
     ("cluster", 2, |call, _| cluster::cluster(call).boxed_local()),
+    ("problems", 2, |call, _| super::problems::list(call).boxed_local()),
+    ("old-locks", 3, |call, _| super::problems::old_locks(call).boxed_local()),
     ("stores", 2, |call, _| cluster::stores(call).boxed_local()),
     ("regions", 3, |call, _| regions::list(call).boxed_local()),
     ("regions/hot", 3, |call, _| regions::hot(call).boxed_local()),

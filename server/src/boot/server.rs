@@ -55,6 +55,7 @@ pub struct Server {
     tikv_ports: Rc<RefCell<TikvPorts>>,
     gateway: Arc<Gateway>,
     settings: ChildHandle,
+    history: ChildHandle,
     job_runner: Arbiter,
     search: actix_rt::task::JoinHandle<()>,
 }
@@ -147,6 +148,7 @@ impl Server {
         Ok(Self {
             guarded: guarded.patrol(&node),
             settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
+            history: usage::start_history(&node.env),
             tikv_ports,
             node,
             progress,
@@ -162,6 +164,7 @@ impl Server {
     pub async fn stop(self, timeout: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
         self.settings.stop();
+        self.history.stop();
         self.job_runner.stop();
         self.search.abort();
         // First, because the last requests may need replicas that only this node has.

@@ -1,6 +1,9 @@
-//! Measures how busy this process's threads are, so that Regions split for load only when it helps.
+//! Measures what this process uses: how busy its threads are, so that Regions split for load only when it
+//! helps, and its CPU time and memory, for the node's history.
 use super::sizing;
-use crate::sys::resources::Resources;
+use crate::node::ROOT;
+use crate::sys::resources::{self, Resources};
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,6 +11,8 @@ use std::time::Duration;
 use troupe_actors::node::SharedDirectory;
 use troupe_actors::replica::split_check::{Gauge, Usage};
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::observe::history::{self, Capacity};
+use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_config::Config;
 
 /// The unit of CPU time in `/proc`, which Linux fixes.
@@ -30,6 +35,20 @@ pub(super) fn gauge(env: &Env, config: &Config, directory: &SharedDirectory) -> 
         let node_percent = (total as f64 / cores) as u64;
         Usage { thread_percent, node_percent, actor_threads, stores: directory.load().stores.len() }
     }))
+}
+
+/// Starts the actor that keeps the node's history.
+pub(super) fn start_history(env: &Env) -> ChildHandle {
+    let Resources { cores, memory } = Resources::of_this_process();
+    let capacity =
+        Capacity { millicores: (cores * 1000.0) as u64, memory_bytes: memory.map(|it| it.total) };
+    history::start(env, ROOT, capacity, cpu_and_memory)
+}
+
+fn cpu_and_memory() -> (Duration, u64) {
+    let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    (cpu, resources::field(&status, "VmRSS:").unwrap_or(0) << 10)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -50,7 +50,8 @@ fn number(text: &str) -> Option<u64> {
     text.split_whitespace().next()?.parse().ok()
 }
 
-fn field(text: &str, name: &str) -> Option<u64> {
+/// Returns the number on the line that starts with `name`.
+pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| number(line.strip_prefix(name)?))
 }
 

@@ -36,9 +36,15 @@ impl Histogram {
     /// Counts one duration.
     #[inline]
     pub fn record(&self, took: Duration) {
+        self.record_many(1, took);
+    }
+
+    /// Counts the same duration `times` times.
+    #[inline]
+    pub fn record_many(&self, times: u64, took: Duration) {
         let us = micros(took);
-        self.buckets[bucket_of(us)].fetch_add(1, Relaxed);
-        self.sum_us.fetch_add(us, Relaxed);
+        self.buckets[bucket_of(us)].fetch_add(times, Relaxed);
+        self.sum_us.fetch_add(us.saturating_mul(times), Relaxed);
     }
 
     /// Returns everything counted so far.
@@ -59,7 +65,11 @@ pub struct Counts {
 impl Counts {
     fn combine(&self, other: &Self, both: fn(u64, u64) -> u64) -> Self {
         let at = |counts: &Self, bucket: usize| counts.buckets.get(bucket).copied().unwrap_or(0);
-        let buckets = (0..BUCKETS).map(|bucket| both(at(self, bucket), at(other, bucket)));
+        let combined = |bucket| both(at(self, bucket), at(other, bucket));
+        // A node's history keeps thousands of these, so the empty buckets at the end are left out.
+        let longer = self.buckets.len().max(other.buckets.len()).min(BUCKETS);
+        let len = (0..longer).rposition(|bucket| combined(bucket) > 0).map_or(0, |last| last + 1);
+        let buckets = (0..len).map(combined);
         Self { buckets: buckets.collect(), sum_us: both(self.sum_us, other.sum_us) }
     }
 

@@ -30,3 +30,9 @@ fn the_main_thread_of_this_process_is_found() {
     let threads = read(Path::new("/proc/self/task"));
     assert!(threads.contains_key(&std::process::id().into()), "{threads:?}");
 }
+
+#[test]
+fn this_process_has_used_cpu_time_and_memory() {
+    let (cpu, memory_bytes) = cpu_and_memory();
+    assert!(!cpu.is_zero() && memory_bytes > 1 << 20, "{cpu:?}, {memory_bytes}");
+}
