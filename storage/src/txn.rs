@@ -15,6 +15,7 @@
 //! | file | subject |
 //! |---|---|
 //! | `prewrite`, `judge` | phase one: checks each key, then writes all of them in one commit mode |
+//! | `formulas` | works out the values of a prewrite that adds or has conditions |
 //! | `commit`, `rollback`, `resolve` | releasing locks |
 //! | `status`, `secondaries` | determining a transaction's outcome; heartbeats |
 //! | `pessimistic` | locks acquired before the prewrite |
@@ -36,6 +37,7 @@ mod account;
 mod commit;
 mod draft;
 mod flush;
+mod formulas;
 mod ingest;
 mod judge;
 mod lock_first;
@@ -114,6 +116,9 @@ fn decide(
     draft: &mut Draft,
 ) -> Result<Outcome, Stop> {
     let reply = match command {
+        TxnCommand::Prewrite(request) if request.has_formulas() => {
+            formulas::prewrite(request, context, draft)
+        }
         TxnCommand::Prewrite(request) => prewrite::prewrite(request, context, draft),
         TxnCommand::Commit { keys, start_ts, commit_ts } => {
             commit::commit(keys, (*start_ts, *commit_ts), context, draft)

@@ -10,6 +10,7 @@
 //! | this one | mutations, lock descriptions, rows, history |
 //! | [`command`] | the commands and their replies |
 //! | [`error`] | why a command was rejected |
+//! | [`eval`], [`formula`] | conditions and sums, and the form in which a leader evaluates them |
 //! | [`deadlock`] | lock waits and deadlock detection |
 //! | `hints` | a TiKV client's preferences for a command |
 //! | [`gc`] | safe points |
@@ -35,6 +36,8 @@ use serde::{Deserialize, Serialize};
 pub mod command;
 pub mod deadlock;
 pub mod error;
+pub mod eval;
+pub mod formula;
 pub mod gc;
 mod hints;
 pub mod patch;
@@ -67,6 +70,42 @@ pub enum MutationOp {
     CheckNotExists,
     /// Like `Lock`, but other transactions may lock the key in the same way.
     SharedLock,
+    /// Read the key, and work out the change from its value. Only for the prewrite of an optimistic
+    /// transaction. Needs [`crate::version::Feature::Formulas`].
+    Formula(Box<formula::Formula>),
+}
+
+impl MutationOp {
+    /// Returns whether it stores or removes a value.
+    #[must_use]
+    pub const fn is_change(&self) -> bool {
+        match self {
+            Self::Put { .. } | Self::Insert { .. } | Self::Delete => true,
+            Self::Formula(formula) => !matches!(formula.effect, formula::Effect::Keep),
+            Self::Lock | Self::SharedLock | Self::CheckNotExists => false,
+        }
+    }
+
+    /// Returns whether it fails if the key exists.
+    #[must_use]
+    pub const fn requires_absence(&self) -> bool {
+        match self {
+            Self::Insert { .. } | Self::CheckNotExists => true,
+            Self::Put { .. } | Self::Delete | Self::Lock | Self::SharedLock | Self::Formula(_) => {
+                false
+            }
+        }
+    }
+
+    /// Returns the length of the value, or 0 if there is none.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        match self {
+            Self::Put { value, .. } | Self::Insert { value, .. } => value.len(),
+            Self::Formula(formula) => formula.value_bytes(),
+            Self::Delete | Self::Lock | Self::SharedLock | Self::CheckNotExists => 0,
+        }
+    }
 }
 
 /// The sender's assertion about whether a key existed before the transaction.

@@ -48,19 +48,34 @@ pub(super) fn prewrite(
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Decision {
-    let judge = Judge {
+    let decision = lock_or_commit(&judge_for(request, context), request, draft);
+    unless_finished(request, context, decision)
+}
+
+fn judge_for<'a>(request: &'a Prewrite, context: &'a TxnContext<'a>) -> Judge<'a> {
+    Judge {
         context,
         start_ts: request.start_ts,
         for_update_ts: request.for_update_ts,
         primary: &request.primary,
         generation: 0,
-    };
-    let decision = lock_or_commit(&judge, request, draft);
-    let has_failed = matches!(decision, Ok(TxnReply::Blocked(_)) | Err(Stop::Rejected(_)));
+    }
+}
+
+/// Returns `decision`, unless it is a failure and the transaction has already finished.
+pub(super) fn unless_finished(
+    request: &Prewrite,
+    context: &TxnContext<'_>,
+    decision: Decision,
+) -> Decision {
+    let has_failed = matches!(
+        decision,
+        Ok(TxnReply::Blocked(_) | TxnReply::Declined(_)) | Err(Stop::Rejected(_))
+    );
     if !has_failed || planted!(CommitOverlooked) {
         return decision;
     }
-    match judge.committed_at(&request.mutations)? {
+    match judge_for(request, context).committed_at(&request.mutations)? {
         Some(commit_ts) => Ok(committed(request, commit_ts)),
         None => decision,
     }
@@ -267,6 +282,7 @@ pub(super) fn content(op: &MutationOp) -> (LockKind, Option<&Bytes>, Option<Unix
         MutationOp::Lock | MutationOp::SharedLock | MutationOp::CheckNotExists => {
             (LockKind::Lock, None, None)
         }
+        MutationOp::Formula(_) => unreachable!("invariant: `formulas` has replaced every formula"),
     }
 }
 

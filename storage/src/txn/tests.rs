@@ -14,6 +14,7 @@ use troupe_types::txn::{
 
 mod collect;
 mod flush;
+mod formulas;
 mod lock_first;
 mod model;
 mod repeated;

@@ -47,6 +47,9 @@ use troupe_types::{Key, RegionError, StoreId, Timestamp, TraceTags, WriteCommand
 
 mod ingest;
 mod rationed;
+mod shared;
+
+pub(super) use shared::BatchSnapshot;
 
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
@@ -97,6 +100,7 @@ impl Drop for Publication {
 }
 
 /// The replica, tenure and snapshot that a command executes on.
+#[derive(Clone)]
 struct LeaderSnapshot {
     handle: PeerHandle,
     tenure: Tenure,
@@ -139,21 +143,32 @@ impl From<RegionError> for Refusal {
 impl Executor {
     /// Executes `jobs` sequentially.
     pub fn run(self: &Arc<Self>, jobs: Vec<Job>) {
+        let mut shared = BatchSnapshot::default();
         for job in jobs {
-            self.run_within(job, Reach::Disk);
+            self.run_within(job, Reach::Disk, &mut shared);
         }
     }
 
     /// Executes `job` on a thread that must not block. Returns it, without any effect, if it needs the disk
     /// or large values.
-    pub(super) fn run_in_memory(self: &Arc<Self>, job: Job) -> Option<Job> {
-        self.run_within(job, Reach::Memory)
+    pub(super) fn run_in_memory(
+        self: &Arc<Self>,
+        job: Job,
+        shared: &mut BatchSnapshot,
+    ) -> Option<Job> {
+        self.run_within(job, Reach::Memory, shared)
     }
 
-    fn run_within(self: &Arc<Self>, job: Job, reach: Reach) -> Option<Job> {
+    fn run_within(
+        self: &Arc<Self>,
+        job: Job,
+        reach: Reach,
+        shared: &mut BatchSnapshot,
+    ) -> Option<Job> {
         let current = job.task.waiter.current.clone();
         let conclude = |job, attempt| self.conclude(job, attempt);
-        trace::with(current, || self.run_one(job, |this, job| this.attempt(job, reach), conclude))
+        let attempt = |this: &Self, job: &Job| this.attempt(job, reach, shared);
+        trace::with(current, || self.run_one(job, attempt, conclude))
     }
 
     /// Returns the job only after [`Refusal::NotInMemory`].
@@ -214,7 +229,12 @@ impl Executor {
         reply.send(answer);
     }
 
-    fn attempt(&self, job: &Job, reach: Reach) -> Result<Attempt, Refusal> {
+    fn attempt(
+        &self,
+        job: &Job,
+        reach: Reach,
+        shared: &mut BatchSnapshot,
+    ) -> Result<Attempt, Refusal> {
         let Task { command, target, .. } = &job.task;
         let handle = self.router.get(target.region);
         let handle = handle
@@ -228,7 +248,7 @@ impl Executor {
         let publication = self.publish_provisional(command);
         // This must come after publishing; see `concurrency.rs`.
         let max_ts = self.concurrency.max_ts();
-        let leader = self.snapshot(handle, tenure)?;
+        let leader = shared.get(self, handle, tenure)?;
         let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
         let in_memory = (reach == Reach::Memory).then(|| leader.snapshot.in_memory()).flatten();
@@ -495,7 +515,9 @@ fn chooses_commit_ts(command: &TxnCommand) -> bool {
 /// Returns locks that block every reader at or above `start_ts`, until `min_commit_ts` is known.
 fn provisional(prewrite: &Prewrite) -> Vec<LockInfo> {
     let kind = |op: &MutationOp| match op {
-        MutationOp::Put { .. } | MutationOp::Insert { .. } => LockKind::Put,
+        MutationOp::Put { .. } | MutationOp::Insert { .. } | MutationOp::Formula(_) => {
+            LockKind::Put
+        }
         MutationOp::Delete => LockKind::Delete,
         MutationOp::Lock | MutationOp::SharedLock | MutationOp::CheckNotExists => LockKind::Lock,
     };

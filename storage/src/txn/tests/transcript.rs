@@ -79,6 +79,8 @@ fn reply(reply: &TxnReply) -> String {
             let min_commit = field("min_commit", *min_commit_ts);
             format!("ok{min_commit}{}", field("committed", *one_pc_commit_ts))
         }
+        TxnReply::Evaluated { sums, .. } => format!("ok sums={}", sums.len()),
+        TxnReply::Declined(why) => format!("declined: {why:?}"),
         TxnReply::Blocked(locks) => format!("blocked by {}", join(locks, holder, ", ")),
         TxnReply::Locked(keys) => format!("ok{}", join(keys, locked_value, "")),
         TxnReply::Ingested { deferred, .. } => format!("ok deferred={deferred:?}"),

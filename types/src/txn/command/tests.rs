@@ -1,6 +1,8 @@
 //! Tests which commands a Store accepts when low on disk space.
 use super::*;
+use crate::key::{COORDINATOR_KEYSPACE, txn_key};
 use crate::txn::{Assertion, PessimisticAction};
+use bytes::Bytes;
 
 fn flush(op: MutationOp) -> TxnCommand {
     flush_at("k".into(), op)

@@ -3,6 +3,7 @@ mod codes;
 mod commits;
 mod contention;
 mod crashes;
+mod formulas;
 mod gateway;
 mod gc;
 mod idempotency;

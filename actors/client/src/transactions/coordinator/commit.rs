@@ -24,18 +24,21 @@
 use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::core::plan::{Plan, Protocol};
+use super::formulas::Findings;
 use super::heartbeat::HeartbeatTarget;
 use super::pessimistic::reserve_for_locks;
 use super::prewrite::{CommitContext, Prewritten};
 use super::transaction::Transaction;
+use crate::queries::indexes::CatalogCopy;
 use crate::routing::Causes;
 use crate::transactions::resolver::committed_at;
 use crate::{CallOptions, ServiceError};
+use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::session::CommittedBy;
-use troupe_types::txn::{TxnCommand, TxnError};
+use troupe_types::txn::{Mutation, TxnCommand, TxnError};
 use troupe_types::{Code, Key, Timestamp};
 
 /// The outcome of a transaction, and the cleanup that it needs.
@@ -49,6 +52,18 @@ pub(crate) struct Finished<T = Committed> {
 pub(crate) struct Committed {
     pub(crate) commit_ts: Timestamp,
     pub(crate) by: CommittedBy,
+}
+
+/// Everything that a commit writes.
+pub(super) struct Writes<'a> {
+    /// In key order, and not empty.
+    pub(super) mutations: Vec<Mutation>,
+    /// The catalog that the index entries follow.
+    pub(super) indexes: Arc<CatalogCopy>,
+    /// Present if there are formulas among the mutations.
+    pub(super) findings: Option<&'a Mutex<Findings>>,
+    /// Whether reads must be checked again at the commit timestamp.
+    pub(super) must_validate: bool,
 }
 
 /// Time allowed for making a failure final before it is reported to the client.
@@ -87,14 +102,27 @@ impl Coordinator {
             Ok(indexes) => indexes,
             Err(error) => return without_prewrite(Err(error)),
         };
+        let must_validate = txn.needs_validation() && !locks_reads;
+        let writes = Writes { mutations, indexes, findings: None, must_validate };
+        self.commit_writes(txn, writes, now, options).await
+    }
+
+    /// Commits `writes` above `now`, the transaction's latest timestamp.
+    pub(super) async fn commit_writes(
+        self: &Arc<Self>,
+        txn: &Transaction,
+        Writes { mutations, indexes, findings, must_validate }: Writes<'_>,
+        now: Timestamp,
+        options: &CallOptions,
+    ) -> Finished {
         let plan = Plan::new(mutations, txn.primary.clone()).expect("invariant: there are writes");
         if let Err(error) = reserve_for_locks(&plan.primary, plan.mutations.len(), options) {
-            return without_prewrite(Err(error));
+            return Finished { outcome: Err(error), cleanup: Cleanup::all_locks(txn) };
         }
         let min_commit_ts = now.max(indexes.catalog.floor).next();
-        let context = CommitContext { txn, plan: &plan, indexes: &indexes, min_commit_ts };
+        let context =
+            CommitContext { txn, plan: &plan, indexes: &indexes, findings, min_commit_ts };
         let heartbeat = HeartbeatTarget::new(txn, plan.primary.clone(), plan.ttl_ms());
-        let must_validate = txn.needs_validation() && !locks_reads;
         let commit = pin!(self.commit_plan(context, must_validate, options));
         self.with_heartbeats(heartbeat, commit).await
     }
@@ -172,7 +200,7 @@ impl Coordinator {
                 let mut keys = may_be_locked;
                 keys.extend(txn.may_be_locked.iter().cloned());
                 // A late duplicate of the prewrite must not commit a transaction reported as failed.
-                if commits_alone && gave_up_on_lock(txn, &error) {
+                if commits_alone && gave_up_on_lock(context, &error) {
                     let short = self.client.with_timeout(SETTLE_TIME, options);
                     match self.resolver.force_outcome(&plan.primary, start_ts, &short).await {
                         Ok(Timestamp::ZERO) => {}
@@ -295,6 +323,9 @@ fn committed_alone(plan: &Plan, start_ts: Timestamp, commit_ts: Timestamp) -> Fi
 }
 
 /// Returns whether a prewrite gave up waiting for locks, which a late duplicate might find gone.
-fn gave_up_on_lock(txn: &Transaction, error: &ServiceError) -> bool {
-    txn.lock_wait_ms() > 0 && matches!(error.txn.as_deref(), Some(TxnError::Locked(_)))
+fn gave_up_on_lock(context: CommitContext<'_>, error: &ServiceError) -> bool {
+    let has_waited = context.txn.lock_wait_ms() > 0;
+    // A request with formulas runs again even if it does not wait.
+    (has_waited || context.findings.is_some())
+        && matches!(error.txn.as_deref(), Some(TxnError::Locked(_)))
 }

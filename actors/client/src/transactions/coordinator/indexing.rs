@@ -37,7 +37,7 @@ pub(crate) fn settings_for_entries() -> TxnSettings {
 
 impl Transaction {
     /// Returns the indexes whose entries the transaction may have to change.
-    fn indexes<'a>(&self, copy: &'a CatalogCopy) -> impl Iterator<Item = &'a Index> {
+    pub(super) fn indexes<'a>(&self, copy: &'a CatalogCopy) -> impl Iterator<Item = &'a Index> {
         let maintained = copy.catalog.indexes.iter().filter(|it| it.state.upkeep() != Upkeep::None);
         maintained.filter(|it| {
             self.fills == Some(it.id) || self.buffer.written_in(it.documents()).next().is_some()

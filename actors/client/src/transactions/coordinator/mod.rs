@@ -7,7 +7,7 @@
 //! ```
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure logic: write buffer, read set, conditions, commit plans |
+//! | [`core`] | pure logic: write buffer, read set, commit plans |
 //! | `transaction` | a transaction's state between its steps |
 //! | `steps` | runs the steps |
 //! | `patch` | changes and tests the fields of documents |
@@ -19,12 +19,14 @@
 //! | `serializable` | read validation |
 //! | `cleanup` | commits or rolls back the remaining locks after the response |
 //! | `one_shot`, `retry_queue` | one-shot transactions and their retries |
+//! | `formulas` | commits sums and conditions without reading first |
 //! | `idempotency` | transactions that commit at most once |
 //! | `session`, `session_record` | interactive transactions, driven by `crate::txn_session` |
 mod bindings;
 mod cleanup;
 mod commit;
 pub(crate) mod core;
+mod formulas;
 mod heartbeat;
 mod idempotency;
 mod indexing;

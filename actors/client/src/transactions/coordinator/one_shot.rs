@@ -2,7 +2,7 @@
 use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::commit::{Committed, Finished, outcome_unknown};
-use super::core::eval;
+use super::formulas::Tried;
 use super::idempotency::{
     RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, record_key, still_running,
     store_record,
@@ -18,11 +18,11 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use troupe_types::txn::TxnError;
 use troupe_types::txn::session::{
     CommittedBy, Condition, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode,
     TxnOp, TxnOpResult,
 };
+use troupe_types::txn::{TxnError, eval};
 use troupe_types::{Code, Key, Moment, Timestamp};
 
 /// Caps the backoff of the transaction that holds the turn at 4 ms (1 ms, doubled this many times).
@@ -67,7 +67,8 @@ impl Coordinator {
         self.run_one_shot_if(request, |_| true, options).await
     }
 
-    /// Like [`Self::run_one_shot`], but rolls back unless `commits` accepts the results.
+    /// Like [`Self::run_one_shot`], but rolls back unless `commits` accepts the results. This is for
+    /// takes: a request that only adds, puts and deletes may commit before its results are known.
     pub(super) async fn run_one_shot_if(
         self: &Arc<Self>,
         mut request: OneShot,
@@ -213,20 +214,26 @@ impl Coordinator {
         work.await
     }
 
+    /// Starts a transaction with a new snapshot.
+    async fn new_transaction(
+        &self,
+        attempt: &Attempt<'_>,
+        options: &CallOptions,
+    ) -> Result<Transaction, ServiceError> {
+        let began = self.client.now();
+        let start_ts = self.oracle.timestamp(options).await?;
+        let mut txn = Transaction::new(attempt.request.settings, start_ts, began);
+        (txn.caller, txn.turn) = (Some(attempt.caller.clone()), attempt.turn.clone());
+        txn.request_bytes = attempt.request.approximate_bytes();
+        Ok(txn)
+    }
+
     async fn run_attempt(
         self: &Arc<Self>,
         attempt: Attempt<'_>,
         options: &CallOptions,
     ) -> Finished<Outcome> {
         let request = attempt.request;
-        let began = self.client.now();
-        let start_ts = match self.oracle.timestamp(options).await {
-            Ok(start_ts) => start_ts,
-            Err(error) => return Finished { outcome: Err(error), cleanup: Cleanup::Nothing },
-        };
-        let mut txn = Transaction::new(request.settings, start_ts, began);
-        (txn.caller, txn.turn) = (Some(attempt.caller.clone()), attempt.turn.clone());
-        txn.request_bytes = request.approximate_bytes();
         let response = |(succeeded, results), commit_ts, by: Option<CommittedBy>| OneShotOutcome {
             succeeded,
             commit_ts,
@@ -235,6 +242,26 @@ impl Coordinator {
             repeated: by.is_none(),
             committed_by: by.unwrap_or_default(),
         };
+        let mut uses_formulas = self.should_use_formulas(request, attempt.number);
+        let mut txn = loop {
+            let txn = match self.new_transaction(&attempt, options).await {
+                Ok(txn) => txn,
+                Err(error) => return Finished { outcome: Err(error), cleanup: Cleanup::Nothing },
+            };
+            if !uses_formulas {
+                break txn;
+            }
+            match Box::pin(self.try_formulas(&txn, request, options)).await {
+                Tried::Finished(Finished { outcome, cleanup }) => {
+                    let outcome = outcome.map(|(done, Committed { commit_ts, by })| {
+                        Ok(response(done, commit_ts, Some(by)))
+                    });
+                    return Finished { outcome, cleanup };
+                }
+                Tried::NotSent => break txn,
+                Tried::RolledBack => uses_formulas = false,
+            }
+        };
         match self.run_request(&mut txn, &attempt, options).await {
             Err(error) => Finished { outcome: Err(error), cleanup: Cleanup::all_locks(&txn) },
             Ok(Execution::Replayed(stored, commit_ts)) => {
@@ -242,7 +269,7 @@ impl Coordinator {
                 Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
             }
             Ok(Execution::Fresh(Ok(done))) if !(attempt.commits)(&done.1) => {
-                let outcome = Ok(Ok(response(done, start_ts, Some(CommittedBy::Nothing))));
+                let outcome = Ok(Ok(response(done, txn.start_ts, Some(CommittedBy::Nothing))));
                 Finished { outcome, cleanup: Cleanup::all_locks(&txn) }
             }
             Ok(Execution::Fresh(stored)) => {
@@ -301,7 +328,7 @@ impl Coordinator {
         Ok(Execution::Fresh(stored))
     }
 
-    async fn run_branches(
+    pub(super) async fn run_branches(
         &self,
         txn: &mut Transaction,
         request: &OneShot,

@@ -2,6 +2,7 @@
 use super::Coordinator;
 use super::core::plan;
 use super::core::plan::{Plan, Protocol};
+use super::formulas::Findings;
 use super::session_record::is_session_key;
 use super::transaction::Transaction;
 use crate::queries::indexes::CatalogCopy;
@@ -10,16 +11,20 @@ use crate::transactions::resolver::{lock_backoff, or_locked};
 use crate::{CallOptions, ServiceError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 use troupe_types::pd::indexes::{is_claim, is_entry};
 use troupe_types::txn::{
     CheckTxnStatus, LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply, TxnStatus,
 };
-use troupe_types::{Key, Moment, Timestamp};
+use troupe_types::{Code, Key, Moment, Timestamp};
 
 /// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
 const MAX_UNSYNCED_REJECTIONS: u32 = 6;
+/// Number of times that a prewrite with formulas waits for a lock. That outlasts a commit in progress.
+/// A longer wait is left to the ordinary steps, since a false condition would not have to wait at all.
+const MAX_FORMULA_WAITS: u32 = 3;
 
 /// The outcome of phase one.
 #[derive(Debug)]
@@ -91,10 +96,18 @@ pub(super) struct CommitContext<'a> {
     pub(super) plan: &'a Plan,
     /// The catalog that the plan's index entries follow.
     pub(super) indexes: &'a CatalogCopy,
+    /// Present if the plan has formulas.
+    pub(super) findings: Option<&'a Mutex<Findings>>,
     pub(super) min_commit_ts: Timestamp,
 }
 
 impl CommitContext<'_> {
+    fn record(&self, finding: impl FnOnce(&mut Findings)) {
+        if let Some(findings) = self.findings {
+            finding(&mut findings.lock());
+        }
+    }
+
     /// Returns the latest commit timestamp that a Region may choose. A later one needs checks.
     fn max_commit_ts(&self) -> Timestamp {
         match self.txn.reads.last_ts_before_expiry() {
@@ -271,6 +284,21 @@ impl Coordinator {
                 }))) => {
                     return (batch, BatchOutcome::Done { min_commit_ts, one_pc: one_pc_commit_ts });
                 }
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Evaluated {
+                    min_commit_ts,
+                    one_pc_commit_ts,
+                    sums,
+                }))) => {
+                    shared.record(|findings| findings.sums.extend(sums));
+                    return (batch, BatchOutcome::Done { min_commit_ts, one_pc: one_pc_commit_ts });
+                }
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Declined(why)))) => {
+                    shared.record(|findings| findings.declined = Some(why));
+                    let detail =
+                        "the transaction was rolled back to read its keys; retry the request";
+                    let error = ServiceError::new(Code::TxnRolledBack, detail);
+                    return (batch, BatchOutcome::Failed(error));
+                }
                 Ok(CommandOutcome::Answer(Ok(TxnReply::Blocked(locks)))) => locks,
                 Ok(CommandOutcome::Answer(Err(TxnError::Locked(lock)))) => vec![*lock],
                 Ok(CommandOutcome::Answer(Ok(other))) => {
@@ -333,7 +361,8 @@ impl Coordinator {
         let now = self.client.now();
         let is_late =
             now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= options.deadline;
-        if is_late || txn.is_abandoned() {
+        let should_read = shared.findings.is_some() && waits >= MAX_FORMULA_WAITS;
+        if is_late || should_read || txn.is_abandoned() {
             let error = TxnError::Locked(Box::new(alive.clone()));
             return Err(ServiceError::from(error));
         }

@@ -26,6 +26,12 @@ impl RetryQueues {
         turn
     }
 
+    /// Returns whether a turn is held or awaited on any of `keys`.
+    pub(super) fn has_any<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
+        let queues = self.0.lock();
+        keys.any(|key| queues.contains_key(key))
+    }
+
     /// Returns the number of keys that have a queue.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {

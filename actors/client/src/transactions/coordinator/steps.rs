@@ -10,7 +10,6 @@
 use super::Coordinator;
 use super::bindings::binding_of;
 use super::core::buffer::Occupied;
-use super::core::eval;
 use super::core::read_set::{RangeRead, versions};
 use super::patch::ParseBudget;
 use super::transaction::{Prefetched, Transaction};
@@ -18,7 +17,7 @@ use crate::{CallOptions, ScanOptions, ServiceError};
 use std::collections::BTreeMap;
 use troupe_types::key::successor;
 use troupe_types::txn::session::{Condition, TxnCompare, TxnOp, TxnOpResult};
-use troupe_types::txn::{TxnError, TxnRow};
+use troupe_types::txn::{TxnError, TxnRow, eval};
 use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 
 /// Maximum total size of the rows returned by one scan.

@@ -331,6 +331,8 @@ fn expect_done(reply: TxnReply) -> Result<(), ServiceError> {
         | TxnReply::Locked(_)
         | TxnReply::Alive { .. }
         | TxnReply::Ingested { .. }
+        | TxnReply::Evaluated { .. }
+        | TxnReply::Declined(_)
         | TxnReply::Status(_)
         | TxnReply::Secondaries { .. }) => Err(ServiceError::unexpected(&other)),
     }

@@ -1,6 +1,5 @@
 //! Table-driven tests of the pure logic of the coordinator and the lock resolver.
 use crate::transactions::coordinator::core::buffer::{Occupied, WriteBuffer};
-use crate::transactions::coordinator::core::eval::{holds, sum};
 use crate::transactions::coordinator::core::lock_wait::LockWaitBudget;
 use crate::transactions::coordinator::core::plan::{Plan, ttl_ms, wait_limit_ms};
 use crate::transactions::coordinator::core::read_set::{RangeRead, ReadSet, SnapshotReads};
@@ -10,6 +9,7 @@ use crate::transactions::resolver::core::outcome::{
 use bytes::Bytes;
 use std::time::Duration;
 use troupe_types::txn::command::StatusAction;
+use troupe_types::txn::eval::{holds, sum};
 use troupe_types::txn::session::{Comparison, Condition};
 use troupe_types::txn::{Assertion, LockInfo, LockKind, MutationOp, TxnCommand, TxnRow, TxnStatus};
 use troupe_types::{Key, KeyRange, Moment, Timestamp};

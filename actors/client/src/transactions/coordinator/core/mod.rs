@@ -5,14 +5,14 @@
 //! | [`buffer`] | buffered writes and read-your-writes |
 //! | [`claims`] | who owns each value of a unique index |
 //! | [`read_set`] | what a transaction has read, for validation |
-//! | [`eval`] | conditions and integer addition |
+//! | [`formulas`] | which requests the leaders can evaluate |
 //! | [`key_set`] | the keys that may be locked |
 //! | [`lock_wait`] | how long a transaction waits for locks |
 //! | [`plan`] | a commit's mutations, primary and protocol |
 pub mod buffer;
 pub mod claims;
 pub mod entries;
-pub mod eval;
+pub mod formulas;
 pub mod key_set;
 pub mod lock_wait;
 pub mod plan;

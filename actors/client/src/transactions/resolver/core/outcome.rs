@@ -175,6 +175,8 @@ pub fn secondaries_of(reply: &TxnReply) -> Option<(&[LockInfo], Timestamp)> {
         | TxnReply::Locked(_)
         | TxnReply::Alive { .. }
         | TxnReply::Ingested { .. }
+        | TxnReply::Evaluated { .. }
+        | TxnReply::Declined(_)
         | TxnReply::Status(_) => None,
     }
 }

@@ -1,9 +1,9 @@
 //! Evaluates conditions and adds decimal integers.
+use super::TxnRow;
+use super::session::{Comparison, Condition};
+use crate::ids::Timestamp;
 use bytes::Bytes;
 use std::cmp::Ordering;
-use troupe_types::Timestamp;
-use troupe_types::txn::TxnRow;
-use troupe_types::txn::session::{Comparison, Condition};
 
 /// Allows for leading zeros, but keeps a request from parsing a huge value thousands of times.
 const MAX_INTEGER_BYTES: usize = 64;
@@ -42,7 +42,7 @@ pub fn holds(condition: &Condition, row: Option<&TxnRow>) -> Result<bool, NotAnI
             let version = row.map_or(Timestamp::ZERO, |row| row.commit_ts);
             Ok(compares(version.cmp(wanted), *comparison))
         }
-        Condition::Field(..) => unreachable!("invariant: `Coordinator::field_holds` tests fields"),
+        Condition::Field(..) => unreachable!("invariant: the caller tests fields"),
     }
 }
 
