@@ -43,8 +43,9 @@ section! {
         /// Maximum size of the commands that share a Raft entry.
         batch_bytes: ByteSize = ByteSize::kib(64),
         /// In a busy Region, writes wait until the previous entry is applied and then share the next one,
-        /// unless commits take longer than this. If entries arrive less than this apart, a follower applies
-        /// about 100 ms of them together. 0s turns both off.
+        /// unless commits take longer than this. A transaction's background commit waits up to this long for
+        /// another write. If entries arrive less than this apart, a follower applies about 100 ms of them
+        /// together. 0s turns all three off.
         #[serde(with = "crate::units::duration")]
         batch_wait: Duration = Duration::from_millis(20),
         /// Maximum number of pending proposals per Region; further ones are rejected as busy.

@@ -193,10 +193,13 @@ pub(super) async fn flush(call: &RegionCall, request: FlushRequest) -> Result<Fl
 }
 
 pub(super) async fn commit(call: &RegionCall, request: CommitRequest) -> Result<CommitResponse> {
+    // The transaction has committed already, and client-go has told its caller.
+    let is_background = request.use_async_commit || request.commit_role() == CommitRole::Secondary;
+    let hints = ClientHints { is_background, ..call.hints() };
     let CommitRequest { keys, start_version, commit_version, .. } = request;
     let (start_ts, commit_ts) = (Timestamp(start_version), Timestamp(commit_version));
     let command = TxnCommand::Commit { keys: call.distinct_keys(keys)?, start_ts, commit_ts };
-    let commit_version = match call.command(command).await {
+    let commit_version = match call.service().hinted_command(command, &hints, &call.options).await {
         Ok(_) => commit_version,
         Err(error) => match error.txn.as_deref() {
             // client-go chooses a second timestamp only if it has missed the

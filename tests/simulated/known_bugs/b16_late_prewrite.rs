@@ -57,7 +57,7 @@ fn b16_duplicate_commands_are_harmless() {
         let mut turn = 0_u64;
         let verdict = under_load(seed, None, |cluster| async move {
             cluster.world.net.judge_calls(move |request| match &request.body {
-                RegionBody::Txn(_) => {
+                RegionBody::Txn(_) | RegionBody::HintedTxn(..) => {
                     turn += 1;
                     CallVerdict::Repeat(vec![turn * 7 % 50, turn * 811 % 6_000])
                 }

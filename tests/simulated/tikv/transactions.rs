@@ -431,7 +431,13 @@ fn a_second_commit_at_another_timestamp_does_not_succeed() {
         wire.prewrite_key(&key(0), &key(0), start_version).await;
         wire.commit_key(&key(0), start_version).await;
         let ((node, context), commit_version) = (wire.route(&key(0)).await, wire.now().await);
-        let again = CommitRequest { context, keys: vec![key(0)], start_version, commit_version };
+        let again = CommitRequest {
+            context,
+            keys: vec![key(0)],
+            start_version,
+            commit_version,
+            ..Default::default()
+        };
         let status = wire.call::<()>(node, "/tikvpb.Tikv/KvCommit", &again).await.unwrap_err();
         assert_eq!(status.code(), Code::Unknown);
         let requests = vec![Request { cmd: Some(Cmd::Commit(again)) }];

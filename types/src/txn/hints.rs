@@ -19,6 +19,8 @@ pub struct ClientHints {
     pub small_values_only: bool,
     /// Identifies the statement behind a lock request while it waits.
     pub tag: Bytes,
+    /// Nobody waits for this commit, so it may wait briefly to share the Region's next Raft entry.
+    pub is_background: bool,
 }
 
 impl ClientHints {
@@ -28,6 +30,7 @@ impl ClientHints {
         self.restarts_after_wait
             || self.may_use_reserve
             || self.small_values_only
+            || self.is_background
             || !self.tag.is_empty()
     }
 }

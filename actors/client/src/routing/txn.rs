@@ -81,6 +81,18 @@ impl RegionClient {
         keys: &[Key],
         build: BuildCommand<'_>,
         options: &CallOptions,
+        on_reply: impl FnMut(&[Key], TxnResult) -> Result<(), ServiceError>,
+    ) -> Result<(), ServiceError> {
+        self.send_hinted_to_regions(keys, build, &ClientHints::default(), options, on_reply).await
+    }
+
+    /// Like [`Self::send_to_regions`], with `hints` for the leaders.
+    pub(crate) async fn send_hinted_to_regions(
+        &self,
+        keys: &[Key],
+        build: BuildCommand<'_>,
+        hints: &ClientHints,
+        options: &CallOptions,
         mut on_reply: impl FnMut(&[Key], TxnResult) -> Result<(), ServiceError>,
     ) -> Result<(), ServiceError> {
         let mut causes = Causes::default();
@@ -91,7 +103,7 @@ impl RegionClient {
             while running.len() < MAX_CONCURRENT_COMMANDS
                 && let Some(group) = groups.pop_front()
             {
-                running.push(self.send_to_group(keys, group, build, options));
+                running.push(self.send_to_group(keys, group, build, hints, options));
             }
             let Some((group, result)) = running.next().await else { return Ok(()) };
             match result? {
@@ -111,11 +123,12 @@ impl RegionClient {
         keys: &[Key],
         group: Vec<usize>,
         build: BuildCommand<'_>,
+        hints: &ClientHints,
         options: &CallOptions,
     ) -> (Vec<usize>, Result<CommandOutcome, ServiceError>) {
         let part: Vec<Key> = group.iter().map(|i| keys[*i].clone()).collect();
-        let anchor = part[0].clone();
-        let result = self.send_command(&anchor, build(part), options, &mut Causes::default()).await;
+        let (anchor, causes) = (part[0].clone(), &mut Causes::default());
+        let result = self.send_hinted(&anchor, build(part), hints, options, causes).await;
         (group, result)
     }
 }

@@ -364,7 +364,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         execute: troupe_storage::txn::execute,
         worker: thread("txn", options.txn_threads),
         threads: options.txn_threads,
-        options: SchedulerOptions::default(),
+        options: SchedulerOptions { commit_wait: options.core.batch_wait, ..Default::default() },
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);

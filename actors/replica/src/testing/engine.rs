@@ -30,6 +30,8 @@ pub struct FaultyEngine {
     refusals: AtomicU32,
     flushes: AtomicU32,
     space_checks: AtomicU32,
+    /// The number of snapshots taken.
+    pub snapshots: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
     /// Written at the start of the next export, after its view was taken.
     pub during_export: Mutex<Option<WriteBatch>>,
@@ -54,6 +56,7 @@ impl FaultyEngine {
             refusals: AtomicU32::new(0),
             flushes: AtomicU32::new(0),
             space_checks: AtomicU32::new(0),
+            snapshots: AtomicU32::new(0),
             freed: Mutex::default(),
             during_export: Mutex::default(),
             is_huge: AtomicBool::new(false),
@@ -114,6 +117,7 @@ impl KvEngine for FaultyEngine {
     }
 
     fn snapshot(&self) -> Arc<dyn KvSnapshot> {
+        self.snapshots.fetch_add(1, Ordering::SeqCst);
         self.inner.snapshot()
     }
 

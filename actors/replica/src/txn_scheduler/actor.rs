@@ -2,7 +2,7 @@
 //! for its messages and `execute.rs` for command execution.
 use super::ConcurrencyManager;
 use super::core::{Input, Output, SchedulerCore, SchedulerOptions};
-use super::execute::{Execute, Executor, Job};
+use super::execute::{BatchSnapshot, Execute, Executor, Job};
 use super::flights::Flights;
 use super::messages::{SchedulerMessage, Waiter};
 use super::shards::Common;
@@ -17,6 +17,7 @@ use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Port};
 use troupe_runtime::env::{Env, Worker};
+use troupe_runtime::observe::waits::OpenWaits;
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise_at};
@@ -108,6 +109,7 @@ pub struct TxnScheduler {
     jobs: Vec<Job>,
     /// Changes to report to the deadlock detector at the end of this batch.
     wait_changes: Vec<WaitChange>,
+    open_waits: OpenWaits,
     /// The earliest scheduled wake-up.
     wake_at: Option<Moment>,
     doubt_check_scheduled: bool,
@@ -136,7 +138,12 @@ impl TxnScheduler {
                 }
             }
             Output::Answer(waiter, answer) => waiter.reply.send(answer),
-            Output::Report(change) => self.wait_changes.push(change),
+            Output::Report(change) => {
+                let (observer, at) = (&self.parts.env.observer, (self.parts.store, cx.now()));
+                let lock_on = |key: &_| self.core.waits().lock(key).map(|seen| &*seen.lock);
+                self.open_waits.follow(observer, at, &change, lock_on);
+                self.wait_changes.push(change);
+            }
             Output::AskTimestamp => self.ask_timestamp(cx),
             Output::CheckLeads(regions) => {
                 let mut lost = regions;
@@ -161,7 +168,7 @@ impl TxnScheduler {
 
     /// Runs the small commands whose rows are in memory, and returns all others.
     fn run_small_commands(&self, jobs: Vec<Job>) -> Vec<Job> {
-        let mut keys_left = OWN_KEYS;
+        let (mut keys_left, mut shared) = (OWN_KEYS, BatchSnapshot::default());
         let run = |job: Job| {
             let command = &job.task.command;
             // A command without keys covers a whole Region.
@@ -169,7 +176,7 @@ impl TxnScheduler {
             if !(1..=keys_left).contains(&keys) || command.approximate_bytes() > OWN_COMMAND_BYTES {
                 return Some(job);
             }
-            let refused = self.executor.run_in_memory(job);
+            let refused = self.executor.run_in_memory(job, &mut shared);
             // A refused command may have copied a large value, and so may each of the next ones.
             keys_left = if refused.is_some() { 0 } else { keys_left - keys };
             refused
@@ -383,6 +390,7 @@ impl ChildSpec for Spec {
             out: Vec::new(),
             jobs: Vec::new(),
             wait_changes: Vec::new(),
+            open_waits: OpenWaits::default(),
             wake_at: None,
             doubt_check_scheduled: false,
         })

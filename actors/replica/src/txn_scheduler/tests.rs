@@ -4,6 +4,7 @@ mod concurrency;
 mod max_ts;
 mod memory;
 mod range_changes;
+mod riders;
 mod spans;
 mod store;
 mod waits;

@@ -9,7 +9,7 @@ use crate::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use troupe_types::txn::{TxnCommand, TxnError};
+use troupe_types::txn::{ClientHints, TxnCommand, TxnError};
 use troupe_types::{Key, Timestamp};
 
 /// The cleanup that a transaction still needs.
@@ -127,13 +127,14 @@ impl Coordinator {
     async fn clean_up_with_retries(&self, cleanup: &Cleanup) -> Result<(), ServiceError> {
         let now = || self.client.now();
         let until = now().after(GIVE_UP_AFTER);
+        let hints = &ClientHints { is_background: true, ..ClientHints::default() };
         // Boxed to keep waiting tasks small.
         let attempt = || {
             let options = CallOptions {
                 deadline: now().after(ATTEMPT_TIMEOUT),
                 ..self.client.background_options()
             };
-            Box::pin(async move { self.try_clean_up(cleanup, &options).await })
+            Box::pin(async move { self.clean_up_with_hints(cleanup, hints, &options).await })
         };
         let Err(mut error) = attempt().await else { return Ok(()) };
         let CleanupLimits { attempts, waiting_bytes } = &self.cleanup_limits;
@@ -152,17 +153,29 @@ impl Coordinator {
         Err(error)
     }
 
-    /// Makes a single attempt at `cleanup`.
+    /// Makes a single attempt at `cleanup`, for a caller that waits for it.
     pub(super) async fn try_clean_up(
         &self,
         cleanup: &Cleanup,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        self.clean_up_with_hints(cleanup, &ClientHints::default(), options).await
+    }
+
+    /// Only a plain commit gets the `hints`. Other transactions may be waiting for any other cleanup.
+    async fn clean_up_with_hints(
+        &self,
+        cleanup: &Cleanup,
+        hints: &ClientHints,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         match cleanup.clone() {
             Cleanup::Nothing => Ok(()),
             Cleanup::Commit { keys, start_ts, commit_ts } => {
                 let build = resolve_keys(start_ts, commit_ts);
-                self.client.send_to_regions(&keys, &build, options, |_, _| Ok(())).await
+                self.client
+                    .send_hinted_to_regions(&keys, &build, hints, options, |_, _| Ok(()))
+                    .await
             }
             Cleanup::RollBack { keys, start_ts } => {
                 let build = move |keys| TxnCommand::Rollback { keys, start_ts };

@@ -64,6 +64,12 @@ impl Latches {
         behind
     }
 
+    /// Returns whether a command waits in any of `slots`.
+    #[must_use]
+    pub fn is_awaited(&self, slots: &Slots) -> bool {
+        slots.iter().any(|slot| self.queues.get(slot).is_some_and(|queue| queue.len() > 1))
+    }
+
     /// Removes `id` from `slots`. Calls `next` with each command that moves to the front of a queue.
     pub fn leave(&mut self, id: CommandId, slots: &Slots, mut next: impl FnMut(CommandId)) {
         for slot in slots {

@@ -16,6 +16,7 @@
 //! | `waits.rs`, `waiting.rs` | lock-wait queues; wake-ups, timeouts, deadlocks |
 //! | `memory_locks.rs` | pessimistic locks that are not replicated |
 //! | `max_ts.rs` | the tenures in which a commit timestamp may be chosen |
+//! | `riders.rs` | background commits that wait to share a Raft entry |
 //! | `tenures.rs` | what elections, splits and merges change |
 //!
 //! `W` is an opaque handle to the caller. It is passed to the executor along with the command.
@@ -23,6 +24,7 @@ mod io;
 pub mod latches;
 pub mod max_ts;
 pub mod memory_locks;
+mod riders;
 mod spans;
 mod tenures;
 pub mod waiting;
@@ -63,6 +65,8 @@ pub struct SchedulerOptions {
     /// Interval at which waits are re-sent to the deadlock detector, which expires a wait after
     /// several missed reports.
     pub resend_interval: Duration,
+    /// How long a background commit may wait for its Region's next write. Zero turns that off.
+    pub commit_wait: Duration,
 }
 
 impl Default for SchedulerOptions {
@@ -75,6 +79,7 @@ impl Default for SchedulerOptions {
             region_lock_bytes: 512 << 10,
             store_lock_bytes: 100 << 20,
             resend_interval: Duration::from_secs(1),
+            commit_wait: Duration::from_millis(20),
         }
     }
 }
@@ -90,7 +95,7 @@ pub(super) struct Load {
 /// A command's state in the latch queues.
 #[derive(Debug)]
 enum Stage<W> {
-    /// Waiting for its latches.
+    /// Waiting for its latches, or as a rider.
     Queued(Task<W>),
     /// Executing, or waiting for its proposal.
     Running,
@@ -131,6 +136,7 @@ pub struct SchedulerCore<W> {
     entries: BTreeMap<CommandId, Entry<W>>,
     latches: Latches,
     spans: spans::Spans,
+    riders: riders::Riders,
     /// Commands that hold all their latches but have not been started.
     ready: VecDeque<CommandId>,
     /// Deadlines of the commands waiting for latches.
@@ -159,6 +165,7 @@ impl<W> SchedulerCore<W> {
             entries: BTreeMap::new(),
             latches: Latches::default(),
             spans: spans::Spans::default(),
+            riders: riders::Riders::default(),
             ready: VecDeque::new(),
             woken: BTreeSet::new(),
             deadlines: BTreeSet::new(),
@@ -202,7 +209,7 @@ impl<W> SchedulerCore<W> {
     pub fn next_wake(&self) -> Option<Moment> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let all = [deadline, self.waits.next_end(), self.resend_at, self.max_ts.retry_at()];
-        all.into_iter().flatten().min()
+        all.into_iter().flatten().chain(self.riders.next_due()).min()
     }
 
     /// Returns the number of in-flight commands, excluding lock waiters.
@@ -264,10 +271,11 @@ impl<W> SchedulerCore<W> {
         }
         let behind = self.latches.enter(id, &slots);
         let bytes = task.command.approximate_bytes();
-        if behind == 0 {
-            self.ready.push_back(id);
-        } else {
+        if behind > 0 {
             self.deadlines.insert((task.deadline, id));
+            self.hurry_riders(region);
+        } else if !self.try_ride(id, &task) {
+            self.ready.push_back(id);
         }
         if woken_on.is_some() {
             self.woken.insert((task.start_ts(), id));
@@ -321,6 +329,7 @@ impl<W> SchedulerCore<W> {
                         self.on_blocked(id, task, held_by, out);
                     } else {
                         let memory = self.memory_view(&task);
+                        self.pick_up_riders(&task);
                         out.push(Output::Run { id, task, memory });
                     }
                 }
@@ -408,6 +417,7 @@ impl<W> SchedulerCore<W> {
             self.deadlines.remove(&(at, id));
             self.answer_queued(id, Err(RegionError::DeadlineExceeded), out);
         }
+        self.start_due_riders();
         self.end_overdue_waits(out);
         self.resend_waits(out);
     }

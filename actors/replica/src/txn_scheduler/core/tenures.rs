@@ -31,6 +31,7 @@ impl<W> SchedulerCore<W> {
         if before >= Some(tenure) {
             return;
         }
+        self.close_stop(id);
         self.max_ts.on_led(id, tenure);
         self.memory.enter_term(id, term);
         if !planted!(MemoryLocksKept) {
@@ -68,6 +69,7 @@ impl<W> SchedulerCore<W> {
         out: &mut Vec<Output<W>>,
     ) {
         self.led.remove(&region);
+        self.close_stop(region);
         self.max_ts.forget(region);
         self.memory.drop_region(region);
         // A proposal stays undecided while its Region has no quorum. Its data is in the Raft log by

@@ -54,7 +54,7 @@ use troupe_types::{
     TraceTags,
 };
 
-fn prewrite(names: &[&str], start_ts: u64, is_async: bool) -> TxnCommand {
+pub(super) fn prewrite(names: &[&str], start_ts: u64, is_async: bool) -> TxnCommand {
     let mutation = |name: &&str| Mutation {
         key: key(name),
         op: MutationOp::Put { value: "v".into(), expires_at: None },

@@ -322,7 +322,7 @@ enum Arrival {
 impl Engine {
     fn arrival(&mut self, node: usize, body: &RegionBody) -> Arrival {
         let plan = self.plans.entry(node).or_default();
-        let RegionBody::Txn(command) = body else {
+        let (RegionBody::Txn(command) | RegionBody::HintedTxn(command, _)) = body else {
             plan.has_died |= plan.lives_for == Some(0);
             return if plan.has_died { Arrival::Dies(false) } else { Arrival::Goes };
         };
@@ -362,7 +362,7 @@ impl Engine {
         self.log.push(fake::kind(body));
         match body {
             RegionBody::Read { command, .. } => Ok(RegionReply::Read(self.read(command))),
-            RegionBody::Txn(command) => self.command(command),
+            RegionBody::Txn(command) | RegionBody::HintedTxn(command, _) => self.command(command),
             RegionBody::SnapshotReadIndex { .. } => Ok(RegionReply::ReadIndex(Default::default())),
             RegionBody::LastLocks { range, safe_point, limit } => {
                 let max_ts = Timestamp(safe_point.get() - 1);

@@ -1,5 +1,6 @@
 //! Reads and commands that are served without a worker.
 use super::*;
+use crate::testing::FaultyEngine;
 use crate::txn_scheduler::actor::start_shard;
 use crate::txn_scheduler::core::Load;
 use crate::txn_scheduler::shards::Common;
@@ -132,6 +133,30 @@ fn the_scheduler_runs_only_small_commands_from_memory_itself() {
         assert!(!needs_worker(&["a"]).await);
         let many = Vec::from_iter((0..33).map(|it| format!("k{it}")));
         assert!(needs_worker(&Vec::from_iter(many.iter().map(String::as_str))).await);
+    });
+}
+
+#[test]
+fn only_commands_that_start_together_share_a_snapshot() {
+    run(|env| async {
+        let (mut world, engine) =
+            (World::with_real_commands(env).await, Arc::new(FaultyEngine::default()));
+        world.store.scheduler = with_parts(&world.env, &world.store, &world.pd, |parts| {
+            parts.execute = troupe_storage::txn::execute;
+            parts.engine = engine.clone();
+        });
+        world.own_stores =
+            Some(std::mem::replace(&mut world.stores, LocalStores::new([world.store.clone()])));
+        world.until_scheduled().await;
+        assert!(world.txn(lock(&["z"], 20, None)).await.starts_with("Locked"));
+        // The second command on a key has to wait for its latch.
+        for (names, snapshots) in [(["a", "b", "c"], 1), (["d", "e", "d"], 2)] {
+            engine.snapshots.store(0, Ordering::SeqCst);
+            for answer in names.map(|name| world.begin(lock(&[name], 20, None))) {
+                assert!(answer.await.unwrap().starts_with("Locked"));
+            }
+            assert_eq!(engine.snapshots.load(Ordering::SeqCst), snapshots);
+        }
     });
 }
 
