@@ -19,6 +19,7 @@ function Line({ values, top, kind }) {
 /** A line without axes, for a row of a table. */
 export const SmallChart = ({ values, top }) =>
   html`<svg class="chart" width="120" height="18" viewBox="0 0 ${values.length} 100" preserveAspectRatio="none" aria-hidden="true">
+    <path class="stroke faint" d="M0 100H${values.length}" />
     <${Line} values=${values} top=${top} kind="strong" />
   </svg>`;
 
@@ -53,7 +54,7 @@ export function Chart({ name, strong, faint, label, base, axis }) {
       ${faint.map((values) => html`<${Line} values=${values} top=${top} kind="" />`)}
       <${Line} values=${strong} top=${top} kind="strong" />
     </svg>
-    <text y=${TOP - 4}>${label(top)}</text>
+    ${strong.some((value) => value != null) && html`<text y=${TOP - 4}>${label(top)}</text>`}
     ${ticks(start, start + points * step, tick).map((it) => html`
       <line class="stroke" x1="${it.x}%" x2="${it.x}%" y1=${TOP + HEIGHT} y2=${TOP + HEIGHT + 5} />
       <text x="${it.x}%" y=${TOP + HEIGHT + 17} text-anchor="middle">${clock(it.at)}</text>`)}
