@@ -284,7 +284,9 @@ fn a_small_range_is_freed_without_listing_all_files() {
     }
     engine.remove_range(&range("a", "b"), Vec::new()).unwrap();
     assert!(engine.listings.load(Ordering::Relaxed) == 0 || !engine.has_plenty_of_space());
-    let files = engine.list_files().unwrap().into_iter().filter(|file| file.level > 0);
+    // The tombstone among the locks leaves level 0 in the background, at any moment.
+    let is_old = |file: &LiveFile| file.column_family_name == Cf::Default.name() && file.level > 0;
+    let files = engine.list_files().unwrap().into_iter().filter(is_old);
     assert_eq!(files.filter_map(|file| file.start_key).collect::<Vec<_>>(), [b"b"]);
     assert!(engine.get(Cf::Default, b"b").unwrap().is_some(), "the end of a range is excluded");
 }
