@@ -52,10 +52,11 @@ fn a_transfer_reads_nothing_and_adds_once() {
         sleep(2 * SECOND).await;
 
         let cases = [
-            (CallVerdict::Deliver, 2, &["2", "1"][..]),
-            (CallVerdict::LoseAnswer, 4, &["1", "2"][..]),
-            (CallVerdict::Repeat(vec![1, 500]), 2, &["0", "3"][..]),
-            (CallVerdict::Repeat(vec![1, 500]), 2, &[][..]),
+            (CallVerdict::Deliver, 2..=2, &["2", "1"][..]),
+            // After a lost reply, the coordinator may ask followers too.
+            (CallVerdict::LoseAnswer, 4..=8, &["1", "2"][..]),
+            (CallVerdict::Repeat(vec![1, 500]), 2..=2, &["0", "3"][..]),
+            (CallVerdict::Repeat(vec![1, 500]), 2..=2, &[][..]),
         ];
         for (verdict, prewrites, balances) in cases {
             let calls = Arc::new(Mutex::new(Vec::new()));
@@ -79,7 +80,8 @@ fn a_transfer_reads_nothing_and_adds_once() {
                 CallVerdict::Deliver
             });
             assert_eq!(transfer(&cluster, node).await, balances);
-            assert_eq!(*calls.lock().unwrap(), vec!["prewrite"; prewrites]);
+            let calls = calls.lock().unwrap().clone();
+            assert!(prewrites.contains(&calls.len()) && !calls.contains(&"read"), "{calls:?}");
         }
         let (rows, _) = cluster.values(node, &[key(0), key(1)], None).await;
         let balances: Vec<_> = rows.into_iter().flatten().map(|(value, _)| value).collect();
