@@ -9,7 +9,7 @@ import { Cluster, until } from "./cluster.js";
 const TIDB_KEYSPACE = 16777000;
 const hex = (text) => Buffer.from(text.replaceAll(" ", ""), "hex");
 const TABLE = "74 8000000000000072";
-const row = (id) => hex(`${TABLE} 5f72 80000000000000${id}`);
+const row = (id) => hex(`${TABLE} 5f72 80${id.toString(16).padStart(14, "0")}`);
 
 const varint = (n) => (n < 128n ? [Number(n)] : [Number(n & 127n) | 128, ...varint(n >> 7n)]);
 
@@ -28,7 +28,7 @@ describe("a TiKV client", () => {
   before(() => cluster.start());
   after(() => cluster.stop());
 
-  /** Asks the leader of `key` for its lock, and returns the response, which is empty after a success. */
+  /** Asks the leader of `key` for its lock, and waits for the response. */
   async function lock(key, primary, ts) {
     const { items: [region] } = await cluster.get(`/v1/regions?keyspace=${TIDB_KEYSPACE}&kenc=hex&key=${key.toString("hex")}`);
     const store = (await cluster.get("/v1/stores")).items.find((it) => it.id === region.leader?.store);
@@ -36,24 +36,24 @@ describe("a TiKV client", () => {
     const context = { 1: BigInt(region.id), 2: { 1: BigInt(region.epoch.conf_ver), 2: BigInt(region.epoch.version) } };
     const message = encode({ 1: context, 2: { 1: 5n, 2: key }, 3: primary, 4: ts, 5: 600_000n, 6: ts });
     const stream = session.request({ ":method": "POST", ":path": "/tikvpb.Tikv/KvPessimisticLock", "content-type": "application/grpc" });
-    const response = stream.end(Buffer.from([0, 0, 0, 0, message.length, ...message])).toArray();
-    await once(stream, "close");
+    await once(stream.end(Buffer.from([0, 0, 0, 0, message.length, ...message])).resume(), "close");
     session.close();
-    return Buffer.concat(await response);
   }
 
   test("a start timestamp leads to the lock and to its holder", async () => {
     const now = async () => BigInt((await cluster.get("/v1/ts")).ts);
-    const [holder, waiter] = [await now(), await now()];
-    await until("the holder has the lock", async () => (await lock(row("07"), row("01"), holder)).length === 5);
-    await until("the other has waited", async () => {
-      await lock(row("07"), row("07"), waiter);
-      return (await cluster.get(`/v1/requests/txn/${waiter}`)).items.some((it) => it.lock?.waited_us > 500_000);
+    let [id, holder, waiter] = [6];
+    // A lock is lost if its leader moves, so each attempt takes a new row.
+    await until("one transaction has waited for another", async () => {
+      [id, holder, waiter] = [id + 1, await now(), await now()];
+      await lock(row(id), row(1), holder);
+      await lock(row(id), row(id), waiter);
+      return (await cluster.get(`/v1/requests/txn/${waiter}`)).items.some((it) => it.lock?.waited_us > it.request.took_us / 2 + 1);
     });
     const page = await open(cluster, "traces");
     await page.getByRole("searchbox", { name: "Start timestamp" }).fill(`# Txn_start_ts: ${waiter}`);
     await page.keyboard.press("Enter");
-    await heading(page, /^This transaction waited .* for the lock on table 114, row 7$/);
+    await heading(page, new RegExp(`^This transaction waited .* for the lock on table 114, row ${id}$`));
     assert.ok((await columns(page, "Held up by")).some((it) => new RegExp(`held by ${holder}\\s*whose primary is table 114, row 1$`).test(it)));
     assert.deepEqual(await flaws(page), []);
     await page.getByRole("link", { name: String(holder) }).first().click();
