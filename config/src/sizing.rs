@@ -65,9 +65,14 @@ impl Config {
         ByteSize(self.buffer_bytes().saturating_add(caches))
     }
 
+    /// Returns the memory that all memtables of one Store share.
+    #[must_use]
+    pub fn memtable_budget(&self) -> ByteSize {
+        ByteSize(self.storage.write_buffer.bytes().saturating_mul(WRITE_BUFFERS))
+    }
+
     fn buffer_bytes(&self) -> u64 {
-        let memtables = self.storage.write_buffer.bytes().saturating_mul(WRITE_BUFFERS);
-        let store = memtables.saturating_add(self.raft.log_memory.bytes());
+        let store = self.memtable_budget().bytes().saturating_add(self.raft.log_memory.bytes());
         [self.limits.in_flight_bytes, self.limits.txn_open_bytes, self.actors.recorder_bytes]
             .into_iter()
             .fold(store.saturating_mul(self.stores()), |sum, it| sum.saturating_add(it.bytes()))

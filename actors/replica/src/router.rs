@@ -38,6 +38,7 @@ pub struct RegionView {
     backing: ArcSwapOption<Backing>,
     support: Option<SharedSupport>,
     slot: Mutex<Option<Slot>>,
+    dozes_until: AtomicU64,
     /// The replica leads, and is awake only because a follower lacks entries.
     pub owes_entries: AtomicBool,
     pub meter: Meter,
@@ -66,6 +67,17 @@ impl RegionView {
     #[must_use]
     pub fn is_asleep(&self) -> bool {
         self.slot.lock().is_some()
+    }
+
+    /// Records that the replica needs no tick before `until`.
+    pub fn doze_until(&self, until: Moment) {
+        self.dozes_until.store(until.0, Ordering::Relaxed);
+    }
+
+    /// Returns whether the replica can do without a tick at `now`.
+    #[must_use]
+    pub fn dozes(&self, now: Moment) -> bool {
+        now.0 < self.dozes_until.load(Ordering::Relaxed)
     }
 
     /// Returns the latest delegate, or `None` if none has been published or the view is closed.

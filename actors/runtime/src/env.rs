@@ -3,10 +3,11 @@
 use crate::cluster_clock::ClusterClock;
 use crate::registry::Registry;
 use crate::trace::TraceRing;
-use std::future::Future;
-use std::pin::Pin;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 use tokio::sync::Notify;
 use troupe_types::pd::clock::TimestampShift;
@@ -243,10 +244,20 @@ impl Power {
         let switch = self.0.clone();
         async move {
             // Register before checking the flag, so a concurrent cut is not missed.
-            let notify = switch.notify.notified();
-            if !switch.is_cut.load(Ordering::SeqCst) {
-                notify.await;
-            }
+            let mut notified = pin!(switch.notify.notified());
+            let mut known: Option<Waker> = None;
+            poll_fn(|cx| {
+                if switch.is_cut.load(Ordering::SeqCst) {
+                    return Poll::Ready(());
+                }
+                // Every actor polls this whenever it runs, and `notified` takes a lock that all share.
+                if known.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+                    return Poll::Pending;
+                }
+                known = Some(cx.waker().clone());
+                notified.as_mut().poll(cx)
+            })
+            .await;
         }
     }
 }

@@ -4,7 +4,7 @@ use super::dial::{Expect, dial};
 use super::greeting::Greeted;
 use super::link::actor::{LinkParts, LinkSpec, PeerLink, Reported};
 use super::link::calls::{Calls, PendingCall};
-use super::link::core::{Input, QueuedCall};
+use super::link::core::{Input, QueuedBytes, QueuedCall};
 use super::link::messages::LinkMessage;
 use super::link::stream::request_bytes;
 use super::port::{OutgoingSnapshot, Transport, TransportError};
@@ -149,7 +149,7 @@ impl GrpcTransport {
         if let Some(links) = self.links.get(&node) {
             return Some(links.clone());
         }
-        let reported = Reported::default();
+        let (reported, queued) = (Reported::default(), QueuedBytes::default());
         let open = |shard| {
             let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
             let spec = LinkSpec {
@@ -158,6 +158,7 @@ impl GrpcTransport {
                 parts: self.parts.clone(),
                 calls: link.calls.clone(),
                 reported: reported.clone(),
+                queued: queued.clone(),
                 slot: link.slot.clone(),
             };
             // Fails only if the arbiter, and therefore the node, has stopped.

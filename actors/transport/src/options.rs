@@ -7,7 +7,8 @@ use std::time::Duration;
 pub struct LinkOptions {
     /// Maximum number of queued Raft messages. Any more are dropped and counted.
     pub outbox_messages: usize,
-    /// Maximum total size of queued Raft messages.
+    /// Maximum size of the Raft messages that all links to the node have queued. Each link may exceed
+    /// it by one frame.
     pub outbox_bytes: usize,
     /// Maximum number of queued requests. Any more are rejected.
     pub waiting_calls: usize,

@@ -212,14 +212,13 @@ pub(super) fn pd(config: &Config) -> PdOptions {
 pub(super) fn rocks(config: &Config) -> RocksOptions {
     // The rest is for connections and the Raft log. The demo runs three nodes in one process.
     let files = super::raise_open_files_limit() / 4 / config.node.data.len().max(1) as u64;
-    let (default, buffer) = (RocksOptions::default(), config.storage.write_buffer.bytes());
     RocksOptions {
         max_open_files: u32::try_from(files).unwrap_or(u32::MAX),
         block_cache_bytes: config.storage.block_cache.bytes(),
-        write_buffer_bytes: buffer,
-        total_write_buffer_bytes: default.total_write_buffer_bytes.max(4 * buffer),
+        write_buffer_bytes: config.storage.write_buffer.bytes(),
+        total_write_buffer_bytes: config.memtable_budget().bytes(),
         max_background_jobs: u16::try_from(config.storage.background_jobs).unwrap_or(u16::MAX),
-        ..default
+        ..RocksOptions::default()
     }
 }
 
@@ -232,3 +231,6 @@ pub(super) fn raft_log(config: &Config) -> RaftLogOptions {
         ..RaftLogOptions::default()
     }
 }
+
+#[cfg(test)]
+mod tests;

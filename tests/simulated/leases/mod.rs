@@ -1,6 +1,7 @@
 //! Attacks the lease protocol (`docs/internals/leases.md`). `LEASE_SEEDS=100000` runs a longer campaign, and
 //! `LEASE_FIRST` chooses its first seed.
 mod catch_up;
+mod doze;
 mod empty;
 mod links;
 mod many;

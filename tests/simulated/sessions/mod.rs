@@ -3,5 +3,6 @@
 mod late_lock;
 mod lead_moves;
 mod owner_gone;
+mod shards;
 mod steps;
 mod talk;

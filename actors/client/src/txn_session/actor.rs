@@ -1,5 +1,6 @@
 //! The actor that runs one interactive transaction.
 use super::core::{CommitEnd, Input, Output, SessionCore, SessionStats, Ticket};
+use super::open::Place;
 use super::payers::Payer;
 use super::{SessionCall, SessionsMessage, TxnMessage};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
@@ -45,6 +46,7 @@ pub struct TxnActor {
     core: SessionCore,
     id: TxnId,
     payer: Payer,
+    place: Option<Place>,
     service: KvService,
     sessions: Port<SessionsMessage>,
     /// `None` while a running task owns the transaction.
@@ -59,6 +61,10 @@ impl TxnActor {
     fn step(&mut self, input: Input<'_>, cx: &mut Cx<'_, Self>) {
         let mut outputs = Vec::new();
         self.core.step(cx.now(), input, &mut outputs);
+        // Before the reply, after which the client may begin its next transaction on another thread.
+        if self.core.is_over() {
+            self.place = None;
+        }
         for output in outputs {
             self.perform(output, cx);
         }
@@ -264,9 +270,8 @@ impl ActorBehavior for TxnActor {
         match message {
             TxnMessage::Call(call) => self.on_call(call, cx),
             TxnMessage::GiveWay { idle, reply } => {
-                let was_open = !self.core.is_over();
                 self.step(Input::GiveWay(idle), cx);
-                reply.send(was_open && self.core.is_over());
+                reply.send(());
             }
         }
     }
@@ -288,6 +293,7 @@ impl ActorBehavior for TxnActor {
 pub(super) struct Spec {
     pub(super) core: Option<SessionCore>,
     pub(super) txn: Option<Transaction>,
+    pub(super) place: Option<Place>,
     pub(super) id: TxnId,
     pub(super) service: KvService,
     pub(super) sessions: Port<SessionsMessage>,
@@ -316,6 +322,7 @@ impl ChildSpec for Spec {
             core,
             id: self.id,
             payer: self.service.payers.register(self.id),
+            place: self.place.take(),
             service: self.service.clone(),
             sessions: self.sessions.clone(),
             txn: Some(txn),

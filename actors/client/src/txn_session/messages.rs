@@ -46,8 +46,8 @@ pub enum TxnMessage {
     /// TxnSessions → TxnActor: a client request. Commits, rollbacks and queries are safe to repeat.
     Call(SessionCall),
     /// TxnSessions → TxnActor: roll back to free a slot for a new transaction, if this one has been
-    /// idle for at least `idle`. The reply says whether it was rolled back.
-    GiveWay { idle: Duration, reply: ReplyTo<bool> },
+    /// idle for at least `idle`. The reply comes either way.
+    GiveWay { idle: Duration, reply: ReplyTo<()> },
 }
 
 impl Message for TxnMessage {

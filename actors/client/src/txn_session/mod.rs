@@ -16,13 +16,15 @@
 //! | [`core`] | pure: one transaction's queue, phases, idle timeout and heartbeats |
 //! | [`ended`] | pure: replies about finished transactions |
 //! | `messages.rs` | the messages of both actors |
+//! | `open.rs` | the open transactions, and the limit on their number |
 //! | `payers.rs` | whose limits each commit counts towards |
 //! | [`actor`] | the actor for one transaction |
-//! | [`sessions`] | all transactions of a node |
+//! | [`sessions`] | the actor that begins transactions and passes on their requests; sharded |
 pub mod actor;
 pub mod core;
 pub mod ended;
 mod messages;
+mod open;
 mod payers;
 pub mod sessions;
 

@@ -1,23 +1,28 @@
 //! Begins a node's interactive transactions and routes requests to them.
-use super::actor::{Spec, TxnActor, session_error};
+//!
+//! The shards take turns to begin transactions. A transaction's nonce names its shard, on whose thread
+//! it also runs.
+use super::actor::{Spec, session_error};
 use super::core::SessionCore;
 use super::ended::EndedLog;
+use super::open::{Open, OpenTxns, Place};
 use super::{SessionCall, SessionsMessage, TxnMessage};
 use crate::kv_service::{KvService, ServiceError};
 use crate::memory::MemoryLimit;
 use crate::transactions::coordinator::{Transaction, session_key};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
-use troupe_runtime::env::Rng;
+use troupe_runtime::env::{Rng, spread};
 use troupe_runtime::registry::ActorId;
+use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{
-    ChildHandle, ChildSpec, StartFailure, Verdict, supervise, supervise_on,
+    ChildHandle, ChildSpec, StartFailure, Verdict, supervise, supervise_at,
 };
 use troupe_runtime::trace;
 use troupe_transport::node::SessionService;
@@ -56,21 +61,39 @@ pub struct SessionsParts {
 
 /// Serves the interactive transactions of this node.
 pub struct Sessions {
-    slot: MailboxSlot<TxnSessions>,
+    shards: Vec<(MailboxSlot<TxnSessions>, ChildHandle)>,
+    /// Counts the requests that any shard can serve.
+    turn: AtomicUsize,
     env: troupe_runtime::env::Env,
     /// The limit that pending steps are charged to.
     steps: Arc<MemoryLimit>,
-    _child: ChildHandle,
 }
 
-/// Starts the [`TxnSessions`] actor under `parent`, on the caller's arbiter.
+/// Starts the [`TxnSessions`] actors under `parent`. Must be called on the main thread.
 #[must_use]
 pub fn start(parts: SessionsParts, parent: ActorId) -> Arc<Sessions> {
-    let slot = MailboxSlot::empty();
     let (env, steps) = (parts.service.env().clone(), parts.service.memory().clone());
     let memory = MemoryLimit::strict(parts.options.open_bytes as u64, "limits.txn-open-bytes");
-    let child = supervise(&env, parent, SessionsSpec { parts, memory, slot: slot.clone() });
-    Arc::new(Sessions { slot, env, steps, _child: child })
+    let count = env.spawner.actor_threads();
+    let open = Arc::new(OpenTxns::new(parts.options.open, count));
+    let start_shard = |shard: Shard| {
+        let (parts, memory, open) = (parts.clone(), memory.clone(), open.clone());
+        let slot = MailboxSlot::empty();
+        let spec = SessionsSpec { parts, shard, memory, open, slot: slot.clone() };
+        (slot, supervise_at(&env, (parent, shard.index), spec))
+    };
+    let shards = Shard::all(count).map(start_shard).collect();
+    Arc::new(Sessions { shards, turn: AtomicUsize::new(0), env, steps })
+}
+
+impl Sessions {
+    fn shard_for(&self, request: &SessionRequest) -> MailboxSlot<TxnSessions> {
+        let index = match request.id() {
+            Some(id) => spread(id.nonce, self.shards.len()),
+            None => self.turn.fetch_add(1, Ordering::Relaxed) % self.shards.len(),
+        };
+        self.shards[index].0.clone()
+    }
 }
 
 impl SessionService for Sessions {
@@ -79,7 +102,7 @@ impl SessionService for Sessions {
         request: SessionRequest,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<SessionResult, RegionError>> {
-        let (slot, env, memory) = (self.slot.clone(), self.env.clone(), self.steps.share());
+        let (slot, env, memory) = (self.shard_for(&request), self.env.clone(), self.steps.share());
         let current = trace::current();
         async move {
             let region = SYSTEM_REGION;
@@ -120,23 +143,15 @@ impl SessionService for Sessions {
 /// How long past the deadline a transaction may take to report a request's outcome.
 const GRACE: Duration = Duration::from_millis(100);
 
-struct Open {
-    slot: MailboxSlot<TxnActor>,
-    handle: ChildHandle,
-    /// The time of the last client request or eviction attempt.
-    asked: Moment,
-}
-
-/// The actor that manages all interactive transactions on a node.
+/// The actor that manages the interactive transactions of one thread.
 pub struct TxnSessions {
     parts: SessionsParts,
+    shard: Shard,
     memory: Arc<MemoryLimit>,
     /// When this incarnation started. An unknown transaction with a later start never existed.
     since: Moment,
     nonces: Box<dyn Rng>,
-    open: BTreeMap<TxnId, Open>,
-    /// Number of transactions waiting for their start timestamp.
-    beginning: usize,
+    open: Arc<OpenTxns>,
     ended: EndedLog,
 }
 
@@ -147,62 +162,55 @@ impl TxnSessions {
         (reply, deadline): (ReplyTo<SessionResult>, Moment),
         cx: &mut Cx<'_, Self>,
     ) {
-        let most = self.parts.options.open;
-        if self.open.len() + self.beginning < most {
-            return self.begin_now((settings, idle), (reply, deadline), cx);
+        if let Some(place) = self.open.take_place() {
+            return self.begin_now((settings, idle, place), (reply, deadline), cx);
         }
         let Some(gives_way) = self.evict_idlest(deadline, cx.now()) else {
+            let most = self.parts.options.open;
             let detail = format!("{most} transactions are open on this node (limits.txn-open)");
             return reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
         };
-        cx.spawn(gives_way, move |actor, gave_way, cx| match gave_way {
-            Ok(true) => actor.begin_now((settings, idle), (reply, deadline), cx),
-            // That transaction is busy or has finished. Try to evict another.
-            Ok(false) | Err(_) => actor.begin((settings, idle), (reply, deadline), cx),
+        // If that transaction was busy, or another has taken its place, the next one is evicted.
+        cx.spawn(gives_way, move |actor, _, cx| {
+            actor.begin((settings, idle), (reply, deadline), cx)
         });
     }
 
     /// Tries to evict the transaction that appears to have been idle longest, if that is long enough.
-    fn evict_idlest(&mut self, deadline: Moment, now: Moment) -> Option<oneshot::Receiver<bool>> {
+    fn evict_idlest(&self, deadline: Moment, now: Moment) -> Option<oneshot::Receiver<()>> {
         let idle = self.parts.options.idle;
-        let longest = self.open.values_mut().min_by_key(|open| open.asked)?;
-        if now.since(longest.asked) < idle {
-            return None;
-        }
-        longest.asked = now;
+        let idlest = self.open.pick_idlest(idle, now)?;
         let (reply, answer) = ReplyTo::channel();
         // If the actor is gone, the reply channel closes.
-        let _ = longest.slot.tell_by(TxnMessage::GiveWay { idle, reply }, deadline);
+        let _ = idlest.tell_by(TxnMessage::GiveWay { idle, reply }, deadline);
         Some(answer)
     }
 
     fn begin_now(
-        &mut self,
-        (settings, idle): (TxnSettings, Duration),
+        &self,
+        (settings, idle, place): (TxnSettings, Duration, Place),
         (reply, deadline): (ReplyTo<SessionResult>, Moment),
         cx: &mut Cx<'_, Self>,
     ) {
-        self.beginning += 1;
         let service = self.parts.service.clone();
         let o = service.client.internal_options(deadline, trace::current().tags);
         let work = async move { service.coordinator.begin(settings, &o).await };
-        cx.spawn(work, move |actor, begun, cx| actor.begun(begun, idle, reply, cx));
+        cx.spawn(work, move |actor, begun, cx| actor.begun(begun, (idle, place), reply, cx));
     }
 
     fn begun(
         &mut self,
         begun: Result<Transaction, ServiceError>,
-        idle: Duration,
+        (idle, place): (Duration, Place),
         reply: ReplyTo<SessionResult>,
         cx: &mut Cx<'_, Self>,
     ) {
-        self.beginning -= 1;
         let mut txn = match begun {
             Ok(txn) => txn,
             Err(error) => return reply.send(Err(session_error(error))),
         };
         let store = self.parts.store;
-        let id = TxnId { store, start_ts: txn.start_ts, nonce: self.nonces.next_u64() };
+        let id = TxnId { store, start_ts: txn.start_ts, nonce: self.own_nonce() };
         txn.primary = Some(session_key(&id));
         txn.size_limit = self.parts.options.bytes;
         txn.share = Some(self.memory.share());
@@ -213,26 +221,39 @@ impl TxnSessions {
         let spec = Spec {
             core: Some(core),
             txn: Some(txn),
+            place: Some(place),
             id,
             service: self.parts.service.clone(),
             sessions: cx.mailbox().port(),
             slot: slot.clone(),
             begun: Some((reply, state)),
         };
-        let handle = supervise_on(cx.env(), (cx.id(), id.nonce), spec);
-        self.open.insert(id, Open { slot, handle, asked: cx.now() });
+        let handle = supervise(cx.env(), cx.id(), spec);
+        self.open.of(self.shard).insert(id, Open { slot, handle, asked: cx.now() });
     }
 
-    fn pass_on(&mut self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
+    fn own_nonce(&mut self) -> u64 {
+        loop {
+            let nonce = self.nonces.next_u64();
+            if self.shard.owns(nonce) {
+                return nonce;
+            }
+        }
+    }
+
+    fn pass_on(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
         if let Some(ended) = self.ended.get(&id) {
             return call.reply.send(ended.answer(&call.request));
         }
         let deadline = call.deadline;
-        let Some(open) = self.open.get_mut(&id) else { return self.ask_record(id, call, cx) };
-        if !matches!(*call.request, SessionRequest::Status { .. }) {
-            open.asked = cx.now();
-        }
-        let sent = open.slot.tell_by(TxnMessage::Call(call), deadline);
+        let slot = self.open.of(self.shard).get_mut(&id).map(|open| {
+            if !matches!(*call.request, SessionRequest::Status { .. }) {
+                open.asked = cx.now();
+            }
+            open.slot.clone()
+        });
+        let Some(slot) = slot else { return self.ask_record(id, call, cx) };
+        let sent = slot.tell_by(TxnMessage::Call(call), deadline);
         let Err((refused, TxnMessage::Call(call))) = sent else { return };
         match refused {
             Refused::Full { .. } => {
@@ -266,13 +287,14 @@ impl TxnSessions {
     fn list(&self, deadline: Moment, reply: ReplyTo<SessionResult>, cx: &mut Cx<'_, Self>) {
         let asked: Vec<_> = self
             .open
-            .iter()
-            .filter_map(|(id, open)| {
+            .list()
+            .into_iter()
+            .filter_map(|(id, slot)| {
                 let (reply, answer) = ReplyTo::channel();
-                let request = Box::new(SessionRequest::Status { id: *id });
+                let request = Box::new(SessionRequest::Status { id });
                 let memory = self.parts.service.memory().share();
                 let call = SessionCall { request, deadline, reply, memory, waiting: None };
-                open.slot.tell_by(TxnMessage::Call(call), deadline).ok()?;
+                slot.tell_by(TxnMessage::Call(call), deadline).ok()?;
                 Some(answer)
             })
             .collect();
@@ -291,11 +313,12 @@ impl TxnSessions {
     }
 }
 
-/// Stops all transactions. Requests reach them only through this actor, so a survivor would keep its
+/// Stops its transactions. Requests reach them only through this actor, so a survivor would keep its
 /// locks alive for a client that can no longer reach it.
 impl Drop for TxnSessions {
     fn drop(&mut self) {
-        self.open.values().for_each(|open| open.handle.stop());
+        let own = std::mem::take(&mut *self.open.of(self.shard));
+        own.values().for_each(|open| open.handle.stop());
     }
 }
 
@@ -314,7 +337,8 @@ impl ActorBehavior for TxnSessions {
                 (None, _) => self.list(call.deadline, call.reply, cx),
             },
             SessionsMessage::Over { id, ended } => {
-                if let (Some(_), Some(ended)) = (self.open.remove(&id), ended) {
+                let open = self.open.of(self.shard).remove(&id);
+                if let (Some(_), Some(ended)) = (open, ended) {
                     self.ended.push(*ended);
                 }
             }
@@ -324,6 +348,8 @@ impl ActorBehavior for TxnSessions {
 
 struct SessionsSpec {
     parts: SessionsParts,
+    shard: Shard,
+    open: Arc<OpenTxns>,
     /// Survives a crash of the actor, as in-flight commits do.
     memory: Arc<MemoryLimit>,
     slot: MailboxSlot<TxnSessions>,
@@ -333,7 +359,7 @@ impl ChildSpec for SessionsSpec {
     type Actor = TxnSessions;
 
     fn name(&self) -> String {
-        TxnSessions::KIND.to_owned()
+        self.shard.name(TxnSessions::KIND)
     }
 
     fn policy(&self) -> troupe_runtime::supervision::Policy {
@@ -345,12 +371,12 @@ impl ChildSpec for SessionsSpec {
         Ok(TxnSessions {
             since: env.now(),
             // A nonce proves who owns a transaction, so it must not repeat after a restart.
-            nonces: env.rngs.rng(&format!("{}#{generation}", TxnSessions::KIND)),
+            nonces: env.rngs.rng(&format!("{}#{generation}", self.name())),
             parts: self.parts.clone(),
             memory: self.memory.clone(),
-            open: BTreeMap::new(),
-            beginning: 0,
-            ended: EndedLog::new(MAX_REMEMBERED_OUTCOMES),
+            shard: self.shard,
+            open: self.open.clone(),
+            ended: EndedLog::new(MAX_REMEMBERED_OUTCOMES / self.shard.count),
         })
     }
 

@@ -32,7 +32,7 @@ use troupe_transport::OutgoingSnapshot;
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{AdminCommand, RegionReply};
-use troupe_types::{Generation, Peer, Region, RegionEpoch, RegionId, StoreId, TraceTags};
+use troupe_types::{Generation, Moment, Peer, Region, RegionEpoch, RegionId, StoreId, TraceTags};
 
 mod hand_over;
 mod traces;
@@ -382,6 +382,8 @@ impl ActorBehavior for RegionPeer {
         let owes_entries = self.core.owes_entries();
         self.view.owes_entries.store(owes_entries, Ordering::Relaxed);
         self.reopen_lock_table();
+        let may_doze = self.hand_overs.is_idle();
+        self.view.doze_until(if may_doze { self.core.dozes_until() } else { Moment(0) });
         self.traces.end_flush(batch_wait.is_some());
         if self.hand_overs.is_idle()
             && let Some(slot) = self.core.slot()

@@ -4,7 +4,6 @@
 //! for a sample. Which requests are sampled depends on the counters alone, which keeps the simulator
 //! deterministic.
 use super::core::{Activity, Figures, SAMPLES_PER_TICK, Sample, Written};
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -32,7 +31,8 @@ pub struct Meter {
     /// Number of requests that could have been sampled.
     candidates: AtomicU64,
     samples: Mutex<Vec<Sample>>,
-    figures: ArcSwapOption<Figures>,
+    /// Replaced after every lone request. A store to an `ArcSwap` would visit every thread's slots.
+    figures: Mutex<Option<Arc<Figures>>>,
 }
 
 impl Meter {
@@ -179,17 +179,17 @@ impl Meter {
     }
 
     pub(super) fn publish(&self, figures: Figures) {
-        self.figures.store(Some(Arc::new(figures)));
+        *self.figures.lock() = Some(Arc::new(figures));
     }
 
     pub(super) fn figures(&self) -> Option<Arc<Figures>> {
-        self.figures.load_full()
+        self.figures.lock().clone()
     }
 
     pub(super) fn reset(&self) {
         self.sample_every(0);
         self.take();
-        self.figures.store(None);
+        *self.figures.lock() = None;
     }
 }
 

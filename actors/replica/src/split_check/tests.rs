@@ -2,7 +2,7 @@
 //! in a whole Store.
 use super::core::{
     Activity, BUSY_TICKS, FIRST_SURVEY_GAP, FIRST_SURVEYS_AT_ONCE, Figures, Input, MAX_SURVEY_AGE,
-    Output, REGIONS_PER_STEP, Sample, SplitCore, Written,
+    Output, PAUSE_SURVEY_GAP, PAUSE_SURVEYS_AT_ONCE, REGIONS_PER_STEP, Sample, SplitCore, Written,
 };
 use super::{Meter, SplitOptions, Usage};
 use std::collections::BTreeMap;

@@ -211,8 +211,12 @@ impl Store {
         let now = cx.now();
         let page = self.parts.router.awake_after(self.ticked, TICKS_PER_TURN);
         for handle in &page {
-            let _ = handle.mailbox.tell(PeerMessage::PeerTick);
-            if handle.knows_leader() {
+            // Only a replica that knows its leader dozes.
+            let dozes = handle.view.dozes(now);
+            if !dozes {
+                let _ = handle.mailbox.tell(PeerMessage::PeerTick);
+            }
+            if dozes || handle.knows_leader() {
                 self.leaderless.remove(&handle.region);
             } else {
                 self.leaderless.entry(handle.region).or_insert(now);

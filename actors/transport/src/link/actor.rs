@@ -1,6 +1,6 @@
 //! The link actor: connects [`super::core`] to the streams. See `mod.rs` for an overview.
 use super::calls::Calls;
-use super::core::{Attempt, Input, LinkCore, Output, QueuedCall};
+use super::core::{Attempt, Input, LinkCore, Output, QueuedBytes, QueuedCall};
 use super::messages::{LinkEvent, LinkMessage};
 use super::stream::{Connection, Plan};
 use crate::counters::{NetCounters, add, count};
@@ -268,6 +268,7 @@ pub(crate) struct LinkSpec {
     pub(crate) parts: LinkParts,
     pub(crate) calls: Arc<Calls>,
     pub(crate) reported: Reported,
+    pub(crate) queued: QueuedBytes,
     pub(crate) slot: MailboxSlot<PeerLink>,
 }
 
@@ -285,7 +286,7 @@ impl ChildSpec for LinkSpec {
 
     fn build(&mut self, _generation: Generation) -> Result<PeerLink, StartFailure> {
         Ok(PeerLink {
-            core: LinkCore::new(self.parts.options.link),
+            core: LinkCore::new(self.parts.options.link, self.queued.clone()),
             node: self.node,
             parts: self.parts.clone(),
             calls: self.calls.clone(),

@@ -1,6 +1,8 @@
 //! The link's state machine: outbox limits, framing, reconnection and unreachable reports. Pure.
 use crate::options::LinkOptions;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionRequest;
@@ -102,6 +104,9 @@ struct StoreOutbox {
     reported: Option<Moment>,
 }
 
+/// The size of the Raft messages that all links to one node have queued.
+pub type QueuedBytes = Arc<AtomicUsize>;
+
 /// The queues and connection state of a link.
 #[derive(Debug)]
 pub struct LinkCore {
@@ -112,6 +117,8 @@ pub struct LinkCore {
     stores: BTreeMap<StoreId, StoreOutbox>,
     /// Invariant: the total message count and size across `stores`.
     held: (usize, usize),
+    /// Includes the size in `held`.
+    of_all_links: QueuedBytes,
     calls: VecDeque<QueuedCall>,
     /// Sent requests whose callers have stopped waiting.
     abandoned: Vec<u64>,
@@ -131,7 +138,7 @@ fn weight(envelope: &RaftEnvelope) -> usize {
 impl LinkCore {
     /// Creates an idle link.
     #[must_use]
-    pub fn new(options: LinkOptions) -> Self {
+    pub fn new(options: LinkOptions, of_all_links: QueuedBytes) -> Self {
         Self {
             options,
             state: State::Idle,
@@ -139,6 +146,7 @@ impl LinkCore {
             failures: 0,
             stores: BTreeMap::new(),
             held: (0, 0),
+            of_all_links,
             calls: VecDeque::new(),
             abandoned: Vec::new(),
             is_wanted: false,
@@ -204,16 +212,12 @@ impl LinkCore {
     ) {
         let may_wait = self.may_wait(out);
         let mut dropped = 0;
-        let options = self.options;
-        let store = self.stores.entry(to).or_default();
         for message in messages {
             let bytes = weight(&message);
-            // An empty outbox accepts an oversized message, which could otherwise never be sent.
-            let has_room = self.held.0 < options.outbox_messages
-                && (self.held.1 == 0 || self.held.1 + bytes <= options.outbox_bytes);
-            if may_wait && has_room {
+            if may_wait && self.has_room_for(bytes) {
                 self.held = (self.held.0 + 1, self.held.1 + bytes);
-                store.messages.push_back((message, tags.clone()));
+                self.of_all_links.fetch_add(bytes, Relaxed);
+                self.stores.entry(to).or_default().messages.push_back((message, tags.clone()));
             } else {
                 dropped += 1;
             }
@@ -222,6 +226,22 @@ impl LinkCore {
             out.push(Output::Dropped { messages: dropped });
             self.report(now, to, out);
         }
+    }
+
+    fn has_room_for(&self, bytes: usize) -> bool {
+        let LinkOptions { outbox_messages, outbox_bytes, frame_bytes, .. } = self.options;
+        // One frame always fits, or a stuck link would block the others. So does one oversized
+        // message, which could otherwise never be sent.
+        let is_first_frame =
+            self.held.1 == 0 || self.held.1 + bytes <= frame_bytes.min(outbox_bytes);
+        self.held.0 < outbox_messages
+            && (is_first_frame || self.of_all_links.load(Relaxed) + bytes <= outbox_bytes)
+    }
+
+    /// Accounts for messages that have left the outbox.
+    fn release(&mut self, (messages, bytes): (usize, usize)) {
+        self.held = (self.held.0 - messages, self.held.1 - bytes);
+        self.of_all_links.fetch_sub(bytes, Relaxed);
     }
 
     /// Reports `to` as unreachable, unless it was reported recently.
@@ -289,7 +309,7 @@ impl LinkCore {
             bytes += more;
             messages.extend(store.messages.pop_front().map(|(message, _)| message));
         }
-        self.held = (self.held.0 - messages.len(), self.held.1 - bytes);
+        self.release((messages.len(), bytes));
         Some(Output::SendRaft { to, messages, tags })
     }
 
@@ -334,7 +354,7 @@ impl LinkCore {
         if self.held.0 > 0 {
             out.push(Output::Dropped { messages: self.held.0 });
         }
-        self.held = (0, 0);
+        self.release(self.held);
         let known: Vec<StoreId> = self.stores.keys().copied().collect();
         for to in known {
             if let Some(store) = self.stores.get_mut(&to) {
@@ -351,5 +371,11 @@ impl LinkCore {
         let wait = doubled.min(self.options.backoff_max);
         let spread = u64::try_from(wait.as_nanos() / 4).unwrap_or(u64::MAX).max(1);
         wait + Duration::from_nanos(jitter % spread)
+    }
+}
+
+impl Drop for LinkCore {
+    fn drop(&mut self) {
+        self.release(self.held);
     }
 }

@@ -11,7 +11,8 @@
 //! while it is busy make the next frame larger: batch size follows load, with no timer.
 //!
 //! With several actor threads, a node has several links to each other node, each with its own
-//! connection and limits. A Region always uses the same one, so its messages stay in order.
+//! connection. A Region always uses the same one, so its messages stay in order. Their outboxes
+//! share one budget.
 //!
 //! A request that never reached a stream fails as `Unreachable`. One that did fails as `Broken`,
 //! meaning that a write may have taken effect.

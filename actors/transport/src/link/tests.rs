@@ -1,5 +1,5 @@
 //! Tests of the link core, without a network.
-use super::core::{Input, LinkCore, Output, QueuedCall};
+use super::core::{Input, LinkCore, Output, QueuedBytes, QueuedCall};
 use super::stream::request_bytes;
 use crate::options::LinkOptions;
 use bytes::Bytes;
@@ -70,7 +70,12 @@ struct Link {
 
 impl Link {
     fn new() -> Self {
-        Self { core: LinkCore::new(options()), now: Moment(0).after(Duration::from_secs(100)) }
+        Self::sharing(&QueuedBytes::default())
+    }
+
+    fn sharing(queued: &QueuedBytes) -> Self {
+        let core = LinkCore::new(options(), queued.clone());
+        Self { core, now: Moment(0).after(Duration::from_secs(100)) }
     }
 
     fn step(&mut self, input: Input) -> Vec<Output> {
@@ -113,6 +118,31 @@ fn frames(outputs: &[Output]) -> Vec<Vec<u64>> {
         _ => None,
     };
     outputs.iter().filter_map(frame).collect()
+}
+
+#[test]
+fn the_links_to_a_node_share_one_budget() {
+    let ways_to_empty: [fn(Link) -> Option<Link>; 3] = [
+        |mut link| {
+            link.step(Input::Connected(1));
+            link.flush();
+            Some(link)
+        },
+        |mut link| {
+            link.wait_after_loss(1);
+            Some(link)
+        },
+        |_crashed| None,
+    ];
+    for empty in ways_to_empty {
+        let queued = QueuedBytes::default();
+        let (mut stuck, mut other) = (Link::sharing(&queued), Link::sharing(&queued));
+        assert_eq!(stuck.raft(0..4, 900), [Output::Connect(1)]);
+        assert_eq!(other.raft(0..2, 400), [Output::Connect(1)], "one frame always fits");
+        assert!(other.raft(2..3, 400).contains(&Output::Dropped { messages: 1 }));
+        let _emptied = empty(stuck);
+        assert_eq!(other.raft(3..5, 1000), []);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
  *   byte  0  u32  errno for syncs; 0 = succeed
  *   byte  4  u32  errno for writes; 0 = succeed
  *   byte  8  u32  added sync latency in milliseconds
+ *   byte 12  u32  added latency of each pread in microseconds
  *   byte 16  i64  when the first sync failed, in nanoseconds of CLOCK_MONOTONIC; 0 = none did
  *   byte 24  u64  syncs that failed
  *   byte 32  u64  writes that failed
@@ -45,10 +46,10 @@
 #include <unistd.h>
 
 struct control {
-    volatile uint32_t sync_error, write_error, sync_delay_ms, unused;
+    volatile uint32_t sync_error, write_error, sync_delay_ms, read_delay_us;
     int64_t first_failed_ns;
     uint64_t failed_syncs, failed_writes, slow_syncs;
-    volatile uint32_t hold_at, hold_after, is_held, unused_too;
+    volatile uint32_t hold_at, hold_after, is_held, unused;
     char thread[16], path[16], content[16];
 };
 
@@ -199,6 +200,22 @@ static ssize_t after_write(uint32_t step, ssize_t written) {
 
 int fdatasync(int fd) { REAL(fdatasync); FAIL_OR(sync_fault(fd), real(fd)); }
 int fsync(int fd) { REAL(fsync); FAIL_OR(sync_fault(fd), real(fd)); }
+
+static void delay_read(int fd) {
+    if (control->read_delay_us && is_data(fd)) usleep(control->read_delay_us);
+}
+
+ssize_t pread(int fd, void *to, size_t size, off_t at) {
+    REAL(pread);
+    delay_read(fd);
+    return real(fd, to, size, at);
+}
+
+ssize_t pread64(int fd, void *to, size_t size, off64_t at) {
+    REAL(pread64);
+    delay_read(fd);
+    return real(fd, to, size, at);
+}
 
 ssize_t write(int fd, const void *from, size_t size) {
     REAL(write);

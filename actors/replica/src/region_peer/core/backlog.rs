@@ -79,6 +79,10 @@ impl Backlog {
         self.handed < self.released
     }
 
+    pub(super) fn is_collecting(&self) -> bool {
+        !self.collected.is_empty()
+    }
+
     pub(super) fn collected_bytes(&self) -> u64 {
         self.collected.iter().map(entry_bytes).sum()
     }

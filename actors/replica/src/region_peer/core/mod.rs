@@ -25,6 +25,7 @@
 //! | `elections.rs` | when a replica campaigns, votes and steps down |
 //! | `pledges.rs` | pledges, and leases by support between Stores |
 //! | `sleep.rs` | when an idle replica rests and sleeps, and how it wakes |
+//! | `doze.rs` | which ticks a replica can do without |
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
@@ -46,6 +47,7 @@ pub mod storage;
 
 mod admin;
 mod backlog;
+mod doze;
 mod elections;
 mod halted;
 mod heard;
@@ -75,6 +77,7 @@ pub(super) use plausible::MISSED_COMMIT;
 
 use crate::support::SupportView;
 use backlog::Backlog;
+use doze::Doze;
 use elections::SplitMix;
 use heard::LastContact;
 use lease::Lease;
@@ -116,6 +119,7 @@ pub struct RegionCore<W> {
     support: Arc<SupportView>,
     pledged: Pledged,
     rest: Rest,
+    doze: Doze,
     /// Randomised election timeout in ticks, and the term and role it was drawn for.
     election_ticks: usize,
     #[serde(with = "serde_raft")]
@@ -196,6 +200,7 @@ impl<W> RegionCore<W> {
             support: Arc::default(),
             pledged: Pledged::recovered(state.pledge),
             rest: Rest::default(),
+            doze: Doze::default(),
             election_ticks: 0,
             last_timeout_key: (u64::MAX, StateRole::Follower),
             lease: Lease::default(),
@@ -243,6 +248,7 @@ impl<W> RegionCore<W> {
         if self.destroyed {
             return self.refuse(input, out);
         }
+        self.end_doze();
         self.note_use(&input);
         match input {
             Input::PeerTick => self.on_tick(out),

@@ -68,6 +68,7 @@ impl<W> RegionCore<W> {
         self.report(out);
         self.rest_if_unused(out);
         self.evict_entries();
+        self.begin_doze();
     }
 
     pub(super) fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {

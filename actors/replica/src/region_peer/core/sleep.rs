@@ -11,9 +11,10 @@ use crate::support::core::{Backing, SupportView};
 use raft::StateRole;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room};
-use troupe_types::support::{PledgeNote, SupportEpoch};
+use troupe_types::support::{Pledge, PledgeNote, SupportEpoch};
 use troupe_types::{LogIndex, Merge, Moment, Peer, PeerId, Region, SYSTEM_REGION, StoreId, Term};
 
 /// What remains in memory of a sleeping replica, besides its [`Delegate`] and its lease.
@@ -199,7 +200,7 @@ impl Rest {
 
 impl<W> RegionCore<W> {
     /// Returns whether nothing is in flight, and the log has been applied.
-    fn is_quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         let (log, region) = (&self.node.raft.raft_log, self.region());
         let last = log.last_index();
         // A follower may rest with uncommitted entries: its leader knows that it lags, and wakes for it.
@@ -223,12 +224,12 @@ impl<W> RegionCore<W> {
         self.region().peers.iter().filter(|peer| peer.id != self.me.id)
     }
 
-    fn has_all_entries(&self, peer: PeerId) -> bool {
+    pub(super) fn has_all_entries(&self, peer: PeerId) -> bool {
         self.matched_by(peer) == self.node.raft.raft_log.last_index() && !self.is_peer_halted(peer)
     }
 
     /// Returns whether `peer` has every entry and has answered the last heartbeat.
-    fn is_current(&self, peer: PeerId) -> bool {
+    pub(super) fn is_current(&self, peer: PeerId) -> bool {
         let Some((at, last)) = self.announcement() else { return false };
         let committed = self.node.raft.prs().get(peer.get()).map(|it| it.committed_index);
         self.has_all_entries(peer)
@@ -236,7 +237,7 @@ impl<W> RegionCore<W> {
             && self.last_contact.get(&peer).is_some_and(|heard| heard.at >= at)
     }
 
-    fn announcement(&self) -> Option<(Moment, u64)> {
+    pub(super) fn announcement(&self) -> Option<(Moment, u64)> {
         self.rest.announced.filter(|(_, last)| *last == self.node.raft.raft_log.last_index())
     }
 
@@ -341,15 +342,23 @@ impl<W> RegionCore<W> {
         !(self.rest.is_resting || has_appended || has_just_announced)
     }
 
-    /// Moves a leader towards rest. Returns whether it has nothing to replicate.
-    fn rest_as_leader(&mut self) -> bool {
-        let is_settled = self.is_quiet()
+    /// Returns whether this leader has a lease and nothing to replicate.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_quiet()
             // Without a lease it must keep ticking, or it would never step down and free its voters.
             && (self.is_backed() || planted!(LapsedLeaderSleeps) && self.lease.backing.is_some())
             && !self.must_step_down()
-            && self.no_follower_needs_leader(|peer| self.has_all_entries(peer));
-        // The announcement carries the last commit, so it comes no later than a heartbeat would.
-        let pause = self.options.heartbeat_interval().saturating_sub(self.options.tick);
+            && self.no_follower_needs_leader(|peer| self.has_all_entries(peer))
+    }
+
+    /// The announcement of rest carries the last commit, so it comes no later than a heartbeat would.
+    pub(super) fn pause_before_rest(&self) -> Duration {
+        self.options.heartbeat_interval().saturating_sub(self.options.tick)
+    }
+
+    /// Moves a leader towards rest. Returns whether it has nothing to replicate.
+    fn rest_as_leader(&mut self) -> bool {
+        let (is_settled, pause) = (self.is_settled(), self.pause_before_rest());
         let is_idle = is_settled && self.now.since(self.rest.last_used) >= pause;
         if !is_idle {
             self.rest.announced = None;
@@ -365,7 +374,7 @@ impl<W> RegionCore<W> {
     }
 
     /// A resting leader hears nothing from its followers, and relies on their Stores instead.
-    fn count_support_as_contact(&mut self) {
+    pub(super) fn count_support_as_contact(&mut self) {
         self.node.raft.election_elapsed = 0;
         for peer in self.others().copied().collect::<Vec<_>>() {
             let Some(store) = self.support.supporters.get(&peer.store) else { continue };
@@ -384,11 +393,8 @@ impl<W> RegionCore<W> {
     pub(super) fn rest_as_follower(&mut self) {
         self.rest.is_resting = false;
         let Some(pledge) = self.binding_pledge() else { return };
-        let silence = self.time_since_contact(pledge.leader.id);
-        let follows = (pledge.leader.id.get(), pledge.term)
-            == (self.node.raft.leader_id, self.term())
-            && self.region().peer(pledge.leader.id).is_some();
-        let is_silent = silence >= self.options.heartbeat_interval() * 2;
+        let follows = self.follows(pledge);
+        let is_silent = self.time_since_contact(pledge.leader.id) >= self.patience();
         if follows && self.is_quiet() {
             self.drop_futile_doubts(pledge.leader.store);
             self.rest.is_resting = (is_silent || self.rest.leader_rests.is_some())
@@ -401,6 +407,17 @@ impl<W> RegionCore<W> {
         } else if is_silent && !(follows && self.waits_only_for_apply()) {
             self.pledged.has_doubts = true;
         }
+    }
+
+    /// Returns whether `pledge` is to the member that leads the current term.
+    pub(super) fn follows(&self, pledge: Pledge) -> bool {
+        (pledge.leader.id.get(), pledge.term) == (self.node.raft.leader_id, self.term())
+            && self.region().peer(pledge.leader.id).is_some()
+    }
+
+    /// Returns how long a follower that has work left waits for its leader before it has doubts.
+    pub(super) fn patience(&self) -> Duration {
+        self.options.heartbeat_interval() * 2
     }
 
     /// Returns whether every entry is committed, but not applied yet. No leader can help with that.

@@ -8,7 +8,7 @@
 //! | this Store has begun to lead the Region | normal | now, or in turn if thousands have |
 //! | its range has changed | normal | now |
 //! | writes have deleted a range | normal | now |
-//! | writes may have changed the size by an eighth | normal | when they pause, or after [`BUSY_TICKS`] |
+//! | writes may have changed the size by an eighth | normal | when they pause, in turn if hundreds do; at the latest after [`BUSY_TICKS`] |
 //! | PD was asked for a split by size, but the range is unchanged | normal | after the backoff |
 //! | garbage collection has run, and the Region had many old versions | low | now |
 //! | any other write | normal | after [`MAX_SURVEY_AGE`] |
@@ -22,7 +22,7 @@ pub use load::Sample;
 pub use relief::Usage;
 
 use load::Busy;
-use queue::{Priority, Queue};
+use queue::{Pace, Priority, Queue};
 use relief::Relief;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -45,6 +45,9 @@ const SPACING_FACTOR: u32 = 16;
 /// After a restart, this many Regions get their first survey at once, and the others one per gap.
 pub const FIRST_SURVEYS_AT_ONCE: u32 = 4096;
 pub const FIRST_SURVEY_GAP: Duration = Duration::from_millis(200);
+/// The same for surveys after a pause. Scattered writes to small Regions would keep the worker busy.
+pub const PAUSE_SURVEYS_AT_ONCE: u32 = 256;
+pub const PAUSE_SURVEY_GAP: Duration = Duration::from_millis(50);
 /// The weight of the past in the reported load, where a tick weighs as much as it lasts.
 const LOAD_MEMORY_MILLIS: u64 = 2000;
 /// Number of requests to sample per tick from a busy Region.
@@ -292,8 +295,8 @@ pub struct SplitCore {
     with_garbage: BTreeSet<RegionId>,
     worker: Worker,
     last_tick: Moment,
-    /// When the first surveys so far would be over, at one per [`FIRST_SURVEY_GAP`].
-    first_surveys_end: Moment,
+    first_surveys: Pace,
+    pause_surveys: Pace,
     relief: Relief,
 }
 
@@ -310,7 +313,8 @@ impl SplitCore {
             with_garbage: BTreeSet::new(),
             worker: Worker::IdleFrom(now),
             last_tick: now,
-            first_surveys_end: now,
+            first_surveys: Pace::new(FIRST_SURVEYS_AT_ONCE, FIRST_SURVEY_GAP),
+            pause_surveys: Pace::new(PAUSE_SURVEYS_AT_ONCE, PAUSE_SURVEY_GAP),
             relief: Relief::default(),
         }
     }
@@ -384,7 +388,8 @@ impl SplitCore {
         if self.regions.get(&region).is_some_and(|led| led.figures.range == range) {
             return;
         }
-        let due = if self.remove(region) { now } else { self.next_first_survey(now) };
+        let due =
+            if self.remove(region) { now } else { self.first_surveys.next(now, Duration::MAX) };
         let figures = Figures { range, size: None, load: RegionLoad::default() };
         let led = Led {
             reported: figures.clone(),
@@ -398,12 +403,6 @@ impl SplitCore {
         self.regions.insert(region, Box::new(led));
         out.push(Output::ResetMeter(region));
         self.survey_by(region, Priority::Normal, due);
-    }
-
-    fn next_first_survey(&mut self, now: Moment) -> Moment {
-        self.first_surveys_end = self.first_surveys_end.max(now).after(FIRST_SURVEY_GAP);
-        let backlog = self.first_surveys_end.since(now);
-        now.after(backlog.saturating_sub(FIRST_SURVEY_GAP * FIRST_SURVEYS_AT_ONCE))
     }
 
     fn forget(&mut self, region: RegionId, out: &mut Vec<Output>) {
@@ -516,7 +515,7 @@ impl SplitCore {
         } else if written.bytes <= size.bytes / 8 && written.rows <= size.keys / 8 {
             (Priority::Normal, now.after(MAX_SURVEY_AGE))
         } else if more.rows == 0 {
-            (Priority::Normal, now)
+            (Priority::Normal, self.pause_surveys.next(now, self.options.tick * BUSY_TICKS))
         } else {
             (Priority::Normal, now.after(self.options.tick * BUSY_TICKS))
         };

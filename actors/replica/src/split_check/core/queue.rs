@@ -1,5 +1,6 @@
 //! The surveys that are waiting for their turn.
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use troupe_types::{Moment, RegionId};
 
 /// Decides between surveys that are due.
@@ -8,6 +9,31 @@ pub(super) enum Priority {
     High,
     Normal,
     Low,
+}
+
+/// Lets a number of surveys be due at once, and further ones a gap apart.
+#[derive(Debug)]
+pub(super) struct Pace {
+    at_once: u32,
+    gap: Duration,
+    /// When the surveys so far would be over, at one per gap.
+    end: Moment,
+}
+
+impl Pace {
+    pub(super) fn new(at_once: u32, gap: Duration) -> Self {
+        Self { at_once, gap, end: Moment(0) }
+    }
+
+    /// Returns when the next survey is due. One that would wait for `longest` takes no turn.
+    pub(super) fn next(&mut self, now: Moment, longest: Duration) -> Moment {
+        let end = self.end.max(now).after(self.gap);
+        let wait = end.since(now).saturating_sub(self.gap * self.at_once);
+        if wait < longest {
+            self.end = end;
+        }
+        now.after(wait.min(longest))
+    }
 }
 
 /// Holds the earliest request of each priority for each Region. One survey serves them all.

@@ -95,6 +95,22 @@ fn other_writes_are_surveyed_when_they_pause_and_rarely_before() {
 }
 
 #[test]
+fn surveys_take_turns_when_writes_to_many_regions_pause() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    let regions = || (10_000..10_500).map(RegionId);
+    regions().for_each(|region| rig.step(Input::Led(region, KeyRange::raw_space())));
+    rig.surveys.clear();
+    rig.step(Input::Tick(regions().map(|region| (region, wrote(10, 1))).collect()));
+    rig.idle(1);
+    assert_eq!(rig.surveys.len(), PAUSE_SURVEYS_AT_ONCE as usize);
+    rig.surveys.clear();
+    rig.idle(1);
+    assert_eq!(PAUSE_SURVEY_GAP * u32::try_from(rig.surveys.len()).unwrap(), TICK);
+    rig.idle(BUSY_TICKS);
+    assert_eq!(rig.surveys.len() + PAUSE_SURVEYS_AT_ONCE as usize, regions().count());
+}
+
+#[test]
 fn a_deleted_range_is_reported_at_the_next_tick() {
     let mut rig = Rig::leading(REGION, pieces(90, 1000, 10));
     rig.data = Survey::default();
