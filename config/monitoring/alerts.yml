@@ -1,19 +1,67 @@
 # Prometheus alert rules. They expect the nodes to be scraped by a job called `troupe`.
-# Every node reports the problems of the whole cluster in `troupe_problems`, so the first three rules fire once per cluster.
+# Every node reports the problems of the whole cluster in `troupe_problems`, so the rules that read it fire once per cluster.
 # Some problems come and go between scrapes, so those rules ask whether one was there for most of the time.
 groups:
   - name: troupe
     rules:
+      # These two cover the problems that have no rule of their own.
       - alert: TroupeCriticalProblem
-        expr: max by (job, kind, severity) (avg_over_time((troupe_problems{severity="critical"} > bool 0)[2m:15s])) > 0.5
+        expr: max by (job, kind, severity) (avg_over_time((troupe_problems{severity="critical",kind!~"requests_failing|replicas_halted"} > bool 0)[2m:15s])) > 0.5
         for: 1m
         annotations:
           summary: The cluster has a critical problem ({{ $labels.kind }}). `troupe ctl problems` names the next step.
       - alert: TroupeProblem
-        expr: max by (job, kind, severity) (avg_over_time((troupe_problems{severity="warning"} > bool 0)[5m:15s])) > 0.5
+        expr: max by (job, kind, severity) (avg_over_time((troupe_problems{severity="warning",kind!~"low_space|slow_disk|actor_crashed|gc_stalled|certificate_expiring|wrong_clock"} > bool 0)[5m:15s])) > 0.5
         for: 2m
         annotations:
           summary: The cluster has a problem ({{ $labels.kind }}). `troupe ctl problems` names the next step.
+      - alert: TroupeRequestsFailing
+        expr: max by (job) (avg_over_time((troupe_problems{kind="requests_failing"} > bool 0)[5m:15s])) > 0.5
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: At least 1% of the data requests fail. `troupe ctl problems` names the next step.
+      - alert: TroupeReplicasHalted
+        expr: max by (job) (avg_over_time((troupe_problems{kind="replicas_halted"} > bool 0)[2m:15s])) > 0.5
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A Store has replicas that are halted or quarantined. `troupe ctl problems` names the next step.
+      - alert: TroupeLowDiskSpace
+        expr: max by (job) (avg_over_time((troupe_problems{kind=~"low_space|disk_full"} > bool 0)[5m:15s])) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of a Store is nearly full. `troupe ctl problems` names the next step.
+      - alert: TroupeSlowDisk
+        expr: max by (job) (avg_over_time((troupe_problems{kind="slow_disk"} > bool 0)[5m:15s])) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of a Store is slow. `troupe ctl problems` names the next step.
+      - alert: TroupeActorCrashed
+        expr: max by (job) (avg_over_time((troupe_problems{kind="actor_crashed"} > bool 0)[2m:15s])) > 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: An actor has crashed. `troupe ctl problems` names the next step.
+      - alert: TroupeGarbageCollectionStuck
+        expr: max by (job) (avg_over_time((troupe_problems{kind="gc_stalled"} > bool 0)[5m:15s])) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Garbage collection has stalled. `troupe ctl problems` names the next step.
+      - alert: TroupeCertificateExpiring
+        expr: max by (job) (avg_over_time((troupe_problems{kind="certificate_expiring"} > bool 0)[5m:15s])) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of a node expires soon. `troupe ctl problems` names the next step.
+      - alert: TroupeClockWrong
+        expr: max by (job) (avg_over_time((troupe_problems{kind="wrong_clock"} > bool 0)[2m:15s])) > 0.5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of a node is over a second from the cluster's time. `troupe ctl problems` names the next step.
       - alert: TroupeChecksFailing
         expr: min by (job) (troupe_problems_unchecked) > 0
         for: 30m

@@ -282,3 +282,24 @@ fn critical_problems_come_first_and_monitors_get_no_errors() {
     assert_eq!(survey.findings[0].kind, Kind::JobFailing);
     assert!(shown(true).contains("secret") && !shown(false).contains("secret"));
 }
+
+/// Users route alerts by name.
+#[test]
+fn released_alerts_keep_their_names() {
+    let rules = include_str!("../../../config/monitoring/alerts.yml");
+    for name in [
+        "NodeDown",
+        "RequestsFailing",
+        "ReplicasDiverged",
+        "WritesStopped",
+        "ReplicasHalted",
+        "LowDiskSpace",
+        "SlowDisk",
+        "ActorCrashed",
+        "Overloaded",
+        "GarbageCollectionStuck",
+        "CertificateExpiring",
+    ] {
+        assert!(rules.contains(&format!("- alert: Troupe{name}\n")), "{name}");
+    }
+}

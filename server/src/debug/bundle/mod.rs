@@ -25,11 +25,12 @@ const NODES_AT_ONCE: usize = 8;
 const TRACES: usize = 20;
 /// The most nodes that one request for figures covers.
 const NODES_PER_PAGE: usize = 32;
+const CLUSTER: &str = "/v1/cluster";
 
 /// The name of each file about the cluster, and its source.
 const OF_CLUSTER: &[(&str, &str)] = &[
     ("problems", "/v1/problems"),
-    ("cluster", "/v1/cluster"),
+    ("cluster", CLUSTER),
     ("stores", "/v1/stores"),
     ("jobs", "/v1/jobs"),
     ("gc", "/v1/gc"),
@@ -83,9 +84,11 @@ impl Bundle<'_> {
     async fn collect(&self, client: &Client) {
         self.add_json("client", &json!({ "version": troupe_types::version::build() }));
         let cluster = join_all(OF_CLUSTER.iter().map(|(name, path)| self.copy(client, name, path)));
-        let (_, nodes) = tokio::join!(cluster, self.nodes(client));
+        let (answers, nodes) = tokio::join!(cluster, self.nodes(client));
+        let ours = OF_CLUSTER.iter().zip(&answers).find(|((_, path), _)| *path == CLUSTER);
+        let ours = ours.and_then(|(_, answer)| answer.as_ref());
         stream::iter(&nodes)
-            .for_each_concurrent(NODES_AT_ONCE, |node| self.node(client, node))
+            .for_each_concurrent(NODES_AT_ONCE, |node| self.node(client, ours, node))
             .await;
     }
 
@@ -124,7 +127,7 @@ impl Bundle<'_> {
         nodes
     }
 
-    async fn node(&self, entry: &Client, (id, address): &(u64, String)) {
+    async fn node(&self, entry: &Client, ours: Option<&Value>, (id, address): &(u64, String)) {
         let file = |name: &str| format!("node-{id}/{name}");
         // Debug lines print whole messages. This request also reaches a node that only its peers can.
         self.copy(entry, &file("log"), &format!("/v1/log?node={id}&level=info&limit=500")).await;
@@ -134,7 +137,13 @@ impl Bundle<'_> {
             Ok(client) => client,
             Err(error) => return self.note_missing(&file("*"), &error),
         };
-        match self.get(&client, "/metrics").await {
+        let (theirs, metrics) =
+            tokio::join!(self.get(&client, CLUSTER), self.get(&client, "/metrics"));
+        let theirs = theirs.ok().and_then(|body| serde_json::from_slice::<Value>(&body).ok());
+        if let Some(why) = doubt(ours, theirs.as_ref()) {
+            return self.missing.borrow_mut().push(format!("{}: {address} {why}", file("*")));
+        }
+        match metrics {
             Ok(metrics) => self.tar.borrow_mut().add(&file("metrics.txt"), &metrics),
             Err(error) if error.exit() == Exit::Unavailable => {
                 return self.note_missing(&file("*"), &error);
@@ -172,6 +181,16 @@ impl Bundle<'_> {
     fn note_missing(&self, file: &str, error: &CliError) {
         let why = redact::prose(error.to_string().lines().next().unwrap_or_default());
         self.missing.borrow_mut().push(format!("{file}: {why}"));
+    }
+}
+
+/// Compares two responses from `/v1/cluster`, and returns why the second may be from another cluster.
+/// A node that cannot reach PD gives none. It is still asked, because a bug report needs it most.
+fn doubt(ours: Option<&Value>, theirs: Option<&Value>) -> Option<&'static str> {
+    let theirs = theirs?;
+    match ours {
+        Some(ours) => (ours["id"] != theirs["id"]).then_some("belongs to another cluster"),
+        None => Some("may belong to another cluster; if it does not, use it as --url"),
     }
 }
 

@@ -1,4 +1,5 @@
 //! Tests what a bundle leaves out. `tests/ui/problems.test.js` makes one from a real cluster.
+use super::doubt;
 use super::redact::{document, prose};
 use serde_json::json;
 
@@ -36,4 +37,14 @@ fn only_known_fields_keep_their_text() {
     let mut setting = json!({"key": "jobs.directory", "value": "s3://me:x@bucket/x"});
     document("/v1/config/explain", &mut setting);
     assert_eq!(setting, json!({"key": "jobs.directory", "value": "s3://bucket"}));
+}
+
+#[test]
+fn another_cluster_at_the_address_of_a_node_is_left_out() {
+    let (ours, other) = (json!({"id": "1", "name": "a"}), json!({"id": "2", "name": "a"}));
+    assert_eq!(doubt(Some(&ours), Some(&other)), Some("belongs to another cluster"));
+    assert!(doubt(None, Some(&other)).is_some());
+    assert_eq!(doubt(Some(&ours), Some(&ours)), None);
+    assert_eq!(doubt(Some(&ours), None), None);
+    assert_eq!(doubt(None, None), None);
 }
