@@ -28,7 +28,8 @@ impl<W> RegionCore<W> {
     /// Makes up for the ticks that were left out. Call before each input.
     pub(super) fn end_doze(&mut self) {
         if std::mem::take(&mut self.doze).is_resting_leader {
-            self.count_support_as_contact();
+            // Just before now, or it would pass for the answer to a heartbeat that this input causes.
+            self.count_support_as_contact(Moment(self.now.0.saturating_sub(1)));
         }
     }
 

@@ -368,19 +368,19 @@ impl<W> RegionCore<W> {
         }
         self.rest.is_resting = is_idle && self.no_follower_needs_leader(|it| self.is_current(it));
         if self.rest.is_resting {
-            self.count_support_as_contact();
+            self.count_support_as_contact(self.now);
         }
         is_settled
     }
 
     /// A resting leader hears nothing from its followers, and relies on their Stores instead.
-    pub(super) fn count_support_as_contact(&mut self) {
+    pub(super) fn count_support_as_contact(&mut self, at: Moment) {
         self.node.raft.election_elapsed = 0;
         for peer in self.others().copied().collect::<Vec<_>>() {
             let Some(store) = self.support.supporters.get(&peer.store) else { continue };
             let is_responsive = store.is_heard && self.is_current(peer.id);
             if let Some(heard) = self.last_contact.get_mut(&peer.id).filter(|_| is_responsive) {
-                (heard.at, heard.room) = (self.now, store.room);
+                (heard.at, heard.room) = (heard.at.max(at), store.room);
                 self.note_progress(peer.id);
             }
             if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.get()) {
@@ -533,7 +533,7 @@ impl<W> RegionCore<W> {
                 let (down, pending) = trouble(&followers);
                 self.reported_trouble = (down, pending, false);
                 (self.led_since, self.last_report) = (since, self.now);
-                self.count_support_as_contact();
+                self.count_support_as_contact(self.now);
             }
         }
     }
