@@ -205,6 +205,10 @@ impl Coordinator {
                     match self.resolver.force_outcome(&plan.primary, start_ts, &short).await {
                         Ok(Timestamp::ZERO) => {}
                         Ok(commit_ts) => return committed_alone(plan, start_ts, commit_ts),
+                        // The request would run again, and could add twice.
+                        Err(_) if context.findings.is_some() => {
+                            return self.settle_now(plan, start_ts, error, options).await;
+                        }
                         // Out of time: leave it to the background cleanup.
                         Err(_) => keys.extend(plan.locked_keys()),
                     }

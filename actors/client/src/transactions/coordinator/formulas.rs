@@ -9,7 +9,7 @@
 //! | succeeds, but a reply with sums was lost | the steps compute the sums from the same snapshot |
 //! | meets a false condition, or fails | the steps read the same snapshot, and may run the `else` branch |
 //! | meets an unsuitable value, or a lock that stays | it is rolled back, and the steps run on a new snapshot |
-//! | conflicts, or has an unknown outcome | as for any other commit |
+//! | conflicts, has an unknown outcome, or waits in vain for its only key's pessimistic lock | as for any other commit |
 use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::commit::{Committed, Finished, Writes, outcome_unknown};
@@ -20,9 +20,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use troupe_types::Code;
-use troupe_types::txn::TxnRow;
 use troupe_types::txn::formula::Decline;
 use troupe_types::txn::session::{CommittedBy, OneShot, TxnOp, TxnOpResult};
+use troupe_types::txn::{LockKind, TxnError, TxnRow};
 use troupe_types::version::Feature;
 
 /// What the leaders have reported about the formulas of one commit.
@@ -42,6 +42,17 @@ pub(super) enum Tried {
     NotSent,
     /// The steps need a new transaction.
     RolledBack,
+}
+
+/// Returns whether the ordinary steps would only repeat `error`, or must not run after it.
+fn is_final(error: &ServiceError, request: &OneShot) -> bool {
+    match error.txn.as_deref() {
+        _ if matches!(error.code, Code::WriteConflict | Code::TxnOutcomeUnknown) => true,
+        Some(TxnError::Locked(lock)) => {
+            lock.kind == LockKind::Pessimistic && formulas::has_one_key(request)
+        }
+        _ => false,
+    }
 }
 
 impl Coordinator {
@@ -77,7 +88,7 @@ impl Coordinator {
                 let branch = self.read_branch(blank, request, options).await;
                 branch.map(|branch| (branch, committed)).map_err(outcome_unknown)
             }
-            Err(error) if matches!(error.code, Code::WriteConflict | Code::TxnOutcomeUnknown) => {
+            Err(error) if is_final(&error, request) => {
                 return finished(Err(error), cleanup);
             }
             Err(error)

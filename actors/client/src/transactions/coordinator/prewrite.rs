@@ -16,7 +16,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use troupe_types::pd::indexes::{is_claim, is_entry};
 use troupe_types::txn::{
-    CheckTxnStatus, LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply, TxnStatus,
+    CheckTxnStatus, LockInfo, LockKind, Mutation, Prewrite, TxnCommand, TxnError, TxnReply,
+    TxnStatus,
 };
 use troupe_types::{Code, Key, Moment, Timestamp};
 
@@ -361,7 +362,9 @@ impl Coordinator {
         let now = self.client.now();
         let is_late =
             now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= options.deadline;
-        let should_read = shared.findings.is_some() && waits >= MAX_FORMULA_WAITS;
+        // A pessimistic lock blocks no read, so the leader has already evaluated the only key.
+        let has_read = shared.plan.mutations.len() == 1 && alive.kind == LockKind::Pessimistic;
+        let should_read = shared.findings.is_some() && !has_read && waits >= MAX_FORMULA_WAITS;
         if is_late || should_read || txn.is_abandoned() {
             let error = TxnError::Locked(Box::new(alive.clone()));
             return Err(ServiceError::from(error));

@@ -7,7 +7,7 @@ use troupe_runtime::env::{Env, Rng, Rngs};
 use troupe_runtime::real_env::SeededRngs;
 use troupe_runtime::testing::run;
 use troupe_types::txn::session::{OneShotOutcome, TxnOpResult};
-use troupe_types::txn::{TxnCommand, TxnRow};
+use troupe_types::txn::{PessimisticLock, TxnCommand, TxnRow};
 use troupe_types::version::ClusterVersion;
 
 /// Two keys in each of two Regions.
@@ -224,5 +224,48 @@ fn the_locks_of_a_dead_coordinator_never_commit_a_false_condition() {
             world.pass(120_000);
             assert_eq!(values(&service, &["a", "z"]).await, [Some("5".to_owned()), None]);
         }
+    });
+}
+
+/// A late duplicate of the blocked prewrite could still commit.
+#[test]
+fn a_sum_does_not_run_again_unless_its_first_try_is_surely_rolled_back() {
+    run(|env| async move {
+        let (world, service) = funded(&env).await;
+        world.prewrite_only(&["a"]);
+        world.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
+            let TxnCommand::CheckTxnStatus(check) = command else { return None };
+            (check.current_ts == Timestamp::MAX).then(|| Err(unknown()))
+        }));
+        let request = OneShot { then: vec![add("a", 2)], ..OneShot::default() };
+        assert_eq!(send(&service, request).await.unwrap_err().code, Code::TxnOutcomeUnknown);
+    });
+}
+
+/// Starting over would write a rollback record for each waiter.
+#[test]
+fn a_sum_waits_for_a_pessimistic_lock_without_starting_over() {
+    run(|env| async move {
+        let (world, service) = funded(&env).await;
+        world.prewrite_only(&["d"]);
+        let start_ts = world.engine.lock().unwrap().locks()[0].start_ts;
+        let lock = TxnCommand::PessimisticLock(PessimisticLock {
+            keys: vec![(k("a"), false)],
+            primary: k("d"),
+            start_ts,
+            for_update_ts: start_ts,
+            lock_ttl_ms: 20_000,
+            wait_ms: None,
+            return_values: false,
+            check_existence: false,
+            lock_only_if_exists: false,
+            allow_conflict: false,
+            unchanged_since: None,
+            min_commit_ts: Timestamp::ZERO,
+        });
+        world.engine.lock().unwrap().execute(&lock).unwrap();
+        let request = OneShot { then: vec![add("a", 2)], ..OneShot::default() };
+        assert_eq!(send(&service, request).await.unwrap_err().code, Code::LockWaitTimeout);
+        assert_eq!(count(&world, "read"), 0);
     });
 }
