@@ -98,7 +98,8 @@ export function useTopic(name) {
 /** Sends a request. Returns `{data, problem}` as above, with `status`, `headers` and `text`. */
 export async function send({ path, method, headers, body }) {
   try {
-    const response = await fetch(path, { method, headers: { ...authorization, ...headers }, body: body || undefined });
+    // An etag does not cover the time to live, so the browser's cache would repeat an old one.
+    const response = await fetch(path, { method, headers: { ...authorization, ...headers }, body: body || undefined, cache: "no-store" });
     const text = await response.text();
     const isJson = /[/+]json/.test(response.headers.get("content-type"));
     const parsed = isJson && text ? JSON.parse(text) : { title: text };

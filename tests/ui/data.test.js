@@ -71,6 +71,16 @@ describe("the data and query pages", () => {
     await heading(page, /^This request/);
   });
 
+  test("an edit keeps an expiry that was changed after the key was opened", async () => {
+    await put("raw/keys/renewed?ttl=1h", "old");
+    const page = await edit("space=raw&key=renewed");
+    await editor(page).fill("new");
+    await cluster.request("PATCH", "/v1/raw/keys/renewed?ttl=10h");
+    await save(page);
+    const row = await cluster.get("/v1/raw/keys/renewed");
+    assert.deepEqual([row.value, row.ttl_ms > 3_600_000], ["new", true]);
+  });
+
   for (const space of ["kv", "raw"]) {
     test(`a concurrent change in ${space} is a conflict, and the edit survives`, async () => {
       const [path, route] = [`${space}/keys/shared`, `space=${space}&key=shared`];
