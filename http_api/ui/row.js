@@ -62,6 +62,9 @@ export function forCurl(request) {
 /** Returns whether a write that failed may have taken effect. Only the node's own refusal rules that out. */
 export const isUnknown = (problem) => problem.outcome !== "not_applied";
 
+/** Returns the `problem` of a new attempt. Its refusal does not rule out that the `earlier` one took effect. */
+export const afterAttempt = (earlier, problem) => (problem && earlier && isUnknown(earlier) ? { ...problem, outcome: "unknown" } : problem);
+
 export const traceOf = (reply) => reply.headers?.get("kv-trace-url")?.split("/").at(-1);
 
 /** Returns `{trace}` if the value was written, or else `{conflict}` with the current row, or `{problem}`. */

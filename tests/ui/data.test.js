@@ -114,6 +114,10 @@ describe("the data and query pages", () => {
     await page.route("**/v1/kv/keys/lost", lose);
     await button(page, "Save").click();
     await sees(page, "It is unknown whether the key was saved");
+    // The next attempt fails before it writes, which says nothing about the first.
+    await page.route("**/v1/kv/keys/lost", (route) => route.abort());
+    await Promise.all([page.waitForEvent("requestfailed"), button(page, "Save").click()]);
+    await sees(page, "It is unknown whether the key was saved");
     await page.unroute("**/v1/kv/keys/lost");
     await button(page, "Save").click();
     await sees(page, "already has your value");

@@ -3,7 +3,7 @@ import { useEffect, useMemo, useRef } from "../vendor/hooks.js";
 import { areEqual } from "../binary.js";
 import { duration, time } from "../format.js";
 import { Choice, Curl, Problem, html } from "../parts.js";
-import { forCurl, isUnknown, putRequest, saveRow } from "../row.js";
+import { afterAttempt, forCurl, isUnknown, putRequest, saveRow } from "../row.js";
 import { MODES, Value, fromEditor, hasLayout, modeOf, toEditor } from "./key-value.js";
 
 /** A browser's text area is too slow for more. */
@@ -53,7 +53,7 @@ export function Editor({ space, name, draft, update, onSaved, onClose, children 
     if (error || !name) return update({ mistake: error ?? "Give a key, as text or as pairs of hexadecimal digits" });
     update({ base, isBusy: true, isUnfinished: true, conflict: null, problem: null, mistake: null });
     const { conflict, problem, trace } = await saveRow(space, name, base, value, ttl);
-    if (conflict || problem) return update({ isBusy: false, conflict, problem });
+    if (conflict || problem) return update({ isBusy: false, conflict, problem: afterAttempt(draft.problem, problem) });
     update(null);
     onSaved(trace);
   };

@@ -7,7 +7,7 @@ import { send } from "../live.js";
 import { Card, Curl, Dialog, Facts, Pending, html } from "../parts.js";
 import { saveFile } from "../result-file.js";
 import { changed } from "../route.js";
-import { deleteRequest, readRow, traceOf } from "../row.js";
+import { afterAttempt, deleteRequest, readRow, traceOf } from "../row.js";
 import { Editor, MAX_EDITED_BYTES, WriteProblem, draftOf } from "./key-editor.js";
 import { History } from "./key-history.js";
 import { Value } from "./key-value.js";
@@ -23,7 +23,7 @@ function Delete({ request, onClose }) {
   const run = async () => {
     setState({ isBusy: true });
     const reply = await send(request);
-    if (reply.problem) setState(reply);
+    if (reply.problem) setState({ problem: afterAttempt(problem, reply.problem), isBusy: false });
     else onClose(reply);
   };
   return html`<${Dialog} title="Delete this key?" onClose=${() => onClose()}>
