@@ -36,7 +36,7 @@
 //! | which waiter a released lock wakes | `core/waiting.rs`, the commands' `Executed::released` |
 //! | when a commit timestamp may be chosen | `core/max_ts.rs`, `concurrency.rs` |
 //! | what a split or merge does to locks and waits | `core/tenures.rs` |
-//! | how a Region error affects latches | `execute.rs::PendingCompletion`, `flights.rs` |
+//! | how a Region error affects latches | `execute/conclude.rs`, `flights.rs` |
 mod actor;
 pub mod concurrency;
 pub mod core;
@@ -81,4 +81,4 @@ impl SchedulerHandle {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -54,7 +54,7 @@ fn lock_on(name: &str, start_ts: u64) -> LockInfo {
     }
 }
 
-fn new_lock(kind: LockKind, start_ts: Timestamp, min_commit_ts: Timestamp) -> Lock {
+pub(crate) fn new_lock(kind: LockKind, start_ts: Timestamp, min_commit_ts: Timestamp) -> Lock {
     Lock {
         kind,
         primary: key("p"),

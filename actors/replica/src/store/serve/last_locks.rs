@@ -71,8 +71,9 @@ impl StoreHandle {
         let is_unchanged = self.router.tenures(self.env.now()) == before;
         let (reply, answer) = ReplyTo::channel();
         self.read_pool.run(Box::new(move || {
-            if !reply.is_abandoned() {
-                reply.send(Ok(chores::or_fatal(first_locks(&*snapshot, max_ts))));
+            let found = first_locks(&*snapshot, max_ts, || !reply.is_abandoned());
+            if let Some(locks) = chores::or_fatal(found) {
+                reply.send(Ok(locks));
             }
         }));
         locks.extend(self.await_reply(answer, deadline, Outcome::NoEffect, region).await?);
@@ -103,17 +104,23 @@ impl StoreHandle {
     }
 }
 
-/// Returns the first stored locks of transactions that started at or before `max_ts`.
+/// Returns the first stored locks of transactions that started at or before `max_ts`, or `None` once
+/// nobody waits for them. Skipping millions of younger locks takes long.
 fn first_locks(
     snapshot: &dyn KvSnapshot,
     max_ts: Timestamp,
-) -> Result<Vec<LockInfo>, StorageError> {
+    is_awaited: impl Fn() -> bool,
+) -> Result<Option<Vec<LockInfo>>, StorageError> {
     let mut range = KeyRange::txn_space();
-    loop {
+    while is_awaited() {
         match scan_locks(snapshot, &range, max_ts, STORE_PAGE)? {
             ReadReply::Locks { locks, rest: Some(rest) } if locks.is_empty() => range = rest,
-            ReadReply::Locks { locks, .. } => return Ok(locks),
+            ReadReply::Locks { locks, .. } => return Ok(Some(locks)),
             other => unreachable!("a scan for locks returned {other:?}"),
         }
     }
+    Ok(None)
 }
+
+#[cfg(test)]
+mod tests;
