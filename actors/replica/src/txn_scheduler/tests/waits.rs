@@ -1,6 +1,6 @@
 //! Tests of lock waits.
 use super::*;
-use crate::txn_scheduler::execute::locks_taken;
+use crate::txn_scheduler::execute::conclude::locks_taken;
 use troupe_types::Peer;
 use troupe_types::key::COORDINATOR_KEYSPACE;
 use troupe_types::txn::TxnReply;
