@@ -50,6 +50,15 @@ impl From<ServiceError> for Failure {
 }
 
 impl Failure {
+    /// Returns whether the call had no effect, and might succeed without one of its keys.
+    pub(super) fn may_concern_one_key(&self) -> bool {
+        match self {
+            Self::Region(error) => error.key_not_in_region.is_some(),
+            Self::Key(_) => true,
+            Self::Unknown(_) => false,
+        }
+    }
+
     /// An unknown outcome becomes a status, because most clients take `undetermined_result` for an error without effect.
     pub(super) fn into_response<R: Fallible>(self) -> Result<R, tonic::Status> {
         match self {

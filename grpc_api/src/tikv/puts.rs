@@ -130,12 +130,10 @@ impl<T> Group<T> {
                 self.report_load(&client.shared, view);
                 Ok(RawPutResponse::default())
             }
-            Err(Failure::Region(error)) if error.key_not_in_region.is_none() => {
-                return self.refuse(error);
-            }
-            Err(unknown @ Failure::Unknown(_)) => unknown.into_response(),
             // Nothing was written, and one bad put must not fail the others.
-            Err(Failure::Region(_) | Failure::Key(_)) => return self.write_separately().await,
+            Err(failure) if failure.may_concern_one_key() => return self.write_separately().await,
+            Err(Failure::Region(error)) => return self.refuse(error),
+            Err(unknown) => unknown.into_response(),
         };
         self.into_puts().map(|put| (put.id, result.clone())).collect()
     }

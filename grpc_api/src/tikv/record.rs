@@ -91,8 +91,10 @@ impl Record {
         let is_sampled = || {
             sample > 0 && (id.is_multiple_of(sample) || env.observer.requests.wants_trace(began))
         };
+        // A call's spans are numbered from its own, so calls that share a trace must lie far apart.
+        let span = id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let context =
-            client.continue_trace(id).or_else(|| is_sampled().then(|| TraceParent::root(id)));
+            client.continue_trace(span).or_else(|| is_sampled().then(|| TraceParent::root(id)));
         let trace = context.and_then(|context| {
             let (causes, method) = (TraceTags::start(context.id()), METHODS[subject.method]);
             let mut open = OpenSpan::begin(env, &causes, SpanKind::Request, method, "grpc")?;
@@ -111,8 +113,16 @@ impl Record {
         self.client.shared.env().observer.methods.refused.fetch_add(1, Relaxed);
     }
 
+    /// Returns whether the call's requests are sent again one by one, and counted then.
+    fn is_repeated(&self, failure: &Failure) -> bool {
+        self.subject.requests > 1 && failure.may_concern_one_key()
+    }
+
     /// Ends a call that has not reached its Region. Mostly its client had an old route, which is no failure.
     pub(super) fn turn_away(self, region: u64, failure: &Failure) {
+        if self.is_repeated(failure) {
+            return;
+        }
         let (outcome, error) = outcome_of(failure);
         let status = match failure {
             Failure::Region(_) => 307,
@@ -132,9 +142,14 @@ impl Record {
         let (outcome, error) = match result {
             Ok(None) => (Outcome::Ok, None),
             Ok(error) => (Outcome::KeyError, error),
+            Err(failure) if self.is_repeated(failure) => return,
             Err(failure) => outcome_of(failure),
         };
         let status = match class {
+            // The client asks the leader instead, as after an old route.
+            _ if matches!(result, Err(Failure::Region(it)) if it.data_is_not_ready.is_some()) => {
+                307
+            }
             None if error.is_none() => 200,
             Some(Class::BadInput) => 400,
             None | Some(Class::Conflict) => 409,
@@ -217,7 +232,8 @@ impl Record {
             observer.calls.add(call, is_slow);
         }
         if is_slow {
-            observer.failures.fetch_add((ending.status >= 500).into(), Relaxed);
+            let failed = if ending.status >= 500 { self.subject.requests } else { 0 };
+            observer.failures.fetch_add(failed, Relaxed);
             observer.requests.add_slow(request, now);
         } else if traced.is_some() {
             observer.requests.add_traced(request);

@@ -70,6 +70,54 @@ fn requests_that_share_a_call_are_each_counted_under_their_own_method() {
     });
 }
 
+#[test]
+fn a_group_of_puts_counts_each_put_once_when_it_fails() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"a");
+        let (node, context) = wire.route(&key).await;
+        let put = RawPutRequest { context, key, value: "v".into(), ..Default::default() };
+        let too_long = RawPutRequest { key: raw_key(0, &[b'a'; 8193]), ..put.clone() };
+        let good = vec![Cmd::RawPut(put); 4];
+        wire.run_batch(node, [good.clone(), vec![Cmd::RawPut(too_long)]].concat()).await;
+        let counts = [Outcome::Ok, Outcome::KeyError].map(|it| wire.counted(node, "RawPut", it));
+        assert_eq!(counts, [4, 1]);
+
+        wire.world.set_isolated(node, true);
+        wire.run_batch(node, good).await;
+        assert_eq!(wire.observer(node).failures.load(Relaxed), 4);
+    });
+}
+
+#[test]
+fn a_stale_read_that_comes_too_early_is_no_failure() {
+    with_wire(async |wire| {
+        wire.store(&[key(0)], 1, None).await;
+        let ((leader, context), version) = (wire.route(&key(0)).await, wire.now().await);
+        let follower = wire.others(leader)[0];
+        let context = context.map(|it| Context { stale_read: true, ..it });
+        let request = GetRequest { context, key: key(0), version, need_commit_ts: false };
+        let refused: GetResponse =
+            wire.call(follower, "/tikvpb.Tikv/KvGet", &request).await.unwrap();
+        assert!(refused.region_error.unwrap().data_is_not_ready.is_some());
+        assert_eq!(wire.observer(follower).failures.load(Relaxed), 0);
+    });
+}
+
+#[test]
+fn calls_in_one_trace_export_different_span_ids() {
+    with_wire(async |wire| {
+        let key = raw_key(0, b"a");
+        let (node, context) = wire.route(&key).await;
+        let get = Cmd::RawGet(RawGetRequest { context, key, ..Default::default() });
+        let observer = wire.observer(node);
+        observer.to_gather.is_exported.store(true, Relaxed);
+        wire.traceparent.set(Some(TRACEPARENT));
+        wire.run_batch(node, vec![get; 2]).await;
+        let (first, second) = (observer.to_gather.next().await, observer.to_gather.next().await);
+        assert!(first.context.span.abs_diff(second.context.span) > 10_000);
+    });
+}
+
 /// The response to such a request does not name the holder, so only the scheduler knows it.
 #[test]
 fn a_call_that_got_its_lock_after_a_wait_names_the_holder() {
