@@ -83,10 +83,11 @@ pub enum CtlCommand {
     /// List actor crashes on the node at --url
     Restarts,
     /// List recent requests that were slow or failed, on all nodes
-    Slow {
-        /// List the calls of one TiDB or TiKV transaction, with the locks that they met
-        #[arg(long, value_name = "START_TS")]
-        txn: Option<u64>,
+    Slow,
+    /// List the slow calls of one TiDB or TiKV transaction, with the locks that they met
+    Calls {
+        /// The transaction's start timestamp, such as `Txn_start_ts` in TiDB's slow log
+        start_ts: u64,
     },
     /// List recent traces, or show one request's steps and timings across all nodes
     Traces {

@@ -135,7 +135,8 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Actors { .. }
         | CtlCommand::Actor { .. }
         | CtlCommand::Restarts
-        | CtlCommand::Slow { .. }
+        | CtlCommand::Slow
+        | CtlCommand::Calls { .. }
         | CtlCommand::Traces { .. }
         | CtlCommand::Operators(_)
         | CtlCommand::Hot { .. }
@@ -164,7 +165,7 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
             print_cursor(answer);
             Ok(())
         }
-        (CtlCommand::Slow { .. }, OutputFormat::Table) => {
+        (CtlCommand::Calls { .. }, OutputFormat::Table) => {
             write_stdout(tables::txn_calls(answer).as_bytes())
         }
         (CtlCommand::Problems, OutputFormat::Table) => {

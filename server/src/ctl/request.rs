@@ -36,8 +36,8 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
             .with_optional("limit", *limit),
         CtlCommand::Actor { id } => ApiRequest::get(format!("/v1/actors/{}", path_segment(id))),
         CtlCommand::Restarts => ApiRequest::get("/v1/actors/restarts"),
-        CtlCommand::Slow { txn: None } => ApiRequest::get("/v1/requests"),
-        CtlCommand::Slow { txn: Some(txn) } => ApiRequest::get(format!("/v1/requests/txn/{txn}")),
+        CtlCommand::Slow => ApiRequest::get("/v1/requests"),
+        CtlCommand::Calls { start_ts } => ApiRequest::get(format!("/v1/requests/txn/{start_ts}")),
         CtlCommand::Traces { id: None, .. } => ApiRequest::get("/v1/traces"),
         CtlCommand::Traces { id: Some(id), format, all } => {
             ApiRequest::get(format!("/v1/traces/{}", path_segment(id)))

@@ -285,7 +285,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
-        CtlCommand::Slow { txn: None } => Some(SLOW),
+        CtlCommand::Slow => Some(SLOW),
         CtlCommand::Traces { id: None, .. } => Some(TRACES),
         CtlCommand::Operators(OperatorsArgs { id: None, .. }) => Some(OPERATORS),
         CtlCommand::Schedulers => Some(SCHEDULERS),
@@ -301,7 +301,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         | CtlCommand::Region(_)
         | CtlCommand::Boundary(BoundaryCommand::Unpin { .. })
         | CtlCommand::Actor { .. }
-        | CtlCommand::Slow { txn: Some(_) }
+        | CtlCommand::Calls { .. }
         | CtlCommand::Traces { id: Some(_), .. }
         | CtlCommand::Operators(_)
         | CtlCommand::Scheduler(_)
