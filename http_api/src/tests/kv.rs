@@ -19,6 +19,7 @@ async fn a_key_is_put_read_and_deleted() {
     let shown = json!({"key": "user/42", "value": "Ada", "version": version, "committed_at": time});
     assert_eq!(row, shown);
     assert_eq!(got.header("kv-served-by"), "store=1;region=5");
+    assert_eq!(got.header("cache-control"), "no-store", "the etag does not cover the time to live");
     let then = send!(app, request("GET", &format!("{KEY}?at={time}"))).json();
     assert_eq!(then["value"], "Ada", "a write is visible at its commit time");
     let known = request("GET", KEY).insert_header(("if-none-match", format!("\"{version}\"")));

@@ -61,7 +61,7 @@ export function Key({ space, name, close, onWrite }) {
   const finish = (done) => {
     setReply({});
     setDeleting(false);
-    setStep({ reads: reads + 1, done });
+    setStep((step) => ({ reads: step.reads + 1, done }));
     onWrite();
     element.current?.closest(".panel").focus();
   };

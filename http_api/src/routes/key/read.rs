@@ -24,6 +24,8 @@ pub(super) async fn get(request: HttpRequest, space: Space, call: Call) -> Handl
     let is_modified = precondition.is_none_or(|precondition| precondition.holds_for(etag));
     let mut reply = if is_modified { HttpResponse::Ok() } else { HttpResponse::NotModified() };
     reply.insert_header((header::ETAG, space.etag_header(etag)));
+    // The etag does not cover the time to live, so a browser's cached copy would show an old one.
+    reply.insert_header((header::CACHE_CONTROL, "no-store"));
     served_by(&mut reply, by);
     if let Some(at) = at {
         reply.insert_header((READ_TS.clone(), decimal(at)));
