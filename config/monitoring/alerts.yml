@@ -21,20 +21,21 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: At least 1% of the data requests fail. `troupe ctl problems` names the next step.
+      # These three also read each Store's own figures, because the list gets those from the Placement Driver, which may be down.
       - alert: TroupeReplicasHalted
-        expr: max by (job) (avg_over_time((troupe_problems{kind="replicas_halted"} > bool 0)[2m:15s])) > 0.5
+        expr: max by (job) (avg_over_time((troupe_problems{kind="replicas_halted"} > bool 0)[2m:15s])) > 0.5 or max by (job) (troupe_replicas_halted) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: A Store has replicas that are halted or quarantined. `troupe ctl problems` names the next step.
       - alert: TroupeLowDiskSpace
-        expr: max by (job) (avg_over_time((troupe_problems{kind=~"low_space|disk_full"} > bool 0)[5m:15s])) > 0.5
+        expr: max by (job) (avg_over_time((troupe_problems{kind=~"low_space|disk_full"} > bool 0)[5m:15s])) > 0.5 or min by (job) (troupe_store_available_bytes / troupe_store_capacity_bytes) < 0.2
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: The disk of a Store is nearly full. `troupe ctl problems` names the next step.
       - alert: TroupeSlowDisk
-        expr: max by (job) (avg_over_time((troupe_problems{kind="slow_disk"} > bool 0)[5m:15s])) > 0.5
+        expr: max by (job) (avg_over_time((troupe_problems{kind="slow_disk"} > bool 0)[5m:15s])) > 0.5 or max by (job) (histogram_quantile(0.99, rate(troupe_raft_log_sync_duration_seconds_bucket[5m]))) > 0.1
         for: 2m
         labels: { severity: warning }
         annotations:
