@@ -165,7 +165,8 @@ fn replicas_are_ticked_and_their_logs_are_cut_in_turns() {
             let before = std::mem::replace(&mut last, cluster.handled_on(node));
             assert!(count_changed(&before, &last) <= 2 * 256);
         }
-        let ticked = first.iter().zip(&last).filter(|(first, last)| *last - *first >= 20).count();
+        // A replica that dozes gets a tick every half election timeout.
+        let ticked = first.iter().zip(&last).filter(|(first, last)| *last - *first >= 4).count();
         assert!(ticked >= 800, "only {ticked} replicas kept getting ticks");
     });
 }
