@@ -141,7 +141,7 @@ impl Coordinator {
                     txn.buffer.put(key.clone(), value.clone(), expires_at);
                 }
                 TxnOp::Delete { key } => txn.buffer.delete(key.clone()),
-                // A placeholder, so that the checks for indexes see the key.
+                // The value is never sent. It lets the checks for indexes see the key.
                 TxnOp::Add { key, .. } => txn.buffer.put(key.clone(), Bytes::new(), None),
                 _ => return None,
             }

@@ -104,8 +104,8 @@ fn any_grid_gets_a_bounded_answer() {
         assert!(rings.points(Grid { age_ms, step_ms, points }, 5000).len() as u64 <= MAX_POINTS);
     }
     for last in [Duration::ZERO, HOUR + Duration::from_millis(1), Duration::MAX] {
-        for now in [UnixMillis(0), NOON, UnixMillis(u64::MAX)] {
-            assert!((1..=MAX_POINTS).contains(&Grid::new(now, last).points));
+        for end in [UnixMillis(0), NOON, UnixMillis(u64::MAX)] {
+            assert!((1..=MAX_POINTS).contains(&Grid::new(end, last).points));
         }
     }
 }
