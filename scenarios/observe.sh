@@ -20,6 +20,10 @@ slow_request_is_explained() {
     ctl slow
     expect 'any(.items[]; .node == 2 and .operation == "txns_ops" and .delay != null)'
 }
+problems_are_counted() {
+    get /metrics
+    grep -q '^troupe_problems{' <<<"$BODY"
+}
 is_exported() {
     curl -sS -o /dev/null -X PUT -H "traceparent: 00-$1-b7ad6b7169203331-01" "$(url 4)/v1/raw/keys/exported" -d 1
     jq -se --arg id "$1" 'any(.[]; (.resourceSpans | length > 1) and all(.resourceSpans[].scopeSpans[].spans[]; .traceId == $id))' \
@@ -57,6 +61,7 @@ wait_until 10 "node 2 has kept the trace" slow_request_is_explained
 step "the Grafana board and the alert rules use only metrics that exist"
 BODY=$(<"$HERE/../config/monitoring/grafana.json")
 expect '.panels | length > 0 and all(.targets | length > 0 and all(.expr | contains("troupe_")))'
+wait_until 20 "a scrape has the list of problems" problems_are_counted
 get /metrics
 for metric in $(grep -oh 'troupe_[a-z_]*' "$HERE"/../config/monitoring/* | sort -u); do
     # This one exists only with TLS; real-machines checks it.

@@ -78,7 +78,7 @@ function table(key) {
   if (!id) return null;
   const name = (long, short) => ({ long: `table ${signed(id)}${long && `, ${long}`}`, short: `t${signed(id)} ${short}`.trim() });
   if (!kind) return name("", "");
-  if (kind === "r" && rest.length > 8 && /^[\x01-\x07]/.test(rest)) return name(`row${values(rest)}`, `r${values(rest)}`);
+  if (kind === "r" && rest.length > 8 && rest[0] >= "\x01" && rest[0] <= "\x07") return name(`row${values(rest)}`, `r${values(rest)}`);
   if (!rest) return name(kind === "r" ? "rows" : "indexes", kind);
   const number = signed(rest.slice(0, 8).padEnd(8, "\0"));
   if (kind === "r") return name(`${rest.length > 8 ? "after " : ""}row ${number}`, `r${number}`);

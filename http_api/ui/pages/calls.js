@@ -11,7 +11,7 @@ const LATEST = "18446744073709551615";
 
 const txnLink = (ts) => html`<a href="#/calls/${ts}"><code>${ts}</code></a>`;
 const key = (it) => html`<code>${keyName(it)}</code>`;
-const endUs = ({ request }) => new Date(request.at) * 1000;
+const endUs = ({ request }) => new Date(request.at).getTime() * 1000;
 const beginUs = (call) => endUs(call) - call.request.took_us;
 const method = ({ request }) => (request.trace ? html`<a href="#/trace/${request.trace}">${request.operation}</a>` : request.operation);
 const silence = (data) => data?.silent.length > 0 && `No response from node ${data.silent.join(", ")}`;
