@@ -175,6 +175,8 @@ def start_tidb(cluster: Cluster, binary: str, pd_port: int) -> None:
     cluster.wait_until("TiDB accepts connections", lambda: get_json(status, "/status") and accepts(cluster.sql_port))
     # Each workload is analysed once. Later analyses would fall into some measurements and not others.
     cluster.sql("SET GLOBAL tidb_enable_auto_analyze = OFF; CREATE DATABASE sbtest")
+    # Troupe 0.2.0 cannot ingest files, and TiDB would repeat the build of an index for ever.
+    cluster.sql("SET GLOBAL tidb_enable_dist_task = OFF; SET GLOBAL tidb_ddl_enable_fast_reorg = OFF")
 
 
 def number_in(pattern: str, text: str) -> float:
