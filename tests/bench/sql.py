@@ -149,6 +149,8 @@ def start_tikv(cluster: Cluster, options: argparse.Namespace) -> int:
         f'memory-usage-limit = "{options.memory}MiB"\n'
         '[storage]\nreserve-space = "512MiB"\n'
         f'[storage.block-cache]\ncapacity = "{cache_mib(options)}MiB"\n'
+        # With its defaults, TiKV refuses to start unless it may open over 100,000 files.
+        "[rocksdb]\nmax-open-files = 4096\n[raftdb]\nmax-open-files = 4096\n"
     )
     for number in range(1, NODES + 1):
         addresses = [f"--addr={HOST}:{cluster.port()}", f"--status-addr={HOST}:{cluster.port()}", f"--pd-endpoints={HOST}:{port}"]
@@ -286,7 +288,8 @@ class Result:
 def measure(driver: Driver, workload: str) -> Result:
     cluster, options = driver.cluster, driver.options
     driver.prepare(workload)
-    if options.warm_up:
+    # TiDB would answer much of a second pass of TPC-H from its cache of results.
+    if options.warm_up and workload != "tpch":
         driver.run(workload, options.warm_up)
     os.sync()
     cluster.check_alive()
@@ -336,7 +339,7 @@ def parse_options() -> argparse.Namespace:
     counts = {
         "runs": (3, "runs of each contender"),
         "seconds": (60, "length of a measurement"),
-        "warm-up": (30, "seconds of load before it; 0 also skips TPC-H's first pass"),
+        "warm-up": (30, "seconds of load before it, except for TPC-H"),
         "threads": (32, "clients of sysbench and TPC-C"),
         "tables": (8, "sysbench's tables"),
         "rows": (100_000, "rows in each"),
