@@ -29,17 +29,17 @@ groups:
         annotations:
           summary: A Store has replicas that are halted or quarantined. `troupe ctl problems` names the next step.
       - alert: TroupeLowDiskSpace
-        expr: max by (job) (avg_over_time((troupe_problems{kind=~"low_space|disk_full"} > bool 0)[5m:15s])) > 0.5 or min by (job) (troupe_store_available_bytes / troupe_store_capacity_bytes) < 0.2
+        expr: max by (job) (avg_over_time((troupe_problems{kind=~"low_space|disk_full"} > bool 0)[5m:15s])) > 0.5 or min by (job) (troupe_store_available_bytes / troupe_store_capacity_bytes) < 0.2 and on (job) max by (job) (max_over_time(troupe_problems{kind="pd_down"}[5m])) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: The disk of a Store is nearly full. `troupe ctl problems` names the next step.
       - alert: TroupeSlowDisk
         expr: max by (job) (avg_over_time((troupe_problems{kind="slow_disk"} > bool 0)[5m:15s])) > 0.5 or max by (job) (histogram_quantile(0.99, rate(troupe_raft_log_sync_duration_seconds_bucket[5m]))) > 0.1
-        for: 2m
+        for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The disk of a Store is slow. `troupe ctl problems` names the next step.
+          summary: A Store's syncs are slower than usual, or take over 100 ms. See `troupe ctl problems` and the overview.
       - alert: TroupeActorCrashed
         expr: max by (job) (avg_over_time((troupe_problems{kind="actor_crashed"} > bool 0)[2m:15s])) > 0.5
         labels: { severity: warning }
