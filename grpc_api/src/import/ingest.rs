@@ -6,16 +6,18 @@
 //! | `server_is_busy`, or the status `UNKNOWN` | repeats the call | stay |
 //! | `disk_full`, or the status `INVALID_ARGUMENT` | fails its task | are removed |
 //! | any other Region error | uploads the rows again | are removed |
-use super::staging::Staged;
+use super::staging::{MAX_FILES, Staged};
 use super::{Content, Rows, batches, blocking};
 use crate::br;
 use crate::call::Call;
 use crate::exchange::Exchange;
+use crate::framing;
 use crate::pd::check_keyspace;
 use crate::proto::errorpb;
-use crate::proto::import_sstpb::{IngestRequest, IngestResponse, SstMeta};
+use crate::proto::import_sstpb::{IngestResponse, SstMeta};
 use crate::proto::kvrpcpb::Context;
 use crate::tikv::{Access, Failure, RegionCall, invalid, with_api_of};
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use tonic::Status;
 use troupe_actors::client::kv_service::{CallOptions, IngestOptions, Ingested, ServiceError};
@@ -29,8 +31,26 @@ const BATCH_BYTES: usize = 16 << 20;
 
 type Result<T, E = ServiceError> = std::result::Result<T, E>;
 
+/// An `IngestRequest` whose files are still encoded, because each can grow a hundredfold.
+#[derive(prost::Message)]
+struct Request {
+    #[prost(message, optional, tag = "1")]
+    context: Option<Context>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    ssts: Vec<Bytes>,
+}
+
+fn decode_files(ssts: Vec<Bytes>) -> Result<Vec<SstMeta>> {
+    if ssts.len() > MAX_FILES {
+        let why = format!("a request may name at most {MAX_FILES} files");
+        return Err(ServiceError::new(Code::TooLarge, why));
+    }
+    ssts.iter().map(|it| Ok(framing::decode(it)?.0)).collect()
+}
+
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
-    let (IngestRequest { context, ssts }, memory) = exchange.request().await?;
+    let (Request { context, ssts }, memory) = exchange.request().await?;
+    let ssts = decode_files(ssts)?;
     let call = exchange.client.begin(Some(memory))?;
     exchange.start_stream();
     // A client that has given up may finish elsewhere, and late rows would overwrite what it writes next.

@@ -26,7 +26,7 @@ use troupe_types::request::RegionTarget;
 use troupe_types::{Code, RegionEpoch};
 
 /// Each takes a file descriptor.
-const MAX_FILES: usize = 4096;
+pub(super) const MAX_FILES: usize = 4096;
 const BUFFER_BYTES: usize = 128 << 10;
 const UUID_BYTES: usize = 16;
 /// A file waits for this many times `limits.deadline-max`. By default, that outlasts all of TiDB's retries.

@@ -27,6 +27,7 @@ fn a_bad_message_gets_a_status() {
             (batches::BATCH, frame(&[10, 0].repeat(1 << 20)), true, "at most 4096 requests"),
             (batches::BATCH, frame(&[10, 9, 0]), false, "truncated"),
             (batches::BATCH, frame(&[10, 0]).slice(..6), false, "too slowly"),
+            ("/import_sstpb.ImportSST/Ingest", frame(&[18, 0].repeat(4097)), true, "4096 files"),
             ("/tikvpb.Tikv/KvGC", frame(b""), true, "does not serve"),
             (
                 "/pdpb.PD/GetAllStores",
