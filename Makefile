@@ -23,7 +23,8 @@ PLANS ?= 10000
 NAME ?= hello
 DIST ?= dist
 PGO ?=
-FROM ?= $(shell git describe --tags --abbrev=0)
+# Version 0.2.0.
+FROM ?= 903d449a
 SCENARIO_JOBS ?= 4
 ARGS ?=
 
@@ -137,7 +138,7 @@ endif
 # It has its own target directory, because cargo would take two checkouts of one version for the same crates.
 OLD := $(CARGO_TARGET_DIR)/upgrade
 
-test-upgrade: test-binaries ## upgrade a cluster from an earlier commit to this one, under load: make test-upgrade [FROM=v0.2.0]
+test-upgrade: test-binaries ## upgrade a cluster from an earlier commit to this one, under load: make test-upgrade [FROM=COMMIT]
 	rm -rf "$(OLD)/source" && mkdir -p "$(OLD)/source"
 	git archive "$(FROM)" | tar -x --touch -C "$(OLD)/source"
 	cd "$(OLD)/source" && CARGO_TARGET_DIR="$(OLD)" $(BUILD)
@@ -264,10 +265,11 @@ bench-sql: ## run sysbench, TPC-C and TPC-H through TiDB: ARGS="--tidb BINARY --
 	$(RELEASE)
 	python3 -B tests/bench/sql.py "$(BENCH_DIR)" --troupe "$(RELEASE_DIR)/troupe" $(ARGS)
 
-bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
-	$(RELEASE) --features troupe-actors/untraced
+bench-trace: ## measure what tracing, the history and a dashboard cost, against a second build without them (a quarter of an hour)
+	$(RELEASE_WITH_BENCH) --bin troupe --features troupe-actors/untraced
 	cp "$(RELEASE_DIR)/troupe" "$(RELEASE_DIR)/troupe-untraced"
 	$(RELEASE_WITH_BENCH)
+	tests/instructions/tracing.py "$(RELEASE_DIR)/troupe" "$(RELEASE_DIR)/troupe-untraced"
 	"$(TROUPE_BENCH)" trace --untraced "$(RELEASE_DIR)/troupe-untraced" --dir "$(BENCH_DIR)" $(ARGS)
 
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7

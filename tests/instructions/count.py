@@ -103,9 +103,9 @@ class Node:
         return min(after - before for before, after in pairwise(totals)) // operations
 
 
-def measure(node):
+def measure(node, cost=Node.cost):
     def repeat(requests, method, path, body=None):
-        return node.cost(requests, lambda: [node.call(method, path.format(i % KEYS), body) for i in range(requests)])
+        return cost(node, requests, lambda: [node.call(method, path.format(i % KEYS), body) for i in range(requests)])
 
     def put(space):
         return repeat(2 * KEYS, "PUT", f"/v1/{space}/keys/{{}}", VALUE)
@@ -122,8 +122,8 @@ def measure(node):
     transfer = json.dumps({"then": [{"add": {"key": "from", "by": -1}}, {"add": {"key": "to", "by": 1}}]})
     raw_region, _, _ = node.move_leaders(1)
     counts = {
-        "batched put": node.cost(BATCHES * BATCH, lambda: batches(Stream.put)),
-        "batched get": node.cost(BATCHES * BATCH, lambda: batches(Stream.get)),
+        "batched put": cost(node, BATCHES * BATCH, lambda: batches(Stream.put)),
+        "batched get": cost(node, BATCHES * BATCH, lambda: batches(Stream.get)),
         "raw scan of 100 rows": repeat(KEYS, "GET", "/v1/raw/scan?prefix=batch/&limit=100"),
         "raw put": put("raw"),
         "raw get": get("raw"),
@@ -135,7 +135,7 @@ def measure(node):
     return counts | {"forwarded raw put": put("raw"), "forwarded raw get": get("raw")}
 
 
-def count(troupe, folder, log):
+def count(troupe, folder, log, cost=Node.cost):
     control = Path(folder, "control.json")
     command = [troupe, "demo", "--processes", "--fixed-regions", f"--keep={folder}", f"--control-file={control}"]
     command += [f"--set={setting}" for setting in SETTINGS]
@@ -150,7 +150,7 @@ def count(troupe, folder, log):
         node = Node(first, folder, log)
         stack.enter_context(node.process)
         stack.callback(node.process.kill)
-        return measure(node)
+        return measure(node, cost)
 
 
 def stop(number, _):

@@ -33,7 +33,7 @@ use std::future::Future;
 use std::time::Duration;
 use troupe_types::TraceTags;
 
-const IS_COMPILED_OUT: bool = cfg!(feature = "untraced");
+pub(crate) const IS_COMPILED_OUT: bool = cfg!(feature = "untraced");
 
 /// Converts `duration` to whole microseconds, saturating on overflow.
 #[must_use]

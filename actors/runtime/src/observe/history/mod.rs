@@ -15,7 +15,7 @@ use crate::cell::{ActorBehavior, Cx};
 use crate::env::Env;
 use crate::registry::ActorId;
 use crate::supervision::{ChildHandle, start_service};
-use crate::trace::micros;
+use crate::trace::{IS_COMPILED_OUT, micros};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -106,6 +106,9 @@ impl Sampler {
 
     /// Waits for the end of the current slot, so that delays do not add up to a skipped one.
     fn sample_later(&self, cx: &mut Cx<'_, Self>) {
+        if IS_COMPILED_OUT {
+            return;
+        }
         let interval_ms = to_millis(SAMPLE_INTERVAL);
         let rest = Duration::from_millis(interval_ms - self.uptime_ms() % interval_ms);
         cx.spawn(self.env.spawner.sleep(rest), |sampler, (), cx| {
