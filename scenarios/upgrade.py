@@ -1,6 +1,6 @@
 """Writes and reads the data of upgrade.sh that the JSON API cannot reach.
 
-    upgrade.py ADDRESS put-etcd-keys|show-etcd-keys|leave-locks
+    upgrade.py ADDRESS put-etcd-keys|show-etcd-keys|leave-locks|drop-range
 """
 
 import sys
@@ -42,4 +42,10 @@ def leave_locks():
     assert wire.first(call("tikvpb.Tikv/KvCommit", {1: context, 2: first, 3: keys[0], 4: timestamp()}), 3)
 
 
-{"put-etcd-keys": put_etcd_keys, "show-etcd-keys": show_etcd_keys, "leave-locks": leave_locks}[sys.argv[2]]()
+def drop_range() -> None:
+    keys = {2: b"x\0\0\0dropped/", 3: b"x\0\0\0dropped0"}
+    assert call("tikvpb.Tikv/UnsafeDestroyRange", {1: wire.field(21, 2)} | keys) == b""
+
+
+COMMANDS = {"put-etcd-keys": put_etcd_keys, "show-etcd-keys": show_etcd_keys, "leave-locks": leave_locks, "drop-range": drop_range}
+COMMANDS[sys.argv[2]]()

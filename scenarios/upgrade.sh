@@ -46,9 +46,9 @@ pay() {
     expect_status 200
 }
 
+show() { get "$1" && expect_status 200 && jq -c "$2" <<<"$BODY"; }
 # Prints what `fill` has stored.
 describe() {
-    show() { get "$1" && expect_status 200 && jq -c "$2" <<<"$BODY"; }
     over_grpc show-etcd-keys
     show /v1/leases '[.items[].ttl_ms > 0]'
     show "/v1/leases/$(jq -r '.items[0].lease' <<<"$BODY")/keys" '[.items[].key]'
@@ -68,6 +68,29 @@ describe() {
     jq -c .rows <<<"$BODY"
 }
 is_described_by() { describe | diff "$1" -; }
+
+# Stores what needs 0.3.0. The last steps are still in the Raft log when the node is killed.
+fill_newer() {
+    for key in mail/1 twice/1 twice/2 dropped/1; do troupe kv put "$key" '{"to":"ann"}'; done
+    troupe index create by-mail --prefix mail/ --field json.to --unique --wait
+    fails_with "both have the value" --url "$BASE" index create twice --prefix twice/ --field json.to --unique --wait
+    troupe backup create whole --name whole
+    troupe restore archive --prefix doc/ --new-prefix ingested/
+    over_grpc drop-range
+    post /v1/txn '{"then":[{"add":{"key":"sum/a","by":-2}},{"add":{"key":"sum/b","by":2}}]}'
+    expect_status 200
+}
+describe_newer() {
+    show /v1/indexes '[.items[] | select(.state != "dropping") | [.name, .state, .unique]] | sort'
+    put /v1/kv/keys/mail/2 '{"to":"ann"}'
+    expect_status 409
+    exported kv prefix=ingested/
+    exported kv prefix=dropped/
+    show '/v1/kv/scan?prefix=sum/' '[.items[].value]'
+}
+is_dropped() { get "/v1/indexes/$1" && expect_status 404; }
+is_ready() { get "/v1/indexes/$1" && expect '.state == "ready"'; }
+has_newer_data() { describe_newer | diff "$1" -; }
 
 # FOLDER: starts a cluster of one node with TLS. The folder holds its `data` and the administrator's `certs`.
 start_alone() {
@@ -96,6 +119,8 @@ record() (
     troupe auth token create ann
     jq -r .token <<<"$BODY" >"$folder/token"
     describe >"$RELEASES/$version.txt"
+    fill_newer
+    describe_newer >"$folder/newer.txt"
     over_grpc leave-locks
     stop_alone
     tar -C "$folder" --exclude=RESERVE --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
@@ -198,5 +223,14 @@ for archive in "$RELEASES"/*.tar.gz; do
     troupe kv delete-range --prefix doc/ --yes
     troupe restore archive
     is_described_by "$RELEASES/$version.txt"
+    if [ -e "$folder/newer.txt" ]; then
+        step "its unique indexes, ingested files and dropped range are as they were, and its backup has definitions"
+        has_newer_data "$folder/newer.txt"
+        troupe index drop by-mail --yes
+        wait_until 60 "the index is gone" is_dropped by-mail
+        troupe restore whole --definitions-only
+        wait_until 60 "the index is rebuilt" is_ready by-mail
+        has_newer_data "$folder/newer.txt"
+    fi
     stop_alone
 done
