@@ -89,7 +89,7 @@ describe_newer() {
     show '/v1/kv/scan?prefix=sum/' '[.items[].value]'
 }
 is_dropped() { get "/v1/indexes/$1" && expect_status 404; }
-is_ready() { get "/v1/indexes/$1" && expect '.state == "ready"'; }
+is_built() { get "/v1/indexes/$1" && expect '.state == "ready"'; }
 has_newer_data() { describe_newer | diff "$1" -; }
 
 # FOLDER: starts a cluster of one node with TLS. The folder holds its `data` and the administrator's `certs`.
@@ -229,7 +229,7 @@ for archive in "$RELEASES"/*.tar.gz; do
         troupe index drop by-mail --yes
         wait_until 60 "the index is gone" is_dropped by-mail
         troupe restore whole --definitions-only
-        wait_until 60 "the index is rebuilt" is_ready by-mail
+        wait_until 60 "the index is rebuilt" is_built by-mail
         has_newer_data "$folder/newer.txt"
     fi
     stop_alone
