@@ -166,6 +166,20 @@ async fn reads_are_repeated_after_a_broken_connection() {
     assert!(service.raw_get(key("a"), &options(&service, 5000)).await.is_ok());
 }
 
+/// Regression: a request whose time ran out in its own node's queue reported a lost majority.
+#[actix::test]
+async fn a_request_that_is_not_sent_in_time_does_not_report_no_quorum() {
+    let mut parts = Fake::one_region().parts();
+    let env = parts.env.clone();
+    parts.transport = Arc::new(FakeTransport::to_regions(move |_, deadline: Moment| {
+        let late = env.spawner.sleep(deadline.since(env.now()));
+        late.map(|()| Err(TransportError::Unreachable { why: String::new() })).boxed()
+    }));
+    let service = KvService::new(parts);
+    let outcome = service.raw_write(vec![put("a")], &options(&service, 150)).await;
+    assert_eq!(outcome.failed[0].1.code, Code::DeadlineExceeded);
+}
+
 #[actix::test]
 async fn a_leaderless_region_is_retried_until_the_deadline_then_reports_no_quorum() {
     let world = Fake::new(vec![(region(2, "", "", 1), None)]);

@@ -28,6 +28,8 @@ pub(crate) enum RequestOutcome {
 pub(crate) enum Failure {
     Region(RegionError),
     Transport(TransportError),
+    /// The deadline passed before the request left this node, which does not show that the Store is down.
+    Unsent,
 }
 
 impl Failure {
@@ -48,6 +50,11 @@ impl Failure {
                 causes.transport_error(region, store.get(), error);
                 on_transport_error(error, is_write)
             }
+            Self::Unsent => {
+                causes.unsent(region, store.get());
+                // The node may still be gone, so later requests must not insist on it.
+                RetryAction::NextReplica
+            }
         }
     }
 
@@ -57,6 +64,7 @@ impl Failure {
             return ServiceError::timed_out(causes);
         }
         let detail = match self {
+            Self::Unsent => "the request was not sent in time".to_owned(),
             Self::Region(error) => error.to_string(),
             Self::Transport(error) => error.to_string(),
         };
@@ -259,7 +267,12 @@ impl RegionClient {
         if !self.local.has_store(request.store) {
             let call =
                 trace::with_tags(tags, || self.transport.call_region(request, options.deadline));
-            let result = call.await.map_err(Failure::Transport)?;
+            let result = call.await.map_err(|error| match error {
+                TransportError::Unreachable { .. } if self.now() >= options.deadline => {
+                    Failure::Unsent
+                }
+                error => Failure::Transport(error),
+            })?;
             return result.map_err(Failure::Region);
         }
         let serving = trace::with_tags(tags, || self.local.serve(request, options.deadline));

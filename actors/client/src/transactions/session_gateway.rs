@@ -25,7 +25,9 @@ impl Silence {
     /// Records a failed request and returns whether the owner is now presumed dead.
     fn is_too_long(&mut self, failure: &Failure, now: Moment) -> bool {
         match failure {
-            Failure::Transport(_) => now.since(*self.0.get_or_insert(now)) >= OWNER_TIMEOUT,
+            Failure::Transport(_) | Failure::Unsent => {
+                now.since(*self.0.get_or_insert(now)) >= OWNER_TIMEOUT
+            }
             Failure::Region(_) => {
                 self.0 = None;
                 false

@@ -165,7 +165,11 @@ impl KvService {
             // Every release answers this request.
             let request = RegionRequest { store, target, body: RegionBody::LockWaits };
             match self.client.send_to_store(request, false, options).await {
-                Err(Failure::Transport(_) | Failure::Region(RegionError::WrongRecipient)) => None,
+                Err(
+                    Failure::Transport(_)
+                    | Failure::Unsent
+                    | Failure::Region(RegionError::WrongRecipient),
+                ) => None,
                 Ok(_) | Err(Failure::Region(_)) => Some(store),
             }
         };

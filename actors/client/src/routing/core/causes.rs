@@ -119,6 +119,15 @@ impl Causes {
         self.record(kind, format!("Store {store}: {error}"));
     }
 
+    /// Records that the deadline passed while the request was waiting to be sent to `store`.
+    pub fn unsent(&mut self, region: RegionId, store: u64) {
+        self.region = Some(region);
+        self.record(
+            CauseKind::Unanswered,
+            format!("Store {store}: the request was not sent in time"),
+        );
+    }
+
     /// Records a failed request to PD.
     pub fn pd_error(&mut self, error: &PdError) {
         self.record(CauseKind::Pd, error.to_string());
