@@ -135,10 +135,10 @@ def measure(node, cost=Node.cost):
     return counts | {"forwarded raw put": put("raw"), "forwarded raw get": get("raw")}
 
 
-def count(troupe, folder, log, cost=Node.cost):
+def count(troupe, folder, log, cost=Node.cost, options=()):
     control = Path(folder, "control.json")
     command = [troupe, "demo", "--processes", "--fixed-regions", f"--keep={folder}", f"--control-file={control}"]
-    command += [f"--set={setting}" for setting in SETTINGS]
+    command += [f"--set={setting}" for setting in SETTINGS] + list(options)
     with ExitStack() as stack:
         demo = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
         stack.callback(demo.terminate)

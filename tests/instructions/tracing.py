@@ -4,17 +4,19 @@
 Usage: tracing.py TROUPE UNTRACED. The second binary has the feature `troupe-actors/untraced`.
 Exits with 1 if any kind exceeds the budget.
 """
-import signal
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-from count import count, stop
+from count import count
 
 BUDGET = 0.02
 # One request in 1,000 is traced, and so many rounds include such requests.
 ROUNDS = 100
+# Far apart, or one demo could take the ports of the node that the other is restarting.
+PORTS = [24100, 24500]
 
 
 def mean_cost(node, operations, run):
@@ -26,18 +28,19 @@ def mean_cost(node, operations, run):
     return (node.executed() - before) // (ROUNDS * operations)
 
 
-def counts_of(troupe):
+def counts_of(troupe, port):
     with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("a") as log:
         try:
-            return count(troupe, folder, log, mean_cost)
+            return count(troupe, folder, log, mean_cost, [f"--http-port={port}", f"--grpc-port={port + 20}"])
         except Exception:
             print(Path(log.name).read_text()[-5000:], file=sys.stderr)
             raise
 
 
 def main(traced, untraced):
-    signal.signal(signal.SIGTERM, stop)
-    counts, bare = counts_of(traced), counts_of(untraced)
+    # Timers add instructions while time passes, so both builds must meet the same load on the machine.
+    with ThreadPoolExecutor() as threads:
+        counts, bare = threads.map(counts_of, [traced, untraced], PORTS)
     added = {name: counts[name] / bare[name] - 1 for name in counts}
     print(f"{'OPERATION':22}{'INSTRUCTIONS':>13}{'UNTRACED':>11}{'ADDED':>8}")
     for name, share in added.items():
