@@ -28,7 +28,7 @@ pub use span::{
 
 use crate::registry::ActorId;
 use futures::future::Either;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::time::Duration;
 use troupe_types::TraceTags;
@@ -51,8 +51,23 @@ pub struct Current {
     pub tags: TraceTags,
 }
 
+// Every message sets and reads the context several times. The first two cells need no destructor, so
+// they are much cheaper than the third, which untraced work never touches.
 thread_local! {
-    static CURRENT: RefCell<Current> = RefCell::new(Current::default());
+    static ACTOR: Cell<ActorId> = const { Cell::new(ActorId(0)) };
+    static HAS_TAGS: Cell<bool> = const { Cell::new(false) };
+    static TAGS: RefCell<TraceTags> = const { RefCell::new(TraceTags::NONE) };
+}
+
+#[cold]
+fn clone_tags() -> TraceTags {
+    TAGS.with_borrow(TraceTags::clone)
+}
+
+#[cold]
+fn replace_tags(tags: TraceTags) -> TraceTags {
+    HAS_TAGS.set(!tags.is_empty());
+    TAGS.replace(tags)
 }
 
 /// Returns this thread's trace context.
@@ -62,36 +77,41 @@ pub fn current() -> Current {
     if IS_COMPILED_OUT {
         return Current::default();
     }
-    CURRENT.with(|current| current.borrow().clone())
+    let tags = if HAS_TAGS.get() { clone_tags() } else { TraceTags::NONE };
+    Current { actor: ACTOR.get(), tags }
 }
 
 /// Runs `act` in the context `current`, so any messages it sends carry those tags.
 pub fn with<T>(current: Current, act: impl FnOnce() -> T) -> T {
-    /// Restores the outer context, even if `act` panics.
-    struct Restore(Option<Current>);
+    /// Restores the outer actor, even if `act` panics.
+    struct Restore(ActorId);
     impl Drop for Restore {
         #[inline]
         fn drop(&mut self) {
-            if let Some(outer) = self.0.take() {
-                CURRENT.with(|current| *current.borrow_mut() = outer);
-            }
+            ACTOR.set(self.0);
         }
     }
     if IS_COMPILED_OUT {
         return act();
     }
-    let outer = CURRENT.with(|slot| slot.replace(current));
-    let _restore = Restore(Some(outer));
-    act()
+    let _restore = Restore(ACTOR.replace(current.actor));
+    with_tags(current.tags, act)
 }
 
 /// Runs `act` with `tags`, keeping the current actor.
 pub fn with_tags<T>(tags: TraceTags, act: impl FnOnce() -> T) -> T {
-    if IS_COMPILED_OUT {
-        return act();
+    /// Restores the outer tags, even if `act` panics.
+    struct Restore(TraceTags);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            replace_tags(std::mem::take(&mut self.0));
+        }
     }
-    let actor = CURRENT.with(|current| current.borrow().actor);
-    with(Current { actor, tags }, act)
+    let _restore;
+    if !IS_COMPILED_OUT && (HAS_TAGS.get() || !tags.is_empty()) {
+        _restore = Restore(replace_tags(tags));
+    }
+    act()
 }
 
 /// Runs `future` with `tags` set during each poll, on whichever thread polls it.

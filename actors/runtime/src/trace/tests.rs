@@ -61,3 +61,17 @@ fn the_trace_context_is_restored_after_a_panic() {
     });
     assert_eq!(current().actor, ActorId(0));
 }
+
+#[test]
+fn untraced_work_within_traced_work_has_no_tags_and_restores_them() {
+    let seen = || (current().actor, current().tags);
+    with(Current { actor: ActorId(7), tags: TraceTags::start(1) }, || {
+        with_tags(TraceTags::NONE, || {
+            assert_eq!(seen(), (ActorId(7), TraceTags::NONE));
+            with_tags(TraceTags::start(2), || assert_eq!(seen().1, TraceTags::start(2)));
+            assert_eq!(seen().1, TraceTags::NONE);
+        });
+        assert_eq!(seen(), (ActorId(7), TraceTags::start(1)));
+    });
+    assert_eq!(seen(), (ActorId(0), TraceTags::NONE));
+}
