@@ -44,7 +44,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::BadConsistency => advice(
             "`consistency` or Kv-Consistency names an unknown level, or one that does not fit the request.",
-            "Use leader (the default), linearizable or follower. Gets and scans also take stale, with `max_staleness` or `at`.",
+            "Use leader (the default), linearizable or follower. Gets, scans and queries also take stale, with `max_staleness` or `at`.",
         ),
         Code::BadParameter => advice(
             "A value in the path, query, headers or body has the wrong type or is out of range, or \
@@ -151,7 +151,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::NoQuorum => advice(
             "More than half of the Region's replicas cannot be reached.",
-            "Bring the missing nodes back. Until then, the Region cannot be read or written consistently.",
+            "Bring the missing nodes back. Until then, the Region cannot be read or written consistently. If they are lost for good, use `troupe recover`.",
         ),
         Code::DiskFull => advice(
             "Too few replicas of the Region have free disk space for new values. Reads and deletes still work. \

@@ -66,7 +66,8 @@ section! {
         /// 1 to 64 characters: letters, digits, `-`, `_`, `.`
         name: String = "troupe".to_owned(),
         /// HTTP addresses (`host:port`) of nodes in the cluster to join. If the list and the data
-        /// directory are both empty, a new cluster is created. Ignored once the node is a member.
+        /// directory are both empty, a new cluster is created. A member uses it only to find nodes
+        /// whose addresses have changed, and to add an empty data directory.
         join: Vec<String> = Vec::new(),
         /// Create the initial Regions once this many Stores have joined. Read at cluster creation.
         /// 1 to 1000.
