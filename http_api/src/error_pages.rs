@@ -151,7 +151,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::NoQuorum => advice(
             "More than half of the Region's replicas cannot be reached.",
-            "Bring the missing nodes back. Until then, the Region cannot be read or written consistently. If they are lost for good, use `troupe recover`.",
+            "Bring the missing nodes back. Until then, the Region cannot be read or written consistently. If they are lost for good, start with `troupe recover --data DIR --dry-run`.",
         ),
         Code::DiskFull => advice(
             "Too few replicas of the Region have free disk space for new values. Reads and deletes still work. \
