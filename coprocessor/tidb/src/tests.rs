@@ -11,6 +11,7 @@ mod recorded;
 mod signatures;
 mod string;
 mod values;
+mod wire;
 
 use crate::codec::datum;
 use crate::tipb::{self, ExecType, ExprType};
