@@ -4,6 +4,7 @@ import json
 import random
 import threading
 import unittest
+from decimal import Decimal
 from itertools import islice
 
 from cluster import DOWN, URLS
@@ -104,6 +105,35 @@ class Calls(unittest.TestCase):
         self.assertIn(b'"stock":0', self.db.transact(lambda txn: txn.patch(self.key, sell)).value)
         self.refused("CAS_MISMATCH", self.db.patch, self.key, sell)
         self.assertRaises(TypeError, self.db.patch, self.key, {"name": b"pen"})
+
+    def test_numbers_keep_their_digits_in_both_directions(self) -> None:
+        for name, total in enumerate(("0.10", "19.89", "12345678901234567")):
+            self.db.put(f"{self.key}{name}", f'{{"total":{total}}}')
+        aggregates = [{"sum": "json.total"}, {"min": "json.total"}]
+        [row] = self.db.query({"from": {"prefix": self.key}, "agg": aggregates})
+        total, least = row.values()
+        self.assertEqual((Decimal(str(total)), total * 0.5), (Decimal("12345678901234586.99"), 6172839450617293.0))
+        self.assertEqual((type(least), least), (float, 0.1))
+        add = [{"op": "increment", "path": "/total", "value": Decimal("0.10")}]
+        self.assertEqual(self.db.patch(self.key + "0", add).value, b'{"total":0.20}')
+        merged = self.db.transact(lambda txn: txn.patch(self.key + "0", {"total": total, 1: (True, None)}))
+        self.assertEqual(merged.value, b'{"total":12345678901234586.99,"1":[true,null]}')
+        self.assertRaises(ValueError, self.db.patch, self.key + "0", {"total": Decimal("NaN")})
+
+    def test_a_token_needs_tls_unless_every_node_is_on_loopback(self) -> None:
+        # Creating a client opens no connection.
+        for urls in ("localhost", "127.0.0.2:1,[::1]:1", "http://localhost/base", "https://db"):
+            Client(urls, token="secret")
+        Client("db")
+        for urls in ("192.0.2.1", "http://db:1", "localhost.db", "0.0.0.0", "127.0.0.1,db"):
+            self.assertRaisesRegex(ValueError, "not encrypted", Client, urls, token="secret")
+        self.assertRaisesRegex(ValueError, "not encrypted", Client, "http://localhost", certs="certs")
+
+    def test_errors_quote_no_credentials(self) -> None:
+        for url, token in ((DOWN, "secret\nline"), (DOWN, "secret…"), ("http://ann:secret@localhost", None)):
+            with self.assertRaises(ValueError) as raised:
+                Client(url, token=token, timeout=0.1).get(self.key)
+            self.assertNotIn("secret", repr(raised.exception))
 
     def test_a_listing_has_rows_and_folders_in_order(self):
         self.db.txn([{"put": {"key": self.key + name, "value": "1"}} for name in ("a/1", "a/2", "b", "c/d/e", "f")])

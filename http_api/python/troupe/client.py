@@ -37,6 +37,7 @@ class Client:
     """A client for a cluster. Threads may share it. All durations are in seconds.
 
     `urls`, `token` and `certs` default to TROUPE_URL, TROUPE_TOKEN and TROUPE_CERTS, as on the command line.
+    Without TLS, a token is sent only to loopback addresses; any other raises `ValueError`.
     A request is retried for `timeout`. A node gets `attempt_timeout` to answer before the next is tried.
     """
 

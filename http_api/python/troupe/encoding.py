@@ -4,6 +4,7 @@ import base64
 import json
 import math
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any
 
 Data = str | bytes
@@ -12,15 +13,60 @@ Data = str | bytes
 Json = dict[str, Any]
 
 
+class LongFloat(float):
+    """A number with more digits than a float holds. It computes as a float, but prints and is sent with all."""
+
+    # Libraries such as `statistics` make their results from the type of their input, without digits.
+    digits = ""
+
+    def __repr__(self) -> str:
+        return self.digits or super().__repr__()
+
+
+def loads(text: bytes) -> Any:
+    """Decodes a reply, so that `Decimal(str(number))` is exact for each of its numbers."""
+    return json.loads(text, parse_float=_number)
+
+
+def _number(digits: str) -> float:
+    number = float(digits)
+    if repr(number) == digits or Decimal(repr(number)) == Decimal(digits):
+        return number
+    long = LongFloat(number)
+    long.digits = digits
+    return long
+
+
 def dumps(body: Json) -> bytes:
     """Encodes a request body, in which `bytes` may appear wherever the API takes a key or value."""
-    return json.dumps(body, default=_tagged, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    return _text(body, _BODY).encode()
+
+
+def _text(value: object, encoder: json.JSONEncoder) -> str:
+    """Writes what holds numbers itself, because `json` can only write a fraction as a float."""
+    if isinstance(value, dict):
+        fields = (f"{_name(name)}:{_text(field, encoder)}" for name, field in value.items())
+        return "{" + ",".join(fields) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ",".join(_text(item, encoder) for item in value) + "]"
+    if isinstance(value, Decimal) and not value.is_finite():
+        raise ValueError(f"cannot send {value}: JSON has only finite numbers")
+    return str(value) if isinstance(value, Decimal | LongFloat) else encoder.encode(value)
+
+
+def _name(name: object) -> str:
+    # `json` makes strings of the names that are numbers, booleans or None.
+    return _DOCUMENT.encode(name if isinstance(name, str) else next(iter(json.loads(_DOCUMENT.encode({name: 0})))))
 
 
 def _tagged(value: object) -> Json:
     if not isinstance(value, bytes):
         raise TypeError(f"cannot send a {type(value).__name__}: use str or bytes")
     return {"b64": base64.b64encode(value).decode()}
+
+
+_BODY = json.JSONEncoder(default=_tagged, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+_DOCUMENT = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
 
 
 def with_bytes(reply: Any) -> Any:
@@ -37,7 +83,7 @@ def with_bytes(reply: Any) -> Any:
 def patch_step(key: Data, changes: Json | Sequence[Json], create: bool) -> Json:
     """Returns the step for fields to merge, or for a list of operations."""
     # Raises TypeError for bytes, which `dumps` would turn into an object inside the document.
-    json.dumps(changes)
+    _text(changes, _DOCUMENT)
     return {"patch": {"key": key, "merge" if isinstance(changes, dict) else "ops": changes, "create": create}}
 
 

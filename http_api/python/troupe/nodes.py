@@ -1,7 +1,7 @@
 """Sends one attempt at a request to one node, and moves to the next node when that one fails."""
 
 import http.client
-import json
+import ipaddress
 import os
 import ssl
 import threading
@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from .encoding import Json
+from .encoding import Json, loads
 from .errors import Refused
 
 DEFAULT_PORT = 20180
@@ -40,14 +40,30 @@ def tls_context(certs: Path | None) -> ssl.SSLContext:
     return context
 
 
+def _is_loopback(host: str) -> bool:
+    """Names other than `localhost` do not count, because they could resolve to anything."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
 class Node:
     """A node's address and idle connections."""
 
-    def __init__(self, url: str, certs: Path | None) -> None:
+    def __init__(self, url: str, certs: Path | None, has_token: bool = False) -> None:
         has_scheme = "://" in url
         parts = urlsplit(url if has_scheme else f"{'https' if certs else 'http'}://{url}")
-        if parts.scheme not in ("http", "https") or not parts.hostname or parts.username or parts.query:
+        # The message leaves out such a URL, which may hold a secret.
+        if "@" in parts.netloc or parts.query:
+            raise ValueError("a node's address cannot have a user, a password or a query")
+        if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError(f"{url!r} is not a node's address, such as http://127.0.0.1:{DEFAULT_PORT}")
+        if parts.scheme == "http" and certs:
+            raise ValueError(f"{url} is not encrypted; use https://, or remove `certs` and TROUPE_CERTS")
+        if parts.scheme == "http" and has_token and not _is_loopback(parts.hostname):
+            advice = "to send a token, set `certs` or TROUPE_CERTS to a directory that holds ca.crt"
+            raise ValueError(f"{url} is not encrypted; {advice}")
         self.url = url
         self.base = parts.path.rstrip("/")
         self._host = parts.hostname
@@ -91,10 +107,13 @@ class Nodes:
     def __init__(self, urls: Sequence[str], token: str | None, certs: Path | None) -> None:
         if not urls:
             raise ValueError("give the address of at least one node")
-        self._nodes = [Node(url.strip(), certs) for url in urls]
+        self._nodes = [Node(url.strip(), certs, bool(token)) for url in urls]
         self._current = 0
         self._headers = {"Content-Type": "application/json"}
         if token:
+            # The error of `http.client` would quote the token.
+            if not (token.strip().isascii() and token.strip().isprintable()):
+                raise ValueError("the token contains invalid characters")
             self._headers["Authorization"] = f"Bearer {token.strip()}"
 
     def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Json:
@@ -158,7 +177,7 @@ class Nodes:
 
 def _parse(text: bytes) -> Json:
     try:
-        reply: Json = json.loads(text)
+        reply: Json = loads(text)
     except ValueError as error:
         raise http.client.HTTPException(f"the reply is not JSON: {text[:80]!r}") from error
     return reply
