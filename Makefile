@@ -23,8 +23,8 @@ PLANS ?= 10000
 NAME ?= hello
 DIST ?= dist
 PGO ?=
-# Version 0.2.0.
-FROM ?= 903d449a
+# Version 0.3.0.
+FROM ?= fbe862eb
 SCENARIO_JOBS ?= 4
 ARGS ?=
 

@@ -153,6 +153,12 @@ region_of() { get "/v1/regions?space=raw&key=$1" && jq -er '.items[0].id' <<<"$B
 splits_at() { ctl region split "$(region_of "$1")" "$1" --wait 20s; }
 is_consistent() { ctl region check "$1"; }
 runs_version() { ctl cluster && expect "all(.nodes[]; .version == \"$1\")"; }
+# THROUGH PATH BODY: sends a request as a user other than the first, whose ids earlier releases mask.
+as_ann() { use_member "$1" && post "$2" "$3" -H "Authorization: Bearer $ann"; }
+begin_as_ann() { as_ann "$1" /v1/txns '{"ttl":"5m"}' && jq -er .txn <<<"$BODY"; }
+# THROUGH ID: adds 1 to a key of the transaction's own.
+count_in() { as_ann "$1" "/v1/txns/$2/ops" "{\"ops\":[{\"add\":{\"key\":\"shop/$2\",\"by\":1}}]}" && expect_status 200; }
+commits() { as_ann "$1" "/v1/txns/$2/commit" '' && expect_json .state committed; }
 
 step "fill a cluster of $("$TROUPE_BIN" --version), and start writers and transfers"
 use_member 1
@@ -160,11 +166,14 @@ fill 3
 ctl cluster
 old_version=$(jq '.cluster_version // 0' <<<"$BODY")
 describe >"$TROUPE_SCRATCH/filled"
+troupe auth token create ann
+ann=$(jq -r .token <<<"$BODY")
 LOAD_PAUSE=0.02 start_load "${NODE_URLS[@]:0:3}"
 mkdir "$BANK"
 python3 "$HERE/transactions.py" bank "$BANK" "${NODE_URLS[@]:0:3}" &
 bank=$!
 
+committed=()
 for node in 1 2 3; do
     step "upgrade node $node; every node still serves everything, and a Region splits"
     wait_for_writes 100
@@ -182,6 +191,13 @@ for node in 1 2 3; do
         wait_until 30 "node $through answers the repeated payment" pay
         wait_until 30 "node $through returns the same data, with one payment" is_described_by "$TROUPE_SCRATCH/filled"
     done
+    step "a user's transactions from every node continue through every node"
+    for owner in 1 2 3; do
+        txn=$(begin_as_ann "$owner")
+        for through in 1 2 3; do count_in "$through" "$txn"; done
+        wait_until 30 "the transaction commits" commits "$node" "$txn"
+        committed+=("$txn")
+    done
     wait_until 60 "the Region splits" splits_at "$((node * 2))"
 done
 
@@ -196,6 +212,7 @@ fi
 
 step "nothing was lost, and all replicas are equal"
 wait_until 30 "all nodes report their version" runs_version "$("$NEW" --version | cut -d ' ' -f 2)"
+for txn in "${committed[@]}"; do wait_until 30 "a repeated commit finds its record" commits 1 "$txn"; done
 stop_load 1 2 3
 touch "$BANK/stop"
 wait "$bank" || fail "a snapshot was inconsistent, or a client got an unexpected response"

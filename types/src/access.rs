@@ -48,7 +48,7 @@ pub struct Limits {
 /// A person or a program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Random, and never shown. Identifies the user's leases, transactions and idempotency keys.
+    /// Random, but no secret. Identifies the user's leases, transactions and idempotency keys.
     pub id: u64,
     pub roles: BTreeSet<String>,
     pub limits: Limits,

@@ -16,6 +16,7 @@
 //! | [`gc`] | safe points |
 //! | [`patch`] | changes to the fields of documents, and tests on them |
 //! | [`session`] | operations, conditions and whole transactions submitted by gateways |
+//! | `user` | how an interactive transaction's id records its user |
 //!
 //! A write takes one form at each boundary that it crosses:
 //!
@@ -42,6 +43,7 @@ pub mod gc;
 mod hints;
 pub mod patch;
 pub mod session;
+mod user;
 
 pub use command::{
     CheckTxnStatus, HeartBeat, PessimisticLock, Prewrite, TxnCommand, TxnReply, TxnStatus,

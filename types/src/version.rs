@@ -38,6 +38,10 @@ pub enum Feature {
     Patches,
     /// PD counts Regions without a majority, Stores list old locks, and nodes report their vitals.
     Problems,
+    /// The ids of interactive transactions record their users, and are shown without a mask.
+    TxnUsers,
+    /// PD tells Stores when their ranges were dropped or given up.
+    DropTimes,
 }
 
 impl Feature {
@@ -50,13 +54,14 @@ impl Feature {
             Self::NodeHistory => ClusterVersion(3),
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
+            Self::TxnUsers | Self::DropTimes => ClusterVersion(4),
         }
     }
 }
 
 impl ClusterVersion {
     /// The highest version that this build supports.
-    pub const LATEST: Self = Self(3);
+    pub const LATEST: Self = Self(4);
 
     /// Returns the version of a cluster with exactly these `members`, or 0 if there are none.
     pub fn of<'a>(members: impl IntoIterator<Item = &'a NodeInfo>) -> Self {

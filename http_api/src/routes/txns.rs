@@ -109,7 +109,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "txns_rollback",
         tag: "txn",
         summary: "Roll back a transaction",
-        about: "Safe to retry.",
+        about: "Safe to retry. An administrator may also roll back the transactions of other users.",
         params: &[ID],
         replies: STATE,
         errors: GONE,

@@ -6,3 +6,4 @@ mod owner_gone;
 mod shards;
 mod steps;
 mod talk;
+mod users;

@@ -2,7 +2,6 @@
 use super::talk::{plan, put};
 use crate::cluster::{SECOND, in_cluster, millis, sleep};
 use std::collections::BTreeSet;
-use troupe_actors::runtime::env::spread;
 use troupe_tests::sim::node::Plan;
 use troupe_types::txn::session::{SessionReply, SessionRequest, TxnSettings};
 use troupe_types::{Code, NodeId};
@@ -20,7 +19,7 @@ fn shards_share_the_limit_the_list_and_eviction() {
             ids.push(cluster.begin_for(node, settings, idle_ms).await);
             sleep(millis(1)).await;
         }
-        let used: BTreeSet<_> = ids.iter().map(|id| spread(id.nonce, SHARDS)).collect();
+        let used: BTreeSet<_> = ids.iter().map(|id| id.shard()).collect();
         assert_eq!(used.len(), SHARDS);
         let listed = cluster.session(node, SessionRequest::List).await.unwrap();
         assert!(matches!(&listed, SessionReply::Open(all) if all.len() == LIMIT), "{listed:?}");

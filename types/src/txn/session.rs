@@ -346,8 +346,8 @@ pub enum CommittedBy {
     TwoPhase,
 }
 
-/// Identifies an interactive transaction by its owner, its start timestamp and an unguessable
-/// nonce. Formatted as `tx_<store>-<start_ts>-<nonce in base 36>`.
+/// Identifies an interactive transaction by its owner, its start timestamp and a nonce that
+/// [records its user](Self::belongs_to). It is no secret. Formatted as `tx_<store>-<start_ts>-<nonce in base 36>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
     /// A Store on the node that owns the transaction.
@@ -384,6 +384,8 @@ pub enum SessionRequest {
     /// Runs steps in order. If the reply would exceed `max_bytes`, undoes them and fails with
     /// [`super::TxnError::ReplyTooLong`].
     OpsWithin { id: TxnId, ops: Vec<TxnOp>, max_bytes: u64 },
+    /// Like [`Self::Begin`], for the user with this id instead of 0. It never leaves its node.
+    BeginAs { settings: TxnSettings, idle_ms: u64, user: u64 },
 }
 
 impl SessionRequest {
@@ -397,7 +399,7 @@ impl SessionRequest {
             | Self::Rollback { id }
             | Self::KeepAlive { id }
             | Self::Status { id } => Some(*id),
-            Self::Begin { .. } | Self::List => None,
+            Self::Begin { .. } | Self::BeginAs { .. } | Self::List => None,
         }
     }
 
@@ -410,7 +412,7 @@ impl SessionRequest {
             | Self::Rollback { id }
             | Self::KeepAlive { id }
             | Self::Status { id } => Some(id),
-            Self::Begin { .. } | Self::List => None,
+            Self::Begin { .. } | Self::BeginAs { .. } | Self::List => None,
         }
     }
 
@@ -423,6 +425,7 @@ impl SessionRequest {
                 ops.iter().map(|op| op.approximate_bytes() + STEP_OVERHEAD).sum()
             }
             Self::Begin { .. }
+            | Self::BeginAs { .. }
             | Self::Commit { .. }
             | Self::Rollback { .. }
             | Self::KeepAlive { .. }
@@ -440,7 +443,10 @@ impl SessionRequest {
             | Self::KeepAlive { .. }
             | Self::Status { .. }
             | Self::List => true,
-            Self::Begin { .. } | Self::Ops { .. } | Self::OpsWithin { .. } => false,
+            Self::Begin { .. }
+            | Self::BeginAs { .. }
+            | Self::Ops { .. }
+            | Self::OpsWithin { .. } => false,
         }
     }
 }

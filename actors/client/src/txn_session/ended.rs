@@ -30,6 +30,7 @@ impl Ended {
                 | SessionRequest::OpsWithin { .. }
                 | SessionRequest::KeepAlive { .. }
                 | SessionRequest::Begin { .. }
+                | SessionRequest::BeginAs { .. }
                 | SessionRequest::List => Err(self.over()),
             };
         };
@@ -40,6 +41,7 @@ impl Ended {
             | SessionRequest::Rollback { .. }
             | SessionRequest::KeepAlive { .. }
             | SessionRequest::Begin { .. }
+            | SessionRequest::BeginAs { .. }
             | SessionRequest::List => {
                 let error = already_committed(&self.state.id, commit_ts);
                 let (code, detail) = (error.code(), error.to_string());

@@ -18,7 +18,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
-use troupe_runtime::env::{Rng, spread};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{
@@ -74,7 +73,7 @@ pub struct Sessions {
 pub fn start(parts: SessionsParts, parent: ActorId) -> Arc<Sessions> {
     let (env, steps) = (parts.service.env().clone(), parts.service.memory().clone());
     let memory = MemoryLimit::strict(parts.options.open_bytes as u64, "limits.txn-open-bytes");
-    let count = env.spawner.actor_threads();
+    let count = env.spawner.actor_threads().min(TxnId::MAX_SHARDS);
     let open = Arc::new(OpenTxns::new(parts.options.open, count));
     let start_shard = |shard: Shard| {
         let (parts, memory, open) = (parts.clone(), memory.clone(), open.clone());
@@ -89,7 +88,7 @@ pub fn start(parts: SessionsParts, parent: ActorId) -> Arc<Sessions> {
 impl Sessions {
     fn shard_for(&self, request: &SessionRequest) -> MailboxSlot<TxnSessions> {
         let index = match request.id() {
-            Some(id) => spread(id.nonce, self.shards.len()),
+            Some(id) => id.shard() % self.shards.len(),
             None => self.turn.fetch_add(1, Ordering::Relaxed) % self.shards.len(),
         };
         self.shards[index].0.clone()
@@ -150,20 +149,27 @@ pub struct TxnSessions {
     memory: Arc<MemoryLimit>,
     /// When this incarnation started. An unknown transaction with a later start never existed.
     since: Moment,
-    nonces: Box<dyn Rng>,
     open: Arc<OpenTxns>,
     ended: EndedLog,
+}
+
+/// A transaction that a client wants to begin.
+#[derive(Clone, Copy)]
+struct Wanted {
+    settings: TxnSettings,
+    idle_ms: u64,
+    user: u64,
 }
 
 impl TxnSessions {
     fn begin(
         &mut self,
-        (settings, idle): (TxnSettings, Duration),
+        wanted: Wanted,
         (reply, deadline): (ReplyTo<SessionResult>, Moment),
         cx: &mut Cx<'_, Self>,
     ) {
         if let Some(place) = self.open.take_place() {
-            return self.begin_now((settings, idle, place), (reply, deadline), cx);
+            return self.begin_now((wanted, place), (reply, deadline), cx);
         }
         let Some(gives_way) = self.evict_idlest(deadline, cx.now()) else {
             let most = self.parts.options.open;
@@ -171,9 +177,7 @@ impl TxnSessions {
             return reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
         };
         // If that transaction was busy, or another has taken its place, the next one is evicted.
-        cx.spawn(gives_way, move |actor, _, cx| {
-            actor.begin((settings, idle), (reply, deadline), cx)
-        });
+        cx.spawn(gives_way, move |actor, _, cx| actor.begin(wanted, (reply, deadline), cx));
     }
 
     /// Tries to evict the transaction that appears to have been idle longest, if that is long enough.
@@ -188,20 +192,20 @@ impl TxnSessions {
 
     fn begin_now(
         &self,
-        (settings, idle, place): (TxnSettings, Duration, Place),
+        (wanted, place): (Wanted, Place),
         (reply, deadline): (ReplyTo<SessionResult>, Moment),
         cx: &mut Cx<'_, Self>,
     ) {
         let service = self.parts.service.clone();
         let o = service.client.internal_options(deadline, trace::current().tags);
-        let work = async move { service.coordinator.begin(settings, &o).await };
-        cx.spawn(work, move |actor, begun, cx| actor.begun(begun, (idle, place), reply, cx));
+        let work = async move { service.coordinator.begin(wanted.settings, &o).await };
+        cx.spawn(work, move |actor, begun, cx| actor.begun(begun, (wanted, place), reply, cx));
     }
 
     fn begun(
         &mut self,
         begun: Result<Transaction, ServiceError>,
-        (idle, place): (Duration, Place),
+        (wanted, place): (Wanted, Place),
         reply: ReplyTo<SessionResult>,
         cx: &mut Cx<'_, Self>,
     ) {
@@ -209,12 +213,12 @@ impl TxnSessions {
             Ok(txn) => txn,
             Err(error) => return reply.send(Err(session_error(error))),
         };
-        let store = self.parts.store;
-        let id = TxnId { store, start_ts: txn.start_ts, nonce: self.own_nonce() };
+        let id = TxnId::of_user(wanted.user, self.parts.store, txn.start_ts, self.shard.index);
         txn.primary = Some(session_key(&id));
         txn.size_limit = self.parts.options.bytes;
         txn.share = Some(self.memory.share());
         let clocks = (cx.now(), cx.env().clock.unix());
+        let idle = Duration::from_millis(wanted.idle_ms);
         let core = SessionCore::new((id, txn.settings), idle, clocks);
         let state = core.state(cx.now());
         let slot = MailboxSlot::empty();
@@ -230,15 +234,6 @@ impl TxnSessions {
         };
         let handle = supervise(cx.env(), cx.id(), spec);
         self.open.of(self.shard).insert(id, Open { slot, handle, asked: cx.now() });
-    }
-
-    fn own_nonce(&mut self) -> u64 {
-        loop {
-            let nonce = self.nonces.next_u64();
-            if self.shard.owns(nonce) {
-                return nonce;
-            }
-        }
     }
 
     fn pass_on(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
@@ -330,9 +325,15 @@ impl ActorBehavior for TxnSessions {
         match message {
             SessionsMessage::Call(call) => match (call.request.id(), &*call.request) {
                 (Some(id), _) => self.pass_on(id, call, cx),
-                (None, SessionRequest::Begin { settings, idle_ms }) => {
-                    let how = (*settings, Duration::from_millis(*idle_ms));
-                    self.begin(how, (call.reply, call.deadline), cx);
+                (None, &SessionRequest::Begin { settings, idle_ms }) => {
+                    self.begin(
+                        Wanted { settings, idle_ms, user: 0 },
+                        (call.reply, call.deadline),
+                        cx,
+                    );
+                }
+                (None, &SessionRequest::BeginAs { settings, idle_ms, user }) => {
+                    self.begin(Wanted { settings, idle_ms, user }, (call.reply, call.deadline), cx);
                 }
                 (None, _) => self.list(call.deadline, call.reply, cx),
             },
@@ -366,12 +367,10 @@ impl ChildSpec for SessionsSpec {
         troupe_runtime::supervision::Policy::default()
     }
 
-    fn build(&mut self, generation: Generation) -> Result<TxnSessions, StartFailure> {
+    fn build(&mut self, _: Generation) -> Result<TxnSessions, StartFailure> {
         let env = self.parts.service.env();
         Ok(TxnSessions {
             since: env.now(),
-            // A nonce proves who owns a transaction, so it must not repeat after a restart.
-            nonces: env.rngs.rng(&format!("{}#{generation}", self.name())),
             parts: self.parts.clone(),
             memory: self.memory.clone(),
             shard: self.shard,

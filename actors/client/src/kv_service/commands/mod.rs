@@ -8,10 +8,11 @@
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
 //! | `txn` | timestamps, snapshot reads, queries, transactions |
+//! | `sessions` | interactive transactions, and whose they are |
 //! | `drop_range` | removes a range with its history |
 //! | `pacing` | turns for bulk writes |
 //! | `external` | for clients that route requests and coordinate transactions themselves |
-//! | `permissions` | what the steps of a transaction require, and whose it is |
+//! | `permissions` | what the steps of a transaction require |
 //! | `sizes` | the limits on keys and values |
 //! | `stale` | reads of either space that may be somewhat old |
 //! | `changes` | watches, and other reads of the history of keys |
@@ -44,6 +45,7 @@ mod raw_cas;
 mod raw_get;
 mod raw_range;
 mod raw_write;
+mod sessions;
 mod sizes;
 mod stale;
 mod traces;

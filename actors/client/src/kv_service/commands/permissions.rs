@@ -1,4 +1,4 @@
-//! Checks the permissions for a transaction, and keeps the transactions of different users apart.
+//! Checks the permissions for a transaction, and keeps the idempotency keys of different users apart.
 use super::KvService;
 use crate::access::Caller;
 use crate::leases::Missing;
@@ -6,7 +6,7 @@ use crate::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::txn::session::{
-    DEFAULT_LOCK_WAIT_MS, Idempotency, OneShot, SessionReply, SessionRequest, TxnId, TxnMode, TxnOp,
+    DEFAULT_LOCK_WAIT_MS, Idempotency, OneShot, SessionRequest, TxnMode, TxnOp,
 };
 
 impl KvService {
@@ -29,9 +29,6 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         let caller = &options.caller;
-        if let Some(id) = request.id_mut() {
-            translate(id, caller);
-        }
         match request {
             SessionRequest::List => return caller.check(Need::Cluster(ClusterLevel::Admin)),
             SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. } => {
@@ -39,6 +36,7 @@ impl KvService {
             }
             SessionRequest::Commit { idempotency, .. } => separate(idempotency, caller),
             SessionRequest::Begin { .. }
+            | SessionRequest::BeginAs { .. }
             | SessionRequest::Rollback { .. }
             | SessionRequest::KeepAlive { .. }
             | SessionRequest::Status { .. } => {}
@@ -106,22 +104,4 @@ fn separate(idempotency: &mut Option<Idempotency>, caller: &Caller) {
     if let Some(idempotency) = idempotency.as_mut().filter(|_| caller.id() != 0) {
         idempotency.key = format!("{:016x}\"{}", caller.id(), idempotency.key);
     }
-}
-
-/// Converts between a transaction's true id and the one that `caller` knows it by, in either direction.
-/// To another user, that id stands for a transaction that does not exist.
-fn translate(id: &mut TxnId, caller: &Caller) {
-    id.nonce ^= caller.id();
-}
-
-/// Replaces the true ids in `reply` with those for `caller`.
-pub(super) fn with_callers_ids(mut reply: SessionReply, caller: &Caller) -> SessionReply {
-    match &mut reply {
-        SessionReply::State(state) => translate(&mut state.id, caller),
-        SessionReply::Open(all) => {
-            all.iter_mut().for_each(|state| translate(&mut state.id, caller))
-        }
-        SessionReply::Results(_) | SessionReply::Waits(_) => {}
-    }
-    reply
 }

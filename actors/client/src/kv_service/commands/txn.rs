@@ -1,15 +1,13 @@
 //! Commands of the transactional key space.
 use super::KvService;
-use super::permissions::with_callers_ids;
 use crate::kv_service::{
     CallOptions, Query, ScanCost, ScanOptions, ServedBy, ServiceError, TxnScanPage, WriteOutcome,
 };
 use troupe_coprocessor::{Plan, Row};
 use troupe_types::access::{Level, Need};
 use troupe_types::txn::TxnRow;
-use troupe_types::txn::session::{OneShot, OneShotOutcome, SessionReply, SessionRequest, TxnOp};
-use troupe_types::version::Feature;
-use troupe_types::{Code, Key, KeyRange, Timestamp, UnixMillis};
+use troupe_types::txn::session::{OneShot, OneShotOutcome, TxnOp};
+use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
 
 /// Maximum number of rows that one transaction of a range deletion removes.
 const DELETE_ROWS: u32 = 1024;
@@ -164,44 +162,6 @@ impl KvService {
             .run_one_shot(request, options)
             .await
             .map_err(|error| options.caller.censor(error))
-    }
-
-    /// Begins an interactive transaction on this node, or sends a request to the node that owns one.
-    ///
-    /// # Errors
-    /// `TXN_EXPIRED` if the transaction has expired.
-    pub async fn session(
-        &self,
-        mut request: SessionRequest,
-        options: &CallOptions,
-    ) -> Result<SessionReply, ServiceError> {
-        let options = &self.traced("session", options);
-        self.authorize_session(&mut request, options).await?;
-        self.check_owner_understands(&request)?;
-        let is_begin = matches!(request, SessionRequest::Begin { .. });
-        let reply = self
-            .gateway
-            .forward(request, options)
-            .await
-            .map_err(|error| options.caller.censor(error))?;
-        if is_begin && let SessionReply::State(state) = &reply {
-            self.payers.set(state.id, options);
-        }
-        Ok(with_callers_ids(reply, &options.caller))
-    }
-
-    /// The owner may be an older node. A one-shot transaction needs no such check: its steps stay here.
-    fn check_owner_understands(&self, request: &SessionRequest) -> Result<(), ServiceError> {
-        let (SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. }) = request
-        else {
-            return Ok(());
-        };
-        let is_patch = |op: &TxnOp| matches!(op.without_lease(), TxnOp::Patch { .. });
-        if self.cluster_version().allows(Feature::Patches) || !ops.iter().any(is_patch) {
-            return Ok(());
-        }
-        let detail = "an interactive transaction can patch only once all nodes are upgraded; use POST /v1/txn";
-        Err(ServiceError::new(Code::NotSupported, detail))
     }
 
     /// Deletes every row in `range`, in transactions of bounded size. Not atomic: rows written
