@@ -201,12 +201,12 @@ const fn advice_on(code: Code) -> Advice {
              have changed it in the meantime.",
         ),
         Code::SnapshotGone => advice(
-            "The read timestamp is before the safe point, so the versions it needs may have been garbage-collected. Or a watch or diff reaches back to before its range was dropped.",
+            "The read timestamp is before the safe point, so the versions it needs may have been garbage-collected. Or the request reaches back to before its keys were dropped or given up.",
             "Read at or after the safe point (GET /v1/gc). Set a barrier to keep old versions for longer.",
         ),
         Code::TxnNotFound => advice(
-            "The transaction is not open on any node, and there is no record of it.",
-            "Check the id. A transaction without writes leaves no record once it has ended.",
+            "The transaction belongs to another user, or it is not open on any node and there is no record of it.",
+            "Check the id and the credentials. A transaction without writes leaves no record once it has ended.",
         ),
         Code::LeaseNotFound => advice(
             "The lease has expired, was revoked, or never existed. The request attached no keys to it.",

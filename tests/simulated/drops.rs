@@ -5,12 +5,15 @@ use crate::transactions::{key, lock, prewrite};
 use futures::future::{FutureExt, join, join_all};
 use std::cell::Cell;
 use std::ops::Range;
-use troupe_actors::client::kv_service::{WatchOptions, WriteOutcome};
+use troupe_actors::client::kv_service::{CallOptions, ScanOptions, WatchOptions, WriteOutcome};
 use troupe_tests::sim::checkers::state::{differences, have_converged};
 use troupe_tests::sim::disk::DiskFault;
 use troupe_tests::sim::plan::Plan;
 use troupe_types::changes::ChangeId;
 use troupe_types::key::txn_range;
+use troupe_types::pd::PdRequest;
+use troupe_types::request::Consistency;
+use troupe_types::txn::gc::GcBarrier;
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::txn::{Prewrite, TxnCommand};
 use troupe_types::{Code, Key, KeyRange, NodeId, StoreId, Timestamp};
@@ -19,6 +22,11 @@ const NODE: NodeId = NodeId(1);
 
 fn with_history(seed: u64) -> Plan {
     Plan { has_history: true, gc_life_time: 3600 * SECOND, records: false, ..plan(seed) }
+}
+
+/// Stale reads need the resolved timestamps that come with `balances`.
+fn with_stale_reads() -> Plan {
+    Plan { balances: true, ..with_history(1) }
 }
 
 /// All rows start out in the Region of `key(0)`.
@@ -75,7 +83,8 @@ fn a_drop_that_is_sent_to_every_node_takes_one_entry_per_region_with_rows() {
             .await;
             assert_eq!(last_indexes().await, [left + 1, right + 1, empty]);
         }
-        assert_eq!(present(&cluster, 0..1200, Some(stored_at)).await, [0]);
+        assert_eq!(present(&cluster, 0..1200, None).await, [0]);
+        assert_eq!(present(&cluster, 0..1, Some(stored_at)).await, [0]);
     });
 }
 
@@ -197,6 +206,96 @@ fn an_index_or_an_old_node_has_a_range_deleted_row_by_row() {
             assert_eq!(present(&cluster, 0..3, Some(stored_at)).await, [0, 1, 2]);
         });
     }
+}
+
+/// Reads `numbers` in each way through `node`. Returns the number of rows, on which all ways must agree.
+async fn count_at(
+    cluster: &Cluster,
+    node: NodeId,
+    numbers: Range<u16>,
+    at: Timestamp,
+) -> Result<usize, Code> {
+    let (service, mut counts) = (cluster.service(node), Vec::new());
+    let stale = Consistency::Stale { at, oldest: at };
+    for consistency in [Consistency::Leader, Consistency::Follower, stale] {
+        let options = &CallOptions { consistency, ..cluster.options(node, 20 * SECOND) };
+        let keys = numbers.clone().map(row).collect();
+        let found = service.txn_batch_get(keys, Some(at), options).await;
+        counts.push(found.map(|(rows, _)| rows.iter().flatten().count()));
+        for reverse in [false, true] {
+            let scan = ScanOptions { limit: 100, max_bytes: 1 << 20, reverse, keys_only: true };
+            let page = service.txn_scan(rows(numbers.clone()), scan, Some(at), options).await;
+            counts.push(page.map(|page| page.rows.len()));
+        }
+    }
+    let counts = Vec::from_iter(counts.into_iter().map(|it| it.map_err(|error| error.code)));
+    assert!(counts.iter().all(|it| *it == counts[0]), "through node {node}: {counts:?}");
+    counts[0]
+}
+
+/// Regression: such a read returned no rows and no error.
+#[test]
+fn every_replica_rejects_a_snapshot_from_before_a_drop_however_it_learned_of_it() {
+    in_cluster(with_stale_reads(), |cluster| async move {
+        store(&cluster, NODE, 0..9).await;
+        let before = cluster.timestamp().await;
+        let (world, (_, leader)) = (&cluster.world, cluster.locate(&row(0)).await);
+        let (absent, restarted) = (next(leader), next(next(leader)));
+        world.set_isolated(absent, true);
+        sleep(10 * SECOND).await;
+        drop_all(&cluster, leader, rows(3..6)).await;
+        let replica = (cluster.shape(&row(0)).id, StoreId(absent.get()));
+        while !world.left_behind().is_some_and(|all| all.contains(&replica)) {
+            store(&cluster, leader, 20..21).await;
+            sleep(millis(50)).await;
+        }
+        world.set_isolated(absent, false);
+        cluster.converge().await;
+        world.crash(restarted, 0);
+        world.start(restarted);
+        let after = cluster.timestamp().await;
+        sleep(5 * SECOND).await;
+        for node in world.ids() {
+            assert_eq!(count_at(&cluster, node, 0..9, before).await, Err(Code::SnapshotGone));
+            assert_eq!(count_at(&cluster, node, 5..6, before).await, Err(Code::SnapshotGone));
+            assert_eq!(count_at(&cluster, node, 0..3, before).await, Ok(3));
+            assert_eq!(count_at(&cluster, node, 6..9, before).await, Ok(3));
+            assert_eq!(count_at(&cluster, node, 0..9, after).await, Ok(6));
+        }
+        for reverse in [false, true] {
+            let scan = ScanOptions { limit: 2, max_bytes: 1 << 20, reverse, keys_only: true };
+            let (service, options) = (cluster.service(NODE), cluster.options(NODE, SECOND));
+            let page = service.txn_scan(rows(0..9), scan, Some(before), &options).await;
+            assert_eq!(page.unwrap().rows.len(), 2, "it stops before the dropped rows");
+        }
+    });
+}
+
+#[test]
+fn an_operators_barrier_keeps_the_history_of_a_range_that_is_dropped() {
+    in_cluster(with_stale_reads(), |cluster| async move {
+        for (name, holds) in [
+            ("gc_worker", false),
+            ("keyspace-7.gc_worker", false),
+            ("job.feed.1", false),
+            ("keyspace-move.1", true),
+            ("rescue", true),
+        ] {
+            let (ts, service) = (store(&cluster, NODE, 0..3).await, cluster.service(NODE));
+            let deadline = cluster.options(NODE, 20 * SECOND).deadline;
+            let barrier = GcBarrier { service: name.into(), ts, expires_at: None };
+            service.pd(PdRequest::SetGcBarrier(barrier), deadline).await.unwrap();
+            drop_all(&cluster, NODE, rows(0..3)).await;
+            assert_eq!(present(&cluster, 0..3, None).await, [0; 0]);
+            sleep(5 * SECOND).await;
+            let expected = if holds { Ok(3) } else { Err(Code::SnapshotGone) };
+            assert_eq!(count_at(&cluster, NODE, 0..3, ts).await, expected, "{name}");
+            service
+                .pd(PdRequest::RemoveGcBarrier { service: name.into() }, deadline)
+                .await
+                .unwrap();
+        }
+    });
 }
 
 #[derive(Clone, Copy, Debug)]

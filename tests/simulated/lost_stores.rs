@@ -14,7 +14,7 @@ use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
 use troupe_types::request::{AdminCommand, Consistency, PeerChange, RegionBody};
-use troupe_types::{Key, KeyRange, NodeId, Peer, PeerId, PeerRole, SYSTEM_REGION, StoreId};
+use troupe_types::{Code, Key, KeyRange, NodeId, Peer, PeerId, PeerRole, SYSTEM_REGION, StoreId};
 
 const FIRST: NodeId = NodeId(1);
 const LOST: NodeId = NodeId(3);
@@ -254,5 +254,26 @@ fn a_running_store_of_an_older_build_is_not_given_up() {
         sleep(35 * SECOND).await;
         let refusal = cluster.find_loss().await.unwrap_err();
         assert!(refusal.detail.contains("Store 3 is running"), "{refusal}");
+    });
+}
+
+#[test]
+fn a_snapshot_from_before_a_range_was_given_up_fails_instead_of_finding_it_empty() {
+    in_cluster(Plan { gc_life_time: 3600 * SECOND, ..plan(7_005) }, |cluster| async move {
+        cluster.keep_one_replica("tmp/txn", &key(0)).await;
+        let before = cluster.timestamp().await;
+        cluster.world.crash(LOST, 0);
+        sleep(35 * SECOND).await;
+        cluster.give_up(cluster.find_loss().await.unwrap().digest()).await.unwrap();
+        let (service, options) = (cluster.service(FIRST), cluster.options(FIRST, 60 * SECOND));
+        let read = async |key, at| {
+            service.txn_get(key, Some(at), &options).await.map(|it| it.0).map_err(|it| it.code)
+        };
+        assert_eq!(read(key(0), before).await, Err(Code::SnapshotGone));
+        assert_eq!(read(key(1), before).await, Ok(None));
+        let after = cluster.timestamp().await;
+        assert_eq!(read(key(0), after).await, Ok(None));
+        let changes = service.diff(&KeyRange::single(&key(0)), (before, after), &options).await;
+        assert_eq!(changes.unwrap().changes, [], "feeds and backups carry on");
     });
 }

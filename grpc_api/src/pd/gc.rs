@@ -18,8 +18,8 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::{self, GcBarrier};
 use troupe_types::{Code, Timestamp, UnixMillis};
 
-const DRIVER: &str = "gc_worker";
-/// The prefix of the barriers that stop the driver of every keyspace.
+const DRIVER: &str = GcBarrier::DRIVER;
+/// The prefix of the barriers that clients set for every keyspace.
 const GLOBAL: &str = "global.";
 /// Below this key of etcd, each TiDB server keeps the start of its oldest transaction.
 const OLDEST_TRANSACTIONS: &str = "/tidb/server/minstartts/";
@@ -51,7 +51,7 @@ impl Scope {
     }
 
     fn prefix(self) -> String {
-        self.keyspace.map(|id| format!("keyspace-{id}.")).unwrap_or_default()
+        self.keyspace.map(GcBarrier::prefix_for).unwrap_or_default()
     }
 
     fn etcd_key(self, key: &str) -> String {
@@ -163,7 +163,8 @@ async fn drive_and_save(call: &Call, scope: Scope, target: u64) -> Result<Advanc
     Ok(response)
 }
 
-/// Moves the driver of `scope` towards `target`, but not past any client's barrier or running transaction.
+/// Moves the driver of `scope` towards `target`, but not past a running transaction, a barrier of that scope,
+/// or one that holds everything, such as an operator's.
 ///
 /// A job's barrier holds back only the cluster's collector. The job waits for the driver before it breaks
 /// an old lock, so the driver must not wait for the job.
@@ -174,8 +175,11 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
     call.administer()?;
     let running = running_transactions(call, scope).await?;
     let state = ask(call, PdRequest::GcState).await?;
-    let blocker = barriers(call, &state, GLOBAL)
-        .into_iter()
+    let for_all = state.barriers.iter().filter(|it| it.holds_everything()).map(|it| {
+        let barrier_id = it.service.strip_prefix(GLOBAL).unwrap_or(&it.service).to_owned();
+        GcBarrierInfo { barrier_id, barrier_ts: it.ts.get(), ttl_seconds: i64::MAX }
+    });
+    let blocker = for_all
         .chain(barriers(call, &state, &scope.prefix()))
         .chain(running)
         .filter(|it| it.barrier_ts < target && !it.barrier_id.starts_with(GcBarrier::JOB_PREFIX))

@@ -62,7 +62,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "gc",
         summary: "Keep old versions",
         about: "Sets a barrier: versions from `at` onwards are kept until `ttl` elapses or the barrier is \
-                removed. Rejected if `at` is before the safe point.",
+                removed. It also holds the collectors and range drops of TiKV's clients. Rejected if `at` is before the safe point.",
         params: &[SERVICE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<BarrierBody>),

@@ -1,11 +1,12 @@
-//! Remembers dropped ranges until the safe point has passed them, and keeps drops and secondary
-//! indexes apart.
+//! Remembers dropped ranges until the safe point has passed them, and keeps drops away from
+//! secondary indexes and from the history that a barrier protects.
 use super::rows::{drop_key, put};
 use super::serving::Serving;
 use troupe_types::key::prefix_end;
-use troupe_types::pd::drops::{DropMark, DropReply, DropRequest};
+use troupe_types::pd::drops::{DropMark, DropReply, DropRequest, droppable};
 use troupe_types::pd::indexes::Upkeep;
-use troupe_types::{KeyRange, UnixMillis};
+use troupe_types::version::Feature;
+use troupe_types::{KeyRange, Timestamp, UnixMillis};
 
 /// Beyond these limits, marks are widened. A reader may then start over needlessly, but misses nothing.
 pub(super) const MAX_MARKS: usize = 1024;
@@ -15,15 +16,24 @@ impl Serving {
     pub(super) fn on_drop_request(&mut self, request: DropRequest, now: UnixMillis) -> DropReply {
         let mark = match request {
             DropRequest::After { ts, within } => {
-                let later = self.state.drops.values().filter(|it| it.until > ts);
+                let marks = self.state.drops.values();
+                let later = marks.filter(|it| it.until > ts && !it.is_given_up());
                 return DropReply::Ranges(
                     later.filter_map(|it| it.range.intersect(&within)).collect(),
+                );
+            }
+            DropRequest::Marks { within } => {
+                let overlaps = |it: &&DropMark| it.range.intersect(&within).is_some();
+                return DropReply::Marks(
+                    self.state.drops.values().filter(overlaps).cloned().collect(),
                 );
             }
             DropRequest::Begin { mark, .. } if self.state.drops.contains_key(&mark.id) => {
                 return DropReply::Recorded;
             }
-            DropRequest::Begin { mark, .. } if self.is_indexed(&mark.range) => {
+            DropRequest::Begin { mark, .. }
+                if self.is_indexed(&mark.range) || self.holds_drops(now) =>
+            {
                 return DropReply::Indexed;
             }
             DropRequest::Begin { mark, yields: true }
@@ -37,6 +47,17 @@ impl Serving {
         self.store_mark(mark, now_ms);
         self.trim_marks(now_ms);
         DropReply::Recorded
+    }
+
+    /// Records that `range` has been lost with its history.
+    pub(super) fn mark_given_up(&mut self, range: &KeyRange, now: UnixMillis) {
+        let is_understood = self.state.cluster_version().allows(Feature::DropTimes);
+        let Some(range) = range.intersect(&droppable()).filter(|_| is_understood) else { return };
+        let mut at = Timestamp::compose(self.tso.reached_ms(now), 0);
+        while self.state.drops.contains_key(&at) {
+            at = at.next();
+        }
+        self.on_drop_request(DropRequest::End(DropMark::given_up(range, at)), now);
     }
 
     /// Returns the ranges in which rows may still vanish.
@@ -89,7 +110,7 @@ impl Serving {
         else {
             return;
         };
-        let (both, absorbed) = (merged(first, second), second.id);
+        let (both, absorbed) = (merged(first, second), first.id.min(second.id));
         self.store_mark(both, now_ms);
         self.writer.stage((drop_key(absorbed), None));
         self.state.drops.remove(&absorbed);
@@ -105,5 +126,5 @@ fn closeness(first: &DropMark, second: &DropMark) -> usize {
 fn merged(one: &DropMark, other: &DropMark) -> DropMark {
     let (a, b) = (one.range.clone(), other.range.clone());
     let range = KeyRange::new(a.start.min(b.start), a.end.max(b.end));
-    DropMark { id: one.id, range, until: one.until.max(other.until) }
+    DropMark { id: one.id.max(other.id), range, until: one.until.max(other.until) }
 }

@@ -99,6 +99,12 @@ impl Serving {
         self.put_gc(next, turn)
     }
 
+    /// Returns whether a barrier needs the history that a drop would erase.
+    pub(super) fn holds_drops(&self, now: UnixMillis) -> bool {
+        let now = UnixMillis(self.tso.reached_ms(now));
+        self.state.gc.barriers.iter().any(|it| it.holds_everything() && is_alive(it, now))
+    }
+
     /// Returns the oracle's time, which never trails an issued timestamp even if the wall clock does.
     fn oracle_clock(&self, turn: &Turn<'_>) -> UnixMillis {
         UnixMillis(self.tso.reached_ms(turn.unix))

@@ -13,9 +13,13 @@ impl State {
         stores.filter_map(|store| self.nodes.get(&store.node))
     }
 
+    pub fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::of(self.store_owners())
+    }
+
     /// Refuses a node that would lower the cluster version.
     pub fn check_version(&self, node: &NodeInfo) -> Result<(), PdError> {
-        let admitted = ClusterVersion::of(self.store_owners()).admit(node);
+        let admitted = self.cluster_version().admit(node);
         admitted.or_else(|detail| refuse(Code::BadParameter, detail))
     }
 }

@@ -211,7 +211,10 @@ fn destroying_a_range_erases_its_history_unless_a_job_needs_it() {
             tikv!(wire, key, "UnsafeDestroyRange", UnsafeDestroyRangeRequest { start_key: key.clone(), end_key } -> ());
         }
         assert_eq!(wire.values(N1, &keys, None).await.0, [None, None]);
-        assert!(matches!(wire.values(N1, &keys, Some(before)).await.0[..], [Some(_), None]));
+        assert!(wire.values(N1, &keys[..1], Some(before)).await.0[0].is_some());
+        let (key, version) = (keys[1].clone(), before.get());
+        let gone = tikv!(wire, key, "KvGet", GetRequest { key: key.clone(), version } -> GetResponse);
+        assert!(gone.error.is_some_and(|it| it.abort.contains("safe point")));
     });
 }
 

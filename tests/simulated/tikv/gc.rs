@@ -288,3 +288,24 @@ fn another_application_cannot_move_the_safe_point_of_tidb() {
         assert_eq!(wire.advance(None, late).await.new_safe_point, early);
     });
 }
+
+/// Regression: TiDB passed the barrier, and destroyed the table that it was set to rescue.
+#[test]
+fn an_operators_barrier_blocks_the_driver_on_every_port() {
+    with_history(async |wire, [early, _, late]| {
+        let rescue = GcBarrier { service: "rescue".into(), ts: Timestamp(early), expires_at: None };
+        let deadline = wire.options(N1, 9 * SECOND).deadline;
+        wire.service(N1).pd(PdRequest::SetGcBarrier(rescue), deadline).await.unwrap();
+        for listener in [Some(TikvListener::Tidb), Some(TikvListener::V1Txn), None] {
+            wire.listener.set(listener);
+            for keyspace in [Some(5), None] {
+                let blocked = wire.advance(keyspace, late).await;
+                assert_eq!(
+                    (blocked.new_safe_point, &*blocked.blocker_description),
+                    (early, "rescue")
+                );
+            }
+            assert_eq!(wire.hold("gc_worker", late, i64::MAX).await, early);
+        }
+    });
+}

@@ -1,5 +1,5 @@
 //! PD's record of dropped ranges. A drop leaves no trace in its Regions, so readers of changes ask PD
-//! whether they have missed one.
+//! whether they have missed one, and Stores ask which reads to reject.
 use crate::key::{COORDINATOR_KEYSPACE, txn_key};
 use crate::{KeyRange, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -13,11 +13,25 @@ pub fn droppable() -> KeyRange {
 /// A range whose history is incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropMark {
-    /// A timestamp from before the drop.
+    /// A timestamp from before the drop. Stores reject earlier reads of the range.
     pub id: Timestamp,
     pub range: KeyRange,
     /// Rows may vanish until this timestamp. It lies in the future while the drop runs.
     pub until: Timestamp,
+}
+
+impl DropMark {
+    /// Returns the mark of a range that was lost. Its rows were not deleted, so feeds and backups carry on.
+    #[must_use]
+    pub fn given_up(range: KeyRange, at: Timestamp) -> Self {
+        Self { id: at, range, until: at }
+    }
+
+    /// Returns whether the mark is one of [`Self::given_up`].
+    #[must_use]
+    pub fn is_given_up(&self) -> bool {
+        self.until == self.id
+    }
 }
 
 /// Every request may be repeated.
@@ -33,6 +47,8 @@ pub enum DropRequest {
     End(DropMark),
     /// Lists the parts of `within` whose rows may have vanished after `ts`.
     After { ts: Timestamp, within: KeyRange },
+    /// Lists the marks that overlap `within`. Needs [`crate::version::Feature::DropTimes`].
+    Marks { within: KeyRange },
 }
 
 /// The reply to a [`DropRequest`].
@@ -41,8 +57,11 @@ pub enum DropReply {
     Recorded,
     /// Nothing was recorded, because another drop covers the range.
     Running,
-    /// Nothing was recorded, because a secondary index would keep the entries of dropped rows.
+    /// Nothing was recorded, and the rows must be deleted one by one: a secondary index would keep their
+    /// entries, or a barrier needs their history.
     Indexed,
     /// They may be wider than what was dropped.
     Ranges(Vec<KeyRange>),
+    /// Likewise.
+    Marks(Vec<DropMark>),
 }

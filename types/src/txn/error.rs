@@ -94,7 +94,8 @@ pub enum TxnError {
     /// The transaction is committed and cannot be rolled back.
     #[error("the transaction that began at {start_ts} committed at {commit_ts}")]
     Committed { start_ts: Timestamp, commit_ts: Timestamp, key: Key },
-    /// Versions that the command needs may have been garbage-collected.
+    /// Versions that the command needs may have been garbage-collected or dropped. For keys that were
+    /// dropped, `safe_point` is the time of the drop.
     #[error("timestamp {ts} is below the safe point {safe_point}")]
     SnapshotGone { ts: Timestamp, safe_point: Timestamp },
     /// The timestamp is too far ahead of the oracle.

@@ -59,9 +59,29 @@ pub struct GcBarrier {
     pub expires_at: Option<UnixMillis>,
 }
 
+const KEYSPACE_PREFIX: &str = "keyspace-";
+
 impl GcBarrier {
     /// Starts the name of each barrier of a backup, feed or flashback.
     pub const JOB_PREFIX: &str = "job.";
+    /// The name of the barrier that stands for a client's own collector, such as TiDB's.
+    pub const DRIVER: &str = "gc_worker";
+
+    /// Returns what starts the name of each barrier that a client has set for `keyspace`.
+    #[must_use]
+    pub fn prefix_for(keyspace: u32) -> String {
+        format!("{KEYSPACE_PREFIX}{keyspace}.")
+    }
+
+    /// Returns whether the barrier holds every client's collector and every drop, as an operator's does.
+    /// All others hold the cluster's collector, and what else their owner needs.
+    #[must_use]
+    pub fn holds_everything(&self) -> bool {
+        let scope = self.service.strip_prefix(KEYSPACE_PREFIX).and_then(|it| it.split_once('.'));
+        scope.is_none_or(|(keyspace, _)| keyspace.parse::<u32>().is_err())
+            && self.service != Self::DRIVER
+            && !self.service.starts_with(Self::JOB_PREFIX)
+    }
 }
 
 /// The safe points and barriers stored in PD.

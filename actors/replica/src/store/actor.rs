@@ -549,6 +549,7 @@ impl ActorBehavior for Store {
             let (store, count) = (self.parts.ident.store, self.quarantined.len());
             tracing::warn!(%store, count, %first, "replicas are still quarantined; see `troupe ctl region release`");
         }
+        self.follow_drops(cx);
         self.find_bare_votes();
         self.find_absent(cx.now());
         for region in std::mem::take(&mut self.parts.replicas) {

@@ -20,6 +20,7 @@
 //! | [`start`] | opens a Store and starts its actors |
 //! | [`collector`] | schedules garbage collection |
 //! | [`safe_point`] | which versions the Store still serves |
+//! | [`dropped`] | which ranges have lost their history |
 //! | [`space`] | handles a full disk |
 //! | [`slow_disk`] | scores how slow the disk is |
 //! | [`oracle_time`] | rejects timestamps that PD cannot have issued |
@@ -29,6 +30,7 @@ mod actor;
 pub(crate) mod chores;
 pub mod collector;
 pub mod core;
+pub mod dropped;
 pub mod inbox;
 mod messages;
 pub mod oracle_time;

@@ -35,6 +35,7 @@ mod at_once;
 mod bulk;
 mod changes;
 mod check;
+mod gone;
 mod last_locks;
 mod lend;
 mod locks;
@@ -341,13 +342,14 @@ impl StoreHandle {
             Some(snapshot) => snapshot,
             None => self.confirmed_view(&handle, target, deadline).await?,
         };
+        let suspect = self.suspect(&command);
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         self.split_check.record_reply(target.region, &handle.view.meter, &reply);
         let reply = match asked {
             Some(command) => blocking_locks.merge(&command, reply),
             None => reply,
         };
-        self.check_read(target, ts, reply)
+        self.check_read(target, (ts, suspect), reply)
     }
 
     /// Returns an engine view for a linearizable read without a lease.
@@ -411,8 +413,9 @@ impl StoreHandle {
         let ts = command.view().map(|view| view.ts);
         self.wait_until_applied(&handle, index, deadline).await?;
         let (snapshot, ApplyState { applied, .. }) = self.consistent_view(target, deadline).await?;
+        let suspect = self.suspect(&command);
         let read = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
-        match self.check_read(target, ts, read)? {
+        match self.check_read(target, (ts, suspect), read)? {
             RegionReply::Read(reply) => Ok(RegionReply::ReadAt { reply, applied }),
             other => Ok(other),
         }

@@ -2,6 +2,7 @@
 use super::collector::CollectOptions;
 use super::core::ChoreTimes;
 use super::core::governor::Governor;
+use super::dropped::DroppedRanges;
 use super::inbox::WeakStores;
 use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
@@ -47,10 +48,11 @@ use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::read::Lengths;
-use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows};
+use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows, read_cluster_version};
 use troupe_transport::Transport;
 use troupe_transport::node::{PdCaller, SharedDirectory};
 use troupe_types::pd::StoreStats;
+use troupe_types::version::Feature;
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
@@ -307,7 +309,9 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let space = Arc::new(space);
     // Check the disk now, or the replicas would initially report plenty of free space.
     space.measure(chores::or_fatal(disks.engine.adapt_to_disk()));
-    let apply_shared = Arc::new(ApplyShared::default());
+    let version = chores::or_fatal(read_cluster_version(&*disks.engine));
+    let dropped = DroppedRanges::unknown(version.allows(Feature::DropTimes));
+    let apply_shared = Arc::new(ApplyShared { dropped, ..ApplyShared::default() });
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
     env.observer.set_slow_score(ident.store, 0);

@@ -99,7 +99,7 @@ pub fn detail(error: &TxnError) -> String {
             format!("the transaction committed as version {commit_ts}; do not repeat it")
         }
         TxnError::SnapshotGone { ts, safe_point } => format!(
-            "versions at {ts} may have been garbage-collected; read at {safe_point} (the safe point) or later"
+            "versions at {ts} may have been garbage-collected or dropped; read at {safe_point} (the safe point) or later"
         ),
         TxnError::FutureTimestamp { ts } => format!("timestamp {ts} is in the future"),
         TxnError::NotAnInteger { key, overflows: false } => {

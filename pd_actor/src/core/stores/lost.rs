@@ -150,6 +150,7 @@ impl Serving {
                 region.id
             ));
             self.forget_range(&region.range);
+            self.mark_given_up(&region.range, turn.unix);
             self.writer.stage(put(initial_key(region.id), &region));
             self.routes.seed(&region);
             self.state.initial.insert(region.id, region);

@@ -76,3 +76,15 @@ fn marks_are_bounded_and_last_until_the_safe_point_under_any_leader() {
     new.drops(DropRequest::End(mark(count, "xa")));
     assert_eq!(new.marks_after(0, "x"), 1);
 }
+
+#[test]
+fn a_widened_mark_is_as_late_as_each_drop_in_it() {
+    let mut pd = Bench::first(3, 4);
+    let (table, count) = (|number| format!("xt{number:05}"), MAX_MARKS as u64 + 20);
+    (0..count).for_each(|number| _ = pd.drops(DropRequest::End(mark(number, &table(number)))));
+    for number in 0..count {
+        let within = mark(number, &table(number)).range;
+        let DropReply::Marks(marks) = pd.drops(DropRequest::Marks { within }) else { panic!() };
+        assert!(marks.iter().any(|it| it.id >= past(number)), "{number}: {marks:?}");
+    }
+}

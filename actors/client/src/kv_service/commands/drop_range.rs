@@ -4,12 +4,13 @@
 //!
 //! 1. Earlier transactions that reach into the range are finished. A lock outside it would be rolled
 //!    back if its primary's commit record were gone.
-//! 2. PD records the range. Readers of changes learn from that mark that they must start over.
+//! 2. PD records the range. Readers of changes learn from that mark that they must start over, and
+//!    Stores that they must reject earlier snapshots.
 //! 3. Each Region drops its part. An entry with an unknown outcome is not sent again, because the first
 //!    could then arrive after the call has succeeded, and remove newer rows.
 //!
 //! Indexed ranges, and parts that newer transactions have locked, are deleted row by row. So is any range
-//! while some Region has no leader to confirm step 1.
+//! while an operator's barrier is set, or some Region has no leader to confirm step 1.
 use super::KvService;
 use super::raw_range::RangePart;
 use crate::routing::{Causes, RequestOutcome};
@@ -35,7 +36,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl KvService {
-    /// Removes the rows of `range` with their history, even from older snapshots. The range lies in the key
+    /// Removes the rows of `range` with their history, so that older snapshots fail. The range lies in the key
     /// space of its start. Not atomic: `written` is 0 only if no part is known to be gone, and `failed` has
     /// the first key of each part that failed or may have.
     pub async fn drop_range(&self, range: KeyRange, options: &CallOptions) -> WriteOutcome {
@@ -61,6 +62,8 @@ impl KvService {
         range: &KeyRange,
         options: &CallOptions,
     ) -> Result<WriteOutcome, ServiceError> {
+        // Taken first, so that it precedes every job that the caller has not seen.
+        let id = self.timestamp(options).await?;
         if !self.may_have_rows(range, options).await {
             return Ok(WriteOutcome::default());
         }
@@ -70,9 +73,9 @@ impl KvService {
         let yield_until = self.client.half_time(options).min(self.client.now().after(MAX_YIELD));
         let mut pause = FIRST_PAUSE;
         loop {
-            let (id, now) = (self.timestamp(options).await?, self.client.now());
+            let (ts, now) = (self.timestamp(options).await?, self.client.now());
             let left_ms = (options.deadline.since(now) + LATE_ENTRY).as_millis() as u64;
-            let until = Timestamp::compose(id.physical_ms() + left_ms, 0);
+            let until = Timestamp::compose(ts.physical_ms() + left_ms, 0);
             let mark = DropMark { id, range: range.clone(), until };
             let begin = DropRequest::Begin { mark: mark.clone(), yields: now < yield_until };
             match self.history.ask_drops(begin, options).await? {
@@ -81,7 +84,9 @@ impl KvService {
                     return Ok(self.txn_delete_range(range.clone(), options).await);
                 }
                 DropReply::Running => self.client.back_off(pause, yield_until).await,
-                other @ DropReply::Ranges(_) => return Err(ServiceError::unexpected(&other)),
+                other @ (DropReply::Ranges(_) | DropReply::Marks(_)) => {
+                    return Err(ServiceError::unexpected(&other));
+                }
             }
             pause = MAX_PAUSE.min(pause * 2);
             if !self.may_have_rows(range, options).await {

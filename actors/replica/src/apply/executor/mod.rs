@@ -22,6 +22,7 @@ use crate::region_peer::Waiter;
 use crate::region_peer::core::members::after_entry;
 use crate::region_peer::core::storage::{has_files, is_check, is_range_step};
 use crate::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
+use crate::store::dropped::DroppedRanges;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protobuf::Message as _;
@@ -44,7 +45,7 @@ use troupe_types::command::EntryPayload;
 use troupe_types::request::{PeerChange, RegionReply, RegionResult};
 use troupe_types::{
     Generation, LogIndex, PeerId, Region, RegionEpoch, RegionError, RegionId, StoreId, Term,
-    UnixMillis, codec,
+    UnixMillis, WriteCommand, WriteReply, codec,
 };
 
 /// A write batch takes no more entries once its values and reply values reach this many bytes.
@@ -144,7 +145,7 @@ pub struct RegionOutcome {
 }
 
 /// State that Apply shares without messages: counters, the expiry schedule of raw values, the
-/// snapshots for consistency checks, and the journal of changes.
+/// snapshots for consistency checks, the journal of changes, and the dropped ranges.
 #[derive(Debug, Default)]
 pub struct ApplyShared {
     pub commands: AtomicU64,
@@ -154,6 +155,7 @@ pub struct ApplyShared {
     pub expiry: ExpirySchedule,
     pub pinned: PinnedSnapshots,
     pub journal: Mutex<Journal>,
+    pub dropped: DroppedRanges,
     /// Grows with each ingested byte, until an ingestion flushes the engine. Locked during that
     /// flush, so that no other ingestion takes the debt for paid.
     pub flush_debt: Mutex<u64>,
@@ -327,7 +329,7 @@ impl Executor {
                     continue;
                 }
                 self.faults.hit(FaultPoint::Apply, *region);
-                round.push(apply_entry(state, committed, &mut batch));
+                round.push(apply_entry(state, committed, &mut batch, &self.shared.dropped));
             }
             count += round.len();
             batch.push(state.apply_row());
@@ -496,12 +498,13 @@ fn apply_entry(
     state: &mut Replica,
     CommittedEntry { entry, waiters }: &CommittedEntry<Waiter>,
     batch: &mut ApplyBatch<'_>,
+    dropped: &DroppedRanges,
 ) -> Applied {
     assert!(entry.index == state.applied.get() + 1, "entries are applied without a gap");
     let applied = match entry.get_entry_type() {
         EntryType::EntryNormal => {
             let (mut commands, mut results) = (0, Vec::with_capacity(waiters.len()));
-            apply_normal(state, &entry.data, batch, |result| {
+            apply_normal(state, &entry.data, batch, dropped, |result| {
                 commands += 1;
                 // Keep results only if there are waiters.
                 results.extend((!waiters.is_empty()).then_some(result));
@@ -522,6 +525,7 @@ fn apply_normal(
     state: &Replica,
     data: &Bytes,
     batch: &mut ApplyBatch<'_>,
+    dropped: &DroppedRanges,
     mut result: impl FnMut(RegionResult),
 ) {
     if data.is_empty() {
@@ -538,14 +542,18 @@ fn apply_normal(
     };
     let region = &state.region;
     let is_stale = epoch.version != region.epoch.version && !planted!(EpochUnchecked);
-    let one = |command: &troupe_types::WriteCommand| {
+    let one = |command: &WriteCommand| {
         if is_stale {
             return Err(RegionError::epoch_not_match(region));
         }
         if !command.is_inside(&region.range) {
             return Err(RegionError::KeyNotInRegion { region: region.id });
         }
-        batch.apply(command).map(RegionReply::Write).map_err(failure::malformed_or_fatal)
+        let reply = batch.apply(command).map_err(failure::malformed_or_fatal)?;
+        if let (WriteCommand::DropRange { range }, WriteReply::Done) = (command, &reply) {
+            dropped.doubt(range);
+        }
+        Ok(RegionReply::Write(reply))
     };
     commands.iter().map(one).for_each(result);
 }

@@ -62,6 +62,8 @@ impl Executor {
         });
         self.write_synced(rows);
         for region in regions {
+            // It may replace a lost range.
+            self.shared.dropped.doubt(&region.range);
             let mut ranges = self.ranges.lock();
             ranges.announce(MapChange::Created { region: region.id, parent: None });
             ranges.insert(Holder::new(region, Phase::Replaying));
@@ -104,6 +106,7 @@ impl Executor {
         task: &Installation,
     ) -> Result<KeyRange, InstallError> {
         let region = &task.manifest.region;
+        self.shared.dropped.doubt(&region.range);
         if !planted!(SnapshotIsNoGap) {
             self.shared.journal.lock().note_gap(region.range.clone());
         }

@@ -29,10 +29,18 @@ impl Store {
         cx.spawn(async move { oracle_time.ask().await }, |_, _, _| {});
     }
 
+    /// Keeps asking PD about the ranges that a drop may have affected.
+    pub(super) fn follow_drops(&self, cx: &mut Cx<'_, Self>) {
+        let (shared, env) = (self.parts.apply_shared.clone(), cx.env().clone());
+        let (pd, directory) = (self.parts.pd.clone(), self.parts.directory.clone());
+        cx.spawn(async move { shared.dropped.follow(&env, &*pd, &directory).await }, |_, (), _| {});
+    }
+
     fn on_safe_points(&mut self, state: &GcState, asked: Moment) {
         let safe_point = &self.parts.safe_point;
         // Order matters: reads of a version must be rejected before it can be garbage-collected.
         safe_point.heard(state.txn_safe_point, asked);
+        self.parts.apply_shared.dropped.forget_below(state.txn_safe_point);
         safe_point.record_gc_safe_point(state.gc_safe_point);
         self.parts.engine.set_gc_safe_point(state.gc_safe_point);
         self.collector.heard(state.gc_safe_point);

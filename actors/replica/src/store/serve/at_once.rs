@@ -32,7 +32,7 @@ impl StoreHandle {
             let ts = get.view().filter(|_| is_admitted)?.ts;
             let reply =
                 self.lengths.read(rows, get, now).ok().filter(|it| has_all_rows(it, get))?;
-            if self.refuse_collected(target, ts) != Ok(None) {
+            if self.check_history(target, ts, self.suspect(get), None) != Ok(None) {
                 return None;
             }
             self.count_get(&handle, get, reply)

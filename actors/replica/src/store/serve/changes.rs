@@ -76,7 +76,8 @@ impl StoreHandle {
                 self.run_on(&**pool, region, max_bytes, deadline, work).await?
             }
         };
-        self.check_read(target, Some(oldest), RegionReply::History(Box::new(reply)))
+        // The gateway asks PD about drops, because it also needs to know of those that are running.
+        self.check_read(target, (Some(oldest), None), RegionReply::History(Box::new(reply)))
     }
 
     /// Waits for a turn if `read` needs a scan.

@@ -77,6 +77,9 @@ impl LocalStores {
             },
         };
         super::check_route(&handle, target, |region| region.covers(&range))?;
+        if let Some(error) = store.refuse_dropped(target, ts, || vec![range])? {
+            return Err(SnapshotRefusal::Timestamp(error.into()));
+        }
         let lender = Replica { stores: self.clone(), store: store.id, handle, target, ts };
         lender.check()?;
         Ok(LentSnapshot { data, unwritten_locks, lender: Box::new(lender) })

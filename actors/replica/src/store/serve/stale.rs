@@ -25,8 +25,9 @@ impl StoreHandle {
         if resolved < at.max(ts.unwrap_or_default()).max(Timestamp(1)) {
             return Ok(RegionReply::Unresolved(resolved));
         }
+        let suspect = self.suspect(&command);
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
-        self.check_read(target, ts, reply)
+        self.check_read(target, (ts, suspect), reply)
     }
 
     /// Returns an engine view, and the timestamp up to which it has all of the Region's commits.

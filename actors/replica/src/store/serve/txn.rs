@@ -1,9 +1,9 @@
 //! Transactional requests on a Store: scheduler commands, snapshot reads that race with in-flight
 //! commits, and Store-wide queries.
 use super::{Outcome, refused_by};
+use crate::store::StoreHandle;
 use crate::store::inbox::LocalStores;
 use crate::store::oracle_time::Issued;
-use crate::store::{SafePointRefusal, StoreHandle};
 use crate::txn_scheduler::SchedulerMessage;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,34 +95,6 @@ impl StoreHandle {
         match ts {
             None | Some(Timestamp::MAX) => Ok(None),
             Some(ts) => self.refuse_future(target, ts).await,
-        }
-    }
-
-    /// Rejects a completed read at `ts` if versions it needed may have been garbage-collected.
-    pub(super) fn check_read(
-        &self,
-        target: RegionTarget,
-        ts: Option<Timestamp>,
-        reply: RegionReply,
-    ) -> RegionResult {
-        let Some(ts) = ts else { return Ok(reply) };
-        let gone = self.refuse_collected(target, ts)?;
-        Ok(gone.map_or(reply, |error| RegionReply::ReadRefused(Box::new(error))))
-    }
-
-    /// Returns the error to reject a read with if `ts` is below the safe point.
-    pub(super) fn refuse_collected(
-        &self,
-        target: RegionTarget,
-        ts: Timestamp,
-    ) -> Result<Option<TxnError>, RegionError> {
-        match self.safe_point.admit(ts, self.env.now()) {
-            Ok(()) => Ok(None),
-            Err(SafePointRefusal::Gone(error)) => Ok(Some(error)),
-            Err(SafePointRefusal::Unknown) => {
-                let (region, why) = (target.region, NotReadyReason::SafePointUnknown);
-                Err(RegionError::NotReady { region, why })
-            }
         }
     }
 
