@@ -56,6 +56,27 @@ same "$(stored p/)" 1=Zoë
 printf 'id,n\n1,a\n1,b\n' >twice.csv
 fails_with 'also on line 2' --url "$BASE" kv import twice.csv --key id --dry-run
 
+step "a table without a header and an array within an object name their options"
+fails_with --columns --url "$BASE" kv import "$FILES/no-header.csv" --key @row
+troupe kv import "$FILES/no-header.csv" --key @row --columns id,city,total --prefix named/
+expect_json .rows 3
+fails_with --array --url "$BASE" kv import "$FILES/wrapped.json" --key id
+troupe kv import "$FILES/wrapped.json" --key id --array data --prefix wrapped/
+same "$(stored wrapped/)" '1={"id":1} 2={"id":2}'
+
+step "a failed or empty import says only what applies"
+# FILE EXPECTED UNEXPECTED [ARGS]
+says() {
+    local output
+    output=$("$TROUPE_BIN" --url "$BASE" kv import "$1" --prefix said/ "${@:4}" 2>&1) || true
+    [[ $output == *"$2"* && $output != *"$3"* ]] || fail "expected '$2' without '$3', got: $output"
+}
+printf '{"id":1}\n{"id":"Zo\xeb"}\n' >late.jsonl
+says late.jsonl 'line 2: 1 row was imported before that, and none after' unknown --key id
+says "$FILES/documents.jsonl" --key 'what to do'
+: >empty.csv
+says empty.csv 'the file is empty' truncated --key id
+
 step "a dry run writes nothing"
 "$TROUPE_BIN" --url "$BASE" kv import "$FILES/people.csv" --key id --prefix dry/ --dry-run >shown
 grep -q 'dry/2 .*Zoë' shown || fail "the documents were not shown: $(cat shown)"

@@ -53,7 +53,7 @@ pub struct Stopped {
     /// The 1-based line number. For a failed write, the first line of its batch.
     pub line: u64,
     /// True if the line was invalid or never arrived; false if a write failed.
-    is_input: bool,
+    pub(crate) is_input: bool,
     /// Whether any rows were, or may have been, written.
     pub has_written: bool,
 }
@@ -155,7 +155,8 @@ impl Import {
             self.send().await?;
             self.writer.flush().await?;
         }
-        read?;
+        // A fault can lie ahead of the last row that was read, but all lines before `line` must be written.
+        read.map_err(|stopped| Stopped { line: stopped.line.min(self.source.line()), ..stopped })?;
         // Pays the last debt, or the user's next request would be refused. The import has succeeded either way.
         self.source.release();
         let _ = self.call.pace().await;

@@ -31,6 +31,12 @@ impl Error {
         Self { line, cause, message: message.into() }
     }
 
+    /// Returns what the message says to do, apart from what is wrong.
+    #[must_use]
+    pub fn advice(&self) -> Option<&str> {
+        self.message.split_once("; ").map(|(_, advice)| advice)
+    }
+
     pub(crate) fn long_record(line: u64, bytes: usize) -> Self {
         Self::new(line, Cause::LongRecord(bytes as u64), "the record is too long")
     }

@@ -8,6 +8,7 @@
 //! The content decides the format, never a file's name. A [`Reader`] holds one record at a time, and
 //! its results do not depend on where the chunks of its input end. What is ambiguous is an [`Error`]
 //! that names the option to set. What is unusual but has one reading gets a note.
+mod binary;
 mod error;
 pub mod export;
 mod gzip;

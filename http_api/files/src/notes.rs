@@ -15,6 +15,14 @@ impl Notes {
         self.add_for_column((subject, 0), line, text);
     }
 
+    /// Adds a note that belongs to no line.
+    pub(crate) fn add_for_file(&mut self, subject: &'static str, text: &str) {
+        if !self.subjects.contains(&(subject, 0)) {
+            self.subjects.push((subject, 0));
+            self.texts.push(text.to_owned());
+        }
+    }
+
     /// Adds a note on a subject for the column with the given index.
     pub(crate) fn add_for_column(
         &mut self,

@@ -26,6 +26,8 @@ pub struct Options<'a> {
     pub text: Option<&'a str>,
     /// The names of the columns of a file without a header.
     pub columns: Option<&'a str>,
+    /// The field, or a path such as `result.items`, whose array holds the records of a JSON object.
+    pub array: Option<&'a str>,
 }
 
 /// Valid options, and the limits on a reader's memory.
@@ -38,6 +40,7 @@ pub struct Settings {
     pub(crate) decimal: Option<Decimal>,
     pub(crate) text: Vec<String>,
     pub(crate) columns: Vec<String>,
+    pub(crate) array: Option<String>,
     pub(crate) max_record_bytes: usize,
     /// The number of keys that are remembered to find repeated ones.
     pub(crate) max_keys: usize,
@@ -56,6 +59,7 @@ impl Options<'_> {
             "comma" => Some(Decimal::Comma),
             _ => None,
         };
+        let field = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let list = |name, text, max: usize| {
             let expected = format!("at most {max} names separated by commas");
             let parse = |text: &str| names(text).filter(|names| names.len() <= max);
@@ -70,6 +74,7 @@ impl Options<'_> {
             decimal: read("decimal", self.decimal, "point or comma", decimal)?,
             text: list("text", self.text, MAX_TEXT_COLUMNS)?,
             columns: list("columns", self.columns, MAX_COLUMNS)?,
+            array: read("array", self.array, "the name of a field", field)?,
             max_record_bytes,
             // These fit a hash table of 2^20 slots, which takes 17 MiB.
             max_keys: 900_000,

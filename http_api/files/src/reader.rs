@@ -1,5 +1,5 @@
 //! Recognises a file's format, and yields its rows.
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::json::Json;
 use crate::keys::Keys;
 use crate::notes::Notes;
@@ -103,6 +103,11 @@ impl Reader {
         if let Step::Row { json, .. } = &step {
             self.row_bytes += json.len() as u64;
         }
+        if step == Step::End && self.row_bytes == 0 {
+            let is_blank = matches!(self.parser, Parser::Unknown);
+            let text = if is_blank { "the file is empty" } else { "the file has no rows" };
+            self.context.notes.add_for_file("empty", text);
+        }
         if step == Step::NeedsInput && self.context.text.fill()? {
             return Ok(Step::Working);
         }
@@ -129,6 +134,11 @@ impl Reader {
         let may_grow = head.len() < HEAD_BYTES && !text.has_ended;
         let documents = (!settings.key.is_empty()).then_some(Format::Documents);
         let json = match (head[0], head[1..].trim_ascii_start()) {
+            (b'{', _) if settings.array.is_some() => Some(documents),
+            _ if settings.array.is_some() => {
+                let message = "--array needs a file that starts with a JSON object";
+                return Err(Error::new(text.line, Cause::Option("array"), message));
+            }
             _ if settings.delimiter.is_some() || !settings.columns.is_empty() => None,
             (b'[' | b'{', []) if may_grow => return Ok(Step::NeedsInput),
             (b'[', rest @ [next, ..]) if next.is_ascii_alphabetic() => {
@@ -151,7 +161,7 @@ impl Reader {
             _ => None,
         };
         self.parser = match json {
-            Some(format) => Parser::Json(Json::new(format)),
+            Some(format) => Parser::Json(Json::new(format, settings.array.as_deref())),
             None => Parser::Table(Box::default()),
         };
         Ok(Step::Working)

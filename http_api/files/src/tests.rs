@@ -1,6 +1,7 @@
 //! Reads whole files in chunks of several sizes.
 mod cases;
 mod export;
+mod headers;
 mod json;
 mod limits;
 mod round_trips;

@@ -1,24 +1,11 @@
 //! The unread text of a file, in UTF-8, and the number of the line on which it starts.
 //!
 //! A file without a declared encoding is passed on unchecked. Each format checks its own records.
+use crate::binary::{HEAD_BYTES, check_signature};
 use crate::error::{Cause, Error};
 use crate::gzip::{Chunk, Input, Part};
 use bytes::{Buf, Bytes, BytesMut};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
-
-/// The length of the longest signature.
-const SIGNATURE_BYTES: usize = 4;
-
-/// The signatures of formats that people will try, and what to tell them.
-const UNSUPPORTED: [(&[u8], &str); 7] = [
-    (b"PK\x03\x04", "an Excel workbook or a ZIP archive; save it as CSV, or unpack it"),
-    (b"\xd0\xcf\x11\xe0", "an Excel workbook; save it as CSV"),
-    (b"PAR1", "in the Parquet format; convert it to CSV or JSON"),
-    (b"\x28\xb5\x2f\xfd", "compressed with Zstandard; decompress it, or use gzip"),
-    (b"\xfd7zX", "compressed with xz; decompress it, or use gzip"),
-    (b"\xff\xfe\0\0", "in UTF-32; save it as UTF-8"),
-    (b"\0\0\xfe\xff", "in UTF-32; save it as UTF-8"),
-];
 
 enum Decoding {
     /// Holds the first bytes, until there are enough for a signature.
@@ -81,7 +68,7 @@ impl Text {
             Decoding::Utf8 => self.buffer.extend_from_slice(bytes),
             Decoding::Unknown(head, declared) => {
                 head.extend_from_slice(bytes);
-                if head.len() >= SIGNATURE_BYTES || is_last {
+                if head.len() >= HEAD_BYTES || is_last {
                     let head = std::mem::take(head);
                     let (encoding, mark) = detect(&head, *declared)?;
                     self.decoding = if encoding == UTF_8 {
@@ -156,9 +143,7 @@ fn detect(
     head: &[u8],
     declared: Option<&'static Encoding>,
 ) -> Result<(&'static Encoding, usize), Error> {
-    if let Some((_, what)) = UNSUPPORTED.iter().find(|(signature, _)| head.starts_with(signature)) {
-        return Err(Error::new(0, Cause::Content, format!("the file is {what}")));
-    }
+    check_signature(&head[..head.len().min(HEAD_BYTES)], 0)?;
     let guessed = match head {
         [1..=255, 0, ..] => UTF_16LE,
         [0, 1..=255, ..] => UTF_16BE,

@@ -27,13 +27,14 @@ impl Source {
             decimal: call.query.get("decimal"),
             text: call.query.get("text"),
             columns: call.query.get("columns"),
+            array: call.query.get("array"),
         };
         let max = call.state.parts.config.limits.import_line.as_usize();
         let settings = options.check(max).map_err(|error| problem(&error, max))?;
         Ok(Self { body, reader: Arc::new(Mutex::new(Reader::new(settings))), max, billed: 0 })
     }
 
-    /// Takes the reader's next step. An error comes with a line before which all rows were returned.
+    /// Takes the reader's next step. An error comes with its line, which may lie ahead of [`Self::line`].
     pub(super) async fn step(&mut self, call: &Call) -> Result<Step, (Problem, u64)> {
         let is_long = self.reader.lock().has_long_step();
         let step = if is_long {
@@ -44,7 +45,7 @@ impl Source {
             self.reader.lock().step()
         };
         self.bill(call);
-        step.map_err(|error| (problem(&error, self.max), error.line.min(self.line())))
+        step.map_err(|error| (problem(&error, self.max), error.line))
     }
 
     /// The connection counts only the bytes that arrive, which would let gzip multiply a user's rate.
@@ -104,7 +105,11 @@ pub(super) fn problem(error: &Error, max: usize) -> Problem {
         Cause::Json => Problem::new(Code::BadJson, detail),
         Cause::Content => Problem::new(Code::BadParameter, detail),
         Cause::Option(name) => Problem::bad_parameter(name, detail),
-        Cause::LongRecord(bytes) => Problem::too_large("import_line_bytes", max as u64, bytes),
+        Cause::LongRecord(bytes) => {
+            let mut problem = Problem::too_large("import_line_bytes", max as u64, bytes);
+            problem.detail.to_mut().extend(error.advice().into_iter().flat_map(|it| ["; ", it]));
+            problem
+        }
         Cause::Bomb => Problem::new(Code::TooLarge, detail).with("what", "compression_ratio"),
     }
 }

@@ -30,12 +30,15 @@ pub enum ImportLine {
     End(ImportEnd),
     /// The last line of an import that failed.
     Broken {
-        /// Why the import failed. `outcome` refers to the failed line.
+        /// Why the import failed. Its `outcome` is `unknown` once any row may have been written; see `exact`.
         error: ProblemBody,
         /// Number of rows written.
         rows: u64,
         /// Number of the failed line, starting at 1. For a failed write, the first line of its batch.
         line: u64,
+        /// Whether `rows` counts everything that was written, as after a fault in the file. After a failed
+        /// write, later rows may have been written too. Older nodes leave it out.
+        exact: Option<bool>,
     },
 }
 

@@ -74,6 +74,11 @@ const PARAMS: &[Param] = &[
         ParamType::Text,
         "CSV without a header: the names of the columns, separated by commas.",
     ),
+    query(
+        "array",
+        ParamType::Text,
+        "JSON: the field whose array holds the documents, e.g. `data` or `result.items`.",
+    ),
     VERIFY,
 ];
 
@@ -113,12 +118,12 @@ pub const OPERATIONS: &[Operation] = &[
         about: "The body has one row per line, as written by an export (`GET /v1/raw/scan` with `Accept: \
                 application/x-ndjson`), and may be of any length. The response has a progress line about every \
                 second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
-                `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
+                `{\"error\":{…},\"rows\":…,\"line\":…,\"exact\":…}`. An import is not atomic: rows before a bad line are \
                 written, and `rows` counts them. If a key appears more than once, its last unexpired row wins. Expired rows \
                 are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
                 if there is no such line, `verified` is false, and the import fails if `verify` is set. \
                 The body may instead be an array of rows, or the output of `etcdctl get -w json` or `consul kv \
-                export`. With `key`, it is CSV, TSV, or JSON documents on lines or in an array. Its content decides \
+                export`. With `key`, it is CSV, TSV, or JSON documents on lines or in an array; `array` names an array within an object. Its content decides \
                 the format, gzip and the encoding; `Content-Type` is ignored. Errors name parameters as the \
                 command line does: `--key` stands for `key`.",
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
@@ -216,9 +221,10 @@ fn last_line(
 fn broken(stopped: &Stopped, request: u64, rows: u64) -> Bytes {
     let effect = if stopped.has_written { Effect::PartOfWrite } else { Effect::Write };
     let (mut text, line) = (error_line(&stopped.problem, request, effect).to_vec(), stopped.line);
-    // Append the counters after the error: `{"error":{…}` + `,"rows":…,"line":…}`.
+    // Append the counters after the error: `{"error":{…}` + `,"rows":…,"line":…,"exact":…}`.
     text.truncate(text.len() - b"}\n".len());
-    text.extend_from_slice(format!(",\"rows\":{rows},\"line\":{line}}}\n").as_bytes());
+    let counters = format!(r#","rows":{rows},"line":{line},"exact":{}}}"#, stopped.is_input);
+    text.extend(counters.bytes().chain([b'\n']));
     text.into()
 }
 

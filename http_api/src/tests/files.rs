@@ -51,3 +51,17 @@ async fn what_a_compressed_body_expands_to_needs_memory() {
     others.hold(state.parts.config.limits.in_flight_bytes.bytes() - (4 << 20));
     assert_eq!(send!(app, import()).code(), "SERVER_BUSY");
 }
+
+#[actix_web::test]
+async fn a_fault_in_a_file_has_a_definite_effect() {
+    let (state, fake) = gateway(Config::default());
+    let app = app!(state);
+    let import = |body: &'static [u8]| request("POST", "/v1/raw/import?key=id").set_payload(body);
+    let table = send!(app, import(b"id,name\n1,Ada\n2,Zo\xeb\n")).json();
+    assert_eq!((&table["outcome"], &table["context"]["line"]), (&json!("not_applied"), &json!(3)));
+    let after_blank = last_line(&send!(app, import(b"\nid,name\n1,Ada\n2,Zo\xeb\n")).body);
+    assert_eq!((&after_blank["rows"], &after_blank["line"]), (&json!(0), &json!(2)));
+    assert!(fake.store.raw_rows().is_empty());
+    let lines = last_line(&send!(app, import(b"{\"id\":1}\n{\"id\":\"\xeb\"}\n")).body);
+    assert_eq!((&lines["rows"], &lines["exact"]), (&json!(1), &json!(true)), "{lines}");
+}

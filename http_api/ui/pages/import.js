@@ -17,6 +17,7 @@ const RARE_OPTIONS = [
   ["decimal", "point or comma"],
   ["text", "Columns that stay text"],
   ["columns", "Names, if there is no header"],
+  ["array", "JSON field with the documents"],
 ];
 const FORMATS = { documents: "JSON documents", csv: "a table", etcd: "a dump of etcd", consul: "a dump of Consul" };
 
@@ -42,7 +43,7 @@ function upload(path, file, onProgress, onEnd) {
 function Failure({ run: { end, isDry, isStopped } }) {
   const problem = end.error ?? (isStopped ? { title: "Stopped" } : { title: "The upload broke off", detail: "check that the node is up, and choose the file again if it has changed" });
   const effect = isDry || end.error?.outcome === "not_applied" ? "Nothing was written."
-    : end.line ? `${plural(end.rows, "row")} ${end.rows === 1 ? "was" : "were"} written. The import stopped at line ${count(end.line)}, and it is unknown whether any later rows were written.`
+    : end.line ? `${plural(end.rows, "row")} ${end.rows === 1 ? "was" : "were"} written. The import stopped at line ${count(end.line)}, and ${end.exact ? "no later rows were written" : "it is unknown whether any later rows were written"}.`
     : "It is unknown how many rows were written.";
   return html`<${Problem} problem=${problem} /><p><b>${effect}</b></p>`;
 }

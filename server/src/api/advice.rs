@@ -5,6 +5,7 @@ use troupe_types::Code;
 /// Returns the API's remedy for `code`, reworded if it names requests, headers or fields.
 pub(super) fn advice(code: Code) -> &'static str {
     match code {
+        Code::UnknownField => "Correct the name.",
         Code::BadEncoding => "Correct the encoding. With --hex, give two digits for each byte.",
         Code::BadRange => "Specify --prefix, or a --start that sorts before --end.",
         Code::BadCursor => "Repeat the same command with the cursor it printed, or omit --cursor.",

@@ -40,6 +40,9 @@ pub struct Problem {
     /// The node that responded, if the client has several.
     #[serde(skip)]
     pub node: Option<String>,
+    /// Whether `detail` says what to do, so that the general advice for the code would mislead.
+    #[serde(skip)]
+    pub(crate) has_own_advice: bool,
 }
 
 impl Problem {
@@ -60,6 +63,7 @@ impl Problem {
                 context: Map::new(),
                 request_id: None,
                 node: None,
+                has_own_advice: false,
             },
         }
     }
@@ -87,7 +91,7 @@ impl fmt::Display for Problem {
             let how = if how == Some(NEW_TRANSACTION) { " in a new transaction" } else { "" };
             write!(f, "\n  can be retried{how}")?;
         }
-        if let Some(code) = known {
+        if let Some(code) = known.filter(|_| !self.has_own_advice) {
             write!(f, "\n  what to do: {}", advice(code))?;
         }
         if let Some(node) = &self.node {

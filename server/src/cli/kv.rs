@@ -381,6 +381,9 @@ pub struct ImportOptions {
     /// Name the columns of CSV that has no header
     #[arg(long, value_name = "NAME,…")]
     pub columns: Option<String>,
+    /// Import the elements of this array within a JSON object, e.g. data or result.items
+    #[arg(long, value_name = "FIELD")]
+    pub array: Option<String>,
 }
 
 /// Export a range as NDJSON or CSV.

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
+use troupe_types::Code;
 
 /// Maximum length of a line from the server: a hex-encoded key and value, plus headroom.
 const MAX_LINE_BYTES: usize = 64 << 20;
@@ -25,7 +26,7 @@ pub(super) async fn import(
     request: &ApiRequest,
     format: OutputFormat,
 ) -> Result<(), CliError> {
-    let lines = lines(client.stream(request).await?);
+    let lines = lines(client.stream(request).await.map_err(with_fitting_advice)?);
     pin_mut!(lines);
     let mut progress = Progress::new("import");
     let mut acknowledged = 0;
@@ -34,10 +35,8 @@ pub(super) async fn import(
         let answer = parse(&line)?;
         let (rows, bytes) = (number(&answer, "rows"), number(&answer, "bytes"));
         acknowledged = rows.max(acknowledged);
-        if let Some(error) = answer.get("error") {
-            let at = answer.get("line").map(|line| format!(" (line {line})")).unwrap_or_default();
-            let were = if rows == 1 { "row was" } else { "rows were" };
-            return Err(stopped(error, &format!("{rows} {were} imported{at}"), rows));
+        if answer.get("error").is_some() {
+            return Err(import_stopped(&answer));
         }
         if answer.get("done").is_some() {
             let checksum = answer["checksum"].as_str().unwrap_or("?");
@@ -52,9 +51,43 @@ pub(super) async fn import(
     )))
 }
 
+/// Converts the last line of an import that failed.
+fn import_stopped(answer: &Value) -> CliError {
+    let (rows, line, mut problem) =
+        (number(answer, "rows"), &answer["line"], problem(&answer["error"]));
+    let imported = format!("{rows} {} imported", if rows == 1 { "row was" } else { "rows were" });
+    let done = if answer["exact"] == true && rows > 0 {
+        problem.outcome = None;
+        format!("the import stopped at line {line}: {imported} before that, and none after")
+    } else if line.is_null() {
+        imported
+    } else {
+        format!("{imported} (line {line})")
+    };
+    let error = with_fitting_advice(CliError::Problem(Box::new(problem)));
+    if rows == 0 { error } else { CliError::Partial(format!("{error}\n{done}")) }
+}
+
+/// Leaves out the advice that is meant for the bodies and parameters of other requests. The message
+/// for a fault in a file says itself what to do.
+fn with_fitting_advice(mut error: CliError) -> CliError {
+    if let CliError::Problem(problem) = &mut error {
+        problem.has_own_advice = match Code::parse(&problem.code) {
+            Some(Code::BadJson | Code::BadParameter | Code::UnknownField) => true,
+            Some(Code::TooLarge) => {
+                let what = problem.context.get("what").and_then(Value::as_str);
+                matches!(what, Some("compression_ratio" | "import_line_bytes"))
+            }
+            _ => false,
+        };
+    }
+    error
+}
+
 /// Prints the last line of an import that succeeded.
 fn print_end(format: OutputFormat, mut answer: Value) -> Result<(), CliError> {
-    if answer["verified"] == false && answer.get("format").is_none() {
+    let has_rows = number(&answer, "rows") + number(&answer, "expired") > 0;
+    if answer["verified"] == false && answer.get("format").is_none() && has_rows {
         eprintln!("{UNVERIFIED}");
     }
     for note in answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -174,11 +207,14 @@ fn closing(line: &[u8]) -> Option<Closing> {
     answer.get("done").map(|_| Closing::Done { rows: number(&answer, "rows"), checksum })
 }
 
+fn problem(error: &Value) -> Problem {
+    let status = error.get("status").and_then(Value::as_u64).unwrap_or(500);
+    Problem::from_reply(u16::try_from(status).unwrap_or(500), error.to_string().as_bytes())
+}
+
 /// Converts a mid-stream problem to an error: a partial success if any rows were processed.
 pub(crate) fn stopped(error: &Value, done: &str, rows: u64) -> CliError {
-    let status = error.get("status").and_then(Value::as_u64).unwrap_or(500);
-    let status = u16::try_from(status).unwrap_or(500);
-    let problem = Problem::from_reply(status, error.to_string().as_bytes());
+    let problem = problem(error);
     if rows == 0 {
         return CliError::Problem(Box::new(problem));
     }

@@ -4,6 +4,9 @@ use crate::error::{Cause, Error, MAX_LISTED, listed, quoted};
 use crate::keys::{ROW_NUMBER, join};
 use crate::reader::Context;
 
+/// An error looks this deep for the array that the user may mean. Each level costs a pass.
+const MAX_DEPTH: usize = 3;
+
 pub(super) fn row(json: &str, line: u64, context: &mut Context) -> Result<String, Error> {
     let Context { settings, keys, notes, .. } = context;
     let part = |field: &String| match field.as_str() {
@@ -36,5 +39,28 @@ fn missing(json: &str, field: &str) -> String {
         return format!("{} is not an object, so only --key {ROW_NUMBER} fits", quoted(json));
     }
     let fields = if names.is_empty() { "none".to_owned() } else { listed(&names) };
-    format!("the document has no field {} for --key; it has {fields}", quoted(field))
+    let message = format!("the document has no field {} for --key; it has {fields}", quoted(field));
+    match array_of_objects(json, MAX_DEPTH) {
+        Some(path) => format!(
+            "{message}. If the documents are the elements of {}, name that field with --array",
+            quoted(&path)
+        ),
+        None => message,
+    }
+}
+
+/// Returns the path of the first array of objects within `depth` levels of `json`.
+fn array_of_objects(json: &str, depth: usize) -> Option<String> {
+    let mut found = None;
+    members(json, |name, value| {
+        if found.is_some() {
+            return;
+        }
+        if value.strip_prefix('[').is_some_and(|it| it.trim_start().starts_with('{')) {
+            found = Some(name);
+        } else if depth > 1 && value.starts_with('{') {
+            found = array_of_objects(value, depth - 1).map(|below| format!("{name}.{below}"));
+        }
+    });
+    found
 }

@@ -1,13 +1,17 @@
 //! Splits JSON into records: values that follow each other, the elements of an array, or the elements
-//! of `kvs` in a dump of etcd. Only the text between records is parsed here.
+//! of an array within an object, such as `kvs` in a dump of etcd. Only the text between records is
+//! parsed here.
 mod document;
 mod dump;
 pub(crate) mod row;
 mod scanner;
 pub(crate) mod syntax;
+mod wrapper;
 
 use self::scanner::Scanner;
+use self::wrapper::Wrapper;
 use crate::error::{Cause, Error, quoted};
+use crate::notes::Notes;
 use crate::reader::{Context, Format, Step};
 use crate::text::line_ends;
 use bytes::Bytes;
@@ -21,11 +25,59 @@ enum Expect {
     FirstElement,
     Element,
     AfterElement,
-    /// This and the rest are within the object of a dump of etcd.
+    /// This and the rest are within an [`Outer`] object.
+    FirstName,
     Name,
     Colon,
     MemberValue,
     AfterMember,
+}
+
+/// The object around the array of records.
+enum Outer {
+    None,
+    Etcd(dump::Envelope),
+    Wrapper(Wrapper),
+}
+
+impl Outer {
+    fn name(&mut self, json: &[u8], line: u64) -> Result<(), Error> {
+        match self {
+            Self::None => Ok(()),
+            Self::Etcd(envelope) => envelope.name(json, line),
+            Self::Wrapper(wrapper) => wrapper.name(json, line),
+        }
+    }
+
+    fn value(&mut self, json: &[u8], line: u64, notes: &mut Notes) -> Result<(), Error> {
+        match self {
+            Self::None => Ok(()),
+            Self::Etcd(envelope) => envelope.value(json, line, notes),
+            Self::Wrapper(wrapper) => wrapper.value(json, line),
+        }
+    }
+
+    fn enter_list(&mut self) -> bool {
+        match self {
+            Self::None => false,
+            Self::Etcd(envelope) => envelope.enter_list(),
+            Self::Wrapper(wrapper) => wrapper.enter_list(),
+        }
+    }
+
+    fn enter_object(&mut self) -> bool {
+        if let Self::Wrapper(wrapper) = self { wrapper.enter_object() } else { false }
+    }
+
+    /// Ends an object, and returns what must follow it.
+    fn close(&mut self, line: u64) -> Result<Expect, Error> {
+        let is_outermost = match self {
+            Self::None => true,
+            Self::Etcd(envelope) => envelope.close(line).map(|()| true)?,
+            Self::Wrapper(wrapper) => wrapper.close(line)?,
+        };
+        Ok(if is_outermost { Expect::TopLevel } else { Expect::AfterMember })
+    }
 }
 
 pub(crate) struct Json {
@@ -36,18 +88,17 @@ pub(crate) struct Json {
     has_begun: bool,
     /// Present within a record.
     scanner: Option<Scanner>,
-    envelope: dump::Envelope,
+    outer: Outer,
 }
 
 impl Json {
-    pub(crate) fn new(format: Option<Format>) -> Self {
-        Self {
-            format,
-            expect: Expect::TopLevel,
-            has_begun: false,
-            scanner: None,
-            envelope: dump::Envelope::default(),
-        }
+    pub(crate) fn new(format: Option<Format>, array: Option<&str>) -> Self {
+        let outer = match array {
+            Some(path) => Outer::Wrapper(Wrapper::new(path)),
+            None if format == Some(Format::Etcd) => Outer::Etcd(dump::Envelope::default()),
+            None => Outer::None,
+        };
+        Self { format, expect: Expect::TopLevel, has_begun: false, scanner: None, outer }
     }
 
     pub(crate) fn step(&mut self, context: &mut Context) -> Result<Step, Error> {
@@ -64,7 +115,13 @@ impl Json {
         if length > max {
             // A missing bracket makes the rest of the file look like one record.
             let error = syntax::early_error(&text.bytes()[..max], line);
-            return Err(error.unwrap_or_else(|| Error::long_record(line, length)));
+            let mut error = error.unwrap_or_else(|| Error::long_record(line, length));
+            let is_document = self.format == Some(Format::Documents);
+            if is_document && self.expect == Expect::TopLevel && error.cause != Cause::Json {
+                error.message += "; if the documents are in an array within this object, name its \
+                                  field with --array";
+            }
+            return Err(error);
         }
         let mut is_complete = end.is_some();
         if is_complete && self.expect == Expect::TopLevel && !scanner.is_cut {
@@ -87,12 +144,12 @@ impl Json {
             syntax::check(&value, line)?;
         }
         self.expect = match self.expect {
-            Expect::Name => {
-                self.envelope.name(&value, line)?;
+            Expect::FirstName | Expect::Name => {
+                self.outer.name(&value, line)?;
                 Expect::Colon
             }
             Expect::MemberValue => {
-                self.envelope.value(&value, line, &mut context.notes)?;
+                self.outer.value(&value, line, &mut context.notes)?;
                 Expect::AfterMember
             }
             expect => {
@@ -149,26 +206,24 @@ impl Json {
 
     /// Returns what must follow the punctuation `byte`, or `None` if a value starts with it.
     fn after(&mut self, byte: u8, line: u64) -> Result<Option<Expect>, Error> {
-        let is_etcd = self.format == Some(Format::Etcd);
+        let is_inside = !matches!(self.outer, Outer::None);
         let wrong = |message: String| Err(Error::new(line, Cause::Json, message));
         Ok(Some(match (self.expect, byte) {
-            (Expect::TopLevel, b'{') if is_etcd => Expect::Name,
+            (Expect::TopLevel, b'{') if is_inside => Expect::FirstName,
             (Expect::TopLevel, b'[') if self.has_begun => {
                 let message = "an array must be the whole file; to import one array per line, \
                                wrap each in an object";
                 return wrong(message.to_owned());
             }
-            (Expect::TopLevel, b'[') if !is_etcd => Expect::FirstElement,
-            (Expect::FirstElement | Expect::AfterElement, b']') if is_etcd => Expect::AfterMember,
+            (Expect::TopLevel, b'[') if !is_inside => Expect::FirstElement,
+            (Expect::FirstElement | Expect::AfterElement, b']') if is_inside => Expect::AfterMember,
             (Expect::FirstElement | Expect::AfterElement, b']') => Expect::TopLevel,
             (Expect::AfterElement, b',') => Expect::Element,
             (Expect::Colon, b':') => Expect::MemberValue,
-            (Expect::MemberValue, b'[') if self.envelope.enter_list() => Expect::FirstElement,
+            (Expect::MemberValue, b'[') if self.outer.enter_list() => Expect::FirstElement,
+            (Expect::MemberValue, b'{') if self.outer.enter_object() => Expect::FirstName,
             (Expect::AfterMember, b',') => Expect::Name,
-            (Expect::AfterMember, b'}') => {
-                self.envelope.close(line)?;
-                Expect::TopLevel
-            }
+            (Expect::FirstName | Expect::AfterMember, b'}') => self.outer.close(line)?,
             (Expect::Element, b']') | (Expect::Name, b'}') | (Expect::TopLevel, b',') => {
                 return wrong("trailing comma".to_owned());
             }

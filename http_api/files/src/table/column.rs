@@ -7,11 +7,14 @@ use crate::json::syntax::string;
 use crate::notes::Notes;
 use core::net::Ipv4Addr;
 
+#[derive(Clone)]
 pub(super) struct Column {
     pub(super) name: String,
     /// Starts at 1.
     pub(super) position: usize,
     pub(super) is_text: bool,
+    /// Whether `""` is an empty text, rather than a gap.
+    pub(super) keeps_empty: bool,
     pub(super) decimal: Option<Decimal>,
 }
 
@@ -30,7 +33,7 @@ impl Column {
             || (all > 0 && typed * 2 <= all)
             || addresses * 2 > all;
         let decimal = values.filter(|_| !is_text).find_map(number::proven_mark);
-        Self { name, position, is_text, decimal }
+        Self { name, position, is_text, keeps_empty: is_text || all == 0, decimal }
     }
 
     /// Explains why a column is text, where a user might expect otherwise.
@@ -57,14 +60,14 @@ impl Column {
         }
     }
 
-    /// Converts a cell that is not empty.
+    /// Converts a cell that is not a gap.
     pub(super) fn json(
         &mut self,
         cell: &str,
         (line, delimiter): (u64, u8),
         notes: &mut Notes,
     ) -> Result<String, Error> {
-        if self.is_text {
+        if self.is_text || cell.is_empty() {
             return Ok(string(cell));
         }
         if let Some(boolean) = number::boolean(cell) {

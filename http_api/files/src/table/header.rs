@@ -2,7 +2,8 @@
 //!
 //! The header is the row that names the key's columns. That also settles the delimiter, and sets the
 //! header apart from titles above it.
-use super::number::{is_missing, is_number};
+use super::guess;
+use super::number::is_number;
 use super::records::{Record, Splitter};
 use crate::error::{Cause, Error, listed, quoted};
 use crate::export::KEY_COLUMN;
@@ -36,7 +37,7 @@ pub(super) struct Sample {
     pub(super) delimiter: u8,
     pub(super) rows: Vec<Row>,
     /// What ended the sample early.
-    error: Option<Error>,
+    pub(super) error: Option<Error>,
 }
 
 impl Sample {
@@ -124,7 +125,7 @@ pub(super) fn find(
                 format!("`{first}` or `{second}` could separate the cells; set --delimiter");
             return Err(Error::new(window.line, Cause::Option("delimiter"), message));
         }
-        (likeliest, likeliest.header(&[]))
+        (likeliest, likeliest.header(&[]).map(|at| guess::below_titles(&likeliest.rows, at)))
     } else {
         let found = samples.iter().rev().filter_map(|it| Some((it, it.header(&names)?)));
         let widest = found.max_by_key(|(sample, at)| sample.rows[*at].record.width());
@@ -135,45 +136,11 @@ pub(super) fn find(
         Some(header) => Some(header),
         None => return Err(no_header(likeliest, window.line, &names, settings)),
     };
-    if let Some(at) = header.filter(|_| names.is_empty()) {
-        check_guess(&sample.rows, at, notes)?;
+    // `--key 1` may mean the first column, and find a cell of data instead.
+    if let Some(at) = header.filter(|_| names.iter().all(|name| is_number(name))) {
+        guess::check(&sample.rows, at, notes)?;
     }
     Ok((Sample::read(window, sample.delimiter, SAMPLE_ROWS), header))
-}
-
-/// Checks a header that was chosen by its width alone, because the key names no column.
-fn check_guess(rows: &[Row], at: usize, notes: &mut Notes) -> Result<(), Error> {
-    let numbers = |row: &Row| row.record.cells.iter().filter(|cell| is_number(cell)).count();
-    let (header, width) = (&rows[at], rows[at].record.width());
-    if let Some(above) = rows[..at].last().filter(|it| it.line + 1 == header.line) {
-        let names = above.record.width();
-        // A title usually has one cell, and years may be names.
-        let is_data = numbers(header) == width || (numbers(header) > 0 && names > 1);
-        if is_data && numbers(above) == 0 && names < width {
-            let message = format!(
-                "the next row has {width} cells, but this one has {names}. If this is the header, \
-                 give every column a name; if it is a title, remove it or name a column with --key"
-            );
-            return Err(Error::new(above.line, Cause::Option("key"), message));
-        }
-    }
-    let [next, below @ ..] = &rows[at + 1..] else { return Ok(()) };
-    let names_numbers = |(column, name): (usize, &String)| {
-        let cells = below.iter().filter_map(|row| row.record.cells.get(column));
-        let mut values = cells.filter(|cell| !is_missing(cell)).peekable();
-        !is_missing(name) && values.peek().is_some() && values.all(|cell| is_number(cell))
-    };
-    let is_set_apart =
-        next.line > header.line + 1 && below.first().is_some_and(|it| it.line == next.line + 1);
-    if numbers(next) == 0
-        && next.record.cells != header.record.cells
-        && (is_set_apart || next.record.cells.iter().enumerate().any(names_numbers))
-    {
-        let text = "this was taken as the header; if it is a title, remove it or name a column \
-                    with --key";
-        notes.add("maybe title", header.line, || text.into());
-    }
-    Ok(())
 }
 
 fn is_json_below_remark(text: &[u8]) -> bool {
@@ -204,7 +171,10 @@ fn no_header(sample: &Sample, line: u64, names: &[&str], settings: &Settings) ->
         ),
         _ if cells.len() > 1 => (
             Cause::Option("key"),
-            format!("name the key column with --key; the header has {columns}"),
+            format!(
+                "name the key column with --key; the header has {columns}. If the file has no \
+                 header, also name its columns with --columns"
+            ),
         ),
         _ => (
             Cause::Json,

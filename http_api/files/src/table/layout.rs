@@ -1,6 +1,6 @@
 //! The columns of a table, and how each of its records becomes a row.
 use super::column::Column;
-use super::header::{self, Window, position};
+use super::header::{self, Row, Window, position};
 use super::number::{self, Decimal};
 use super::records::{Record, Splitter};
 use crate::error::{Cause, Error, listed, quoted};
@@ -9,7 +9,7 @@ use crate::json::syntax::{string, string_bytes};
 use crate::keys::{Keys, ROW_NUMBER, join};
 use crate::notes::Notes;
 use crate::options::Settings;
-use std::borrow::Cow;
+use crate::text::line_ends;
 use std::collections::BTreeSet;
 
 /// Each document repeats the names, so long ones would let a small file fill the disk.
@@ -66,6 +66,8 @@ impl Layout {
             !is_remark(record, width) && !repeats_header(record, &names[..width], String::as_str)
         };
         let rows = Vec::from_iter(rows.iter().filter(|row| is_data(&row.record)));
+        // A program that quotes every cell also writes its gaps as `""`.
+        let quotes_matter = !is_export && sample.rows.iter().any(|row| row.record.has_bare_cell);
         let mut columns = Vec::new();
         for (at, name) in names.iter().enumerate() {
             let name = if is_export { unguarded(name) } else { name };
@@ -76,13 +78,35 @@ impl Layout {
                 column.note_text(cells, notes);
             }
             column.is_text |= text.contains(&at);
+            column.keeps_empty =
+                (column.keeps_empty || column.is_text) && quotes_matter && at < width;
             columns.push(column);
         }
         let decimal = settings.decimal.or(is_export.then_some(Decimal::Point));
         share_decimal_mark(&mut columns, sample.delimiter, decimal);
         let bytes = names.iter().map(|name| name.len() + size_of::<Column>()).sum();
         let splitter = Splitter::new(sample.delimiter);
-        Ok((Self { splitter, columns, width, key, is_export, bytes }, end))
+        let layout = Self { splitter, columns, width, key, is_export, bytes };
+        layout.rehearse(&rows)?;
+        sample.error.map_or(Ok((layout, end)), Err)
+    }
+
+    /// Reads the rows that decided the types. A fault among them puts the whole layout in doubt, so
+    /// it must stop the import before the first write.
+    fn rehearse(&self, rows: &[&Row]) -> Result<(), Error> {
+        let (mut columns, mut notes) = (self.columns.clone(), Notes::default());
+        for Row { line, record, .. } in rows {
+            if !self.has_data(record, *line, &mut notes)? {
+                continue;
+            }
+            for at in self.key.iter().flatten() {
+                self.key_part(record.cells.get(*at).map_or("", String::as_str), *at, *line)?;
+            }
+            for (column, cell) in columns.iter_mut().zip(&record.cells) {
+                column.json(cell, (*line, self.splitter.delimiter), &mut notes)?;
+            }
+        }
+        Ok(())
     }
 
     /// Converts a record that starts on `line`. Returns `None` if it holds no data. Escapes and
@@ -108,8 +132,8 @@ impl Layout {
         let (mut fields, mut whole, mut expiry) = (String::new(), "", String::new());
         let place = (line, self.splitter.delimiter);
         for (column, cell) in self.columns.iter_mut().zip(&record.cells) {
-            let cell: Cow<'_, str> = match column.name.as_str() {
-                _ if cell.is_empty() => continue,
+            match column.name.as_str() {
+                _ if is_gap(record, column) => continue,
                 KEY_COLUMN if self.is_export => continue,
                 VALUE_COLUMN if self.is_export => {
                     whole = cell;
@@ -119,18 +143,16 @@ impl Layout {
                     expiry = format!(r#","expires_at_ms":{}"#, column.json(cell, place, notes)?);
                     continue;
                 }
-                _ if self.is_export => cell.into(),
-                _ if cell.contains('\r') => cell.replace("\r\n", "\n").replace('\r', "\n").into(),
-                _ => cell.into(),
-            };
-            let json = match unguarded(&cell) {
+                _ => {}
+            }
+            let json = match unguarded(cell) {
                 text if self.is_export && text.len() < cell.len() => string(text),
                 // Troupe writes numbers and booleans as JSON does, so other spellings were text.
                 _ if self.is_export && column.decimal == Some(Decimal::Point) => {
-                    let json = column.json(&cell, place, notes)?;
-                    if json == cell { json } else { string(&cell) }
+                    let json = column.json(cell, place, notes)?;
+                    if json == *cell { json } else { string(cell) }
                 }
-                _ => column.json(&cell, place, notes)?,
+                _ => column.json(cell, place, notes)?,
             };
             let comma = if fields.is_empty() { "" } else { "," };
             fields.extend([comma, &string(&column.name), ":", &json]);
@@ -148,7 +170,7 @@ impl Layout {
     }
 
     fn check_size(&self, record: &Record, line: u64, max: usize) -> Result<(), Error> {
-        let fields = self.columns.iter().zip(&record.cells).filter(|(_, cell)| !cell.is_empty());
+        let fields = self.columns.iter().zip(&record.cells).filter(|(it, _)| !is_gap(record, it));
         let bytes = fields.map(|(column, cell)| string_bytes(&column.name) + string_bytes(cell));
         match bytes.sum::<usize>() {
             bytes if bytes > max => Err(Error::long_record(line, bytes)),
@@ -159,7 +181,11 @@ impl Layout {
     /// Checks the shape of a record.
     fn has_data(&self, record: &Record, line: u64, notes: &mut Notes) -> Result<bool, Error> {
         let (cells, filled, width) = (&record.cells, record.width(), self.width);
-        let Some(first) = cells.iter().position(|cell| !cell.is_empty()) else { return Ok(false) };
+        let Some(first) = cells.iter().position(|cell| !cell.is_empty()) else {
+            // In a single column, `""` sets an empty value apart from a blank line.
+            let needs_no_key = self.key.iter().all(Option::is_none);
+            return Ok(width == 1 && record.is_quoted_empty(0) && needs_no_key);
+        };
         if is_remark(record, width) && !self.is_export {
             notes.add("comment", line, || "comments such as this line were skipped".to_owned());
             return Ok(false);
@@ -176,6 +202,11 @@ impl Layout {
             let text = "`\\\"` does not escape a quote, so cells such as those here may be split \
                         wrongly; write a quote within a quoted cell as \"\"";
             notes.add("backslash", line, || text.into());
+        }
+        if !self.is_export && cells.iter().any(|cell| self.may_hold_rows(cell)) {
+            let text = "a cell spans lines that look like rows; if they are, write the quotes \
+                        around it as \"\" within quoted cells";
+            notes.add("swallowed", line, || text.into());
         }
         if filled > self.columns.len() || (cells.len() == 1 && width > 1) {
             let message = format!(
@@ -203,6 +234,13 @@ impl Layout {
         Ok(true)
     }
 
+    /// Returns whether `cell` is what two stray quotes in one column would make of the rows between.
+    fn may_hold_rows(&self, cell: &str) -> bool {
+        let lines = line_ends(cell.as_bytes(), false);
+        let delimiters = || memchr::memchr_iter(self.splitter.delimiter, cell.as_bytes()).count();
+        lines > 0 && self.width > 1 && delimiters() as u64 == lines * (self.width as u64 - 1)
+    }
+
     fn key_part(&self, cell: &str, at: usize, line: u64) -> Result<String, Error> {
         let what = match cell {
             _ if self.is_export => return Ok(cell.to_owned()),
@@ -218,6 +256,12 @@ impl Layout {
     }
 }
 
+/// Returns whether the cell of `record` in `column`, which must exist, is left out of its document.
+fn is_gap(record: &Record, column: &Column) -> bool {
+    let at = column.position - 1;
+    record.cells[at].is_empty() && !(column.keeps_empty && record.is_quoted_empty(at))
+}
+
 /// Names the columns that have no name, and checks all.
 fn unique_names(cells: &[String], line: u64) -> Result<Vec<String>, Error> {
     let name = |(at, cell): (usize, &String)| match cell.trim() {
@@ -229,7 +273,11 @@ fn unique_names(cells: &[String], line: u64) -> Result<Vec<String>, Error> {
         let message = if name.len() > MAX_NAME_BYTES {
             format!("the name of column {} is longer than {MAX_NAME_BYTES} bytes", quoted(name))
         } else if !seen.insert(name) {
-            format!("two columns are called {}; rename one", quoted(name))
+            format!(
+                "two columns are called {}; rename one, or if the file has no header, name its \
+                 columns with --columns",
+                quoted(name)
+            )
         } else {
             continue;
         };

@@ -1,5 +1,6 @@
 //! Reads CSV and TSV. The start of the file decides the layout; then each record becomes a document.
 mod column;
+mod guess;
 mod header;
 pub(crate) mod layout;
 pub(crate) mod number;
@@ -7,6 +8,7 @@ pub(crate) mod records;
 
 use self::header::Window;
 use self::layout::Layout;
+use crate::binary;
 use crate::error::{Cause, Error};
 use crate::reader::{Context, Step};
 use crate::text::Text;
@@ -53,6 +55,10 @@ impl Table {
                 return Ok(self.wait(length, max));
             }
             let (start, is_all) = (&text.bytes()[..wanted.min(length)], length <= wanted);
+            binary::check_signature(start, line)?;
+            if settings.columns.is_empty() {
+                binary::check_first_line(start, line)?;
+            }
             let (layout, end) =
                 Layout::find(Window { text: start, line, is_all }, settings, notes)?;
             self.layout = Some(layout);

@@ -13,9 +13,17 @@ pub(super) struct Record {
     pub(super) bytes: usize,
     /// Whether a quoted cell seems to spell a quote as `\"`, which ends the cell instead.
     pub(super) has_backslash_quote: bool,
+    /// The indexes of the cells that are `""`, in order.
+    quoted_empty: Vec<usize>,
+    /// Whether some cell has no quotes.
+    pub(super) has_bare_cell: bool,
 }
 
 impl Record {
+    pub(super) fn is_quoted_empty(&self, index: usize) -> bool {
+        self.quoted_empty.binary_search(&index).is_ok()
+    }
+
     /// Returns the number of cells up to the last one that is not empty.
     pub(super) fn width(&self) -> usize {
         self.cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
@@ -41,6 +49,7 @@ impl Splitter {
     ) -> Result<Option<Record>, Error> {
         let (mut cells, mut bytes) = (Vec::new(), 0);
         let (mut has_backslash_quote, mut may_be_open) = (false, false);
+        let (mut quoted_empty, mut has_bare_cell) = (Vec::new(), false);
         loop {
             let is_padding = |byte: &&u8| **byte == b' ' && **byte != self.delimiter;
             bytes += text[bytes..].iter().take_while(is_padding).count();
@@ -58,6 +67,9 @@ impl Splitter {
             if raw.starts_with(b"\"") {
                 has_backslash_quote |= is_verbatim && memchr::memmem::find(raw, b"\\\"").is_some();
                 may_be_open = raw.ends_with(b"\\\"");
+                quoted_empty.extend(cell.is_empty().then_some(cells.len()));
+            } else {
+                has_bare_cell = true;
             }
             bytes += length;
             match String::from_utf8(cell) {
@@ -70,10 +82,16 @@ impl Splitter {
             }
             match text.get(bytes) {
                 Some(byte) if *byte == self.delimiter => bytes += 1,
-                Some(_) => {
-                    return Ok(Some(Record { cells, bytes: bytes + 1, has_backslash_quote }));
+                end => {
+                    let bytes = bytes + usize::from(end.is_some());
+                    return Ok(Some(Record {
+                        cells,
+                        bytes,
+                        has_backslash_quote,
+                        quoted_empty,
+                        has_bare_cell,
+                    }));
                 }
-                None => return Ok(Some(Record { cells, bytes, has_backslash_quote })),
             }
         }
     }

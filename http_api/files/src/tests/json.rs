@@ -136,3 +136,51 @@ fn an_array_that_starts_with_a_word_is_not_a_table() {
     }
     assert_eq!(rows("[nullable],x\n1,2", by("x")), [document("2", r#"{"[nullable]":1,"x":2}"#)]);
 }
+
+fn within(array: &str) -> Options<'_> {
+    Options { array: Some(array), ..by("id") }
+}
+
+#[test]
+fn an_option_reaches_the_array_within_an_object() {
+    let expected = [document("1", r#"{"id":1}"#), document("2", r#"{"id":2}"#)];
+    for (file, path) in [
+        (r#"{"data":[{"id":1},{"id":2}],"next":null}"#, "data"),
+        (r#"{ "n" : 2 , "x":{"data":[0]}, "d\u0061ta" : [ {"id":1}, {"id":2} ] }"#, "data"),
+        (r#"{"a":{"x":[{}],"b":[{"id":1},{"id":2}],"y":{}},"b":[3]}"#, "a.b"),
+        (r#"{"a.b":[{"id":1},{"id":2}],"a":{}}"#, "a.b"),
+        ("{\"data\":[{\"id\":1}]}\n{\"data\":[]}\n{\"data\":[{\"id\":2}]}\n", "data"),
+    ] {
+        assert_eq!(rows(file, within(path)), expected, "{file}");
+    }
+    let row = r#"{"key":"a","value":"1"}"#;
+    let options = Options { key: None, ..within("items") };
+    assert_eq!(rows(format!(r#"{{"count":1,"items":[{row}]}}"#), options), [row]);
+}
+
+#[test]
+fn mistakes_with_an_array_within_an_object_are_named() {
+    fails(r#"{"n":[1],"a":{"b":[{"id":1}]}}"#, by("id"), &["no field `id`", "`a.b`", "--array"]);
+    for (file, part) in [
+        (r#"{"x":[],"a":{"c":[]}}"#, "it has `x`, `a.c`"),
+        ("{}", "it has none"),
+        (r#"{"a":{"b":null}}"#, "`a.b` must be an array"),
+        (r#"{"a":[]}"#, "`a` must be an object"),
+        (r#"{"a":{"b":[]}"#, "truncated"),
+        (r#"{"a":{"b":[],}}"#, "trailing comma"),
+        ("[]", "--array needs"),
+        ("id\n1", "--array needs"),
+    ] {
+        fails(file, within("a.b"), &["line 1:", part]);
+    }
+}
+
+#[test]
+fn an_object_may_be_longer_than_a_record() {
+    let documents = Vec::from_iter((0..100).map(|id| format!(r#"{{"id":{id}}}"#))).join(",");
+    let file = format!(r#"{{"data":[{documents}]}}"#);
+    let read =
+        |options: Options<'_>| read_in_chunks(file.as_bytes(), options.check(99).unwrap(), 7).0;
+    assert_eq!(read(within("data")).rows.len(), 100);
+    assert!(read(by("id")).error.unwrap().advice().unwrap().ends_with("--array"));
+}

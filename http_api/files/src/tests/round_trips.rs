@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 use serde_json::json;
 
 /// Text that is never a number, with every character that some format treats specially.
-const TEXT: &str = "[=+@' \"{é]{0,2}x[a-c,;|\t\n\"\\\\'{}\\[\\] é😀]{0,8}";
+const TEXT: &str = "[=+@' \"{é]{0,2}x[a-c,;|\t\r\n\"\\\\'{}\\[\\] é😀]{0,8}";
 
 fn people() -> impl Strategy<Value = Vec<(String, String, String)>> {
     vec((TEXT, "-?[1-9][0-9]{0,5}\\.[0-9]{1,2}", "0[0-9]{1,20}"), 1..6)
@@ -53,7 +53,7 @@ proptest! {
     ) {
         let mut lines = vec![["id", "name", "price", "code"].join(delimiter)];
         for (id, (name, price, code)) in people.iter().enumerate() {
-            let name = format!("\"{}\"", name.replace('"', "\"\"").replace('\n', end));
+            let name = format!("\"{}\"", name.replace('"', "\"\""));
             let price = price.replace('.', if delimiter == ";" { "," } else { "." });
             lines.push([id.to_string(), name, price, code.clone()].join(delimiter));
             lines.extend(has_gaps.then(|| delimiter.repeat(id)));

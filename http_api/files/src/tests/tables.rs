@@ -14,10 +14,10 @@ fn a_spreadsheets_file_gives_the_same_documents_as_a_clean_one() {
         document("1", r#"{"id":1,"name":"Zoë, \"Z\"\nSmith","price":1234.5,"paid":true}"#),
         document("2", r#"{"id":2,"name":"Bo","price":-7,"paid":false}"#),
     ];
-    let zoe = "\"Zoë, \"\"Z\"\"\r\nSmith\"";
+    let zoe = "\"Zoë, \"\"Z\"\"\nSmith\"";
     let spellings = [
         clean.to_owned(),
-        clean.replace('\n', "\r"),
+        clean.replace('\n', "\r").replace("\rSmith", "\nSmith"),
         format!("```csv\n{clean}# checked\n```\n"),
         format!(
             "\u{feff}Sales, 2024;;;;\r\n;;;;\r\nid;name;price;paid;\r\n1;{zoe};1.234,5;TRUE;\r\n;;;;\r\n2;Bo;-7;FALSE;\r\nTotal;;1.227,5;;\r\n"
@@ -191,5 +191,82 @@ fn quotes_that_are_escaped_with_backslashes_get_a_note() {
     }
     for cells in [r#""C:\","D:\""#, r#""""a \""b""",z"#, r#"{"a":"\"b"},5""#] {
         assert_eq!(read(format!("id,x,y\n1,{cells}"), by("id")).notes, [""; 0], "{cells}");
+    }
+}
+
+#[test]
+fn line_ends_in_cells_are_kept() {
+    let file = "id,x\r\n1,\"a\r\nb\"\r\n2,\"a\rb\"\r\n3,\"a\nb\"\r\n";
+    assert_eq!(column(file, by("id")), [r#""a\r\nb""#, r#""a\rb""#, r#""a\nb""#]);
+}
+
+#[test]
+fn a_quoted_empty_cell_is_text_unless_it_stands_for_a_gap() {
+    for (file, first) in [
+        ("id,x\n1,\"\"\n2,a", r#"{"id":1,"x":""}"#),
+        ("id,x\n1,\"\"", r#"{"id":1,"x":""}"#),
+        ("id,x\n1,\n2,a", r#"{"id":1}"#),
+        ("id,x\n1,\"\"\n2,5", r#"{"id":1}"#),
+        ("id,\n1,\"\"", r#"{"id":1}"#),
+        ("\"id\",\"n\",\"x\"\n\"1\",\"\",\"\"\n\"2\",\"5\",\"a\"", r#"{"id":1}"#),
+    ] {
+        let read = read(file, by("id"));
+        assert_eq!((&read.rows[0], read.notes), (&document("1", first), vec![]), "{file}");
+    }
+    assert_eq!(column("x\na\n\"\"\n\nb", by("@row")), ["\"a\"", "\"\"", "\"b\""]);
+    assert_eq!(rows("x\na\n\"\"\nb", by("x")).len(), 2);
+}
+
+#[test]
+fn a_fault_in_the_rows_that_decide_the_types_comes_before_any_row() {
+    for fault in [&b"3;Zo\xeb"[..], b"3;a;b", b";5", b"3;\"a", b"3;1.234"] {
+        let read = read([b"id;x\n1;1\n2;2\n", fault, b"\n"].concat(), by("id"));
+        assert_eq!((read.rows.len(), read.error.unwrap().line), (0, 4), "{fault:?}");
+    }
+    let sample: String = (0..1000).map(|id| format!("{id};a\n")).collect();
+    let late = read([b"id;x\n", sample.as_bytes(), b"x;Zo\xeb\n"].concat(), by("id"));
+    assert_eq!((late.rows.len(), late.error.unwrap().line), (1000, 1002));
+}
+
+#[test]
+fn rows_between_stray_quotes_get_a_note() {
+    let notes = read("id\tx\ty\n1\t\"\ta\n2\tb\tc\n3\t\"\td\n", by("id")).notes;
+    assert!(notes[0].starts_with("line 2: a cell spans lines that look like rows"), "{notes:?}");
+    assert_eq!(read("id,x,y\n1,\"a, b\nc\",d", by("id")).notes, [""; 0]);
+}
+
+#[test]
+fn a_file_that_is_not_text_is_named() {
+    let tar = [b"a.csv", &[0; 252][..], b"ustar\0", &[0; 249], b"id,x\n1,a\n"].concat();
+    for (file, what) in [
+        (&b"BZh91AY&SY\xe5\xff"[..], "bzip2"),
+        (b"\x04\x22\x4d\x18\x64\x40\xa7", "LZ4"),
+        (b"]\0\0\x80\0\xff", "LZMA"),
+        (b"7z\xbc\xaf\x27\x1c", "7-Zip"),
+        (b"PAR1\x15\x04", "Parquet"),
+        (b"SQLite format 3\0\x10\0", "SQLite"),
+        (&tar, "tar archive"),
+        (&gzip(&tar), "tar archive"),
+        (&gzip(&gzip(b"id\n1\n")), "twice"),
+        (b"ORC\x11\0\0\n1", "binary"),
+    ] {
+        for options in [Options::default(), Options { encoding: Some("latin1"), ..by("@row") }] {
+            fails(file, options, &["line 1:", what]);
+        }
+    }
+    assert_eq!(column("PAR1,x\n1,2", by("PAR1")), ["2"]);
+}
+
+#[test]
+fn a_file_without_rows_says_so() {
+    for (file, note) in [
+        (&b""[..], "the file is empty"),
+        (b"\xef\xbb\xbf \r\n\n", "the file is empty"),
+        (&gzip(b""), "the file is empty"),
+        (b"id,x\n", "the file has no rows"),
+        (b"[]", "the file has no rows"),
+    ] {
+        let read = read(file, by("id"));
+        assert_eq!((read.notes, read.error), (vec![note.to_owned()], None));
     }
 }
