@@ -7,7 +7,9 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
+use reqwest::Url;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::redirect::Policy;
 use serde_json::Value;
 use std::error::Error;
 use std::io;
@@ -60,7 +62,8 @@ impl Client {
     pub fn new(args: &ClientArgs) -> Result<Self, CliError> {
         let connect = if args.urls.len() > 1 { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         args.urls.iter().try_for_each(|url| check_encrypted(url, args))?;
-        let mut http = http_client(args.certs.as_deref())?.connect_timeout(connect);
+        let mut http =
+            http_client(args.certs.as_deref())?.connect_timeout(connect).redirect(redirects(args));
         if let Some(token) = &args.token {
             let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
             let mut value = value
@@ -251,7 +254,10 @@ pub fn http_client(certs: Option<&Path>) -> Result<reqwest::ClientBuilder, CliEr
 
 /// Refuses to send data, or a token, in the clear when the user expects otherwise.
 fn check_encrypted(url: &str, args: &ClientArgs) -> Result<(), CliError> {
-    let is_local = || is_loopback(url.trim_start_matches("http://").trim_end_matches('/'));
+    // Only the parser that connects can say what the host is: `localhost:1@example.com` is not local.
+    let parsed = Url::parse(url).ok();
+    let host = parsed.as_ref().and_then(Url::host_str).unwrap_or_default();
+    let is_local = || is_loopback(&format!("{host}:0"));
     let advice = match (&args.certs, &args.token) {
         _ if url.starts_with("https://") => return Ok(()),
         (Some(_), _) => "use https://, or remove --certs and TROUPE_CERTS",
@@ -261,6 +267,17 @@ fn check_encrypted(url: &str, args: &ClientArgs) -> Result<(), CliError> {
         (None, _) => return Ok(()),
     };
     Err(CliError::Usage(format!("{url} is not encrypted; {advice}")))
+}
+
+/// Follows a proxy's redirects only to addresses that `--url` could name too.
+fn redirects(args: &ClientArgs) -> Policy {
+    let args = args.clone();
+    Policy::custom(move |attempt| {
+        match check_encrypted(&attempt.url().origin().ascii_serialization(), &args) {
+            Ok(()) => Policy::default().redirect(attempt),
+            Err(error) => attempt.error(format!("it was redirected, but {error}")),
+        }
+    })
 }
 
 /// Returns whether another node can be tried after `error` without applying the request twice.

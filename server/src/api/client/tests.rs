@@ -143,3 +143,38 @@ async fn an_unknown_outcome_is_not_forgotten() {
         assert_eq!(send([&lost(), &second.url], keyed()).await, exit);
     }
 }
+
+fn with_token(url: &str) -> Result<Client, CliError> {
+    let token = Some("secret".to_owned());
+    Client::new(&ClientArgs { urls: vec![url.to_owned()], token, ..ClientArgs::default() })
+}
+
+#[test]
+fn a_token_needs_tls_unless_the_real_host_is_loopback() {
+    for url in ["http://localhost", "http://127.0.0.2:1/base", "http://[::1]:1", "https://db:1"] {
+        assert!(with_token(url).is_ok(), "{url}");
+    }
+    for url in ["http://db:1", "http://localhost:1@db", "http://localhost.db:1", "http://0.0.0.0:1"]
+    {
+        assert!(with_token(url).is_err(), "{url}");
+    }
+}
+
+/// The address in the redirect is this machine's too, but does not count as loopback.
+#[actix_web::test]
+async fn a_request_with_a_token_follows_no_redirect_to_an_unencrypted_address() {
+    let target = Node::new(200, "{}");
+    let location = target.url.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    let server = HttpServer::new(move || {
+        let location = location.clone();
+        App::new().default_service(web::to(move || {
+            let header = ("location", location.clone());
+            std::future::ready(HttpResponse::TemporaryRedirect().insert_header(header).finish())
+        }))
+    });
+    let server = server.workers(1).disable_signals().bind(("127.0.0.1", 0)).unwrap();
+    let client = with_token(&format!("http://{}", server.addrs()[0])).unwrap();
+    actix_rt::spawn(server.run());
+    let error = client.send(&ApiRequest::get("/v1/ts")).await.unwrap_err().to_string();
+    assert!(error.contains("is not encrypted") && target.bodies().is_empty(), "{error}");
+}
