@@ -6,7 +6,7 @@
 # parallel: yes
 source "$(dirname "$0")/lib.sh"
 source "$(dirname "$0")/s3/lib.sh"
-TO=s3://backups/daily/monday
+TO='s3://backups/daily/größe +1@100%41#?'
 KEY=(--key-file "$TROUPE_SCRATCH/key")
 openssl rand -hex 32 >"$TROUPE_SCRATCH/key"
 everything() { echo "$(exported raw); $(exported kv)"; }
@@ -26,6 +26,9 @@ step "the nodes that may write share the backup"
 troupe backup create "$TO" "${KEY[@]}" --rate 64KiB
 expect ".rows == 800 and .nodes == ([$(node_id 1), $(node_id 2)] | sort)"
 fails_with "is not empty" backup create "$TO"
+
+step "a refusal by the server ends a backup"
+TROUPE_URL=$(url 3) fails_with "Access Denied" backup create s3://backups/refused
 
 step "it is listed with and without its key"
 troupe backup list s3://backups
@@ -47,6 +50,6 @@ wait_until 180 "the restore is done" job_is back ".state == \"done\" and .rows =
 [ "$(everything)" = "$expected" ] || fail "expected $expected, got $(everything)"
 
 step "a lost object is named"
-s3 DELETE backups/daily/monday/0-part-1/0000000001.backup
+s3 DELETE "backups/daily/$(jq -rn --arg name "${TO##*/}" '$name | @uri')/0-part-1/0000000001.backup"
 TROUPE_URL=$BASE fails_with "0-part-1/0000000001.backup is missing" backup verify "$TO" "${KEY[@]}"
 step "done"

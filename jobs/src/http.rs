@@ -53,19 +53,6 @@ pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error
     error.source().map_or(error, root_cause)
 }
 
-/// Describes why the location `name` cannot be used.
-#[must_use]
-pub fn unavailable(name: &str, error: &(dyn Error + 'static)) -> ServiceError {
-    let cause = root_cause(error).to_string();
-    // `object_store` gives the status only as text.
-    let is_too_large = cause.contains("status code: 413") || cause.contains(">EntityTooLarge<");
-    let code = if is_too_large { Code::TooLarge } else { Code::LocationUnavailable };
-    // Object stores describe their errors in XML.
-    let message = cause.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
-    let cause = message.map_or(cause.as_str(), |(message, _)| message);
-    ServiceError::new(code, format!("cannot use {name}: {cause:.400}"))
-}
-
 /// Lets `object_store` use this project's HTTP client.
 #[derive(Debug)]
 pub struct Connector;

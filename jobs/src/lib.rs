@@ -23,12 +23,14 @@
 //! | `write` | applying changes to this cluster |
 //! | `archive`, `format`, `folder`, `listing` | a backup's files; the bytes of one; where it belongs; finding backups |
 //! | `outside` | the port to everything outside the cluster |
+//! | `names`, `buckets` | what a location may be called; the clients and errors of object stores |
 //! | `location`, `staging`, `http` | numbered files; creating them without hard links; the HTTP client |
 #[macro_use(planted)]
 extern crate troupe_storage;
 
 mod archive;
 mod barrier;
+mod buckets;
 mod create;
 mod definitions;
 mod fence;
@@ -39,6 +41,7 @@ mod inherited;
 mod job;
 mod listing;
 mod location;
+mod names;
 mod needs;
 mod outside;
 mod parts;
@@ -53,11 +56,13 @@ mod table;
 mod write;
 
 pub use archive::BackupInfo;
+pub use buckets::{is_refusal, unavailable};
 pub use create::NewJob;
 pub use definitions::{Records, Registry, Report, Takeover};
-pub use http::{Connector, unavailable};
+pub use http::Connector;
 pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
 pub use listing::{BackupSummary, FoundBackup};
+pub use names::{Bucket, Provider, literal_path};
 pub use needs::needs_history;
 pub use outside::{Endpoint, Outside, RealOutside};
 pub use plan::JobDetails;

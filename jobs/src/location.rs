@@ -1,8 +1,9 @@
 //! Numbered files in a folder or an object store.
 //!
 //! A file is created once and never replaced. So if two runs of a job overlap, each batch has one winner.
+use crate::buckets::unavailable;
 use crate::format::MAX_FILE_BYTES;
-use crate::http::unavailable;
+use crate::names::below;
 use crate::{Outside, Result, fail, staging};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -51,12 +52,7 @@ impl Location {
     /// Opens a folder below this one.
     pub(crate) fn child(&self, path: &str) -> Self {
         let name = format!("{}/{path}", self.name).trim_start_matches('/').to_owned();
-        Self::new(
-            name,
-            self.store.clone(),
-            format!("{}/{path}", self.folder).into(),
-            self.extension,
-        )
+        Self::new(name, self.store.clone(), below(&self.folder, path), self.extension)
     }
 
     pub(crate) async fn children(&self) -> Result<Vec<Self>> {
@@ -70,11 +66,11 @@ impl Location {
     }
 
     fn path(&self, number: u64) -> Path {
-        format!("{}/{}", self.folder, self.file_name(number)).into()
+        below(&self.folder, &self.file_name(number))
     }
 
     fn staging(&self) -> Path {
-        format!("{}/.staging", self.folder).into()
+        below(&self.folder, ".staging")
     }
 
     /// Consoles and tools mark a folder with an object of its name, or with an empty one inside it.

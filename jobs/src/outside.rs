@@ -1,17 +1,13 @@
 //! The port through which jobs reach files and other servers, and its real implementation.
-use crate::http::{Connector, Sender, unavailable};
-use crate::{Remote, Result, fail};
+use crate::buckets::unavailable;
+use crate::http::Sender;
+use crate::{Remote, Result, fail, names};
 use bytes::Bytes;
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, RetryConfig};
 use std::path::PathBuf;
 use troupe_types::Code;
-
-const LOCATION_HINT: &str = "a location must be a relative path such as `daily/monday`, which is below the node's jobs.directory, or s3://, gs:// or az:// followed by a bucket and a path; use letters, digits, `-`, `_` and `.`";
 
 /// Everything outside the cluster that jobs use. The simulator has its own.
 pub trait Outside: Send + Sync {
@@ -47,29 +43,18 @@ pub struct RealOutside {
 
 impl Outside for RealOutside {
     fn store(&self, location: &str) -> Result<(Box<dyn ObjectStore>, Path)> {
-        match location.split_once("://") {
-            Some((scheme, rest)) if is_plain(rest) => {
-                let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
-                match object_store(scheme, bucket) {
-                    Some(Ok(store)) => Ok((store, folder.into())),
-                    Some(Err(error)) => Err(unavailable(location, &error)),
-                    None => fail(Code::BadParameter, LOCATION_HINT),
-                }
-            }
-            None if is_plain(location) => Ok((self.local_store(location)?, location.into())),
-            Some(_) | None => fail(Code::BadParameter, LOCATION_HINT),
+        match names::parse(location)? {
+            (Some(bucket), folder) => Ok((bucket.open()?, folder)),
+            (None, folder) => Ok((self.local_store(&folder)?, folder)),
         }
     }
 
     fn directory(&self) -> Result<Box<dyn ObjectStore>> {
-        self.local_store("")
+        self.local_store(&Path::default())
     }
 
     fn allows(&self, location: &str) -> bool {
-        match location.split_once("://") {
-            Some((_, rest)) => is_plain(rest),
-            None => is_plain(location) && !self.has_link(location),
-        }
+        names::parse(location).is_ok_and(|(bucket, it)| bucket.is_some() || !self.has_link(&it))
     }
 
     fn endpoint(&self, remote: &Remote, is_cluster: bool) -> Result<Box<dyn Endpoint>> {
@@ -78,18 +63,16 @@ impl Outside for RealOutside {
 }
 
 impl RealOutside {
-    fn has_link(&self, location: &str) -> bool {
-        let (root, folder) = (&self.directory, self.directory.join(location));
+    fn has_link(&self, path: &Path) -> bool {
+        let (root, folder) = (&self.directory, self.directory.join(path.as_ref()));
         folder.ancestors().take_while(|it| it != root).any(|it| it.is_symlink())
     }
 
-    fn local_store(&self, location: &str) -> Result<Box<dyn ObjectStore>> {
+    /// Returns the store of the directory, for use at `path`. Fails if a link could lead out of it there.
+    pub fn local_store(&self, path: &Path) -> Result<Box<dyn ObjectStore>> {
         let root = &self.directory;
-        if self.has_link(location) {
-            return fail(
-                Code::BadParameter,
-                format!("the path {location} contains a symbolic link"),
-            );
+        if self.has_link(path) {
+            return fail(Code::BadParameter, format!("the path {path} contains a symbolic link"));
         }
         let root = std::fs::create_dir_all(root).and_then(|()| root.canonicalize());
         let root = root.map_err(|error| unavailable("jobs.directory", &error))?;
@@ -97,38 +80,7 @@ impl RealOutside {
         let _ = std::fs::File::open(root.join("..")).and_then(|parent| parent.sync_all());
         match LocalFileSystem::new_with_prefix(root) {
             Ok(store) => Ok(Box::new(store.with_fsync(true))),
-            Err(error) => Err(unavailable(location, &error)),
+            Err(error) => Err(unavailable("jobs.directory", &error)),
         }
-    }
-}
-
-fn is_plain(path: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.=:".contains(c);
-    // The folder of a backup's part does not count towards the length.
-    let (backup, part) = path.rsplit_once("/0-part-").unwrap_or((path, ""));
-    backup.len().max(part.len()) <= 255
-        && path
-            .split('/')
-            .all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_allowed))
-}
-
-/// Credentials and other settings come from the node's environment variables.
-fn object_store(scheme: &str, bucket: &str) -> Option<object_store::Result<Box<dyn ObjectStore>>> {
-    // Jobs retry by themselves, and report the error meanwhile.
-    let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
-    macro_rules! build {
-        ($builder:expr) => {
-            $builder
-                .with_http_connector(Connector)
-                .with_retry(retry)
-                .build()
-                .map(|it| Box::new(it) as _)
-        };
-    }
-    match scheme {
-        "s3" => Some(build!(AmazonS3Builder::from_env().with_bucket_name(bucket))),
-        "gs" => Some(build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket))),
-        "az" => Some(build!(MicrosoftAzureBuilder::from_env().with_container_name(bucket))),
-        _ => None,
     }
 }

@@ -7,7 +7,7 @@ use crate::shrink::{self, Limit};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::write::IngestUntil;
-use crate::{Jobs, Result};
+use crate::{Jobs, Result, is_refusal};
 use futures::FutureExt;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -23,6 +23,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// A storage that is restarting may not know its users or buckets yet.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
 /// An ingestion must make progress within one lease. On a cluster that is too slow for that, transactions still succeed.
 const INGEST_ATTEMPTS: u32 = 2;
 
@@ -163,7 +165,12 @@ impl Run {
             Err(error) if self.whole.is_some() => {
                 tracing::warn!(part = job.name, %error, "a part has failed on this node")
             }
-            Err(error) => tracing::error!(job = job.name, %error, "the job has failed"),
+            // The error can quote a webhook's reply, and with it the rows that were sent.
+            Err(error) => tracing::error!(
+                job = job.name,
+                code = error.code.as_str(),
+                "the job has failed; see `troupe job list`"
+            ),
         }
         Ok(())
     }
@@ -222,12 +229,25 @@ impl Run {
         poll_fn(|cx| if has_lease() { write.as_mut().poll(cx) } else { Poll::Pending }).await
     }
 
+    /// Returns whether the job is under way and has no end. Nobody waits for it, so after a refusal
+    /// it should go on by itself once the storage's settings are mended.
+    fn is_following(&self) -> bool {
+        let job = self.job.borrow();
+        job.task.is_endless() && job.checkpoint.batches > 0 && !job.is_at_rows()
+    }
+
     /// Repeats `step` while its error is transient, and reports the error meanwhile.
     async fn retry<T>(&self, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-        let mut backoff = MIN_BACKOFF;
+        let (mut backoff, mut refused_since) = (MIN_BACKOFF, None);
         let is_assistant = self.whole.as_ref().is_some_and(|it| it.node != self.jobs.parts.node);
         loop {
-            match step().await {
+            let result = step().await;
+            let is_refused = result.as_ref().is_err_and(is_refusal) && !self.is_following();
+            refused_since = is_refused.then(|| refused_since.unwrap_or(self.now()));
+            match result {
+                _ if refused_since.is_some_and(|it| self.now().since(it) >= REFUSAL_PATIENCE) => {
+                    return result;
+                }
                 // Other nodes may still reach the location.
                 Err(error)
                     if is_assistant

@@ -5,6 +5,7 @@
 //! writers, the one that staged second either deletes the other's file, whose rename then fails, or sees
 //! the target. Both may fail and try again. A writer that hangs or dies blocks no one.
 use crate::http::root_cause;
+use crate::names::below;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::path::Path;
@@ -29,7 +30,7 @@ pub(crate) async fn create(
     target: &Path,
     content: Bytes,
 ) -> Result<bool> {
-    let own = Path::from(format!("{staging}/{}", hex::encode(secrets::random::<16>())));
+    let own = below(staging, &hex::encode(secrets::random::<16>()));
     store.put(&own, content.into()).await?;
     let staged: Vec<ObjectMeta> = store.list(Some(staging)).try_collect().await?;
     for rival in staged.iter().filter(|it| it.location != own) {

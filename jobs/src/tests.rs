@@ -1,4 +1,6 @@
 //! Tests of files, locations and batches. The simulator and scenarios test whole jobs.
+mod storage;
+
 use crate::archive::Archive;
 use crate::http::Sender;
 use crate::job::{Batch, Checkpoint, MAX_CHANGES, Position, Remote, Rename, Task};
@@ -75,7 +77,11 @@ fn a_location_cannot_leave_its_directory() {
         "file:///etc",
         "http://host/a",
         "s3://user@bucket",
-        "a%2f",
+        "s3://../a",
+        "s3://bucket/a?secret-access-key=x",
+        "~/a",
+        "a/.staging",
+        "a\nb",
     ] {
         assert_eq!(
             Location::open(name, &outside(&root), "x").err().map(|it| it.code),

@@ -37,7 +37,7 @@ start_s3() {
     weed=$(find_weed)
     port=$(free_port)
     unset "${!AWS_@}"
-    export AWS_ENDPOINT=http://127.0.0.1:$port AWS_REGION=us-east-1
+    export AWS_ENDPOINT=http://127.0.0.1:$port AWS_REGION=us-east-1 AWS_EC2_METADATA_DISABLED=true
     export AWS_ACCESS_KEY_ID=writer AWS_SECRET_ACCESS_KEY=only-for-tests
     mkdir "$data"
     jq -n '{writer: ["Admin", "Read", "List", "Write"], reader: ["Read", "List"]} | {identities: to_entries | map(
