@@ -133,7 +133,7 @@ def costly_messages(types, name, seen):
     for field in types[name]:
         title, number, label, kind, inner = (wire.first(field, it) for it in [1, 3, 4, 5, 6])
         if label == REPEATED:
-            # Just under MAX_READS in grpc_api/src/framing.rs.
+            # Just under UNRESERVED_BYTES in grpc_api/src/framing.rs.
             item, count = {STRING: (b"", 130_000), BYTES: (b"", 130_000), MESSAGE: (b"", 195_000)}.get(kind, (1, 195_000))
             yield title.decode(), wire.field(number, item) * count
         elif kind in (STRING, BYTES):

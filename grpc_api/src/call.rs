@@ -3,6 +3,7 @@
 use crate::admission::Usage;
 use crate::connection::{Connection, rate_limited};
 use crate::exchange::busy;
+use crate::framing;
 use crate::shared::Shared;
 use crate::view::View;
 use std::cell::Cell;
@@ -176,6 +177,27 @@ impl Client {
             account.charge_memory(&memory);
         }
         memory
+    }
+
+    /// Decodes a message with user data, and returns an estimate of its memory. Its lists may take half
+    /// of the node's budget, which leaves room for their contents, or a limited user's quarter.
+    pub(crate) fn decode<M: prost::Message + Default>(
+        &self,
+        encoded: &[u8],
+    ) -> Result<(M, u64), ServiceError> {
+        let budget = self.shared.parts.config.limits.in_flight_bytes.bytes();
+        let (limit, mut memory) = (budget / if self.usage.is_some() { 4 } else { 2 }, None);
+        framing::decode_reserving(encoded, &mut |bytes| {
+            if bytes > limit {
+                let detail = format!(
+                    "the message has too many fields: they take over {limit} bytes of memory \
+                     (limits.in-flight-bytes); send fewer keys at a time"
+                );
+                return Err(ServiceError::new(Code::TooLarge, detail));
+            }
+            let grown = memory.get_or_insert_with(|| self.charge(0)).grow(bytes);
+            grown.map_err(|full| ServiceError::new(Code::ServerBusy, full))
+        })
     }
 
     pub(crate) fn outgoing(&self, data: Vec<u8>) -> bytes::Bytes {

@@ -28,6 +28,7 @@ pub(crate) type Received<M> = (M, Arc<MemoryShare>);
 pub(crate) struct Exchange {
     pub(crate) client: Rc<Client>,
     pub(crate) max_message_bytes: usize,
+    has_user_data: bool,
     input: Input,
     responder: Option<Responder>,
     /// A single response waits here, so that it is written together with the headers and the status.
@@ -51,6 +52,7 @@ impl Exchange {
             input: Input::new(client.clone(), body),
             client,
             max_message_bytes: SMALL_MESSAGE_BYTES,
+            has_user_data: false,
             responder: Some(responder),
             response: None,
             stream: None,
@@ -58,8 +60,9 @@ impl Exchange {
         }
     }
 
-    /// Raises the limit on a message to `limits.body`.
+    /// Raises the limit on a message to `limits.body`, and lets its lists be as long as memory allows.
     pub(crate) fn allow_user_data(&mut self) {
+        self.has_user_data = true;
         self.max_message_bytes = self.client.shared.parts.config.limits.body.as_usize();
     }
 
@@ -75,8 +78,12 @@ impl Exchange {
             input.reserve().map_err(busy)?;
             input.read_more().await.inspect_err(|_| input.abandon())?;
         }
-        let (message, bytes) =
-            framing::decode(input.available()).inspect_err(|_| input.abandon())?;
+        let decoded = if self.has_user_data {
+            self.client.decode(input.available())
+        } else {
+            framing::decode(input.available())
+        };
+        let (message, bytes) = decoded.inspect_err(|_| input.abandon())?;
         input.consume(input.available().len());
         input.end();
         let memory = self.client.charge(0);

@@ -8,10 +8,12 @@ use troupe_types::Code;
 
 /// A flag for compression, and the length.
 pub(crate) const HEADER_BYTES: usize = 5;
-/// Decoding a field takes two or three reads.
-const MAX_READS: u64 = 400_000;
-/// Estimated bytes allocated per read.
+/// Estimated bytes allocated per read. Decoding a field takes two or three reads.
 const BYTES_PER_READ: u64 = 32;
+/// The lists of any message may take this much memory before it is reserved.
+const UNRESERVED_BYTES: u64 = 400_000 * BYTES_PER_READ;
+/// Beyond that, memory is reserved in steps of this size.
+const STEP_BYTES: u64 = 1 << 20;
 /// Maximum length of a varint. prost would panic if the input shrank in the middle of the last one.
 pub(crate) const MAX_VARINT_BYTES: usize = 10;
 
@@ -53,20 +55,48 @@ pub(crate) fn too_many_fields() -> ServiceError {
 /// Returns a message and an estimate of its memory. Fields are copied, so that a key in a lock
 /// does not keep a whole message alive.
 pub(crate) fn decode<M: Message + Default>(encoded: &[u8]) -> Result<(M, u64), ServiceError> {
-    let mut input = Metered { rest: encoded, reads: 0 };
-    match M::decode(&mut input) {
-        _ if input.reads > MAX_READS => Err(too_many_fields()),
-        Ok(message) => Ok((message, encoded.len() as u64 + input.reads * BYTES_PER_READ)),
-        Err(error) => {
+    decode_reserving(encoded, &mut |_| Err(too_many_fields()))
+}
+
+/// Like [`decode`], for a message whose lists may be as long as memory allows. While they grow, it
+/// calls `reserve` with the memory that they are about to take in all.
+pub(crate) fn decode_reserving<M: Message + Default>(
+    encoded: &[u8],
+    reserve: &mut dyn FnMut(u64) -> Result<(), ServiceError>,
+) -> Result<(M, u64), ServiceError> {
+    let mut input =
+        Metered { rest: encoded, bytes: 0, allowed: UNRESERVED_BYTES, reserve, refusal: None };
+    match (M::decode(&mut input), input.refusal) {
+        (_, Some(refusal)) => Err(refusal),
+        (Ok(message), None) => Ok((message, encoded.len() as u64 + input.bytes)),
+        (Err(error), None) => {
             Err(ServiceError::new(Code::BadParameter, format!("{:.300}", error.to_string())))
         }
     }
 }
 
-/// An input that ends early after too many reads.
+/// An input that estimates the memory of what has been read, and ends early if that is refused.
 struct Metered<'a> {
     rest: &'a [u8],
-    reads: u64,
+    bytes: u64,
+    allowed: u64,
+    reserve: &'a mut dyn FnMut(u64) -> Result<(), ServiceError>,
+    refusal: Option<ServiceError>,
+}
+
+impl Metered<'_> {
+    #[cold]
+    fn ask_for_more(&mut self) {
+        if self.refusal.is_none() {
+            match (self.reserve)(self.allowed + STEP_BYTES) {
+                Ok(()) => self.allowed += STEP_BYTES,
+                Err(refusal) => self.refusal = Some(refusal),
+            }
+        }
+        if self.refusal.is_some() && self.rest.len() > MAX_VARINT_BYTES {
+            self.rest = &[];
+        }
+    }
 }
 
 impl Buf for Metered<'_> {
@@ -86,9 +116,9 @@ impl Buf for Metered<'_> {
 
     fn advance(&mut self, count: usize) {
         self.rest.advance(count);
-        self.reads += 1;
-        if self.reads > MAX_READS && self.rest.len() > MAX_VARINT_BYTES {
-            self.rest = &[];
+        self.bytes += BYTES_PER_READ;
+        if self.bytes > self.allowed {
+            self.ask_for_more();
         }
     }
 }

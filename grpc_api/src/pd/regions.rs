@@ -15,7 +15,7 @@ use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
 use troupe_types::{Code, Key, PeerId};
 
 const PAGE: usize = 256;
-/// Clients continue a scan from the last Region that they get.
+/// Limits the lookups of one request, each of which asks PD. Its client sends up to 10,000.
 pub(super) const MAX_REGIONS: usize = 10_240;
 const LOOKUPS_AT_ONCE: usize = 16;
 /// How long one lookup may hold up the others in its batch.
@@ -202,8 +202,9 @@ async fn page(call: &Call, start: &Bytes, end: &Bytes, limit: usize) -> Result<V
     routes(call, PdRequest::Regions { range, limit: limit.min(PAGE) as u32 }).await
 }
 
+/// Only memory cuts a scan short, and with an error. Clients take a short list for the whole range.
 fn max_regions(limit: i32) -> usize {
-    usize::try_from(limit).ok().filter(|it| *it > 0).map_or(MAX_REGIONS, |it| it.min(MAX_REGIONS))
+    (if limit > 0 { limit } else { i32::MAX }) as usize
 }
 
 /// Visits the first `limit` Regions between two bounds in the clients' form, without gaps.

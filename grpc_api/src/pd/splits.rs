@@ -27,7 +27,8 @@ type Result<T> = std::result::Result<T, ServiceError>;
 /// Splits until a Region starts at each of `keys`, and returns the ids of those Regions.
 pub(crate) async fn split(call: &Call, keys: Vec<Key>) -> Result<Vec<u64>> {
     call.administer()?;
-    call.service().admit_keys(Level::Admin, &keys, &call.options)?;
+    keys.iter()
+        .try_for_each(|key| call.service().admit_keys(Level::Admin, [key], &call.options))?;
     let spaces = [Space::Raw, Space::Txn].map(|space| call.view().keys(space));
     if !keys.iter().all(|key| spaces.iter().flatten().any(|space| space.contains(key))) {
         return Err(ServiceError::new(

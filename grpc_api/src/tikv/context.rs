@@ -9,14 +9,11 @@ use bytes::Bytes;
 use std::ops::Deref;
 use std::time::Duration;
 use troupe_actors::client::access::Caller;
-use troupe_actors::client::kv_service::{Location, RowLimits, ServiceError};
+use troupe_actors::client::kv_service::{Location, ServiceError};
 use troupe_config::{TikvApi, TikvListener};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::request::{Consistency, RegionTarget};
 use troupe_types::{Code, Key, KeyRange, RegionEpoch};
-
-/// Maximum number of transactions whose locks a read may bypass.
-pub(super) const MAX_RESOLVED_LOCKS: usize = 16_384;
 
 /// A call whose client has the current route.
 pub(crate) struct RegionCall {
@@ -39,7 +36,7 @@ pub(crate) fn invalid(detail: impl Into<String>) -> ServiceError {
     ServiceError::new(Code::BadParameter, detail)
 }
 
-fn at_most(actual: usize, limit: usize, what: &str) -> Result<(), ServiceError> {
+pub(super) fn at_most(actual: usize, limit: usize, what: &str) -> Result<(), ServiceError> {
     if actual <= limit {
         Ok(())
     } else {
@@ -48,11 +45,6 @@ fn at_most(actual: usize, limit: usize, what: &str) -> Result<(), ServiceError> 
             format!("{what} is {actual}, and the limit is {limit}"),
         ))
     }
-}
-
-/// Refuses a long list before its conversion takes memory.
-pub(super) fn check_count(items: usize) -> Result<(), ServiceError> {
-    at_most(items, RowLimits::BATCH_KEYS, "the number of items in the request")
 }
 
 /// Returns the keys of `space`, if the client uses its port's API version.
@@ -140,7 +132,6 @@ impl RegionCall {
     ) -> Result<Self, Failure> {
         call.check_reader()?;
         call.check_cluster(context.cluster_id).map_err(invalid)?;
-        at_most(context.resolved_locks.len(), MAX_RESOLVED_LOCKS, "the number of resolved locks")?;
         if access == Access::Query || context.max_execution_duration_ms > 0 {
             call.allow_longest_deadline();
         }
@@ -216,7 +207,6 @@ impl RegionCall {
     }
 
     pub(super) fn keys(&self, keys: Vec<Bytes>) -> Result<Vec<Key>, ServiceError> {
-        check_count(keys.len())?;
         keys.into_iter().map(|key| self.key(key)).collect()
     }
 

@@ -4,7 +4,7 @@
 //! Only the usual case is served here: a few small rows that are in the leader's memory and not
 //! locked. Any other get is handed back unchanged, so `read` alone decides what a client sees of it.
 use super::batch::Answer;
-use super::context::{MAX_RESOLVED_LOCKS, RegionCall, may_read_at_once, target_of};
+use super::context::{RegionCall, may_read_at_once, target_of};
 use super::record::{Record, Subject};
 use super::{Method, Request, Response, read};
 use crate::call::Client;
@@ -44,8 +44,8 @@ impl<'a> Get<'a> {
         let (context, is_batch) = (context.as_ref()?, matches!(request, Request::BatchGet(_)));
         let is_usual = context.isolation_level() == IsolationLevel::Si
             && !(context.replica_read || context.stale_read)
-            // They matter only to a get that meets a lock.
-            && context.resolved_locks.len() <= MAX_RESOLVED_LOCKS
+            // They matter only to a get that meets a lock, but the context is copied.
+            && context.resolved_locks.len() <= read::MAX_KNOWN_TRANSACTIONS
             && context.committed_locks.is_empty();
         is_usual.then_some(Self { index, context, keys, version, needs_commit_ts, is_batch })
     }

@@ -1,5 +1,5 @@
 //! Pessimistic locks, and the methods with which clients resolve each other's locks.
-use super::context::{RegionCall, check_count, invalid};
+use super::context::{RegionCall, invalid};
 use super::failure::{deadlock, key_error, lock_info};
 use crate::proto::kvrpcpb::*;
 use bytes::Bytes;
@@ -23,7 +23,6 @@ pub(super) async fn acquire(
     call: &RegionCall,
     request: PessimisticLockRequest,
 ) -> Result<PessimisticLockResponse> {
-    check_count(request.mutations.len())?;
     let is_forced = request.wake_up_mode() == PessimisticLockWakeUpMode::WakeUpModeForceLock;
     if is_forced && request.mutations.len() != 1 {
         return Err(invalid("WakeUpModeForceLock needs exactly one key"));

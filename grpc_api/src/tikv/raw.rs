@@ -1,6 +1,6 @@
 //! The raw methods. A compare-and-swap is decided when its Raft entry is applied, so every write is
 //! ordered with it, and `for_cas` is not needed.
-use super::context::{RegionCall, check_count, invalid};
+use super::context::{RegionCall, at_most, invalid};
 use super::failure::all_written;
 use crate::proto::kvrpcpb::*;
 use bytes::Bytes;
@@ -10,6 +10,8 @@ use troupe_types::{Code, Footprint, Key, UnixMillis};
 
 /// About a hundred years.
 const MAX_TTL_SECONDS: u64 = 3_200_000_000;
+/// Clients send one. Each may cover the whole Region, and no response grows with them to set a limit.
+const MAX_CHECKSUM_RANGES: usize = 32_768;
 static CRC_64: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
 
 type Result<T> = std::result::Result<T, ServiceError>;
@@ -49,7 +51,7 @@ impl RegionCall {
 
     async fn write(&self, family: &str, changes: Vec<(Key, RawChange)>) -> Result<()> {
         check_family(family)?;
-        all_written(self.service().raw_write(changes, &self.options).await)
+        all_written(self.service().external_raw_write(changes, &self.options).await)
     }
 
     /// Visits up to `scan.limit` rows in each range. `visit` returns how many bytes of the row it keeps.
@@ -59,7 +61,6 @@ impl RegionCall {
         scan: ScanOptions,
         visit: &mut dyn FnMut(RawRow) -> u64,
     ) -> Result<()> {
-        check_count(ranges.len())?;
         let (options, mut kept) = (&self.options, 0);
         options.memory.allow_unpaged();
         for range in ranges {
@@ -154,6 +155,7 @@ pub(super) async fn checksum(
     call: &RegionCall,
     request: RawChecksumRequest,
 ) -> Result<RawChecksumResponse> {
+    at_most(request.ranges.len(), MAX_CHECKSUM_RANGES, "the number of ranges")?;
     let mut sum = RawChecksumResponse::default();
     let mut add = |row: RawRow| {
         call.options.caller.charge_bytes(row.footprint(), call.shared().env().now());
@@ -182,7 +184,6 @@ pub(super) async fn batch_put(
     request: RawBatchPutRequest,
 ) -> Result<RawBatchPutResponse> {
     let RawBatchPutRequest { pairs, ttl, ttls, cf, .. } = request;
-    check_count(pairs.len())?;
     if ttls.len() > 1 && ttls.len() != pairs.len() {
         return Err(invalid("give one time to live for all pairs, or one for each"));
     }

@@ -23,15 +23,28 @@ use troupe_types::{Footprint, Key, KeyRange, Timestamp};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
-/// How many of a request's `committed_locks` count. Each lock that a read meets is compared with all.
-const MAX_COMMITTED_LOCKS: usize = 16_384;
+/// How many of a request's `resolved_locks` count, and how many of its `committed_locks`. Each lock
+/// that a read meets is compared with all.
+pub(super) const MAX_KNOWN_TRANSACTIONS: usize = 16_384;
 const BATCH_ROWS: usize = 1024;
+
+/// Returns those of a client's known transactions that count for a read at `version`. Clients never
+/// forget one, but the newest are the likeliest to have locks left. A lock of any other is met again.
+fn newest_known(all: &[u64], version: u64) -> Vec<Timestamp> {
+    let mut known = Vec::from_iter(all.iter().copied().map(Timestamp));
+    if known.len() > MAX_KNOWN_TRANSACTIONS {
+        known.retain(|it| it.get() <= version);
+        known.sort_unstable();
+        known = known.split_off(known.len().saturating_sub(MAX_KNOWN_TRANSACTIONS));
+    }
+    known
+}
 
 impl RegionCall {
     fn read_at(&self, version: u64) -> (ReadView, CallOptions) {
         let ts = Timestamp(version);
         let (mut view, mut options) = (ReadView::at(ts), self.options.clone());
-        view.bypass = self.context.resolved_locks.iter().copied().map(Timestamp).collect();
+        view.bypass = newest_known(&self.context.resolved_locks, version);
         if self.context.isolation_level() == IsolationLevel::Rc {
             view.isolation = ReadIsolation::ReadCommitted;
         }
@@ -92,12 +105,12 @@ impl RegionCall {
     ) -> Result<Vec<KvPair>> {
         let (service, (mut view, options)) = (self.service(), self.read_at(version));
         let values = if self.rejects_newer() {
+            service.reserve_for_keys(keys.len(), &options).await?;
             let ranges = keys.iter().map(|it| KeyRange::new(it.clone(), successor(it))).collect();
             let scan = Box::pin(self.open_scan(ranges, version)).await?;
             Box::pin(self.collect(scan.start(false, false), keys.len(), 1)).await?
         } else if self.is_client_go() {
-            let committed = self.context.committed_locks.iter().take(MAX_COMMITTED_LOCKS);
-            view.access = committed.copied().map(Timestamp).collect();
+            view.access = newest_known(&self.context.committed_locks, version);
             service.external_get_or_locks(keys, &view, needs_commit_ts, &options).await?
         } else {
             service.external_get(keys, &view, &options).await?

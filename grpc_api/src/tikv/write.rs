@@ -1,5 +1,5 @@
 //! The two phases of a commit, and other transactional writes.
-use super::context::{RegionCall, check_count, invalid};
+use super::context::{RegionCall, invalid};
 use super::failure::{all_written, locked};
 use crate::call::Call;
 use crate::proto::kvrpcpb::prewrite_request::PessimisticAction as Action;
@@ -89,7 +89,6 @@ impl RegionCall {
         actions: &[i32],
         level: AssertionLevel,
     ) -> Result<Vec<txn::Mutation>> {
-        check_count(mutations.len())?;
         let actions =
             actions.iter().copied().chain(std::iter::repeat(Action::SkipPessimisticCheck.into()));
         mutations

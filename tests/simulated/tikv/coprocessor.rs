@@ -357,7 +357,7 @@ fn unpaged_results_may_exceed_the_memory_of_the_node() {
 fn a_request_may_have_as_many_ranges_and_as_long_bounds_as_tidb_sends() {
     with_wire(async |wire| {
         wire.insert(10, 10).await;
-        let many = (0..25_000).map(|it| rows(2 * it..2 * it + 1)).collect();
+        let many = (0..60_000).map(|it| rows(2 * it..2 * it + 1)).collect();
         assert_eq!(handles_in(&wire.select(&scan(many, false, 99)).await), [0, 2, 4, 6, 8]);
         let [start, end] = [3, 5].map(|it| [&row_key(it)[..], &[0; 70_000]].concat().into());
         let long = vec![KeyRange { start, end }];

@@ -22,7 +22,7 @@ fn a_bad_message_gets_a_status() {
             ("/tikvpb.Tikv/RawPut", frame(b"ab").slice(..6), false, "too slowly"),
             ("/tikvpb.Tikv/RawPut", vec![0, 255, 0, 0, 0].into(), false, "TOO_LARGE"),
             ("/tikvpb.Tikv/RawPut", vec![1, 0, 0, 0, 0].into(), true, "compression"),
-            ("/tikvpb.Tikv/KvPrewrite", frame(&[18, 0].repeat(1 << 20)), true, "too many fields"),
+            ("/tikvpb.Tikv/KvPrewrite", frame(&[18, 0].repeat(3 << 20)), true, "too many fields"),
             (batches::BATCH, frame(&[24, 0].repeat(1 << 20)), true, "too many fields"),
             (batches::BATCH, frame(&[10, 0].repeat(1 << 20)), true, "at most 4096 requests"),
             (batches::BATCH, frame(&[10, 9, 0]), false, "truncated"),

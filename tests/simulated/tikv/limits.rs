@@ -4,9 +4,13 @@ use super::transactions::put;
 use super::*;
 use kvrpcpb::*;
 use troupe_actors::transport::tls::secrets::digest;
+use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
+use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use troupe_tests::sim::plan::Plan;
 use troupe_types::access::{Access, Grant, Level, Limits, Role, Token, User};
 use troupe_types::command::RawChange;
+use troupe_types::key::successor;
 
 fn sign_in_with_limits(wire: &Wire) {
     let grants =
@@ -23,17 +27,143 @@ fn sign_in_with_limits(wire: &Wire) {
     wire.token.set("troupe_tenant");
 }
 
+/// The Rust client sends all keys of a Region in one request.
 #[test]
-fn a_prewrite_may_be_as_large_as_the_java_client_makes_it() {
+fn a_batch_get_may_have_200_000_keys() {
     with_wire(async |wire| {
-        let (keys, start_version) = (many_keys(32_769), wire.now().await);
-        let prewrite = async |keys: &[Key]| {
-            tikv!(wire, keys[0], "KvPrewrite", PrewriteRequest {
-                mutations: keys.iter().flat_map(put).collect(), primary_lock: keys[0].clone(), start_version
-            } -> PrewriteResponse)
+        let keys = many_keys(200_000);
+        let stored = [0, 99_999, 199_999].map(|it| keys[it].clone());
+        wire.store(&stored, 1, None).await;
+        let (version, (node, context)) = (wire.now().await, wire.route(&keys[0]).await);
+        let get = BatchGetRequest { context, keys, version, need_commit_ts: false };
+        let found: BatchGetResponse =
+            wire.call(node, "/tikvpb.Tikv/KvBatchGet", &get).await.unwrap();
+        assert!(found.pairs.iter().map(|it| &it.key).eq(&stored), "{:?}", found.pairs[0]);
+
+        let requests = vec![Request { cmd: Some(Cmd::BatchGet(get)) }];
+        let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
+        let batch: BatchCommandsResponse =
+            wire.call(node, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        assert_eq!(batch.responses[0].cmd, Some(Reply::BatchGet(found)));
+    });
+}
+
+#[test]
+fn raw_batches_may_have_40_000_keys() {
+    with_wire(async |wire| {
+        let keys = Vec::from_iter((0..40_000).map(|i| raw_key(0, format!("k{i:05}").as_bytes())));
+        let count = async || {
+            let found = tikv!(wire, keys[0], "RawBatchGet", RawBatchGetRequest { keys: keys.clone() } -> RawBatchGetResponse);
+            assert_eq!(found.region_error, None);
+            found.pairs.len()
         };
-        assert!(prewrite(&keys).await.errors[0].abort.starts_with("TOO_LARGE"));
-        assert_eq!(prewrite(&keys[1..]).await, Default::default());
+        let pairs =
+            keys.iter().map(|key| RawPair { key: key.clone(), value: "v".into() }).collect();
+        let put = tikv!(wire, keys[0], "RawBatchPut", RawBatchPutRequest { pairs } -> RawBatchPutResponse);
+        assert_eq!((put, count().await), (Default::default(), 40_000));
+        // Most ranges are empty, because the simulator's disk would be too slow for them all.
+        let range = |(i, key): (usize, &Key)| KeyRange {
+            start_key: key.clone(),
+            end_key: if i % 100 == 0 { successor(key) } else { key.clone() },
+        };
+        let ranges = keys.iter().enumerate().map(range).collect();
+        let scan = tikv!(wire, keys[0], "RawBatchScan", RawBatchScanRequest { ranges, each_limit: 1 } -> RawBatchScanResponse);
+        assert_eq!((scan.region_error, scan.kvs.len()), (None, 400));
+        let delete = tikv!(wire, keys[0], "RawBatchDelete", RawBatchDeleteRequest { keys: keys.clone() } -> RawBatchDeleteResponse);
+        assert_eq!((delete, count().await), (Default::default(), 0));
+    });
+}
+
+#[test]
+fn each_step_of_a_transaction_may_have_40_000_keys() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let keys = many_keys(40_000);
+        let (first, mutations) = (&keys[0], Vec::from_iter(keys.iter().flat_map(put)));
+        let prewrite = async || {
+            let start_version = wire.now().await;
+            let response = tikv!(wire, first, "KvPrewrite", PrewriteRequest {
+                mutations: mutations.clone(), primary_lock: first.clone(), start_version, lock_ttl: 60_000
+            } -> PrewriteResponse);
+            assert_eq!(response, Default::default());
+            start_version
+        };
+        let ts = wire.now().await;
+        let locked = tikv!(wire, first, "KvPessimisticLock", PessimisticLockRequest {
+            mutations: mutations.clone(), primary_lock: first.clone(), start_version: ts, for_update_ts: ts, lock_ttl: 60_000, return_values: true
+        } -> PessimisticLockResponse);
+        assert_eq!((locked.errors, locked.not_founds.len()), (Vec::new(), 40_000));
+        let released = tikv!(wire, first, "KVPessimisticRollback", PessimisticRollbackRequest {
+            keys: keys.clone(), start_version: ts, for_update_ts: ts
+        } -> PessimisticRollbackResponse);
+        assert_eq!(released, Default::default());
+
+        let start_version = prewrite().await;
+        let undone = tikv!(wire, first, "KvBatchRollback", BatchRollbackRequest { keys: keys.clone(), start_version } -> BatchRollbackResponse);
+        assert_eq!(undone, Default::default());
+        let start_version = prewrite().await;
+        let resolved = tikv!(wire, first, "KvResolveLock", ResolveLockRequest { keys: keys.clone(), start_version } -> ResolveLockResponse);
+        assert_eq!(resolved, Default::default());
+
+        let (start_version, commit_version) = (prewrite().await, wire.now().await);
+        let committed = tikv!(wire, first, "KvCommit", CommitRequest { keys: keys.clone(), start_version, commit_version } -> CommitResponse);
+        assert_eq!(committed, CommitResponse { commit_version, ..Default::default() });
+        let found = tikv!(wire, first, "KvBatchGet", BatchGetRequest { keys: keys.clone(), version: commit_version } -> BatchGetResponse);
+        assert_eq!(found.pairs.iter().filter(|it| it.value == "new").count(), 40_000);
+    });
+}
+
+/// The Rust client uses async commit for a transaction of any size.
+#[test]
+fn the_keys_of_an_async_commit_are_limited_by_their_memory() {
+    with_wire(async |wire| {
+        let prewrite =
+            async |count| wire.prewrite_async(&key(0), wire.now().await, many_keys(count)).await;
+        assert!(prewrite(40_000).await.errors[0].abort.ends_with("commit in two phases"));
+        let accepted = prewrite(20_000).await;
+        assert!(accepted.min_commit_ts > 0, "{accepted:?}");
+        sign_in_with_limits(wire);
+        assert!(prewrite(2000).await.errors[0].abort.ends_with("commit in two phases"));
+    });
+}
+
+#[test]
+fn the_memory_for_many_keys_is_counted_and_limited() {
+    in_cluster(
+        Plan { read_bytes: 1 << 20, memory_bytes: 8 << 20, ..plan(1) },
+        |cluster| async move {
+            let wire = Wire::new(&cluster, TikvApi::V2);
+            let (service, options) = (wire.service(N1), wire.options(N1, 5 * SECOND));
+            let read = |count| service.external_raw_get(vec![raw_key(0, b"k"); count], &options);
+            read(10_000).await.unwrap();
+            assert!(options.memory.bytes() > 2 << 20);
+            assert_eq!(read(200_000).await.unwrap_err().code, troupe_types::Code::TooLarge);
+
+            // Decoding stops when the memory runs out, before it would find the broken end.
+            let message = frame(&[[18, 0].repeat(200_000), vec![0xff; 20]].concat());
+            let mut call = wire.open(N1, "/tikvpb.Tikv/KvBatchGet", message, true).await;
+            let status = call.next::<()>().await.unwrap_err();
+            assert!(status.message().starts_with("SERVER_BUSY"), "{status}");
+        },
+    );
+}
+
+/// client-go remembers every transaction that a snapshot has read past.
+#[test]
+fn a_read_may_name_any_number_of_resolved_transactions() {
+    with_wire(async |wire| {
+        let (key, holder) = (key(0), wire.now().await);
+        wire.prewrite_key(&key, &key, holder).await;
+        let (version, (node, context)) = (wire.now().await, wire.route(&key).await);
+        let resolved_locks = (1..20_000).chain([holder]).chain(version..version + 20_000).collect();
+        let context = context.map(|it| Context { resolved_locks, ..it });
+        let get = GetRequest { context, key, version, ..Default::default() };
+        let requests = vec![Request { cmd: Some(Cmd::Get(get)) }];
+        let batch = BatchCommandsRequest { requests, request_ids: vec![1] };
+        let batch: BatchCommandsResponse =
+            wire.call(node, "/tikvpb.Tikv/BatchCommands", &batch).await.unwrap();
+        let absent = GetResponse { not_found: true, ..Default::default() };
+        assert_eq!(batch.responses[0].cmd, Some(Reply::Get(absent)));
     });
 }
 

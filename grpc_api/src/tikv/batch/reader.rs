@@ -273,7 +273,7 @@ impl Reader {
         position: usize,
         wave: &mut Wave,
     ) -> Result<(), ServiceError> {
-        let decoded = framing::decode::<Envelope>(&self.input.available()[..length]);
+        let decoded = self.client.decode::<Envelope>(&self.input.available()[..length]);
         self.input.consume(length);
         match decoded? {
             (Envelope { cmd: Some(request) }, bytes) => wave.add(position, request, bytes)?,

@@ -4,7 +4,7 @@ use super::lanes::{Lanes, Place};
 use super::work::{Lookup, Progress, Work};
 use super::{DAG, Stop, busy};
 use crate::proto::coprocessor::{self, Request, Response};
-use crate::tikv::context::{RegionCall, check_count, target_of};
+use crate::tikv::context::{RegionCall, target_of};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_tidb::{Environment, Task, is_single_row};
 use troupe_types::key::{PREFIX_LEN, successor};
-use troupe_types::{KeyRange, Moment};
+use troupe_types::{Footprint, KeyRange, Moment};
 
 const STREAM_MESSAGE_ROWS: usize = 1024;
 /// The result of a user with limits may take this part of `limits.in-flight-bytes`. With its copy
@@ -35,7 +35,6 @@ pub(super) fn stored_ranges(
     call: &RegionCall,
     request: &Request,
 ) -> Result<Vec<KeyRange>, ServiceError> {
-    check_count(request.ranges.len())?;
     // TiDB puts a constant of any length into a bound. Bytes beyond the longest key change nothing.
     let longest = PREFIX_LEN + call.shared().parts.config.limits.key.as_usize() + 1;
     let cut = |bound: &Bytes| bound.slice(..bound.len().min(longest));
@@ -108,6 +107,7 @@ impl<'a> Execution<'a> {
         place: &mut Place<'_>,
     ) -> Result<Self, Stop> {
         let (ranges, memory) = (stored_ranges(call, request)?, call.options.memory.sibling());
+        let range_bytes = ranges.footprint() as usize;
         let open = Box::pin(call.open_scan(ranges, request.start_ts));
         let scan = place.during(call, &memory, open).await?;
         let budget = call.shared().parts.config.limits.in_flight_bytes.as_usize();
@@ -135,7 +135,7 @@ impl<'a> Execution<'a> {
             let mut task = Task::new(kind, plan, environment)?;
             task.set_clock_and_seed(Duration::from_millis(clock.unix().get()), seed);
             let mut work = Work::new(task, scan, prefix.len(), clock, arrived);
-            work.version = version;
+            (work.version, work.range_bytes) = (version, range_bytes);
             Ok(work)
         };
         let (work, progress) = run_step(call, &memory, compile).await?;

@@ -38,6 +38,8 @@ pub(super) struct Work {
     pub(super) lookup: Option<Lookup>,
     /// The version of the Region's data, if the client may cache the result.
     pub(super) version: Option<u64>,
+    /// The memory of the scan's ranges.
+    pub(super) range_bytes: usize,
     /// The length of the prefix that the client's keys lack.
     prefix_bytes: usize,
     clock: Arc<dyn Clock>,
@@ -104,6 +106,7 @@ impl Work {
             scan: scan.start(task.is_reverse(), !task.needs_values()),
             lookup: None,
             version: None,
+            range_bytes: 0,
             task,
             prefix_bytes,
             clock,
@@ -138,7 +141,8 @@ impl Work {
             Progress::Page(response) | Progress::Done(response) => response.data.len(),
         };
         let looked_up = if let Some(Lookup::Reading(it)) = &self.lookup { it.bytes() } else { 0 };
-        (self.scan.bytes() + looked_up + 2 * (self.task.bytes() + response)) as u64
+        (self.range_bytes + self.scan.bytes() + looked_up + 2 * (self.task.bytes() + response))
+            as u64
     }
 
     /// Works for a short time. It also pauses at a lock, and when the request stops being short.

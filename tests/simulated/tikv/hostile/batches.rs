@@ -112,7 +112,7 @@ fn a_bad_request_fails_alone() {
         let (_, context, mut stream) = open_for_puts(wire).await;
         for (bad, code) in [
             (put(&context, 1, 24 << 20), "TOO_LARGE"),
-            (field(15, [15 << 3, 1].repeat(250_000)), "TOO_LARGE"),
+            (field(15, [15 << 3, 1].repeat(2_500_000)), "TOO_LARGE"),
             (field(15, vec![0xff]), "BAD_PARAMETER"),
             (field(200, Vec::new()), "None"),
         ] {

@@ -38,6 +38,7 @@ impl KvService {
         keys: Vec<Key>,
         options: &CallOptions,
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
+        self.admit_keys(Level::Read, &keys, options)?;
         self.raw_rows(keys, self.client.read_bytes, options).await
     }
 
@@ -47,6 +48,7 @@ impl KvService {
         keys: Vec<Key>,
         options: &CallOptions,
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
+        self.admit_external_keys(Level::Read, &keys, options).await?;
         self.raw_rows(keys, self.client.allow_unpaged(options), options).await
     }
 
@@ -56,7 +58,6 @@ impl KvService {
         max_bytes: u64,
         options: &CallOptions,
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
-        self.admit_keys(Level::Read, &keys, options)?;
         let options = &self.traced("raw_batch_get", options);
         let read = |group, quota| self.get_group(&keys, group, quota, options);
         self.client.read_keys(&keys, max_bytes, options, read).await

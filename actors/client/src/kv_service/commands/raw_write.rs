@@ -24,8 +24,27 @@ impl KvService {
         changes: Vec<(Key, RawChange)>,
         options: &CallOptions,
     ) -> WriteOutcome {
-        let admit = |(key, change): &(Key, RawChange)| self.admit_change(key, change, options);
         let fits = self.limits.check_batch(changes.len());
+        self.write_if(fits, changes, options).await
+    }
+
+    /// Like [`Self::raw_write`], for a client that cannot be told to send fewer changes.
+    pub async fn external_raw_write(
+        &self,
+        changes: Vec<(Key, RawChange)>,
+        options: &CallOptions,
+    ) -> WriteOutcome {
+        let fits = self.reserve_for_keys(changes.len(), options).await;
+        self.write_if(fits, changes, options).await
+    }
+
+    async fn write_if(
+        &self,
+        fits: Result<(), ServiceError>,
+        changes: Vec<(Key, RawChange)>,
+        options: &CallOptions,
+    ) -> WriteOutcome {
+        let admit = |(key, change): &(Key, RawChange)| self.admit_change(key, change, options);
         if let Err(error) = fits.and_then(|()| changes.iter().try_for_each(admit)) {
             return WriteOutcome::refused(changes[0].0.clone(), error);
         }

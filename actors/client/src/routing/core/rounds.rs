@@ -12,6 +12,8 @@ const SMALL_PART: u64 = 32 << 10;
 const LARGE_ROUND: u64 = 32 << 20;
 /// Maximum number of in-flight commands per request.
 pub const MAX_CONCURRENT_COMMANDS: usize = 32;
+/// A round considers at most this many keys. Each one groups all of its keys anew, even those it defers.
+const MAX_ROUND_KEYS: usize = 1024 * MAX_CONCURRENT_COMMANDS;
 
 /// The size limit for one Region's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +113,11 @@ impl<R> Rounds<R> {
     /// Returns the next keys to read and whether they need a large round, or `None` when done.
     pub fn next_keys(&mut self) -> Option<(Vec<usize>, bool)> {
         let is_large = self.small.is_empty();
-        let keys = std::mem::take(if is_large { &mut self.large } else { &mut self.small });
+        let waiting = if is_large { &mut self.large } else { &mut self.small };
+        let keys = match waiting.len().checked_sub(MAX_ROUND_KEYS) {
+            Some(later) => waiting.split_off(later),
+            None => std::mem::take(waiting),
+        };
         (!keys.is_empty()).then_some((keys, is_large))
     }
 

@@ -60,3 +60,14 @@ async fn compare_and_swap() {
     assert_eq!(swap(Some("a"), "b").await, (Some("a".into()), true));
     assert_eq!(swap(Some("a"), "c").await, (Some("b".into()), false));
 }
+
+/// This client sends all keys of a Region in one request.
+#[tokio::test]
+async fn a_batch_get_of_100_000_keys() {
+    let client = raw_client().await;
+    client.batch_put([(key("many/0"), "a"), (key("many/99999"), "b")]).await.unwrap();
+    let mut found =
+        rows(client.batch_get((0..100_000).map(|i| format!("many/{i}"))).await.unwrap());
+    found.sort();
+    assert_eq!(found, ["many/0=a", "many/99999=b"]);
+}

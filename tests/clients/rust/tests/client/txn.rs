@@ -85,3 +85,19 @@ async fn a_large_scan_loses_no_rows_until_its_range_is_destroyed() {
     let keys = snapshot(&client).await.scan_keys(under("large"), 99).await.unwrap();
     assert_eq!(keys.map(text).collect::<Vec<_>>(), ["large/0", "large/9"]);
 }
+
+/// This client splits none of these requests, and lists all keys of an async commit in its primary lock.
+#[tokio::test]
+async fn requests_with_very_many_keys() {
+    let client = txn_client().await;
+    let keys = |count| (0..count).map(|i: u32| format!("many/{i}"));
+    let mut txn = begin(&client, optimistic().use_async_commit(), &[], "").await;
+    for key in keys(5000) {
+        txn.put(key, "v").await.unwrap();
+    }
+    txn.commit().await.unwrap();
+    let mut txn = begin(&client, pessimistic(), &[], "").await;
+    assert_eq!(txn.batch_get_for_update(keys(40_000)).await.unwrap().len(), 5000);
+    txn.rollback().await.unwrap();
+    assert_eq!(snapshot(&client).await.batch_get(keys(100_000)).await.unwrap().count(), 5000);
+}

@@ -154,7 +154,7 @@ impl KvService {
         adjust: impl Fn(ReadContext) -> ReadContext,
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
-        self.admit_keys(Level::Read, keys, options)?;
+        self.admit_external_keys(Level::Read, keys, options).await?;
         let options = &self.traced("external_get", options);
         self.check_issued(view.ts, options).await?;
         let mut ts = view.ts;
@@ -281,7 +281,7 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<Vec<TxnValue>, ServiceError> {
         options.caller.check(Need::Cluster(ClusterLevel::Admin))?;
-        self.admit_keys(Level::Read, keys, options)?;
+        self.admit_external_keys(Level::Read, keys, options).await?;
         let (mut values, mut bytes, options) = (Vec::new(), 0, &options.at_leaders());
         for keys in keys.chunks(FEW_VALUES) {
             let command = ReadCommand::TxnBufferGet { keys: keys.to_vec(), start_ts };

@@ -3,14 +3,16 @@ use super::KvService;
 use crate::transactions::resolver::MIN_SWEEP_KEYS;
 use crate::{CallOptions, ServiceError};
 use troupe_types::access::{ClusterLevel, Level, Need};
+use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::txn::{MutationOp, Prewrite, TxnCommand, TxnError};
-use troupe_types::{Code, Key, Timestamp};
+use troupe_types::{Code, Footprint, Timestamp};
 
-/// Each lock holds a copy of the primary key. This limits their total size in one command.
-const MAX_PRIMARY_COPIES_BYTES: usize = 4 << 20;
-/// Limits for an async commit. Everyone who meets its primary lock gets a copy of its other keys.
-const MAX_SECONDARIES: usize = 1024;
-const MAX_SECONDARY_BYTES: usize = 64 << 10;
+/// Each lock holds a copy of the primary key. In one command, they may fill a Raft entry of the default size.
+const MAX_PRIMARY_COPIES_BYTES: usize = 8 << 20;
+/// The memory of an async commit's other keys. Everyone who meets its primary lock gets a copy of them.
+const MAX_SECONDARY_BYTES: u64 = 4 << 20;
+/// The same for a user with limits, who does not pay for those copies.
+const MAX_LIMITED_SECONDARY_BYTES: u64 = 256 << 10;
 
 fn shares_primary(command: &TxnCommand) -> bool {
     match command {
@@ -41,15 +43,25 @@ fn objection(command: &TxnCommand) -> Option<&'static str> {
         {
             Some("for_update_ts must not be 0")
         }
-        TxnCommand::Prewrite(Prewrite { async_commit: Some(keys), .. })
-        | TxnCommand::CheckSecondaryLocks { keys, .. }
-            if keys.len() > MAX_SECONDARIES
-                || keys.iter().map(Key::len).sum::<usize>() > MAX_SECONDARY_BYTES =>
-        {
-            Some("an async commit may have 1,024 keys of 64 KiB in all; commit in two phases")
-        }
         _ => None,
     }
+}
+
+fn check_secondaries(command: &TxnCommand, options: &CallOptions) -> Result<(), ServiceError> {
+    let (TxnCommand::Prewrite(Prewrite { async_commit: Some(keys), .. })
+    | TxnCommand::CheckSecondaryLocks { keys, .. }) = command
+    else {
+        return Ok(());
+    };
+    let limit =
+        if options.memory.is_limited() { MAX_LIMITED_SECONDARY_BYTES } else { MAX_SECONDARY_BYTES };
+    if keys.footprint() <= limit {
+        return Ok(());
+    }
+    let detail = format!(
+        "the keys of an async commit may take {limit} bytes, with {ITEM_BYTES} extra for each; commit in two phases"
+    );
+    Err(ServiceError::new(Code::BadParameter, detail))
 }
 
 impl KvService {
@@ -67,7 +79,8 @@ impl KvService {
             _ => {}
         }
         let (command, keys) = (&*command, command.keys());
-        self.admit_keys(Level::Write, keys.iter().copied(), options)?;
+        check_secondaries(command, options)?;
+        self.admit_external_keys(Level::Write, keys.iter().copied(), options).await?;
         if let Some(why) = objection(command) {
             return Err(ServiceError::new(Code::BadParameter, why));
         }
@@ -92,7 +105,8 @@ impl KvService {
                 "the primary key is too long for this many locks; send fewer keys at a time",
             ));
         }
-        options.memory.grow(copies as u64).map_err(|full| ServiceError::new(Code::ServerBusy, full))
+        let bytes = options.memory.bytes() + copies as u64;
+        options.memory.grow(bytes).map_err(|full| ServiceError::new(Code::ServerBusy, full))
     }
 
     /// Stores accept a timestamp that is slightly ahead of the oracle, which would move other users'
