@@ -39,10 +39,13 @@ use tonic::Status;
 
 /// The release of etcd whose protocol this is.
 const VERSION: &str = "3.5.0";
+/// etcd's default. A change of this size that also deletes all keys still fits in a Raft entry.
+pub(crate) const MAX_REQUEST_BYTES: usize = 1536 << 10;
 /// Every transactional Go client polls a key with this suffix.
 const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 
 pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), Status> {
+    exchange.max_message_bytes = MAX_REQUEST_BYTES;
     match method {
         "Range" => exchange.unary(range).await,
         "Put" => exchange.unary(as_admin(|draft, it| draft.put(it))).await,

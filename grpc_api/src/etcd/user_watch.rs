@@ -18,7 +18,6 @@ use troupe_actors::client::memory::MemoryShare;
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::key::{PREFIX_LEN, prefix_end, raw_key, txn_key};
 use troupe_types::raw_value::RawValue;
-use troupe_types::txn::TxnError;
 use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 
 const KV: &[u8] = b"/troupe/kv/";
@@ -27,6 +26,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a watch checks whether a commit has ended. The hub does not wake it if the commit's
 /// remaining changes belong to other watches.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a watch that has lost its history checks whether the drop has ended.
+const DROP_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// About what a watch and its task take.
 const WATCH_BYTES: usize = 4 << 10;
 const MAX_COMMIT_BYTES: u64 = 64 << 20;
@@ -128,26 +129,25 @@ impl UserWatch {
             while let Some(pause) = self.pause() {
                 self.client.shared.env().spawner.sleep(pause).await;
             }
-            let _turn = if self.watch.is_behind() { slow_turns.acquire().await.ok() } else { None };
+            let turn = if self.watch.is_behind() { slow_turns.acquire().await.ok() } else { None };
             // Only a few watches of a stream at a time may hold events that its client has not read.
             let Ok(place) = updates.reserve().await else { return };
             let response = match self.next().await {
                 Ok(events) => WatchResponse { events, ..self.response() },
-                Err(error) if error.code.is_retryable() => return place.send(Err(error)),
-                Err(error) => self.cancellation(&error),
+                Err(error) => {
+                    // The cancellation may wait, and must not hold up the stream's other watches.
+                    drop((place, turn));
+                    return drop(updates.send(Box::pin(self.cancellation(error)).await).await);
+                }
             };
-            let (now, has_ended, memory) =
-                (self.client.shared.env().now(), response.canceled, self.client.charge(0));
+            let (now, memory) = (self.client.shared.env().now(), self.client.charge(0));
             let is_due =
                 self.request.progress_notify && now.since(reported_at) >= PROGRESS_INTERVAL;
-            let is_wanted = has_ended || is_due || !response.events.is_empty();
+            let is_wanted = is_due || !response.events.is_empty();
             reported_at = if is_wanted { now } else { reported_at };
             self.options.memory.hold(self.pending.footprint());
             memory.hold(prost::Message::encoded_len(&response) as u64);
             place.send(Ok(Update { response, is_wanted, _memory: memory }));
-            if has_ended {
-                return;
-            }
         }
     }
 
@@ -204,13 +204,33 @@ impl UserWatch {
         }
     }
 
-    fn cancellation(&self, error: &ServiceError) -> WatchResponse {
-        let (compact_revision, cancel_reason) = match error.txn.as_deref() {
-            Some(TxnError::SnapshotGone { safe_point, .. }) => {
-                (safe_point.next().get() as i64, COMPACTED.to_owned())
-            }
+    /// Returns the last update of a watch that has failed with `error`, unless its client should resume it.
+    async fn cancellation(mut self, error: ServiceError) -> Result<Update, ServiceError> {
+        self.pending = Vec::new();
+        self.options.memory.hold(0);
+        // Only a `compact_revision` makes etcd's clients report an error, after which their users list again.
+        let (compact_revision, cancel_reason) = match error.code {
+            code if code.is_retryable() => return Err(error),
+            Code::SnapshotGone => (self.fresh_revision().await?, COMPACTED.to_owned()),
+            Code::TooLarge => (self.fresh_revision().await?, error.to_string()),
             _ => (0, error.to_string()),
         };
-        WatchResponse { canceled: true, compact_revision, cancel_reason, ..self.response() }
+        let response =
+            WatchResponse { canceled: true, compact_revision, cancel_reason, ..self.response() };
+        Ok(Update { response, is_wanted: true, _memory: self.options.memory })
+    }
+
+    /// Waits for a revision from which a new watch succeeds. The safe point would not do: it keeps
+    /// moving, and a drop may follow it.
+    async fn fresh_revision(&self) -> Result<i64, ServiceError> {
+        let (env, limits) = (self.client.shared.env(), &self.client.shared.parts.config.limits);
+        loop {
+            let deadline = env.now().after(limits.deadline_default);
+            let options = CallOptions { deadline, ..self.options.clone() };
+            if let Some(ts) = self.watch.fresh_start(&options).await? {
+                return Ok(ts.next().get() as i64);
+            }
+            env.spawner.sleep(DROP_CHECK_INTERVAL).await;
+        }
     }
 }

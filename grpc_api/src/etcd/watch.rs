@@ -21,7 +21,6 @@ use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::client::memory::MemoryShare;
 
 /// Limits for one stream.
-const MAX_WATCHERS: usize = 1024;
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 const MAX_UPDATES: usize = 8;
 /// The id in a response that concerns no single watcher.
@@ -191,10 +190,10 @@ impl Watchers {
             self.next_id = request.watch_id + 1;
         }
         let id = request.watch_id;
-        if self.by_id.len() + self.of_users.len() >= MAX_WATCHERS || self.has(id) {
+        if self.has(id) {
             return Ok(refusal(
                 client,
-                format!("a stream can have {MAX_WATCHERS} watchers, each with an id of its own"),
+                format!("the stream already has a watcher with the id {id}"),
             ));
         }
         let Some(range) = user_keys(&request) else {

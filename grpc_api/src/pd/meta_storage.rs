@@ -8,6 +8,7 @@ use crate::proto::meta_storagepb::*;
 use tonic::Status;
 
 pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), Status> {
+    exchange.max_message_bytes = etcd::MAX_REQUEST_BYTES;
     match method {
         "Get" => exchange.unary(get).await,
         "Put" => exchange.unary(put).await,

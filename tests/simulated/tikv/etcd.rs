@@ -16,12 +16,8 @@ impl Wire {
 
     async fn watch_from(&self, node: u64, start_revision: i64) -> Stream {
         let create = WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
-        let request = WatchRequest {
-            request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
-        };
-        let mut stream = self
-            .open(NodeId(node), "/etcdserverpb.Watch/Watch", frame(&request.encode_to_vec()), false)
-            .await;
+        let mut stream =
+            self.open(NodeId(node), "/etcdserverpb.Watch/Watch", creation(create), false).await;
         assert!(stream.next::<WatchResponse>().await.unwrap().created);
         stream
     }
@@ -258,6 +254,85 @@ fn a_watch_of_user_keys_gets_each_commit_in_one_response() {
                 > second
         };
         wire.world.until("the revision to be collected", 60 * SECOND, is_compacted).await;
+    });
+}
+
+/// Watches the users' keys that start with `k`.
+async fn watch_rows(wire: &Wire, start_revision: i64) -> Stream {
+    let (key, range_end) = ("/troupe/kv/k".into(), "/troupe/kv/l".into());
+    let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+    let mut stream = wire.open(N1, "/etcdserverpb.Watch/Watch", creation(create), false).await;
+    let created: WatchResponse = stream.next().await.unwrap();
+    assert!(created.created && !created.canceled, "{created:?}");
+    stream
+}
+
+fn creation(create: WatchCreateRequest) -> Bytes {
+    let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
+    frame(&WatchRequest { request_union }.encode_to_vec())
+}
+
+/// Checks that `watch` is cancelled with a revision from which a new one works.
+async fn assert_can_start_over(wire: &Wire, mut watch: Stream) {
+    let last: WatchResponse = watch.next().await.unwrap();
+    assert!(last.canceled && last.compact_revision > last.header.unwrap().revision, "{last:?}");
+    let mut watch = watch_rows(wire, last.compact_revision).await;
+    wire.store(&[txn_key(0, b"k2")], 1, None).await;
+    let next: WatchResponse = watch.next().await.unwrap();
+    assert_eq!(next.events.len(), 1, "{next:?}");
+}
+
+#[test]
+fn a_watch_can_start_over_after_a_drop() {
+    use troupe_types::pd::PdRequest;
+    use troupe_types::pd::drops::{DropMark, DropRequest};
+    use troupe_types::{KeyRange, Timestamp};
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let (row, service) = (txn_key(0, b"k1"), wire.service(N1));
+        wire.store(std::slice::from_ref(&row), 1, None).await;
+        let (before, live) = (wire.now().await as i64, watch_rows(wire, 0).await);
+        let (range, options) = (KeyRange::prefix(&row), wire.options(N1, 9 * SECOND));
+        assert!(service.drop_range(range.clone(), &options).await.failed.is_empty());
+        assert_can_start_over(wire, live).await;
+        assert_can_start_over(wire, watch_rows(wire, before).await).await;
+
+        // This drop goes on for five seconds, during which no watch could start.
+        let (live, id) = (watch_rows(wire, 0).await, wire.timestamp().await);
+        let mark = DropMark { id, range, until: Timestamp::compose(id.physical_ms() + 5000, 0) };
+        let begin = PdRequest::Drops(DropRequest::Begin { mark, yields: false }.into());
+        service.pd(begin, wire.options(N1, SECOND).deadline).await.unwrap();
+        assert_can_start_over(wire, live).await;
+    });
+}
+
+#[test]
+fn a_watch_can_start_over_after_garbage_collection() {
+    with_wire(async |wire| {
+        let before = wire.now().await as i64;
+        wire.store(&[txn_key(0, b"k1")], 1, None).await;
+        sleep(30 * SECOND).await;
+        // The safe point lies before this drop, so a watch from there would fail again.
+        let (range, options) =
+            (troupe_types::key::txn_range(0, b"k", b"l"), wire.options(N1, 9 * SECOND));
+        assert!(wire.service(N1).drop_range(range, &options).await.failed.is_empty());
+        assert_can_start_over(wire, watch_rows(wire, before).await).await;
+    });
+}
+
+#[test]
+fn requests_and_streams_may_be_as_large_as_in_etcd() {
+    with_wire(async |wire| {
+        let mut stream = wire.watch_from(1, 0).await;
+        for _ in 0..1100 {
+            let create = WatchCreateRequest { key: "other".into(), ..Default::default() };
+            stream.input.unbounded_send(creation(create)).unwrap();
+            assert!(!stream.next::<WatchResponse>().await.unwrap().canceled);
+        }
+        for value in [1, 2] {
+            wire.etcd::<()>(1, "KV/Put", put(vec![value; 1500 << 10])).await.unwrap();
+            assert_eq!(stream.next::<WatchResponse>().await.unwrap().events.len(), 1);
+        }
     });
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use troupe_types::access::{Level, Need};
 use troupe_types::changes::{Change, ChangeId};
 use troupe_types::command::SMALL_READ;
-use troupe_types::{Class, Code, Footprint, KeyRange, Moment, Timestamp};
+use troupe_types::{Class, Code, Footprint, KeyRange, Moment, RangeSet, Timestamp};
 
 const LISTING_BYTES: u64 = 4 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -148,6 +148,18 @@ impl Watch {
         } else {
             WatchEvents::Changes(changes, self.resolved())
         })
+    }
+
+    /// Returns a timestamp after which a new watch of this range misses nothing, or `None` while a
+    /// drop in the range is still running.
+    pub async fn fresh_start(
+        &self,
+        options: &CallOptions,
+    ) -> Result<Option<Timestamp>, ServiceError> {
+        let (now, range) = (self.service.timestamp(options).await?, [self.range.clone()]);
+        let dropped =
+            self.service.history.dropped_after(&RangeSet::new(range), now, options).await?;
+        Ok(dropped.is_empty().then_some(now))
     }
 
     fn has_stalled_too_long(&mut self) -> bool {
