@@ -1,5 +1,6 @@
 //! Each node has a copy of etcd's state. Clients must not be able to tell.
 use super::*;
+use kvrpcpb::{CommitRequest, PrewriteRequest};
 use std::collections::BTreeSet;
 use troupe_grpc_api::proto::etcdserverpb::*;
 use troupe_tests::sim::net::NetConditions;
@@ -317,6 +318,29 @@ fn a_watch_can_start_over_after_garbage_collection() {
             (troupe_types::key::txn_range(0, b"k", b"l"), wire.options(N1, 9 * SECOND));
         assert!(wire.service(N1).drop_range(range, &options).await.failed.is_empty());
         assert_can_start_over(wire, watch_rows(wire, before).await).await;
+    });
+}
+
+#[test]
+fn a_watch_can_start_over_after_a_commit_that_is_too_large() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let keys = Vec::from_iter((0..13).map(|it| txn_key(0, &[b'k', it])));
+        let start_version = wire.now().await;
+        for key in &keys {
+            let value = vec![0; 5 << 20].into();
+            let mutations =
+                vec![kvrpcpb::Mutation { key: key.clone(), value, ..Default::default() }];
+            tikv!(wire, key, "KvPrewrite", PrewriteRequest {
+                mutations, primary_lock: keys[0].clone(), start_version, lock_ttl: 60_000
+            } -> ());
+        }
+        let commit_version = wire.now().await;
+        tikv!(wire, keys[0], "KvCommit", CommitRequest { keys: keys.clone(), start_version, commit_version } -> ());
+        let last: WatchResponse =
+            watch_rows(wire, start_version as i64).await.next().await.unwrap();
+        assert!(last.cancel_reason.contains("too large"), "{}", last.cancel_reason);
+        assert!(last.compact_revision > commit_version as i64);
     });
 }
 
