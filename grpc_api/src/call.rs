@@ -301,7 +301,11 @@ impl Client {
             },
             credential: self.credential.describe(),
             from: self.remote.address.map(|it| it.ip()),
-            request: format!("gRPC {:.64}", self.uri.path()),
+            // Beyond its first two parts, a path can hold a key, as `/pd/api/v1/region/key/KEY` does.
+            request: format!(
+                "gRPC {:.64}",
+                String::from_iter(self.uri.path().split_inclusive('/').take(3))
+            ),
             detail,
             status: None,
             request_id: String::new(),

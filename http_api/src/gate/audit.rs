@@ -3,11 +3,13 @@ use super::connection::Connection;
 use super::{RequestContext, auth, matched};
 use crate::error::{Problem, status_of};
 use crate::json::reply::Hex64;
-use crate::routes::{Audience, Operation, Verb};
+use crate::routes::operation::ParamType;
+use crate::routes::{Audience, Operation, Place, Verb};
 use crate::state::HttpState;
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
 use parking_lot::Mutex;
+use regex::Regex;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -61,12 +63,7 @@ impl Pending {
         };
         let log = state.parts.env.observer.audit.clone()?;
         let mut event = event(state, request, (context.id, &context.credential), kind);
-        // These paths hold ids and names, but no keys.
-        let path =
-            request.match_info().iter().fold(operation.path.to_owned(), |path, (name, value)| {
-                path.replace(&format!("{{{name}}}"), shown(value))
-            });
-        event.request = format!("{} {path}", operation.verb.as_str());
+        event.request = format!("{} {}", operation.verb.as_str(), named_path(operation, request));
         Some(Self { log: Some(log), event })
     }
 
@@ -160,6 +157,22 @@ fn event(
         request_id: Hex64(id).to_string(),
         skipped: 0,
     }
+}
+
+/// Fills the operation's path with the ids and names in `request`. A part is shown only if it has the
+/// declared form of one, so free text, such as a key, is hidden without its route having to ask.
+fn named_path(operation: &Operation, request: &HttpRequest) -> String {
+    let path = crate::openapi::shown_path(operation.path);
+    request.match_info().iter().fold(path, |path, (name, value)| {
+        let param = operation.params.iter().find(|it| it.place == Place::Path && it.name == name);
+        let is_name = match param.map(|it| it.holds) {
+            Some(ParamType::Number | ParamType::Range(..)) => value.parse::<u64>().is_ok(),
+            Some(ParamType::Like(form)) => Regex::new(form).is_ok_and(|it| it.is_match(value)),
+            Some(ParamType::Choice(names)) => names.contains(&value),
+            Some(_) | None => false,
+        };
+        path.replace(&format!("{{{name}}}"), if is_name { shown(value) } else { "…" })
+    })
 }
 
 /// Hides what cannot be a name, such as a token that was pasted in its place.

@@ -151,7 +151,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "auth_token_revoke",
         summary: "Revoke a token",
         about: "Also ends the imports, exports and streams that use it.",
-        params: &[path("id", ParamType::Text, "Id of the token.")],
+        params: &[path("id", ParamType::Like("^[0-9a-f]{16}$"), "Id of the token.")],
         curl: "curl -X DELETE localhost:20180/v1/auth/tokens/3f9a0c1b22d4e5f6",
         route: || web::to(revoke_token),
         ..DELETE

@@ -16,7 +16,11 @@ use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 
 const MAX_PAUSE: Duration = Duration::from_secs(30 * 86_400);
 
-const NAME: Param = path("name", ParamType::Text, "Name of the scheduler, e.g. `balance-regions`.");
+const NAME: Param = path(
+    "name",
+    ParamType::Like("^[a-z-]{1,64}$"),
+    "Name of the scheduler, e.g. `balance-regions`.",
+);
 
 const ONE: Operation = Operation {
     path: "/v1/schedulers/{name}",

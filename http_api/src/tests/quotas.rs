@@ -399,13 +399,42 @@ impl AuditLog for Events {
     }
 }
 
-#[actix_web::test]
-async fn the_audit_log_says_who_did_what_but_names_no_key_or_token() {
+async fn audited() -> (Gateway, Arc<Events>) {
     let (mut parts, events, mut observer) =
         (parts(Config::default()).0, Arc::new(Events::default()), Observer::default());
     observer.audit = Some(events.clone());
     parts.env = parts.env.with(|it| it.observer = Arc::new(observer));
-    let gateway = Gateway::of(HttpState::new(parts).unwrap()).await;
+    (Gateway::of(HttpState::new(parts).unwrap()).await, events)
+}
+
+#[actix_web::test]
+async fn no_path_query_or_body_brings_a_key_into_the_audit_log_or_the_metrics() {
+    let (gateway, events) = audited().await;
+    let ann = gateway.user("ann", on("other/", "admin")).await;
+    let body = json!({ "key": "canary:1", "prefix": "canary:", "value": "canary" });
+    let known = crate::routes::all().into_iter().map(|it| (it.verb.as_str(), it.path));
+    for (method, path) in known.chain([("GET", "/v1/none/{key}"), ("PATCH", "/v1/regions/{id}")]) {
+        let parts = path.split('/').map(|it| if it.starts_with('{') { "canary:1" } else { it });
+        let line = format!("{method} {}", Vec::from_iter(parts).join("/"));
+        for token in ["", &ann, "troupe_canary"] {
+            // The bad timeout keeps streams and profiles from starting.
+            gateway.send(token, &format!("{line}?timeout=canary&key=canary"), &body).await;
+            if method != "GET" || path.contains('{') {
+                gateway.send(token, &format!("{line}?timeout=1s"), &body).await;
+            }
+        }
+    }
+    let metrics = gateway.send("", "GET /metrics", "").await.body;
+    assert!(!String::from_utf8_lossy(&metrics).contains("canary"));
+    let events = events.0.lock().unwrap();
+    let leaks = Vec::from_iter(events.iter().filter(|it| format!("{it:?}").contains("canary")));
+    assert!(leaks.is_empty(), "{leaks:?}");
+    assert!(events.iter().any(|it| it.request == "POST /v1/regions/…/split"));
+}
+
+#[actix_web::test]
+async fn the_audit_log_says_who_did_what_but_names_no_key_or_token() {
+    let (gateway, events) = audited().await;
     let ann = gateway.user("ann", on("canary/", "admin")).await;
     gateway.ok(&ann, "PUT /v1/kv/keys/canary/1", "canary").await;
     gateway.ok(&ann, "DELETE /v1/keep-together?prefix=canary/", "").await;

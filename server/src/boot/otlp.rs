@@ -57,6 +57,8 @@ impl Collector {
         for trace in traces {
             let request = client.post(&self.url).header(CONTENT_TYPE, "application/json");
             let sent = request.body(trace).send().and_then(|it| it.error_for_status());
+            // The URL may hold a key for the collector.
+            let sent = sent.map_err(reqwest::Error::without_url);
             if let (Err(error), false) = (&sent, was_failing) {
                 tracing::warn!(%error, "cannot export traces; they are dropped until the collector responds");
             }
