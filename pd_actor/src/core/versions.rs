@@ -13,6 +13,7 @@ impl State {
         stores.filter_map(|store| self.nodes.get(&store.node))
     }
 
+    /// Returns the lowest version among the nodes that have Stores.
     pub fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion::of(self.store_owners())
     }
