@@ -4,18 +4,16 @@
 //! range whose files are durable. BR repeats the request for what nobody has reported, so splits and
 //! elections need no care here. Unlike TiKV, the node resolves locks itself.
 use super::files::Files;
-use super::storage::{Object, check_upload_options};
+use super::location::check_upload_options;
+use super::storage::Object;
 use super::table::Compression;
-use super::{Result, api_version, cipher, invalid, raw_unsupported, transfer_time};
+use super::{Result, api_version, cipher, failure, invalid, raw_unsupported, transfer_time};
 use crate::call::Call;
 use crate::exchange::Exchange;
 use crate::import::blocking;
 use crate::pd;
 use crate::proto::backup::storage_backend::Backend;
-use crate::proto::backup::{
-    BackupRequest, BackupResponse, CompressionType, Error, File, StorageBackend,
-};
-use crate::proto::errorpb;
+use crate::proto::backup::{BackupRequest, BackupResponse, CompressionType, File, StorageBackend};
 use crate::view::Space;
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -28,7 +26,6 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 use troupe_actors::client::kv_service::{CallOptions, ChangePage, ServiceError};
 use troupe_actors::transport::tls::secrets;
-use troupe_jobs::is_transient;
 use troupe_types::{Code, Key, KeyRange, Region, StoreId, Timestamp};
 
 const PAGE_BYTES: u64 = 1 << 20;
@@ -36,11 +33,6 @@ const PAGE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 123;
 /// The number of ranges whose files a node holds in memory.
 const TURNS: usize = 2;
-/// BR starts over forever, unless one Store reports more than ten errors in a round.
-const FINAL_ERRORS: usize = 11;
-/// The pauses before an upload is tried again. One that fails after that ends the whole backup.
-const UPLOAD_PAUSES: [Duration; 3] =
-    [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
 
 pub(super) struct Backups {
     turns: Semaphore,
@@ -84,23 +76,13 @@ pub(crate) async fn backup(exchange: &mut Exchange) -> std::result::Result<(), S
         Either::Right((Err(error), _)) => error,
         _ => return Ok(()),
     };
-    let may_pass = is_transient(error.code) && error.code != Code::LocationUnavailable;
-    let msg = describe(&error);
-    let region_error =
-        may_pass.then(|| errorpb::Error { message: msg.clone(), ..Default::default() }.into());
-    let response =
-        BackupResponse { error: Some(Error { msg, region_error }), ..Default::default() };
-    for _ in 0..if may_pass { 1 } else { FINAL_ERRORS } {
+    if !failure::backup_goes_on(&error) {
+        tracing::warn!(why = failure::for_log(&error), "a backup by BR has failed");
+    }
+    for response in failure::backup_responses(&error) {
         exchange.send(&response).await?;
     }
     Ok(())
-}
-
-/// Avoids the phrases that BR retries forever, since a node may never be able to reach the storage.
-pub(super) fn describe(error: &ServiceError) -> String {
-    ["refused", "reset", "closed"].iter().fold(error.to_string(), |text, verb| {
-        text.replace(&format!("onnection {verb}"), &format!("onnection was {verb}"))
-    })
 }
 
 struct Backup {
@@ -144,7 +126,12 @@ impl Backup {
         check_upload_options(&self.backend)?;
         // A location that is not allowed should fail even while the tables are empty.
         let longest = format!("{:0>MAX_NAME_BYTES$}", ".sst");
-        Object::open(call.shared(), &self.backend, &longest).await.map(drop)
+        let opened = Object::open(&call.client.shared, &self.backend, &longest).await;
+        // TiDB 8.5 then at least blames the storage.
+        opened.map(drop).map_err(|error| match error.code {
+            Code::BadParameter => ServiceError { code: Code::Forbidden, ..error },
+            _ => error,
+        })
     }
 
     /// Backs up this node's parts of a range of the client's keys.
@@ -292,14 +279,8 @@ impl Backup {
     }
 
     async fn upload(&self, name: &str, content: Bytes) -> Result<()> {
-        let object = Object::open(self.call.shared(), &self.backend, name).await?;
-        for pause in UPLOAD_PAUSES {
-            if object.write(content.clone()).await.is_ok() {
-                return Ok(());
-            }
-            self.sleep(pause).await;
-        }
-        object.write(content).await
+        let object = Object::open(&self.call.client.shared, &self.backend, name).await?;
+        object.write(content, async |time| self.sleep(time).await).await
     }
 }
 

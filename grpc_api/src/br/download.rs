@@ -7,7 +7,7 @@ use super::record::{Family, entry_key};
 use super::rewrite::{Rewrite, Version};
 use super::storage::Object;
 use super::table::{ReadAt, TableReader, damaged};
-use super::{Result, api_version, cipher, invalid, raw_unsupported, transfer_time};
+use super::{Result, api_version, cipher, failure, invalid, raw_unsupported, transfer_time};
 use crate::call::Call;
 use crate::import::{Content, Rows, StagedFile, Upload, blocking};
 use crate::proto::backup::CipherInfo;
@@ -114,7 +114,7 @@ fn reader(file: Arc<StagedFile>, start: u64) -> ReadAt {
         match file.file().read_exact_at(&mut bytes, start + offset) {
             Ok(()) => Ok(bytes),
             Err(error) => Err(ServiceError::new(
-                Code::Internal,
+                Code::Corruption,
                 format!("cannot read a staged file: {error}"),
             )),
         }
@@ -139,16 +139,19 @@ pub(crate) async fn download(
     call.administer()?;
     Ok(match stage(call, &request).await {
         Ok(range) => DownloadResponse { is_empty: range.is_none(), range, error: None },
-        Err(error) => DownloadResponse {
-            error: Some(import_sstpb::Error { message: error.to_string(), store_error: None }),
-            ..Default::default()
-        },
+        Err(error) => {
+            // A node that is merely busy says so thousands of times in a healthy restore.
+            if error.code != Code::ServerBusy {
+                tracing::warn!(why = failure::for_log(&error), "a download for BR has failed");
+            }
+            DownloadResponse { error: Some(failure::download_error(&error)?), ..Default::default() }
+        }
     })
 }
 
 /// Returns the first and the last wanted key, or `None` if there is nothing to ingest.
 async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_sstpb::Range>> {
-    let (shared, view) = (call.shared(), call.view());
+    let (shared, view) = (&call.client.shared, call.view());
     view.keys(Space::Txn).ok_or_else(raw_unsupported)?;
     // BR fills in the API version only when it ingests.
     let meta =
@@ -184,7 +187,12 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
         let checked = blocking(shared, move || {
             check(TableReader::open(reader(file, start), end - start)?, &rewrite)
         });
-        if let Some([first, last]) = checked.await.map_err(|it| object.invalid(&it.detail))? {
+        // Any other error is this node's, and the next download may succeed.
+        let blame = |error: ServiceError| match error.code {
+            Code::BadParameter => object.invalid(&error.detail),
+            _ => error,
+        };
+        if let Some([first, last]) = checked.await.map_err(blame)? {
             parts.push(Part { bytes: start..end, family, first_key: first.0.clone() });
             ends.extend([first, last]);
         }
@@ -203,7 +211,7 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
 
 /// Returns the names and descriptions of the files to download.
 async fn sources(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     request: &DownloadRequest,
     meta: &SstMeta,
 ) -> Result<Vec<(String, SstMeta)>> {
@@ -248,7 +256,7 @@ async fn copy(
 ) -> Result<()> {
     let mut decrypt = cipher::new(encryption, &meta.cipher_iv)?;
     let size = object.size().await?.ok_or_else(|| {
-        object.invalid("the file is missing; every node must see all files of a backup")
+        object.invalid("the file is missing, and every node must see all files of a backup")
     })?;
     if meta.length != 0 && meta.length != size {
         return Err(object

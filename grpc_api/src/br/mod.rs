@@ -8,15 +8,20 @@
 //! | module | subject |
 //! |---|---|
 //! | `backup`, `download` | the methods |
-//! | `storage`, `cipher` | the locations that a caller may name; encryption |
+//! | `failure` | the errors that make BR try again or give up |
+//! | `location`, `clients`, `storage` | the locations that a caller may name; their clients; their files |
+//! | `cipher` | encryption |
 //! | `table`, `record` | RocksDB's format of a file, and TiKV's of its entries |
 //! | `files` | rows become files, with TiKV's checksums and properties |
 //! | `rewrite`, `join` | files become rows, with new keys |
 mod backup;
 mod cipher;
+mod clients;
 mod download;
+mod failure;
 mod files;
 mod join;
+mod location;
 mod record;
 mod rewrite;
 mod storage;
@@ -41,6 +46,7 @@ type Result<T> = std::result::Result<T, ServiceError>;
 pub(crate) struct BrState {
     backups: backup::Backups,
     downloads: download::Downloads,
+    clients: clients::Clients,
 }
 
 fn invalid(detail: impl Into<String>) -> ServiceError {

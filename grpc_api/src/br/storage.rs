@@ -1,141 +1,76 @@
-//! The folder or bucket of a backup.
-//!
-//! TiKV uses any path, server and credentials that a request names. Here a request becomes a location of
-//! Troupe's own backups: a folder below `jobs.directory`, or a bucket on the server that the node's
-//! environment names, with the node's credentials.
-use super::{Result, invalid};
+//! Reads and writes the files of a backup.
+use super::Result;
+use super::clients::Client;
+use super::location::Location;
 use crate::import::blocking;
 use crate::proto::backup::StorageBackend;
 use crate::proto::backup::storage_backend::Backend;
 use crate::shared::Shared;
 use bytes::Bytes;
 use object_store::memory::InMemory;
-use object_store::path::Path as ObjectPath;
-use object_store::{Error, ObjectStore, ObjectStoreExt};
+use object_store::path::Path;
+use object_store::{Error, ObjectStoreExt};
 use std::ops::Range;
-use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_jobs::{Outside, RealOutside, unavailable};
+use troupe_jobs::{RealOutside, is_refusal, unavailable};
+use troupe_types::Code;
 
 /// Signing and sending megabytes would hold up the other requests on a gateway's thread.
 static TRANSFERS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).thread_name("transfers").enable_all().build()
 });
 
-/// Returns the location that `backend` stands for. `variable` reads the node's environment.
-pub(super) fn location(
-    backend: &StorageBackend,
-    directory: &Path,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<String> {
-    // Otherwise BR and the nodes could each write their part of a backup to another server.
-    let same = |what: &str, asked: &str, names: &[&str]| {
-        let ours = names.iter().find_map(|name| variable(name)).unwrap_or_default();
-        if asked.is_empty() || asked.trim_end_matches('/') == ours.trim_end_matches('/') {
-            return Ok(());
-        }
-        let names = names.join(" or ");
-        Err(invalid(format!(
-            "a node uses only its own {what}; set {names} to the same one on all nodes"
-        )))
-    };
-    let (scheme, bucket, prefix) = match &backend.backend {
-        Some(Backend::Local(local)) => return below(directory, &local.path),
-        Some(Backend::S3(it)) => {
-            same(
-                "endpoint",
-                &it.endpoint,
-                &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"],
-            )?;
-            ("s3", &it.bucket, &it.prefix)
-        }
-        Some(Backend::Gcs(it)) if it.endpoint.is_empty() => ("gs", &it.bucket, &it.prefix),
-        Some(Backend::Gcs(_)) => return Err(invalid("a gcs:// location cannot name an endpoint")),
-        Some(Backend::AzureBlobStorage(it)) => {
-            same("endpoint", &it.endpoint, &["AZURE_STORAGE_ENDPOINT"])?;
-            same("account", &it.account_name, &["AZURE_STORAGE_ACCOUNT_NAME"])?;
-            ("az", &it.bucket, &it.prefix)
-        }
-        Some(Backend::Noop(_)) | None => {
-            return Err(invalid("the storage must be local://, s3://, gcs:// or azure://"));
-        }
-    };
-    Ok(format!("{scheme}://{bucket}/{}", prefix.trim_matches('/')).trim_end_matches('/').to_owned())
-}
-
-fn below(directory: &Path, path: &str) -> Result<String> {
-    let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.into());
-    let roots = [absolute.clone()].into_iter().chain(directory.canonicalize());
-    let mut relative = roots.filter_map(|root| Path::new(path).strip_prefix(root).ok()?.to_str());
-    relative.find(|it| !it.is_empty() && !it.contains("://")).map(str::to_owned).ok_or_else(|| {
-        invalid(format!(
-            "a local:// path must be below the node's jobs.directory, which is {}; \
-             set that to a folder that TiDB and all nodes share",
-            absolute.display()
-        ))
-    })
-}
-
-/// Refuses options that new files would silently lack.
-pub(super) fn check_upload_options(backend: &StorageBackend) -> Result<()> {
-    let any = |options: &[&String]| options.iter().any(|it| !it.is_empty());
-    let has_options = match &backend.backend {
-        Some(Backend::S3(it)) => any(&[&it.storage_class, &it.acl, &it.sse, &it.sse_kms_key_id]),
-        Some(Backend::Gcs(it)) => any(&[&it.storage_class, &it.predefined_acl]),
-        Some(Backend::AzureBlobStorage(it)) => {
-            any(&[&it.storage_class, &it.encryption_scope]) || it.encryption_key.is_some()
-        }
-        Some(Backend::Local(_) | Backend::Noop(_)) | None => false,
-    };
-    if has_options {
-        return Err(invalid(
-            "a backup cannot choose a storage class, an ACL or server-side encryption; set them on the bucket",
-        ));
-    }
-    Ok(())
-}
+/// The seconds before an upload is tried again. One that fails after that ends the whole backup.
+const UPLOAD_PAUSES: [u64; 12] = [1, 4, 15, 20, 20, 30, 30, 30, 30, 40, 40, 40];
+/// How many of them a storage gets that has never accepted a file.
+const PAUSES_AT_FIRST: usize = 3;
 
 /// A file in a backup's location, which need not exist.
 #[derive(Clone)]
 pub(super) struct Object {
-    store: Arc<dyn ObjectStore>,
-    path: ObjectPath,
-    /// For errors.
-    name: String,
-    runtime: Handle,
+    pub(super) client: Client,
+    pub(super) path: Path,
+    /// For errors, which MySQL's clients cut off after 512 bytes. So they name a file only if it is at fault.
+    pub(super) location: String,
+    pub(super) runtime: Handle,
 }
 
 impl Object {
     /// `name` may start with folders.
     pub(super) async fn open(
-        shared: &Shared,
+        shared: &Arc<Shared>,
         backend: &StorageBackend,
         name: &str,
     ) -> Result<Self> {
-        if !name.ends_with(".sst") || name.contains(':') {
-            return Err(invalid(
-                "the name of a backup's file must end with .sst, and have no colon",
-            ));
-        }
-        let (config, backend, name) = (&shared.parts.config, backend.clone(), name.to_owned());
-        let outside = RealOutside { directory: config.jobs_directory() };
         let runtime = match backend.backend {
             // Each file has a store of its own, which is dropped with it.
             Some(Backend::Noop(_)) => {
-                let (store, path) = (Arc::new(InMemory::new()), name.as_str().into());
-                return Ok(Self { store, path, name, runtime: Handle::current() });
+                let (client, location) = (Client::new(Box::new(InMemory::new())), "noop://".into());
+                return Ok(Self {
+                    client,
+                    path: name.into(),
+                    location,
+                    runtime: Handle::current(),
+                });
             }
             Some(Backend::Local(_)) | None => Handle::current(),
-            _ => TRANSFERS.as_ref().map_err(|error| unavailable(&name, error))?.handle().clone(),
+            _ => TRANSFERS.as_ref().map_err(|it| unavailable("a bucket", it))?.handle().clone(),
         };
+        let (own, backend, name) = (shared.clone(), backend.clone(), name.to_owned());
+        let now = shared.env().now();
         let open = move || {
-            let folder = location(&backend, &outside.directory, &|it| std::env::var(it).ok())?;
-            // The rules for a location thus cover the file's name too.
-            let name = format!("{folder}/{name}");
-            let (store, path) = outside.store(&name)?;
-            Ok(Self { store: store.into(), path, name, runtime })
+            let directory = own.parts.config.jobs_directory();
+            let location = Location::of(&backend, &directory, &|it| std::env::var(it).ok())?;
+            let path = location.path_of(&name)?;
+            let client = match &location.bucket {
+                Some(bucket) => own.br.clients.get(bucket, now, || bucket.open())?,
+                None => Client::new(RealOutside { directory }.local_store(&path)?),
+            };
+            Ok(Self { client, path, location: location.to_string(), runtime })
         };
         blocking(shared, open).await
     }
@@ -144,20 +79,40 @@ impl Object {
         &self,
         request: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let result =
-            self.runtime.spawn(request).await.map_err(|error| unavailable(&self.name, &error))?;
-        result.map_err(|error| unavailable(&self.name, &error))
+        let result = self.runtime.spawn(request).await;
+        let result = result.map_err(|error| unavailable(&self.location, &error))?;
+        result.map_err(|error| unavailable(&self.location, &error))
     }
 
-    /// Writes the file durably.
-    pub(super) async fn write(&self, content: Bytes) -> Result<()> {
-        let Self { store, path, .. } = self.clone();
-        self.run(async move { store.put(&path, content.into()).await.map(drop) }).await
+    /// Writes the file durably. It waits out an outage itself, because BR would retry for ever or not at all.
+    pub(super) async fn write(&self, content: Bytes, sleep: impl AsyncFn(Duration)) -> Result<()> {
+        let mut pauses = UPLOAD_PAUSES.into_iter().enumerate();
+        loop {
+            let (store, path) = (self.client.store.clone(), self.path.clone());
+            let payload = content.clone().into();
+            let Err(error) = self.run(async move { store.put(&path, payload).await }).await else {
+                self.client.has_worked.store(true, Relaxed);
+                return Ok(());
+            };
+            let is_final = is_refusal(&error) || error.code == Code::TooLarge;
+            let allowed = match (self.client.has_worked.load(Relaxed), is_final) {
+                (false, true) => 0,
+                // A server that is restarting may not know its users or buckets yet.
+                (false, false) | (true, true) => PAUSES_AT_FIRST,
+                (true, false) => UPLOAD_PAUSES.len(),
+            };
+            match pauses.next() {
+                Some((used, seconds)) if used < allowed => {
+                    sleep(Duration::from_secs(seconds)).await
+                }
+                _ => return Err(error),
+            }
+        }
     }
 
     /// Returns `None` if the file does not exist.
     pub(super) async fn size(&self) -> Result<Option<u64>> {
-        let Self { store, path, .. } = self.clone();
+        let (store, path) = (self.client.store.clone(), self.path.clone());
         let head = async move {
             match store.head(&path).await {
                 Err(Error::NotFound { .. }) => Ok(None),
@@ -168,11 +123,11 @@ impl Object {
     }
 
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes> {
-        let Self { store, path, .. } = self.clone();
+        let (store, path) = (self.client.store.clone(), self.path.clone());
         self.run(async move { store.get_range(&path, range).await }).await
     }
 
     pub(super) fn invalid(&self, problem: &str) -> ServiceError {
-        invalid(format!("{}: {problem}", self.name))
+        ServiceError::new(Code::BackupInvalid, format!("{problem}: {}", self.path))
     }
 }

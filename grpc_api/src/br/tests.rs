@@ -1,16 +1,14 @@
-//! TiKV's records, the rewriting and joining of files, encryption, and the choice of a location.
+//! TiKV's records, the rewriting and joining of files, and encryption.
+mod storage;
+
 use super::files::Files;
 use super::join::{Input, Join};
 use super::record::{Family, Write, entry_key};
 use super::rewrite::Rewrite;
 use super::table::{Compression, ReadAt, TableReader, TableWriter};
-use super::{Result, cipher, storage};
-use crate::proto::backup::storage_backend::Backend;
-use crate::proto::backup::{
-    AzureBlobStorage, CipherInfo, Gcs, Local, S3, StorageBackend, cipher_info,
-};
+use super::{Result, cipher};
+use crate::proto::backup::{CipherInfo, cipher_info};
 use crate::proto::import_sstpb::RewriteRule;
-use std::path::Path;
 use troupe_types::KeyRange;
 use troupe_types::key::encode_ordered;
 
@@ -54,12 +52,6 @@ fn rows_have_the_bytes_and_checksums_of_tikv() {
     assert_eq!((&*default.name, default.total_kvs, default.total_bytes), ("_default.sst", 1, 260));
     // The published check value of CRC-64/XZ.
     assert_eq!((write.crc64xor, write.total_kvs, write.total_bytes), (0x995d_c9bb_df19_39fa, 1, 9));
-}
-
-#[test]
-fn unreachable_storage_is_not_reported_in_words_that_br_retries() {
-    let text = super::backup::describe(&super::invalid("Connection refused (os error 111)"));
-    assert!(text.ends_with("Connection was refused (os error 111)"), "{text}");
 }
 
 #[test]
@@ -148,38 +140,4 @@ fn encryption_matches_openssl() {
     assert_eq!(hex::encode(text), "0c538d65095587c749d66bb2104e3ae37298caa565031ead");
     assert!(cipher::new(&info, &[]).is_err());
     assert!(cipher::new(&CipherInfo { cipher_type: 5, ..info }, &[0; 16]).is_err());
-}
-
-#[test]
-fn a_request_chooses_neither_a_server_nor_another_folder() {
-    let locate = |backend| {
-        let variable =
-            |name: &str| (name == "AWS_ENDPOINT").then(|| "http://ours.invalid".to_owned());
-        storage::location(
-            &StorageBackend { backend: Some(backend) },
-            Path::new("/no/files"),
-            &variable,
-        )
-        .ok()
-    };
-    let local = |path: &str| locate(Backend::Local(Local { path: path.into() }));
-    assert_eq!(local("/no/files/a/b/").unwrap(), "a/b");
-    for path in ["/no/files", "/no/files2/a", "/no/a", "a", "/no/files/s3://bucket"] {
-        assert_eq!(local(path), None, "{path}");
-    }
-    let s3 = |endpoint: &str| S3 {
-        endpoint: endpoint.into(),
-        bucket: "b".into(),
-        prefix: "p/".into(),
-        ..S3::default()
-    };
-    assert_eq!(locate(Backend::S3(s3("http://ours.invalid/"))).unwrap(), "s3://b/p");
-    assert_eq!(locate(Backend::S3(s3("http://other.invalid"))), None);
-    let gcs = Gcs { bucket: "b".into(), ..Gcs::default() };
-    assert_eq!(locate(Backend::Gcs(gcs.clone())).unwrap(), "gs://b");
-    assert_eq!(locate(Backend::Gcs(Gcs { endpoint: "http://other.invalid".into(), ..gcs })), None);
-    let azure = AzureBlobStorage { account_name: "other".into(), ..Default::default() };
-    assert_eq!(locate(Backend::AzureBlobStorage(azure)), None);
-    let backend = Some(Backend::S3(S3 { sse: "AES256".into(), ..s3("") }));
-    assert!(storage::check_upload_options(&StorageBackend { backend }).is_err());
 }

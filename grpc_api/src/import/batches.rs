@@ -35,6 +35,16 @@ pub(super) fn encode(batch: &WriteBatch, space: Space) -> Result<Vec<u8>, Servic
     Ok([&(body.len() as u32).to_be_bytes()[..], &checksum(&body).to_be_bytes(), &body].concat())
 }
 
+/// Returns the rows of `batch` that have the longest key and the longest value.
+pub(super) fn largest(batch: &WriteBatch, view: View) -> impl Iterator<Item = IngestRow> {
+    let by_key = batch.pairs.iter().max_by_key(|it| it.key.len());
+    let by_value = batch.pairs.iter().max_by_key(|it| it.value.len());
+    by_key.into_iter().chain(by_value).map(move |pair| IngestRow {
+        value: (pair.op() == pair::Op::Put).then(|| pair.value.clone()),
+        ..IngestRow::delete(view.stored(pair.key.clone()))
+    })
+}
+
 /// Reads the record at `offset`, and moves past it.
 fn read(staged: &StagedFile, offset: &mut u64) -> io::Result<WriteBatch> {
     let mut header = [0; HEADER_BYTES];

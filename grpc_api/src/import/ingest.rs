@@ -1,13 +1,17 @@
 //! `Ingest` and `MultiIngest`. The files are read twice: to check every row, and then to ingest them.
 //!
-//! | reply | what TiDB does next | the files |
-//! |---|---|---|
-//! | success | goes on | are removed |
-//! | `server_is_busy`, or the status `UNKNOWN` | repeats the call | stay |
-//! | `disk_full`, or the status `INVALID_ARGUMENT` | fails its task | are removed |
-//! | any other Region error | uploads the rows again | are removed |
+//! | reply | BR | Lightning, `IMPORT INTO` and index builds | the files |
+//! |---|---|---|---|
+//! | success | goes on | go on | are removed |
+//! | `server_is_busy`, or the status `ABORTED` | downloads again | repeat the call | stay |
+//! | the status `INVALID_ARGUMENT` | fails | fail; TiDB 8.5 first repeats the call | are removed |
+//! | `disk_full` | downloads again | fail; TiDB 8.5 first uploads again | are removed |
+//! | any other Region error | downloads again | upload again | are removed |
+//!
+//! BR makes 16 attempts with pauses of 100 seconds in all, but only four after a status such as `UNKNOWN`.
+//! The others make 30 attempts in 13 minutes. None of them limits the time of one call.
 use super::staging::{MAX_FILES, Staged};
-use super::{Content, Rows, batches, blocking};
+use super::{Content, Rows, batches, blocking, status_of};
 use crate::br;
 use crate::call::Call;
 use crate::exchange::Exchange;
@@ -15,10 +19,11 @@ use crate::framing;
 use crate::pd::check_keyspace;
 use crate::proto::errorpb;
 use crate::proto::import_sstpb::{IngestResponse, SstMeta};
-use crate::proto::kvrpcpb::Context;
+use crate::proto::kvrpcpb::{Context, KeyError};
 use crate::tikv::{Access, Failure, RegionCall, invalid, with_api_of};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tonic::Status;
 use troupe_actors::client::kv_service::{CallOptions, IngestOptions, Ingested, ServiceError};
 use troupe_types::ingest::{IngestRow, Precedence};
@@ -50,7 +55,7 @@ fn decode_files(ssts: Vec<Bytes>) -> Result<Vec<SstMeta>> {
 
 pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
     let (Request { context, ssts }, memory) = exchange.request().await?;
-    let ssts = decode_files(ssts)?;
+    let ssts = decode_files(ssts).map_err(status_of)?;
     let call = exchange.client.begin(Some(memory))?;
     exchange.start_stream();
     // A client that has given up may finish elsewhere, and late rows would overwrite what it writes next.
@@ -65,8 +70,11 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
             let is_busy = error.server_is_busy.is_some();
             (Ok(Some(*error)), is_busy)
         }
-        Err(Failure::Key(error)) => (Err(Status::invalid_argument(error.abort)), false),
-        Err(Failure::Unknown(why)) => (Err(Status::unknown(why)), true),
+        Err(Failure::Key(error)) => {
+            exchange.client.shared.import.refusals.add(&ssts, error.abort.clone());
+            (Err(Status::invalid_argument(error.abort)), false)
+        }
+        Err(Failure::Unknown(why)) => (Err(Status::aborted(why)), true),
     };
     if !keeps_files {
         ssts.iter().for_each(|meta| exchange.client.shared.import.staging.remove(meta));
@@ -77,6 +85,10 @@ pub(super) async fn serve(exchange: &mut Exchange) -> Result<(), Status> {
 fn upload_again(why: &str) -> Failure {
     let message = format!("{why}; upload it again");
     Failure::Region(errorpb::Error { message, ..Default::default() }.into())
+}
+
+fn refuse(abort: String) -> Failure {
+    Failure::Key(KeyError { abort, ..Default::default() }.into())
 }
 
 async fn ingest(mut call: Call, context: Context, metas: &[SstMeta]) -> Result<(), Failure> {
@@ -90,6 +102,11 @@ async fn ingest(mut call: Call, context: Context, metas: &[SstMeta]) -> Result<(
     }
     call.administer()?;
     let files: Option<Vec<_>> = metas.iter().map(|it| shared.import.staging.get(it)).collect();
+    if files.is_none()
+        && let Some(abort) = shared.import.refusals.get(metas)
+    {
+        return Err(refuse(abort));
+    }
     let space = match &files {
         Some(files) => {
             // A node that has lost the leadership since the upload sends the rows to the new leader.
@@ -101,16 +118,17 @@ async fn ingest(mut call: Call, context: Context, metas: &[SstMeta]) -> Result<(
     let context = with_api_of(call.view(), context);
     let call = RegionCall::enter(call, context, (space, Access::Query)).await?;
     let files = files.ok_or_else(|| upload_again("a file is not staged on this node"))?;
-    let keyspaces = check_all(&call, &files).await.map_err(|error| match error.code {
-        Code::Corruption => upload_again(&error.to_string()),
-        _ => error.into(),
-    })?;
-    let fresh = call.client.begin(None)?;
-    for keyspace in keyspaces {
-        check_keyspace(&fresh, keyspace).await?;
-    }
-    drop(fresh);
-    write_all(&call, &files).await
+    let check = async {
+        let keyspaces = check_all(&call, &files).await?;
+        let fresh = call.client.begin(None)?;
+        for keyspace in keyspaces {
+            check_keyspace(&fresh, keyspace).await?;
+        }
+        Ok(())
+    };
+    check.await.map_err(|error| failure(error, false))?;
+    let mut has_written = false;
+    write_all(&call, &files, &mut has_written).await.map_err(|error| failure(error, has_written))
 }
 
 /// Returns the options for one step. The whole call takes as long as its files need.
@@ -201,33 +219,63 @@ async fn check_all(call: &RegionCall, files: &[Staged]) -> Result<BTreeSet<u32>>
     Ok(keyspaces)
 }
 
-async fn write_all(call: &Call, files: &[Staged]) -> Result<(), Failure> {
+async fn write_all(call: &Call, files: &[Staged], has_written: &mut bool) -> Result<()> {
     let _turn = call.shared().import.ingestions.acquire().await;
-    let mut has_written = false;
     for (mut rows, precedence) in open(call, files)? {
         loop {
-            let read = blocking(call.shared(), move || Ok((next_batch(&mut rows)?, rows))).await;
-            let (batch, rest) = read.map_err(|error| failure(error, has_written))?;
+            let batch;
+            (batch, rows) =
+                blocking(call.shared(), move || Ok((next_batch(&mut rows)?, rows))).await?;
             if batch.is_empty() {
                 break;
             }
             let how = IngestOptions { precedence, not_after: None };
-            let result = call.service().ingest(batch, how, &step_options(call)).await;
-            result.and_then(Ingested::or_refuse).map_err(|error| failure(error, has_written))?;
-            (rows, has_written) = (rest, true);
+            write_batch(call, batch.into(), how, has_written).await?;
         }
     }
     Ok(())
 }
 
-fn failure(error: ServiceError, has_written: bool) -> Failure {
+/// Waits out a pause for compactions. A client would start again from its first row, which adds to their
+/// work, and would run out of attempts.
+async fn write_batch(
+    call: &Call,
+    mut rows: Arc<[IngestRow]>,
+    how: IngestOptions,
+    has_written: &mut bool,
+) -> Result<()> {
+    let env = call.shared().env();
+    let give_up = env.now().after(call.shared().import.staging.lifetime);
+    loop {
+        let options = step_options(call);
+        let (written, outcome) = call.service().ingest_counted(rows.clone(), how, &options).await;
+        *has_written |= !written.is_empty();
+        match outcome.and_then(Ingested::or_refuse) {
+            Err(error) if error.is_bulk_pause() && env.now() < give_up => {}
+            outcome => return outcome,
+        }
+        let mut is_left = vec![true; rows.len()];
+        written.into_iter().for_each(|run| is_left[run].fill(false));
+        rows = rows.iter().zip(is_left).filter(|(_, it)| *it).map(|(row, _)| row.clone()).collect();
+    }
+}
+
+/// Chooses the reply by whether another attempt can succeed. Ingesting a row twice does no harm.
+fn failure(mut error: ServiceError, has_written: bool) -> Failure {
+    if has_written {
+        error.detail = format!("only some rows were ingested: {}", error.detail);
+    }
     match (error.code, error.code.class()) {
-        _ if has_written => Failure::Unknown(format!("only some rows were ingested: {error}")),
-        (Code::DiskFull, _) => error.into(),
+        (Code::DiskFull | Code::RegionNotFound, _) => error.into(),
+        (Code::ServerBusy, _) if !has_written => error.into(),
+        (Code::Corruption, _) => upload_again(&error.to_string()),
+        (_, Class::BadInput) => refuse(error.to_string()),
         // The files are still good after a lock or an election.
-        (_, Class::Retry | Class::Conflict) => {
+        (_, Class::Retry | Class::Conflict) if !has_written => {
             ServiceError::new(Code::ServerBusy, error.to_string()).into()
         }
-        (_, Class::BadInput | Class::Unknown | Class::Fatal) => error.into(),
+        (_, Class::Retry | Class::Conflict | Class::Unknown | Class::Fatal) => {
+            Failure::Unknown(error.to_string())
+        }
     }
 }

@@ -14,11 +14,13 @@
 //! | `staging` | the files that wait for `Ingest`, and their limits |
 //! | `batches` | how the rows of `Write` are checked and staged |
 //! | `ingest` | makes staged rows visible |
+//! | `refusals` | remembers why an ingestion has failed for good |
 //! | `duplicates` | finds the keys that an import has written twice |
 mod batches;
 mod duplicates;
 mod ingest;
 mod receive;
+mod refusals;
 mod staging;
 
 pub(crate) use staging::{Content, StagedFile, Upload};
@@ -39,7 +41,7 @@ use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_actors::runtime::env::{Priority, Worker};
 use troupe_types::ingest::IngestRow;
-use troupe_types::{Code, Moment};
+use troupe_types::{Class, Code, Moment};
 
 const THREADS: usize = 4;
 /// Each holds one batch of rows in memory. Further ones wait in order of arrival.
@@ -55,6 +57,7 @@ pub(crate) type Rows = Box<dyn Iterator<Item = Result<IngestRow, ServiceError>> 
 pub(crate) struct ImportState {
     staging: Arc<staging::Staging>,
     ingestions: Semaphore,
+    refusals: refusals::Refusals,
     worker: OnceLock<Arc<dyn Worker>>,
     import_mode_until: Mutex<Moment>,
     suspended_until: Mutex<Moment>,
@@ -65,6 +68,7 @@ impl ImportState {
         Self {
             staging: staging::Staging::new(config).into(),
             ingestions: Semaphore::new(MAX_INGESTIONS),
+            refusals: refusals::Refusals::default(),
             worker: OnceLock::new(),
             import_mode_until: Mutex::default(),
             suspended_until: Mutex::default(),
@@ -115,6 +119,8 @@ fn status_of(error: ServiceError) -> Status {
         // TiDB matches this text.
         Code::DiskFull => Status::unknown(format!("DiskSpaceNotEnough: {error}")),
         Code::TooLarge => Status::invalid_argument(error.to_string()),
+        // An upload has no effect, and TiDB does not retry `INTERNAL`.
+        code if code.class() == Class::Fatal => Status::aborted(error.to_string()),
         _ => error.into(),
     }
 }

@@ -9,6 +9,7 @@ use crate::tikv::check_api;
 use crate::view::{Space, View};
 use prost::Message;
 use tonic::Status;
+use troupe_actors::client::kv_service::CallOptions;
 
 fn out_of_order() -> Status {
     Status::invalid_argument("the first message must have `meta`, and all others must have data")
@@ -18,13 +19,15 @@ async fn begin(
     exchange: &mut Exchange,
     meta: &SstMeta,
     space: Space,
-) -> Result<(Upload, View), Status> {
+) -> Result<(Upload, View, CallOptions), Status> {
     let call = exchange.client.begin(None)?;
     check_api(&call, &Context { api_version: meta.api_version, ..Default::default() }, space)?;
     let upload = Upload::begin(&call, meta, space).await.map_err(status_of)?;
     // A stream may pause, as TiDB's does for its own rate limit and for the slowest replica.
     exchange.start_stream();
-    Ok((upload, call.view()))
+    // With the call's own memory, the stream would count as a request in flight.
+    let options = CallOptions { memory: exchange.client.charge(0), ..call.options.clone() };
+    Ok((upload, call.view(), options))
 }
 
 async fn next<M: Message + Default>(
@@ -53,13 +56,18 @@ pub(super) async fn rows(exchange: &mut Exchange, space: Space) -> Result<(), St
     let Some(write_request::Chunk::Meta(meta)) = first else { return Err(out_of_order()) };
     let cf_name = if space == Space::Txn { "write" } else { "default" }.to_owned();
     let mut meta = SstMeta { cf_name, total_kvs: 0, total_bytes: 0, ..meta };
-    let (mut upload, view) = begin(exchange, &meta, space).await?;
+    let (mut upload, view, options) = begin(exchange, &meta, space).await?;
     while let Some((WriteRequest { chunk }, _memory)) = next(exchange).await? {
         let Some(write_request::Chunk::Batch(batch)) = chunk else { return Err(out_of_order()) };
         meta.total_kvs += batch.pairs.len() as u64;
         meta.total_bytes +=
             batch.pairs.iter().map(|it| (it.key.len() + it.value.len()) as u64).sum::<u64>();
         if upload.is_wanted() {
+            // TiDB 8.5 gives up at once only if a row is refused here, and not at its ingestion.
+            for row in batches::largest(&batch, view) {
+                let service = &exchange.client.shared.parts.service;
+                service.check_ingest(&[row], &options).map_err(status_of)?;
+            }
             upload.append(&batches::encode(&batch, space)?).await.map_err(status_of)?;
         }
     }
@@ -74,7 +82,7 @@ pub(super) async fn rows(exchange: &mut Exchange, space: Space) -> Result<(), St
 pub(super) async fn table(exchange: &mut Exchange) -> Result<(), Status> {
     let first = exchange.request::<UploadRequest>().await?.0.chunk;
     let Some(upload_request::Chunk::Meta(meta)) = first else { return Err(out_of_order()) };
-    let (mut upload, view) = begin(exchange, &meta, Space::Txn).await?;
+    let (mut upload, view, _) = begin(exchange, &meta, Space::Txn).await?;
     let content = Content::Table(Download::uploaded(&meta, view)?);
     let (mut length, mut crc) = (0, flate2::Crc::new());
     while let Some((UploadRequest { chunk }, _memory)) = next(exchange).await? {

@@ -114,8 +114,14 @@ async fn restore(
             if request.ssts.is_empty() { "" } else { "Batch" }
         );
         for node in wire.world.ids() {
-            let response: DownloadResponse = wire.call(node, &path, &request).await.unwrap();
-            response.error.map_or(Ok(()), |it| Err(it.message))?;
+            let response = wire.call::<DownloadResponse>(node, &path, &request).await;
+            let response = response.map_err(|refusal| {
+                let is_final = refusal.code() == Code::PermissionDenied
+                    || (refusal.code() == Code::NotFound && refusal.message().contains("io"));
+                assert!(is_final, "BR would retry {refusal}");
+                refusal.message().to_owned()
+            })?;
+            assert_eq!(response.error, None, "BR would retry this");
             ssts.extend((!response.is_empty).then(|| (request.name.clone(), meta.clone())));
         }
     }
@@ -157,6 +163,19 @@ fn an_encrypted_backup_and_its_increment_are_restored_under_another_prefix() {
             files.iter().map(|it| (it.name.clone(), download(&second, it).sst.unwrap())).collect();
         restore(wire, [DownloadRequest { ssts, ..download(&second, &files[0]) }]).await.unwrap();
         assert_eq!(sizes(wire, "t2a t2b t2c t2d").await, [None, Some(255), Some(256), Some(9000)]);
+    });
+}
+
+#[test]
+fn a_folder_may_have_any_printable_name() {
+    with_br(TikvApi::V1Txn, async |wire| {
+        wire.store(&[row("t1a")], 1, None).await;
+        let folder = wire.config.jobs_directory().join("a+b @c/100%2F#1?x=y/.größe");
+        let backup = BackupRequest { storage_backend: local(&folder), ..full(wire).await };
+        let files = back_up(wire, &backup).await;
+        assert!(folder.join(&files[0].name).is_file());
+        restore(wire, files.iter().map(|it| download(&backup, it))).await.unwrap();
+        assert_eq!(sizes(wire, "t2a").await, [Some(1)]);
     });
 }
 
@@ -289,8 +308,10 @@ fn a_backup_that_cannot_succeed_makes_br_give_up() {
         let to = |path: &Path| BackupRequest { storage_backend: local(path), ..valid.clone() };
         for (request, problem) in [
             (to(other.path()), "jobs.directory"),
-            (to(&files.join("../b")), "a location must be"),
-            (to(&files.join("b".repeat(200))), "a location must be"),
+            // TiDB 8.5 shows only whether it has found this word.
+            (to(&files.join("../b")), "PermissionDenied"),
+            (to(&files.join("b/".repeat(500))), "1024 bytes"),
+            (to(&files.join("a\nb")), "control characters"),
             (to(&files.join("link")), "symbolic link"),
             (BackupRequest { is_raw_kv: true, ..valid.clone() }, "raw keys"),
             (BackupRequest { cluster_id: 8, ..valid.clone() }, "cluster id"),

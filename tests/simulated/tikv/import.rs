@@ -1,8 +1,10 @@
 //! `ImportSST`, and the calls to PD that importers make.
 use super::*;
 use serde_json::json;
+use std::sync::atomic::Ordering::Relaxed;
 use troupe_grpc_api::proto::import_sstpb::write_request::Chunk;
 use troupe_grpc_api::proto::import_sstpb::*;
+use troupe_grpc_api::proto::kvrpcpb::PrewriteRequest;
 use troupe_grpc_api::proto::{errorpb, pdpb};
 use troupe_tests::sim::node::Plan;
 use troupe_types::key::PREFIX_LEN;
@@ -141,6 +143,8 @@ fn one_bad_file_keeps_all_files_of_a_request_out() {
             files.extend(importer.write(vec![bad]).await.unwrap());
             let refusal = importer.refusal(&files).await;
             assert!(refusal.contains(expected), "{refusal}");
+            // TiDB repeats the call, and reports only the last error.
+            assert_eq!(importer.refusal(&files).await, refusal);
             assert!(importer.refusal(&files[..1]).await.contains("not staged"));
         }
         let untimed = importer.write(vec![batch(0, [row(0)], "v")]).await;
@@ -151,6 +155,62 @@ fn one_bad_file_keeps_all_files_of_a_request_out() {
         stale.context.region_epoch.as_mut().unwrap().version -= 1;
         assert!(stale.ingest(&files).await.unwrap().unwrap().epoch_not_match.is_some());
         assert_eq!((importer.value(row(0)).await, importer.value(row(1)).await), (None, None));
+    });
+}
+
+#[test]
+fn a_row_that_is_too_large_is_refused_at_its_upload() {
+    with_wire(async |wire| {
+        let (importer, ts) = (Importer::at(wire, &row(0)).await, wire.now().await);
+        let keys = [row(0), row(1).repeat(2000).into(), row(2)];
+        let refusal = importer.write(vec![batch(ts, keys, "v")]).await.unwrap_err();
+        assert_eq!(refusal.code(), Code::InvalidArgument);
+        assert!(refusal.message().contains("limits.key"), "{refusal}");
+    });
+}
+
+#[test]
+fn an_interrupted_ingestion_has_a_status_that_br_retries() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let (importer, locked_at) = (Importer::at(wire, &row(0)).await, wire.now().await);
+        let mut files = Vec::new();
+        for number in [0, 1] {
+            let rows = batch(wire.now().await, [row(number)], "imported");
+            files.extend(importer.write(vec![rows]).await.unwrap());
+        }
+        let lock = tikv!(wire, row(1), "KvPrewrite", PrewriteRequest {
+            mutations: vec![kvrpcpb::Mutation { key: row(1), ..Default::default() }],
+            primary_lock: row(1), start_version: locked_at, lock_ttl: 90_000
+        } -> kvrpcpb::PrewriteResponse);
+        assert_eq!(lock, Default::default());
+        let interrupted = importer.ingest(&files).await.unwrap_err();
+        assert_eq!(interrupted.code(), Code::Aborted, "{interrupted}");
+        assert!(interrupted.message().contains("only some rows"), "{interrupted}");
+        assert_eq!(importer.ingest(&files).await.unwrap(), None);
+        assert_eq!(importer.value(row(1)).await.unwrap(), "imported");
+    });
+}
+
+#[test]
+fn an_ingestion_waits_out_a_pause_for_compactions() {
+    with_wire(async |wire| {
+        wire.hold_gc().await;
+        let importer = Importer::at(wire, &row(0)).await;
+        let files = importer.write(vec![batch(wire.now().await, [row(0)], "v")]).await.unwrap();
+        let set_debt = |debt| {
+            for node in wire.world.ids() {
+                wire.world.with_node(node, |it| it.disk.debt.store(debt, Relaxed));
+            }
+        };
+        set_debt(99);
+        let catch_up = async {
+            sleep(wire.config.limits.deadline_max + 10 * SECOND).await;
+            assert_eq!(importer.value(row(0)).await, None);
+            set_debt(0);
+        };
+        assert_eq!(tokio::join!(importer.ingest(&files), catch_up).0.unwrap(), None);
+        assert_eq!(importer.value(row(0)).await.unwrap(), "v");
     });
 }
 
