@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: A real TiDB runs SQL and imports rows beside other clients, and survives the loss of a node
+# title: A real TiDB runs SQL, imports and restores rows beside other clients, and survives the loss of a node
 # nodes: 3
 # regions: 1
 # timeout: 30m
@@ -23,6 +23,11 @@ finds() {
     grep -q 'Selection.*cop\[tikv\]' <<<"$(sql "EXPLAIN $query")" || fail "TiDB does not push down $1"
     returns "$query" "$2"
 }
+
+step "the nodes share a folder for backups"
+export TROUPE__JOBS__DIRECTORY=$TROUPE_SCRATCH/files
+for node in 1 2 3; do kill_node "$node" && restart_node "$node"; done
+wait_ready 60 1 2 3
 
 step "TiDB starts with its default settings"
 put /v1/kv/keys/mine untouched
@@ -65,6 +70,8 @@ for _ in 1 2 3 4; do
 done
 for writer in "${writers[@]}"; do wait "$writer"; done
 returns "SELECT DISTINCT n FROM counts" 20
+
+source "$(dirname "$0")/tidb-regions.sh"
 
 step "$rows rows are imported into four partitions"
 seq "$rows" | awk '{ print $1 "," $1 % 1000 ",name-" $1 }' >"$TROUPE_SCRATCH/people.csv"
@@ -112,8 +119,32 @@ step "SQL and schema changes go on without that node"
 sql "UPDATE counts SET n = n + 1; ALTER TABLE counts ADD COLUMN note TEXT; ADMIN CHECK TABLE counts; ADMIN CHECK TABLE wide"
 returns "SELECT DISTINCT n FROM counts" 21
 
+step "a backup outside jobs.directory is refused, and the nodes log why"
+restart_node "$victim"
+wait_ready 60 "$victim"
+refusal=$(sql "BACKUP TABLE people TO 'local://$TROUPE_SCRATCH/elsewhere'" 2>&1) && fail "the backup succeeded"
+grep -q "permission denied" <<<"$refusal" || fail "$refusal"
+grep -q "must be below the node's jobs.directory" "$TROUPE_SCRATCH"/node-?.log || fail "no node has logged the cause"
+
+step "a restore from a folder with an unusual name survives a crash of a node"
+folder="local://$TROUPE__JOBS__DIRECTORY/größe +1@100%25%23"
+sql "CREATE TABLE noise (id INT PRIMARY KEY, body BLOB); SPLIT TABLE noise BETWEEN (0) AND (32000) REGIONS 8;
+    INSERT INTO noise $numbers SELECT a.i * 120 + b.i, RANDOM_BYTES(900 + b.i) FROM n AS a, n AS b WHERE b.i <= 120" >/dev/null
+digest="SELECT COUNT(*), BIT_XOR(CRC32(body)) FROM noise"
+expected=$(sql "$digest")
+sql "BACKUP TABLE noise TO '$folder'; DROP TABLE noise" >/dev/null
+sql "RESTORE TABLE noise FROM '$folder' RATE_LIMIT = 1 MB/SECOND" >/dev/null &
+restorer=$!
+wait_until 120 "some rows are restored" has_row "SELECT 1 FROM noise LIMIT 1"
+kill_node "$victim"
+restart_node "$victim"
+is_running "$restorer" || fail "the restore had ended before the node died"
+wait "$restorer"
+returns "$digest" "$expected"
+
 step "TiDB's rows stay apart from other keys"
-is_running "$(node_pid 1)" || use_node 2
+wait_ready 60 1
+use_node 1
 get /v1/kv/scan
 expect_json '[.items[].key] | join(",")' mine
 step "done"
