@@ -14,11 +14,11 @@ use_node 2
 log=$TROUPE_SCRATCH/node-2.log audit=$TROUPE_SCRATCH/node-2/audit
 
 step "the gRPC port refuses paths with keys, and records that"
-for path in pd/api/v1/{region/key/canary,'regions/key?key=canary',config/rules/key/canary} v1/kv/keys/canary; do
+for path in pd/api/v1/{region/key/canary,'regions/key?key=canary',config/rules/key/canary} v1/kv/keys/canary canary; do
     BASE=http://$grpc get "/$path" -H 'Authorization: Bearer troupe_unknown'
     expect_status 401
 done
-has_refusals() { get '/v1/audit?kind=refusal' && expect '.items | length == 4'; }
+has_refusals() { get '/v1/audit?kind=refusal' && expect '.items | length == 5'; }
 wait_until 10 "the refusals are listed" has_refusals
 
 step "a collector refuses a trace, and a webhook a row"

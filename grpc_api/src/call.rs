@@ -301,11 +301,7 @@ impl Client {
             },
             credential: self.credential.describe(),
             from: self.remote.address.map(|it| it.ip()),
-            // Beyond its first two parts, a path can hold a key, as `/pd/api/v1/region/key/KEY` does.
-            request: format!(
-                "gRPC {:.64}",
-                String::from_iter(self.uri.path().split_inclusive('/').take(3))
-            ),
+            request: format!("gRPC {}", crate::audit::shown_path(self.uri.path())),
             detail,
             status: None,
             request_id: String::new(),

@@ -12,10 +12,12 @@
 //! | `exchange`, `framing` | one gRPC request: its messages in both directions |
 //! | `connection`, `call` | who the client is, and its limits |
 //! | `admission` | how many connections and requests may be open |
+//! | `audit` | how a request appears in the audit log |
 //! | `shared` | the way from a request to the state of each service |
 //! | `view` | keys and Regions as clients see them |
 //! | `tikv`, `pd`, `etcd`, `import`, `br` | the services |
 mod admission;
+mod audit;
 mod br;
 mod call;
 mod connection;
