@@ -312,7 +312,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::LocationUnavailable => advice(
             "The node cannot use the folder, object store or server that a job names.",
-            "Check the address, and the node's credentials and permissions. A running job keeps retrying.",
+            "Check the address, and the node's credentials and permissions. A running job retries an outage; resume one that the storage has refused.",
         ),
         Code::DataNotReady => advice(
             "No replica within reach is known to be as recent as a stale read requires. Replicas are normally one \
