@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::Moment;
 use troupe_types::pd::{ClusterView, MAX_TIMESTAMPS, NodeInfo, PdReply, PdRequest, StoreState};
+use troupe_types::{Moment, to_millis};
 
 /// Minimum interval between large batches of timestamps, so that they cannot push the oracle ahead of its clock.
 const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
@@ -81,12 +81,15 @@ pub(super) async fn stores(call: &Call) -> Result<Vec<metapb::Store>, Status> {
 
 fn at_callers_port(call: &Call, store: metapb::Store) -> metapb::Store {
     let address = call.client.address_of(&store.address);
-    metapb::Store { status_address: address.clone(), address, ..store }
+    let status_address =
+        if store.status_address.is_empty() { String::new() } else { address.clone() };
+    metapb::Store { status_address, address, ..store }
 }
 
 async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status> {
     let view = cluster(call).await?;
     let nodes = BTreeMap::from_iter(view.nodes.iter().map(|node| (node.id, node)));
+    let silent_after_ms = to_millis(call.shared().parts.config.pd.store_silent_after);
     let stores = view.stores.into_iter().filter_map(|store| {
         let (state, node_state) = match store.info.state {
             StoreState::Up => (metapb::StoreState::Up, metapb::NodeState::Serving),
@@ -97,10 +100,14 @@ async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status>
         // BR skips a Store that has been silent for long, but takes 0 for a live one.
         let now_ms = call.service().cluster_time().get();
         let heard_at_ms = store.silent_ms.map_or(1, |ago| now_ms.saturating_sub(ago));
+        // A restore ends with one call to each Store that has a status address, and fails if that does.
+        let is_gone = call.service().has_hung_up(store.info.node)
+            || store.silent_ms.is_some_and(|ms| ms >= silent_after_ms);
+        let status_address = if is_gone { String::new() } else { address.clone() };
         Some(metapb::Store {
             id: store.info.id.get(),
             address: address.clone(),
-            status_address: address.clone(),
+            status_address,
             state: state.into(),
             node_state: node_state.into(),
             labels: store

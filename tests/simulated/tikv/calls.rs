@@ -213,7 +213,8 @@ fn destroying_a_range_erases_its_history_unless_a_job_needs_it() {
         assert_eq!(wire.values(N1, &keys, None).await.0, [None, None]);
         assert!(wire.values(N1, &keys[..1], Some(before)).await.0[0].is_some());
         let (key, version) = (keys[1].clone(), before.get());
-        let gone = tikv!(wire, key, "KvGet", GetRequest { key: key.clone(), version } -> GetResponse);
+        let gone =
+            tikv!(wire, key, "KvGet", GetRequest { key: key.clone(), version } -> GetResponse);
         assert!(gone.error.is_some_and(|it| it.abort.contains("safe point")));
     });
 }

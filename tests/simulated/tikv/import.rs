@@ -370,6 +370,10 @@ fn an_importer_is_not_sent_to_a_dead_node() {
         let wire = Wire::new(&cluster, TikvApi::V2);
         wire.world.set_isolated(NodeId(2), true);
         sleep(45 * SECOND).await;
+        let all: pdpb::GetAllStoresResponse =
+            wire.call(N1, "/pdpb.PD/GetAllStores", &()).await.unwrap();
+        let silent = all.stores.iter().filter(|it| it.status_address.is_empty());
+        assert_eq!(Vec::from_iter(silent.map(|it| it.id)), [2]);
         let found: pdpb::ScanRegionsResponse =
             wire.call(N1, "/pdpb.PD/ScanRegions", &()).await.unwrap();
         assert!(found.regions.len() > 1);

@@ -48,6 +48,12 @@ impl SharedDirectory {
         presence
     }
 
+    /// Returns whether `node` has been connected to this one, and no longer is.
+    #[must_use]
+    pub fn has_hung_up(&self, node: NodeId) -> bool {
+        self.0.present.lock().0.get(&node).is_some_and(|it| it.strong_count() == 0)
+    }
+
     /// Returns the presence of `node`, if it is connected to this one.
     #[must_use]
     pub fn presence(&self, node: NodeId) -> Option<Presence> {

@@ -36,10 +36,13 @@ fn a_node_keeps_its_latest_address_for_as_long_as_it_is_connected() {
         directory.update(&[entry(2, "a:1", &[2])]);
         directory.load().nodes[&NodeId(2)].grpc_address.clone()
     };
+    assert!(!directory.has_hung_up(NodeId(2)));
     let [_earlier_run, first, second] = ["b:1", "c:1", "c:1"].map(meet);
     drop(second);
     assert_eq!(after_update(), "c:1");
+    assert!(!directory.has_hung_up(NodeId(2)));
     drop(first);
+    assert!(directory.has_hung_up(NodeId(2)));
     assert_eq!(after_update(), "a:1");
 
     let _removed = meet("c:1");

@@ -48,6 +48,12 @@ impl KvService {
         self.client.directory.load().nodes.values().cloned().collect()
     }
 
+    /// Returns whether `node` has closed its connections to this one, as it does at once when it is killed.
+    #[must_use]
+    pub fn has_hung_up(&self, node: NodeId) -> bool {
+        self.client.directory.has_hung_up(node)
+    }
+
     /// Returns the cluster version, as far as this node knows.
     #[must_use]
     pub fn cluster_version(&self) -> ClusterVersion {
