@@ -42,7 +42,8 @@ fn missing(json: &str, field: &str) -> String {
     let message = format!("the document has no field {} for --key; it has {fields}", quoted(field));
     match array_of_objects(json, MAX_DEPTH) {
         Some(path) => format!(
-            "{message}. If the documents are the elements of {}, name that field with --array",
+            "{message}. If the file is one object, and the documents are the elements of {}, name \
+             that field with --array",
             quoted(&path)
         ),
         None => message,

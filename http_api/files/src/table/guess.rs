@@ -10,17 +10,32 @@ use crate::notes::Notes;
 const NO_HEADER: &str = "if the file has no header, name its columns with --columns";
 
 /// Returns the table's first row, given the first `wide` one. A row above that is no title if only its
-/// last few cells are empty.
+/// last few cells are empty, and both look like the rows below them.
 pub(super) fn below_titles(rows: &[Row], wide: usize) -> usize {
-    if names_numbers(&rows[wide], &rows[wide + 1..]) {
+    let (width, below) = (rows[wide].record.width(), &rows[wide + 1..]);
+    let is_row = |at: &usize| {
+        let Row { line, record, .. } = &rows[*at];
+        let is_full = record.cells.len() >= width && record.width() * 2 > width;
+        is_full && line + 1 == rows[at + 1].line && resembles(&rows[*at], below)
+    };
+    if !resembles(&rows[wide], below) {
         return wide;
     }
-    let width = rows[wide].record.width();
-    let is_full = |at: &usize| {
-        let Row { line, record, .. } = &rows[*at];
-        record.cells.len() >= width && record.width() * 2 > width && line + 1 == rows[at + 1].line
+    (0..wide).rev().take_while(is_row).last().unwrap_or(wide)
+}
+
+/// Returns whether each filled cell of `row` is written like some cell below it.
+fn resembles(row: &Row, below: &[Row]) -> bool {
+    let shape = |cell: &str| {
+        let has = |test: fn(char) -> bool| cell.contains(test);
+        let letters = [has(char::is_lowercase), has(char::is_uppercase)];
+        (letters, has(char::is_numeric), has(|it| it == '@'), cell.ends_with(':'))
     };
-    (0..wide).rev().take_while(is_full).last().unwrap_or(wide)
+    let mut filled = row.record.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty());
+    filled.all(|(column, cell)| {
+        let mut others = below.iter().filter_map(|it| it.record.cells.get(column));
+        others.any(|other| shape(other) == shape(cell))
+    })
 }
 
 /// Stops if the row `at` cannot be the header, and otherwise says that it was taken.

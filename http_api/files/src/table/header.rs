@@ -15,7 +15,7 @@ use crate::text::line_ends;
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The header must be among this many rows that are not blank.
 const TITLE_ROWS: usize = 50;
-const SAMPLE_ROWS: usize = 1000;
+pub(super) const SAMPLE_ROWS: usize = 1000;
 
 /// The start of a file.
 #[derive(Clone, Copy)]

@@ -67,7 +67,9 @@ impl Layout {
         };
         let rows = Vec::from_iter(rows.iter().filter(|row| is_data(&row.record)));
         // A program that quotes every cell also writes its gaps as `""`.
-        let quotes_matter = !is_export && sample.rows.iter().any(|row| row.record.has_bare_cell);
+        let quotes_matter = !is_export && rows.iter().any(|row| row.record.has_bare_cell);
+        // A column that has been empty so far may turn out to hold numbers.
+        let is_whole = window.is_all && sample.rows.len() < header::SAMPLE_ROWS;
         let mut columns = Vec::new();
         for (at, name) in names.iter().enumerate() {
             let name = if is_export { unguarded(name) } else { name };
@@ -79,7 +81,7 @@ impl Layout {
             }
             column.is_text |= text.contains(&at);
             column.keeps_empty =
-                (column.keeps_empty || column.is_text) && quotes_matter && at < width;
+                ((column.keeps_empty && is_whole) || column.is_text) && quotes_matter && at < width;
             columns.push(column);
         }
         let decimal = settings.decimal.or(is_export.then_some(Decimal::Point));

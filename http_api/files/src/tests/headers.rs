@@ -53,3 +53,19 @@ fn an_empty_last_cell_does_not_make_a_title() {
         assert_eq!(rows(format!("{title}a,b,c\nx,y,1"), by("@row")), expected, "{title}");
     }
 }
+
+#[test]
+fn a_wide_title_stays_a_title_above_a_table_without_numbers() {
+    for (title, header) in [
+        ("Staff list,,Printed 2024-03-01,", "First,Last,Email,Paid"),
+        ("Contact,,Address,", "first,last,email,paid"),
+        ("Account:,DE12 3456,Private,", "First,Last,Email,Paid"),
+    ] {
+        let table = format!("{header}\nAnn,Lee,ann@example.com,$5.00\nBo,Ek,bo@example.com,$7.50");
+        assert_eq!(
+            rows(format!("{title}\n{table}"), by("@row")),
+            rows(table, by("@row")),
+            "{title}"
+        );
+    }
+}

@@ -208,6 +208,7 @@ fn a_quoted_empty_cell_is_text_unless_it_stands_for_a_gap() {
         ("id,x\n1,\n2,a", r#"{"id":1}"#),
         ("id,x\n1,\"\"\n2,5", r#"{"id":1}"#),
         ("id,\n1,\"\"", r#"{"id":1}"#),
+        ("id,x\n\"1\",\"\"\n\"2\",\"a\"", r#"{"id":1}"#),
         ("\"id\",\"n\",\"x\"\n\"1\",\"\",\"\"\n\"2\",\"5\",\"a\"", r#"{"id":1}"#),
     ] {
         let read = read(file, by("id"));
@@ -215,6 +216,8 @@ fn a_quoted_empty_cell_is_text_unless_it_stands_for_a_gap() {
     }
     assert_eq!(column("x\na\n\"\"\n\nb", by("@row")), ["\"a\"", "\"\"", "\"b\""]);
     assert_eq!(rows("x\na\n\"\"\nb", by("x")).len(), 2);
+    let gaps: String = (1..=1000).map(|id| format!("{id},\"\"\n")).collect();
+    assert_eq!(rows(format!("id,x\n{gaps}1001,5"), by("id"))[0], document("1", r#"{"id":1}"#));
 }
 
 #[test]
