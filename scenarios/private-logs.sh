@@ -21,12 +21,13 @@ done
 has_refusals() { get '/v1/audit?kind=refusal' && expect '.items | length == 5'; }
 wait_until 10 "the refusals are listed" has_refusals
 
-step "a collector refuses a trace, and a webhook a row"
+step "a collector refuses a trace, and a webhook two rows, together and then alone"
 post /v1/feeds "{\"name\":\"echo\",\"to\":\"http://127.0.0.1:$port/\",\"range\":{\"prefix\":\"canary\"}}"
 expect_status 202
-put /v1/kv/keys/canary canary -H 'Kv-Trace: 1'
+post /v1/kv/put '{"items":[{"key":"canary/1","value":"canary"},{"key":"canary/2","value":"canary"}]}' -H 'Kv-Trace: 1'
 wait_until 60 "the collector's refusal is logged" grep -q 'cannot export traces' "$log"
 wait_until 60 "the feed's failure is logged" grep -q 'the job has failed' "$log"
+grep -q 'will send smaller batches' "$log" || fail "the feed has not divided its batch"
 job_is echo '.error | contains("canary")'
 kill "$server"
 

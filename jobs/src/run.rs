@@ -157,15 +157,19 @@ impl Run {
         revoked?;
         self.job.borrow_mut().error = copied.as_ref().err().map(ToString::to_string);
         let job = self.save(if copied.is_ok() { State::Done } else { State::Failed }).await?;
+        // An error can quote keys or a webhook's reply, so only the job's row has its text.
         match copied {
             Ok(()) if job.state == State::Done && self.whole.is_none() => {
                 self.jobs.remove_barrier(&job, &self.jobs.options()).await
             }
             Ok(()) => {}
             Err(error) if self.whole.is_some() => {
-                tracing::warn!(part = job.name, %error, "a part has failed on this node")
+                tracing::warn!(
+                    part = job.name,
+                    code = error.code.as_str(),
+                    "a part has failed on this node"
+                )
             }
-            // The error can quote a webhook's reply, and with it the rows that were sent.
             Err(error) => tracing::error!(
                 job = job.name,
                 code = error.code.as_str(),

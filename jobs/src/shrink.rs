@@ -28,7 +28,12 @@ pub(crate) fn after(mut error: ServiceError, batch: &Batch, task: &Task) -> Resu
     let keeps_commits = matches!(task, Task::Feed { to: Destination::Cluster(_), .. });
     let limit = Limit { bytes: bytes / 2, keeps_commits };
     if limit.cut((batch.changes.clone(), batch.end.position.clone()), batch.has_rows).len() > 1 {
-        tracing::info!(%error, bytes = limit.bytes, "a job will send smaller batches");
+        // The error can quote the rows that were sent.
+        tracing::info!(
+            code = error.code.as_str(),
+            bytes = limit.bytes,
+            "a job will send smaller batches"
+        );
         return Ok(limit);
     }
     if is_refused {
