@@ -4,7 +4,8 @@ import base64
 import json
 import math
 from collections.abc import Sequence
-from decimal import Decimal
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
 from typing import Any
 
 Data = str | bytes
@@ -30,8 +31,10 @@ def loads(text: bytes) -> Any:
 
 def _number(digits: str) -> float:
     number = float(digits)
-    if repr(number) == digits or Decimal(repr(number)) == Decimal(digits):
-        return number
+    # Decimal cannot hold every exponent that JSON can.
+    with suppress(InvalidOperation):
+        if repr(number) == digits or Decimal(repr(number)) == Decimal(digits):
+            return number
     long = LongFloat(number)
     long.digits = digits
     return long
