@@ -11,6 +11,7 @@ use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::schedule::{StoreHealth, StoreScore, StoreTuning};
 use troupe_types::pd::{ClusterView, NodeInfo, StoreInfo, StoreState, StoreStats, StoreView};
 use troupe_types::txn::gc::{GcBarrier, GcPhase, GcRound, GcState};
+use troupe_types::txn::session::TxnId;
 use troupe_types::txn::{LockInfo, LockKind};
 use troupe_types::{ClusterId, NodeId, RegionId, StoreId, Timestamp, UnixMillis};
 
@@ -269,6 +270,21 @@ fn normal_states_are_no_problem() {
             findings.is_empty() && unchecked.is_empty(),
             "{number}: {findings:?} {unchecked:?}"
         );
+    }
+}
+
+#[test]
+fn a_monitor_sees_the_id_of_an_old_transaction_only_if_that_records_its_user() {
+    let mut facts = healthy();
+    facts.lock(70_000);
+    let recorded = TxnId::of_user(7, StoreId(1), ago(60_000), 0);
+    for (id, is_public) in [(recorded, true), (TxnId { nonce: 12_345, ..recorded }, false)] {
+        facts.locks.as_mut().unwrap().holders[0].session = Some(id);
+        let shows = |is_admin| {
+            let shown = serde_json::to_string(&ProblemsOut::new(&Survey::of(&facts), is_admin));
+            shown.unwrap().contains(&crate::json::txn::id::format(&id))
+        };
+        assert_eq!((shows(true), shows(false)), (true, is_public));
     }
 }
 

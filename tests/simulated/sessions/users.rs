@@ -137,18 +137,23 @@ fn an_administrator_can_roll_back_by_the_listed_id_but_not_commit() {
 }
 
 #[test]
-fn an_id_from_before_the_end_of_an_upgrade_suits_old_nodes_and_stays_its_users() {
+fn an_id_from_before_the_end_of_an_upgrade_suits_old_nodes_and_keeps_working() {
     in_cluster(Plan { outdated: vec![N1], ..plan(3_603) }, |cluster| async move {
         let (id, listed) = cluster.half_done("a").await;
         assert_eq!(id.masked_for(ANN), listed, "an old node would pass on another id");
-        cluster.assert_bob_is_refused(N2, listed).await;
+        assert!(
+            !listed.records_user(),
+            "a stranger could compute it, and use it through an old node"
+        );
         cluster.world.crash(N1, 0);
         cluster.world.with_node(N1, |node| node.is_outdated = false);
         cluster.world.start(N1);
         sleep(20 * SECOND).await;
         let (next, next_listed) = cluster.half_done("b").await;
         assert_eq!(next, next_listed, "the upgrade is complete");
-        cluster.assert_bob_is_refused(N1, listed).await;
+        for id in [id, listed] {
+            assert_eq!(cluster.phase_for((BOB, N1), commit(id)).await, Err(Code::TxnNotFound));
+        }
         cluster.phase_for((ANN, N1), commit(id)).await.unwrap();
         assert_eq!(cluster.value(N1, "a").await.as_deref(), Some("1"));
     });

@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
+use troupe_runtime::env::Rng;
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{
@@ -29,8 +30,9 @@ use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::txn::session::{
     SessionError, SessionReply, SessionRequest, SessionResult, SessionState, TxnId, TxnSettings,
 };
+use troupe_types::version::Feature;
 use troupe_types::{
-    Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis, to_millis,
+    Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, Timestamp, UnixMillis, to_millis,
 };
 
 /// Number of finished transactions whose outcomes are kept in memory.
@@ -149,6 +151,7 @@ pub struct TxnSessions {
     memory: Arc<MemoryLimit>,
     /// When this incarnation started. An unknown transaction with a later start never existed.
     since: Moment,
+    nonces: Box<dyn Rng>,
     open: Arc<OpenTxns>,
     ended: EndedLog,
 }
@@ -213,7 +216,7 @@ impl TxnSessions {
             Ok(txn) => txn,
             Err(error) => return reply.send(Err(session_error(error))),
         };
-        let id = TxnId::of_user(wanted.user, self.parts.store, txn.start_ts, self.shard.index);
+        let id = self.new_id(wanted.user, txn.start_ts);
         txn.primary = Some(session_key(&id));
         txn.size_limit = self.parts.options.bytes;
         txn.share = Some(self.memory.share());
@@ -234,6 +237,21 @@ impl TxnSessions {
         };
         let handle = supervise(cx.env(), cx.id(), spec);
         self.open.of(self.shard).insert(id, Open { slot, handle, asked: cx.now() });
+    }
+
+    /// An older gateway checks no user, so while there may be one, an id must be impossible to guess.
+    fn new_id(&mut self, user: u64, start_ts: Timestamp) -> TxnId {
+        let (store, shard) = (self.parts.store, self.shard);
+        if self.parts.service.cluster_version().allows(Feature::TxnUsers) {
+            return TxnId::of_user(user, store, start_ts, shard.index);
+        }
+        loop {
+            let id = TxnId { store, start_ts, nonce: self.nonces.next_u64() };
+            let is_clear = !id.records_user() && !id.masked_for(user).records_user();
+            if is_clear && id.shard() % shard.count == shard.index {
+                return id;
+            }
+        }
     }
 
     fn pass_on(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
@@ -367,10 +385,12 @@ impl ChildSpec for SessionsSpec {
         troupe_runtime::supervision::Policy::default()
     }
 
-    fn build(&mut self, _: Generation) -> Result<TxnSessions, StartFailure> {
+    fn build(&mut self, generation: Generation) -> Result<TxnSessions, StartFailure> {
         let env = self.parts.service.env();
         Ok(TxnSessions {
             since: env.now(),
+            // A nonce must not repeat after a restart.
+            nonces: env.rngs.rng(&format!("{}#{generation}", self.name())),
             parts: self.parts.clone(),
             memory: self.memory.clone(),
             shard: self.shard,

@@ -116,7 +116,10 @@ fn old_locks(holders: &[LockHolder], now: UnixMillis) -> Option<Finding> {
     let oldest = alive.next()?;
     let (owner, next_step) = match &oldest.session {
         Some(session) => (
-            format!("It is the interactive transaction {}.", id::format(session)),
+            match session.records_user() {
+                true => format!("It is the interactive transaction {}.", id::format(session)),
+                false => "It is an interactive transaction.".to_owned(),
+            },
             "Let its client finish, or end it with `troupe txn rollback`.",
         ),
         None => (
@@ -134,6 +137,13 @@ fn old_locks(holders: &[LockHolder], now: UnixMillis) -> Option<Finding> {
         why: format!("{owner} Writes to its keys wait or fail.{others}"),
         next_step: next_step.to_owned(),
         page: Some(format!("transactions?txn={start_ts}")),
+        // Only administrators see this. Such an id would give a monitor the transaction.
+        error: oldest.session.filter(|it| !it.records_user()).map(|session| {
+            format!(
+                "{} began before all nodes were upgraded, so keep its id secret",
+                id::format(&session)
+            )
+        }),
         ..Finding::new(Kind::OldLocks, Warning, title)
     })
 }

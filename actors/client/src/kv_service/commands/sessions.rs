@@ -1,8 +1,8 @@
 //! Commands for interactive transactions, and the check that each is used only by the user who began it.
 //!
-//! An id [records its user](TxnId::belongs_to) and is the same for everyone. Nodes up to 0.3.0 instead
-//! [mask](TxnId::masked_for) an id for each user. So that any node accepts any id during an upgrade, ids
-//! are handed out masked until all nodes are upgraded, and masked ids are always understood.
+//! An id [records its user](TxnId::belongs_to) and is the same for everyone. Nodes up to 0.3.0 instead draw a
+//! secret id, and [mask](TxnId::masked_for) it for each user. All nodes do so until the last is upgraded, and
+//! always understand such ids.
 use super::KvService;
 use crate::{CallOptions, ServiceError};
 use troupe_types::Code;
@@ -39,8 +39,7 @@ impl KvService {
             .forward(request, options)
             .await
             .map_err(|error| options.caller.censor(error))?;
-        let is_masked = !self.client.directory.allows(Feature::TxnUsers);
-        let show = |id: TxnId| if is_masked { id.masked_for(user) } else { id };
+        let show = |id: TxnId| if id.records_user() { id } else { id.masked_for(user) };
         match (&mut reply, given) {
             (SessionReply::State(state), Some(given)) => state.id = given,
             (SessionReply::State(begun), None) => {
@@ -61,26 +60,26 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<TxnId, ServiceError> {
         let user = options.caller.id();
+        if given.belongs_to(user) {
+            return Ok(given);
+        }
         let unmasked = given.masked_for(user);
-        if let Some(own) = [given, unmasked].into_iter().find(|id| id.belongs_to(user)) {
-            return Ok(own);
-        }
-        if self.is_on_old_node(given) {
-            // Lists of old locks show true ids, and only that node can tell which form this one has.
-            let is_true = is_oversight && Box::pin(self.is_known_to_owner(given, options)).await;
-            return Ok(if is_true { given } else { unmasked });
-        }
-        match [given, unmasked].into_iter().find(TxnId::records_user) {
+        let recorded = [given, unmasked].into_iter().find(TxnId::records_user);
+        match recorded.filter(|_| !self.is_on_old_node(given)) {
             Some(theirs) if is_oversight => Ok(theirs),
             Some(_) => {
                 Err(ServiceError::new(Code::TxnNotFound, "the transaction belongs to another user"))
             }
-            // It ended when its node was upgraded, but its record may still say how.
+            // Lists of old locks show true ids, and only the owner can tell which form this one has.
+            None if is_oversight && user != 0 => {
+                let is_true = Box::pin(self.is_known_to_owner(given, options)).await;
+                Ok(if is_true { given } else { unmasked })
+            }
             None => Ok(unmasked),
         }
     }
 
-    /// Returns whether the transaction's node hands out ids that record no user.
+    /// Returns whether the transaction's node draws ids without care, so that one may seem to record a user.
     fn is_on_old_node(&self, id: TxnId) -> bool {
         let directory = &self.client.directory;
         !directory.allows(Feature::TxnUsers)

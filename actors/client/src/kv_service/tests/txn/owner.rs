@@ -3,15 +3,14 @@ use super::session_client::{SessionClient, meanwhile};
 use super::world::{all_settings, run_until_idle, values};
 use super::*;
 use crate::txn_session::{self, SessionOptions, SessionsParts};
-use std::sync::atomic::{AtomicBool, Ordering};
-use troupe_runtime::env::Clock;
+use troupe_runtime::env::{Rng, Rngs};
 use troupe_runtime::registry::ActorId;
 use troupe_transport::node::SessionService;
-use troupe_types::pd::clock::TimestampShift;
+use troupe_types::UnixMillis;
+use troupe_types::raw_value::value_hash;
 use troupe_types::txn::session::{
     SessionPhase, SessionReply, SessionRequest, TxnId, TxnMode, TxnSettings,
 };
-use troupe_types::{Moment, UnixMillis};
 
 /// Returns one request of each kind for transaction `id`.
 fn requests(id: TxnId) -> Vec<SessionRequest> {
@@ -146,24 +145,27 @@ async fn a_node_unaware_of_a_new_store_does_not_abort_its_transactions() {
     talk.commit().await.unwrap();
 }
 
-/// Once armed, crashes the next to ask for its shift. `TxnSessions` does for an unknown transaction.
-struct BreakingClock {
-    real: Arc<dyn Clock>,
-    is_armed: AtomicBool,
+/// Crashes the `TxnSessions` actor when it draws its second random number.
+struct BreaksAtSecond;
+
+struct Draws {
+    breaks: bool,
+    seed: u64,
+    drawn: u64,
 }
 
-impl Clock for BreakingClock {
-    fn now(&self) -> Moment {
-        self.real.now()
+impl Rngs for BreaksAtSecond {
+    fn rng(&self, purpose: &str) -> Box<dyn Rng> {
+        let seed = value_hash(purpose.as_bytes());
+        Box::new(Draws { breaks: purpose.starts_with("txn_sessions"), seed, drawn: 0 })
     }
+}
 
-    fn unix(&self) -> UnixMillis {
-        self.real.unix()
-    }
-
-    fn shift(&self) -> TimestampShift {
-        assert!(!self.is_armed.swap(false, Ordering::Relaxed), "planted: a broken clock");
-        self.real.shift()
+impl Rng for Draws {
+    fn next_u64(&mut self) -> u64 {
+        self.drawn += 1;
+        assert!(!self.breaks || self.drawn < 2, "planted: a second number");
+        self.seed ^ self.drawn
     }
 }
 
@@ -172,9 +174,7 @@ impl Clock for BreakingClock {
 #[actix::test]
 async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let world = World::new();
-    let env = real_env(CellOptions::default(), 100);
-    let clock = Arc::new(BreakingClock { real: env.clock.clone(), is_armed: false.into() });
-    let env = env.with(|it| it.clock = clock.clone());
+    let env = real_env(CellOptions::default(), 100).with(|it| it.rngs = Arc::new(BreaksAtSecond));
     let service = world.service_in(env.clone());
     let limits =
         SessionOptions { open: 9, idle: Duration::MAX, bytes: 1 << 20, open_bytes: 1 << 20 };
@@ -190,9 +190,7 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let open = || env.registry.list(usize::MAX).iter().filter(|entry| entry.kind == "txn").count();
     assert_eq!(open(), 1);
 
-    clock.is_armed.store(true, Ordering::Relaxed);
-    let unknown = SessionRequest::Status { id: TxnId { nonce: 0, ..state.id } };
-    let crashed = sessions.serve(unknown, deadline).await;
+    let crashed = sessions.serve(begin.clone(), deadline).await;
     assert!(crashed.is_err(), "{crashed:?}");
     world::run_until_idle().await;
     assert_eq!(open(), 0, "the transaction's actor is still running");
@@ -203,7 +201,7 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
 
     let begun = sessions.serve(begin, deadline).await.unwrap().unwrap();
     let SessionReply::State(next) = begun else { panic!("{begun:?}") };
-    assert_ne!(next.id, state.id);
+    assert_ne!(next.id.nonce, state.id.nonce, "an earlier user knows this nonce");
 }
 
 /// Regression: another node saw a pessimistic lock on the primary and then rolled it back, although
