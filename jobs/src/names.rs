@@ -76,6 +76,10 @@ impl std::fmt::Display for Bucket {
     }
 }
 
+fn has_password(after_scheme: &str) -> bool {
+    after_scheme.contains('@') && after_scheme.split('/').next().is_some_and(|it| it.contains(':'))
+}
+
 /// Returns the folder of a job's `location`, and its bucket unless it is below `jobs.directory`.
 pub(crate) fn parse(location: &str) -> Result<(Option<Bucket>, Path)> {
     const FORMS: &str = "be a relative path such as `daily/monday`, which is below the node's jobs.directory, or s3://, gs:// or az:// followed by a bucket and a path";
@@ -90,6 +94,10 @@ pub(crate) fn parse(location: &str) -> Result<(Option<Bucket>, Path)> {
         // Other tools take keys in this form, and they must not end up in the name of a folder.
         Some((_, rest)) if rest.split_once('?').is_some_and(|(_, query)| query.contains('=')) => {
             return refuse("have no options; set them in the environment of each node");
+        }
+        // A secret can contain `/`, so that its start looks like a bucket.
+        Some((_, rest)) if has_password(rest) => {
+            return refuse("have no credentials; set them in the environment of each node");
         }
         Some((scheme, rest)) => {
             let providers = [Provider::S3, Provider::Google, Provider::Azure];

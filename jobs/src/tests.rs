@@ -77,6 +77,7 @@ fn a_location_cannot_leave_its_directory() {
         "file:///etc",
         "http://host/a",
         "s3://user@bucket",
+        "s3://key:sec/ret@bucket/a",
         "s3://../a",
         "s3://bucket/a?secret-access-key=x",
         "~/a",

@@ -230,7 +230,7 @@ async fn sources(
     let name = format!("{}{}", request.name.trim_end_matches(&family.suffix()), other.suffix());
     let sibling =
         Object::open(shared, &request.storage_backend.clone().unwrap_or_default(), &name).await?;
-    match (family, sibling.size().await?) {
+    match (family, sibling.size(async |time| shared.env().spawner.sleep(time).await).await?) {
         (Family::Default, None) => Err(raw_unsupported()),
         (Family::Default, Some(_)) => Ok(Vec::new()),
         (Family::Write, None) => Ok(vec![named]),
@@ -255,7 +255,8 @@ async fn copy(
     upload: &mut Upload,
 ) -> Result<()> {
     let mut decrypt = cipher::new(encryption, &meta.cipher_iv)?;
-    let size = object.size().await?.ok_or_else(|| {
+    let sleep = async |time| shared.env().spawner.sleep(time).await;
+    let size = object.size(sleep).await?.ok_or_else(|| {
         object.invalid("the file is missing, and every node must see all files of a backup")
     })?;
     if meta.length != 0 && meta.length != size {
@@ -265,7 +266,7 @@ async fn copy(
     for start in (0..size).step_by(CHUNK_BYTES as usize) {
         let end = size.min(start + CHUNK_BYTES);
         pace(shared, end - start).await;
-        let mut chunk = Vec::from(object.read(start..end).await?);
+        let mut chunk = Vec::from(object.read(start..end, sleep).await?);
         let work = move || {
             decrypt(&mut chunk);
             Ok((decrypt, chunk))

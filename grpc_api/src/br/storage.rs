@@ -111,23 +111,48 @@ impl Object {
     }
 
     /// Returns `None` if the file does not exist.
-    pub(super) async fn size(&self) -> Result<Option<u64>> {
-        let (store, path) = (self.client.store.clone(), self.path.clone());
-        let head = async move {
-            match store.head(&path).await {
-                Err(Error::NotFound { .. }) => Ok(None),
-                found => found.map(|it| Some(it.size)),
-            }
+    pub(super) async fn size(&self, sleep: impl AsyncFn(Duration)) -> Result<Option<u64>> {
+        let head = || {
+            let (store, path) = (self.client.store.clone(), self.path.clone());
+            self.run(async move {
+                match store.head(&path).await {
+                    Err(Error::NotFound { .. }) => Ok(None),
+                    found => found.map(|it| Some(it.size)),
+                }
+            })
         };
-        self.run(head).await
+        confirm_refusal(head, sleep).await
     }
 
-    pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes> {
-        let (store, path) = (self.client.store.clone(), self.path.clone());
-        self.run(async move { store.get_range(&path, range).await }).await
+    pub(super) async fn read(
+        &self,
+        range: Range<u64>,
+        sleep: impl AsyncFn(Duration),
+    ) -> Result<Bytes> {
+        let get = || {
+            let (store, path, range) =
+                (self.client.store.clone(), self.path.clone(), range.clone());
+            self.run(async move { store.get_range(&path, range).await })
+        };
+        confirm_refusal(get, sleep).await
     }
 
     pub(super) fn invalid(&self, problem: &str) -> ServiceError {
         ServiceError::new(Code::BackupInvalid, format!("{problem}: {}", self.path))
     }
+}
+
+/// Repeats a read that is refused, because a refusal ends the whole restore. It may pass: a server may be
+/// restarting, and a reply to `HEAD` has no body that could say so. BR repeats after all other errors.
+async fn confirm_refusal<T, F: Future<Output = Result<T>>>(
+    read: impl Fn() -> F,
+    sleep: impl AsyncFn(Duration),
+) -> Result<T> {
+    for seconds in &UPLOAD_PAUSES[..PAUSES_AT_FIRST] {
+        match read().await {
+            Err(error) if is_refusal(&error) => sleep(Duration::from_secs(*seconds)).await,
+            result => return result,
+        }
+    }
+    read().await
 }

@@ -153,6 +153,17 @@ async fn an_upload_waits_out_an_outage_but_not_a_refusal() {
     assert_eq!(upload(&object).await, (Ok(()), 300));
 }
 
+#[tokio::test]
+async fn a_download_gives_up_only_on_a_refusal_that_lasts() {
+    let object = object_answering([&[400, 403, 404][..], &[403; 4], &[403, 503]].concat()).await;
+    let paused = Cell::new(0);
+    let sleep = async |time: Duration| paused.set(paused.get() + time.as_secs());
+    assert_eq!((object.size(sleep).await, paused.take()), (Ok(None), 5));
+    let refused = object.read(0..1, sleep).await.unwrap_err();
+    assert!(download_error(&refused).is_err() && paused.take() == 20);
+    assert!(download_error(&object.read(0..1, sleep).await.unwrap_err()).is_ok());
+}
+
 #[test]
 fn a_final_error_has_no_words_that_br_retries_for_ever() {
     for phrase in [
