@@ -389,6 +389,12 @@ fn each_attached_task_gets_its_own_answer() {
         assert_eq!(locked.locked.unwrap().key, row_key(9));
         assert!(lost.region_error.unwrap().region_not_found.is_some());
         assert_eq!(handles_in(&Response { data: served.data, ..Default::default() }), [4, 5]);
+
+        let (leader, context) = wire.route(&row_key(0)).await;
+        let context = context.map(|it| kvrpcpb::Context { resolved_locks: vec![1; 20_000], ..it });
+        let costly = Request { context, start_ts: wire.now().await, ..request };
+        let alone: Response = wire.call(leader, "/tikvpb.Tikv/Coprocessor", &costly).await.unwrap();
+        assert_eq!((handles_in(&alone), alone.batch_responses.len()), (vec![0, 1], 0));
     });
 }
 

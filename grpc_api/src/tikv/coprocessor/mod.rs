@@ -16,6 +16,7 @@ mod work;
 
 use super::context::RegionCall;
 use super::failure::Failure;
+use super::read::MAX_KNOWN_TRANSACTIONS;
 use super::run;
 use crate::exchange::Exchange;
 use crate::proto::coprocessor::{Request, Response, StoreBatchTask, StoreBatchTaskResponse};
@@ -84,7 +85,9 @@ pub(super) async fn unary(
     mut request: Request,
 ) -> Result<Response, ServiceError> {
     let tasks = std::mem::take(&mut request.tasks);
-    if tasks.is_empty() {
+    // Each task would copy and sort such lists again. TiDB sends the tasks that get no answer by themselves.
+    let known = call.context.resolved_locks.len().max(call.context.committed_locks.len());
+    if tasks.is_empty() || known > MAX_KNOWN_TRANSACTIONS {
         return one_region(call, request).await;
     }
     // The response to a task cannot say where a page has ended, or that it is cached.
