@@ -18,6 +18,7 @@ from troupe import (
     Row,
     TimedOut,
 )
+from troupe.encoding import loads
 
 
 class Calls(unittest.TestCase):
@@ -119,9 +120,7 @@ class Calls(unittest.TestCase):
         merged = self.db.transact(lambda txn: txn.patch(self.key + "0", {"total": total, 1: (True, None)}))
         self.assertEqual(merged.value, b'{"total":12345678901234586.99,"1":[true,null]}')
         self.assertRaises(ValueError, self.db.patch, self.key + "0", {"total": Decimal("NaN")})
-        self.db.put(self.key + "huge", "1e99999999999999999999")
-        [row] = self.db.query({"from": {"prefix": self.key + "huge"}, "select": ["json"]})
-        self.assertEqual(row["json"], float("inf"))
+        self.assertEqual(loads(b"1e99999999999999999999"), float("inf"))
 
     def test_a_token_needs_tls_unless_every_node_is_on_loopback(self) -> None:
         # Creating a client opens no connection.
