@@ -2,7 +2,7 @@
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
 use crate::ranges::{RIGHT, boundary};
 use crate::transactions::{key, prewrite};
-use troupe_actors::client::kv_service::{Loss, ServiceError};
+use troupe_actors::client::kv_service::{Loss, ServiceError, WatchOptions};
 use troupe_storage::raft_log::RaftLog;
 use troupe_tests::sim::checkers::linear;
 use troupe_tests::sim::clients::Clients;
@@ -10,6 +10,8 @@ use troupe_tests::sim::filters::{Held, Verdict};
 use troupe_tests::sim::net::CallVerdict;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
+use troupe_types::changes::ChangeId;
+use troupe_types::pd::drops::{DropReply, DropRequest};
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
@@ -273,7 +275,22 @@ fn a_snapshot_from_before_a_range_was_given_up_fails_instead_of_finding_it_empty
         assert_eq!(read(key(1), before).await, Ok(None));
         let after = cluster.timestamp().await;
         assert_eq!(read(key(0), after).await, Ok(None));
-        let changes = service.diff(&KeyRange::single(&key(0)), (before, after), &options).await;
-        assert_eq!(changes.unwrap().changes, [], "feeds and backups carry on");
+        let range = KeyRange::single(&key(0));
+        let diff = service.diff(&range, (before, after), &options).await;
+        assert_eq!(diff.unwrap_err().code, Code::SnapshotGone, "a flashback would delete new rows");
+        let from = ChangeId::after(before);
+        let watch = WatchOptions {
+            range: range.clone(),
+            from: Some(from),
+            with_old: false,
+            with_rows: false,
+        };
+        assert_eq!(
+            service.watch(watch, &options).await.err().map(|it| it.code),
+            Some(Code::SnapshotGone)
+        );
+        let within = DropRequest::After { ts: before, within: range };
+        let for_feeds = cluster.insist(PdRequest::Drops(within.into())).await;
+        assert_eq!(for_feeds, PdReply::Drops(DropReply::Ranges(Vec::new())), "they carry on");
     });
 }

@@ -179,10 +179,11 @@ async fn drive(call: &Call, scope: Scope, target: u64) -> Result<AdvanceResponse
         let barrier_id = it.service.strip_prefix(GLOBAL).unwrap_or(&it.service).to_owned();
         GcBarrierInfo { barrier_id, barrier_ts: it.ts.get(), ttl_seconds: i64::MAX }
     });
+    let own = barriers(call, &state, &scope.prefix()).into_iter();
     let blocker = for_all
-        .chain(barriers(call, &state, &scope.prefix()))
+        .chain(own.filter(|it| !it.barrier_id.starts_with(GcBarrier::JOB_PREFIX)))
         .chain(running)
-        .filter(|it| it.barrier_ts < target && !it.barrier_id.starts_with(GcBarrier::JOB_PREFIX))
+        .filter(|it| it.barrier_ts < target)
         .min_by_key(|it| it.barrier_ts);
     let old_safe_point = scope.safe_point(&state);
     let new_safe_point = blocker.as_ref().map_or(target, |it| it.barrier_ts).max(old_safe_point);

@@ -103,8 +103,8 @@ impl Serving {
         if self.state.drops.len() <= MAX_MARKS {
             return;
         }
-        let mut ended =
-            Vec::from_iter(self.state.drops.values().filter(|it| it.until.physical_ms() <= now_ms));
+        let may_merge = |it: &&DropMark| it.until.physical_ms() <= now_ms && !it.is_given_up();
+        let mut ended = Vec::from_iter(self.state.drops.values().filter(may_merge));
         ended.sort_by(|a, b| a.range.cmp(&b.range));
         let Some([first, second]) = ended.windows(2).max_by_key(|it| closeness(it[0], it[1]))
         else {

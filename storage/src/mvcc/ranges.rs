@@ -94,6 +94,11 @@ impl RangeReader {
         Self { ranges: ranges.into(), reverse, keys_only, ..Self::default() }
     }
 
+    /// Returns what is left to read, in scan order.
+    pub fn left(&self) -> impl Iterator<Item = &KeyRange> {
+        self.ranges.iter()
+    }
+
     /// Returns the rows of the batch in scan order, without the first `skipped`.
     pub fn rows(
         &self,

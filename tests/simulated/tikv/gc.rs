@@ -309,3 +309,27 @@ fn an_operators_barrier_blocks_the_driver_on_every_port() {
         }
     });
 }
+
+#[test]
+fn a_scan_from_before_a_drop_fails_once_it_reaches_the_dropped_keys() {
+    use troupe_grpc_api::proto::kvrpcpb::{ScanRequest, ScanResponse, UnsafeDestroyRangeRequest};
+    with_history(async |wire, _| {
+        let name = |last: &[u8]| Bytes::from([&key(0)[..], last].concat());
+        let (first, keys) = (name(b""), [b"a", b"m", b"z"].map(|it| name(it)));
+        wire.store(&keys, 1, None).await;
+        let version = wire.now().await;
+        tikv!(wire, first, "UnsafeDestroyRange", UnsafeDestroyRangeRequest { start_key: name(b"m"), end_key: name(b"n") } -> ());
+        for (reverse, start_key, end_key) in
+            [(false, &first, &name(b"~")), (true, &name(b"~"), &first)]
+        {
+            for limit in [1, 2, 9] {
+                let (start_key, end_key) = (start_key.clone(), end_key.clone());
+                let page = tikv!(wire, first, "KvScan", ScanRequest { start_key, end_key, limit, reverse, version } -> ScanResponse);
+                let [pair] = &page.pairs[..] else { panic!("{reverse} {limit}: {page:?}") };
+                let is_gone =
+                    pair.error.as_ref().is_some_and(|it| it.abort.contains("SNAPSHOT_GONE"));
+                assert_eq!(is_gone, limit > 1, "{reverse} {limit}: {page:?}");
+            }
+        }
+    });
+}

@@ -1,7 +1,8 @@
 //! PD's record of dropped ranges. A drop leaves no trace in its Regions, so readers of changes ask PD
 //! whether they have missed one, and Stores ask which reads to reject.
 use crate::key::{COORDINATOR_KEYSPACE, txn_key};
-use crate::{KeyRange, Timestamp};
+use crate::txn::TxnError;
+use crate::{KeyRange, RangeSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Returns the transactional keys that may be dropped: all but the cluster's own.
@@ -31,6 +32,22 @@ impl DropMark {
     #[must_use]
     pub fn is_given_up(&self) -> bool {
         self.until == self.id
+    }
+}
+
+/// Keys whose rows a read lacks, because they were dropped after its timestamp.
+#[derive(Clone, Debug)]
+pub struct DroppedKeys {
+    pub keys: RangeSet,
+    /// The time of the latest of those drops.
+    pub at: Timestamp,
+}
+
+impl DroppedKeys {
+    /// Returns the error for a read of them at `ts`.
+    #[must_use]
+    pub fn refusal(&self, ts: Timestamp) -> TxnError {
+        TxnError::SnapshotGone { ts, safe_point: self.at }
     }
 }
 

@@ -55,6 +55,30 @@ impl History {
         }
     }
 
+    /// Fails with `SNAPSHOT_GONE` if some of `range` has been given up since `ts`. Readers of changes that
+    /// are under way do not ask, so that a feed or a backup outlives the loss.
+    pub(crate) async fn check_not_given_up(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let is_recorded = self.client.directory.allows(Feature::DropTimes);
+        let Some(within) = range.intersect(&droppable()).filter(|_| is_recorded) else {
+            return Ok(());
+        };
+        match self.ask_drops(DropRequest::Marks { within }, options).await? {
+            DropReply::Marks(marks) if marks.iter().any(|it| it.is_given_up() && ts < it.id) => {
+                let detail = format!(
+                    "keys in this range were lost with their history after timestamp {ts}; start again from the current rows, or restore a backup"
+                );
+                Err(ServiceError::new(Code::SnapshotGone, detail))
+            }
+            DropReply::Marks(_) => Ok(()),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
     /// Fails with `SNAPSHOT_GONE` if the changes of `ranges` after `ts` are incomplete.
     pub(crate) async fn check_not_dropped(
         &self,

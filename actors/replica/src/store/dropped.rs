@@ -10,7 +10,6 @@
 //! ```
 //! A range is put in doubt before its rows change, and a read is checked after it has taken its snapshot.
 //! So no read misses a drop, and a drop need not wait for any Store, or find it alive.
-use super::SafePointRefusal;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,14 +17,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use troupe_runtime::env::Env;
 use troupe_transport::node::{PdCaller, SharedDirectory};
-use troupe_types::pd::drops::{DropMark, DropReply, DropRequest, droppable};
+use troupe_types::pd::drops::{DropMark, DropReply, DropRequest, DroppedKeys, droppable};
 use troupe_types::pd::{PdReply, PdRequest};
-use troupe_types::txn::TxnError;
 use troupe_types::version::Feature;
 use troupe_types::{KeyRange, RangeSet, Timestamp};
 
 const PD_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// PD has yet to say whether some of the keys were dropped.
+#[derive(Debug, PartialEq, Eq)]
+pub struct InDoubt;
 
 /// What a Store knows of the drops that have affected it.
 #[derive(Debug, Default)]
@@ -71,24 +73,27 @@ impl DroppedRanges {
         self.change(|state| state.gone = state.gone.split_off(&safe_point));
     }
 
-    /// Returns whether a read at `ts` needs [`Self::admit`]. Cheap.
+    /// Returns whether a read at `ts` needs [`Self::missing`]. Cheap.
     #[must_use]
     pub fn may_affect(&self, ts: Timestamp) -> bool {
         ts.get() < self.intact_from.load(Ordering::SeqCst)
     }
 
-    /// Checks that no drop has taken rows from a read of `ranges` at `ts`.
-    pub fn admit(&self, ts: Timestamp, ranges: &RangeSet) -> Result<(), SafePointRefusal> {
+    /// Returns what drops have taken from a read of `ranges` at `ts`, or `None` if they are intact.
+    pub fn missing(
+        &self,
+        ts: Timestamp,
+        ranges: &RangeSet,
+    ) -> Result<Option<DroppedKeys>, InDoubt> {
         let state = self.state.read();
         let is_read = |set: &RangeSet| !ranges.intersect(set).is_empty();
-        let mut later = state.gone.iter().rev().take_while(|(began, _)| ts < **began);
-        if let Some((&safe_point, _)) = later.find(|(_, set)| is_read(set)) {
-            return Err(SafePointRefusal::Gone(TxnError::SnapshotGone { ts, safe_point }));
-        }
         if state.is_enforced && (is_read(&state.asked) || is_read(&state.unasked)) {
-            return Err(SafePointRefusal::Unknown);
+            return Err(InDoubt);
         }
-        Ok(())
+        let later = state.gone.iter().rev().take_while(|(began, _)| ts < **began);
+        let found = Vec::from_iter(later.filter(|(_, set)| is_read(set)));
+        let keys = RangeSet::new(found.iter().flat_map(|(_, set)| set.iter().cloned()));
+        Ok(found.first().map(|(at, _)| DroppedKeys { keys, at: **at }))
     }
 
     /// Asks PD about every doubt. Never returns.

@@ -1,6 +1,7 @@
 //! Snapshots that a Store lends to a caller on the same node. These types never cross the network.
 use std::sync::Arc;
 use troupe_storage::engine::KvSnapshot;
+use troupe_types::pd::drops::DroppedKeys;
 use troupe_types::request::RegionTarget;
 use troupe_types::txn::{LockInfo, ReadView, TxnError};
 use troupe_types::{KeyRange, LogIndex, RegionError, RegionId, StoreId};
@@ -55,6 +56,11 @@ pub struct LentSnapshot {
 pub trait Lender: Send + Sync {
     /// Must succeed after rows are read and before they are used: garbage collection ignores snapshots.
     fn check(&self) -> Result<(), SnapshotRefusal>;
+
+    /// Returns the keys that the snapshot lacks because of a drop. A read must fail once it reaches one.
+    fn dropped(&self) -> Option<&DroppedKeys> {
+        None
+    }
 
     fn region(&self) -> RegionId;
 

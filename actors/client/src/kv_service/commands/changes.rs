@@ -69,6 +69,9 @@ impl KvService {
                 "a watch cannot start in the future",
             ));
         }
+        if let Some(from) = &watch.from {
+            self.history.check_not_given_up(&watch.range, from.newest_before(), options).await?;
+        }
         Ok(Watch::new(self, watch, now))
     }
 
@@ -133,7 +136,7 @@ impl KvService {
     /// PD must have issued. There may be none.
     ///
     /// # Errors
-    /// `SNAPSHOT_GONE` if `from` is below the safe point, or some of the range has been dropped since.
+    /// `SNAPSHOT_GONE` if `from` is below the safe point, or some of the range has been dropped or given up since.
     pub async fn diff(
         &self,
         range: &KeyRange,
@@ -141,6 +144,7 @@ impl KvService {
         options: &CallOptions,
     ) -> Result<ChangePage, ServiceError> {
         let page = self.diff_ignoring_drops(range, (from, to), options).await?;
+        self.history.check_not_given_up(range, from, options).await?;
         self.history.check_not_dropped(std::slice::from_ref(range), from, options).await?;
         Ok(page)
     }

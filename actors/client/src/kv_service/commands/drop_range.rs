@@ -62,8 +62,6 @@ impl KvService {
         range: &KeyRange,
         options: &CallOptions,
     ) -> Result<WriteOutcome, ServiceError> {
-        // Taken first, so that it precedes every job that the caller has not seen.
-        let id = self.timestamp(options).await?;
         if !self.may_have_rows(range, options).await {
             return Ok(WriteOutcome::default());
         }
@@ -73,9 +71,9 @@ impl KvService {
         let yield_until = self.client.half_time(options).min(self.client.now().after(MAX_YIELD));
         let mut pause = FIRST_PAUSE;
         loop {
-            let (ts, now) = (self.timestamp(options).await?, self.client.now());
+            let (id, now) = (self.timestamp(options).await?, self.client.now());
             let left_ms = (options.deadline.since(now) + LATE_ENTRY).as_millis() as u64;
-            let until = Timestamp::compose(ts.physical_ms() + left_ms, 0);
+            let until = Timestamp::compose(id.physical_ms() + left_ms, 0);
             let mark = DropMark { id, range: range.clone(), until };
             let begin = DropRequest::Begin { mark: mark.clone(), yields: now < yield_until };
             match self.history.ask_drops(begin, options).await? {

@@ -6,11 +6,13 @@ fn part(number: u8) -> KeyRange {
     txn_range(0, &[number], &[number + 1])
 }
 
-fn admit(view: &DroppedRanges, ts: u64, number: u8) -> Result<(), SafePointRefusal> {
-    match view.may_affect(Timestamp(ts)) {
-        true => view.admit(Timestamp(ts), &RangeSet::new([part(number)])),
-        false => Ok(()),
+/// Fails with the time of a drop, or with `None` if the read must wait.
+fn admit(view: &DroppedRanges, ts: u64, number: u8) -> Result<(), Option<u64>> {
+    if !view.may_affect(Timestamp(ts)) {
+        return Ok(());
     }
+    let missing = view.missing(Timestamp(ts), &RangeSet::new([part(number)])).map_err(|_| None)?;
+    missing.map_or(Ok(()), |it| Err(Some(it.at.get())))
 }
 
 /// Part N is dropped at timestamp 10 + N, and part 2 never.
@@ -67,8 +69,7 @@ fn no_read_misses_a_drop_and_all_others_are_served_in_the_end() {
             assert_eq!(admit(&model.view, ts, number), Ok(()), "order {order}");
         }
         if model.vanished[1] {
-            let gone = TxnError::SnapshotGone { ts: Timestamp(10), safe_point: Timestamp(11) };
-            assert_eq!(admit(&model.view, 10, 1), Err(SafePointRefusal::Gone(gone)));
+            assert_eq!(admit(&model.view, 10, 1), Err(Some(11)));
         }
     }
 }
@@ -81,5 +82,5 @@ fn doubts_hold_up_no_read_until_pd_can_answer() {
     view.next_question();
     view.learn(Vec::new());
     view.doubt(&part(0));
-    assert_eq!((admit(&view, 9, 0), admit(&view, 9, 1)), (Err(SafePointRefusal::Unknown), Ok(())));
+    assert_eq!((admit(&view, 9, 0), admit(&view, 9, 1)), (Err(None), Ok(())));
 }

@@ -1,6 +1,7 @@
 //! Rejects reads whose versions are gone, because garbage collection or a drop has removed them.
 use crate::store::{SafePointRefusal, StoreHandle};
 use troupe_types::error::NotReadyReason;
+use troupe_types::pd::drops::DroppedKeys;
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::TxnError;
 use troupe_types::{KeyRange, RangeSet, ReadCommand, ReadReply, RegionError, Timestamp};
@@ -40,42 +41,42 @@ impl StoreHandle {
         rest: Option<&KeyRange>,
     ) -> Verdict {
         match (self.refuse_collected(target, ts)?, suspect) {
-            (None, Some(read)) => self.refuse_dropped(target, ts, || keys_read(*read, rest)),
+            (None, Some(read)) => {
+                let dropped = self.dropped_keys(target, ts, || keys_read(*read, rest))?;
+                Ok(dropped.map(|it| it.refusal(ts)))
+            }
             (collected, _) => Ok(collected),
         }
     }
 
     /// Rejects a read if `ts` is below the safe point.
     pub(super) fn refuse_collected(&self, target: RegionTarget, ts: Timestamp) -> Verdict {
-        verdict(target, self.safe_point.admit(ts, self.env.now()))
+        match self.safe_point.admit(ts, self.env.now()) {
+            Ok(()) => Ok(None),
+            Err(SafePointRefusal::Gone(error)) => Ok(Some(error)),
+            Err(SafePointRefusal::Unknown) => Err(awaits_pd(target)),
+        }
     }
 
-    /// Rejects a read if some of its `keys` have been dropped since `ts`.
-    pub(super) fn refuse_dropped(
+    /// Returns the drops since `ts` that have affected `keys`.
+    pub(super) fn dropped_keys(
         &self,
         target: RegionTarget,
         ts: Timestamp,
         keys: impl FnOnce() -> Vec<KeyRange>,
-    ) -> Verdict {
+    ) -> Result<Option<DroppedKeys>, RegionError> {
         let dropped = &self.apply_shared.dropped;
         if !dropped.may_affect(ts) {
             return Ok(None);
         }
         let space = KeyRange::txn_space();
         let bounded = keys().into_iter().filter_map(|range| range.intersect(&space));
-        verdict(target, dropped.admit(ts, &RangeSet::new(bounded)))
+        dropped.missing(ts, &RangeSet::new(bounded)).map_err(|_| awaits_pd(target))
     }
 }
 
-fn verdict(target: RegionTarget, admitted: Result<(), SafePointRefusal>) -> Verdict {
-    match admitted {
-        Ok(()) => Ok(None),
-        Err(SafePointRefusal::Gone(error)) => Ok(Some(error)),
-        Err(SafePointRefusal::Unknown) => {
-            let (region, why) = (target.region, NotReadyReason::SafePointUnknown);
-            Err(RegionError::NotReady { region, why })
-        }
-    }
+fn awaits_pd(target: RegionTarget) -> RegionError {
+    RegionError::NotReady { region: target.region, why: NotReadyReason::SafePointUnknown }
 }
 
 /// Returns the keys that the reply to `read` depends on.

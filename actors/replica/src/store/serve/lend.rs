@@ -6,6 +6,7 @@ use crate::store::inbox::LocalStores;
 use std::sync::atomic::Ordering;
 use troupe_transport::node::{Freshness, Lender, LentSnapshot, SnapshotRefusal, SnapshotRequest};
 use troupe_types::key::successor;
+use troupe_types::pd::drops::DroppedKeys;
 use troupe_types::request::RegionTarget;
 use troupe_types::txn::{LockInfo, ReadView};
 use troupe_types::{KeyRange, Moment, RegionError, RegionId, StoreId, Timestamp};
@@ -16,6 +17,7 @@ struct Replica {
     handle: PeerHandle,
     target: RegionTarget,
     ts: Timestamp,
+    dropped: Option<DroppedKeys>,
 }
 
 impl Lender for Replica {
@@ -23,6 +25,10 @@ impl Lender for Replica {
         let store = self.stores.get(self.store).ok_or(RegionError::WrongRecipient)?;
         let gone = store.refuse_collected(self.target, self.ts)?;
         gone.map_or(Ok(()), |error| Err(SnapshotRefusal::Timestamp(error.into())))
+    }
+
+    fn dropped(&self) -> Option<&DroppedKeys> {
+        self.dropped.as_ref()
     }
 
     fn region(&self) -> RegionId {
@@ -77,10 +83,8 @@ impl LocalStores {
             },
         };
         super::check_route(&handle, target, |region| region.covers(&range))?;
-        if let Some(error) = store.refuse_dropped(target, ts, || vec![range])? {
-            return Err(SnapshotRefusal::Timestamp(error.into()));
-        }
-        let lender = Replica { stores: self.clone(), store: store.id, handle, target, ts };
+        let dropped = store.dropped_keys(target, ts, || vec![range])?;
+        let lender = Replica { stores: self.clone(), store: store.id, handle, target, ts, dropped };
         lender.check()?;
         Ok(LentSnapshot { data, unwritten_locks, lender: Box::new(lender) })
     }

@@ -18,9 +18,10 @@ use troupe_storage::mvcc::ranges::{Obstacle, RangeReader, ScannedRow, Source};
 use troupe_storage::region_state::apply_state_in;
 use troupe_transport::node::{Freshness, LentSnapshot};
 use troupe_types::access::{Level, Need};
+use troupe_types::pd::drops::DroppedKeys;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, ReadView, TxnError};
-use troupe_types::{Code, KeyRange, RegionId, Timestamp};
+use troupe_types::{Code, KeyRange, RangeSet, RegionId, Timestamp};
 
 /// A [version](OpenScan::version) has this many bits for the applied index, and the others for its term.
 const INDEX_BITS: u32 = 40;
@@ -87,7 +88,14 @@ impl OpenScan {
     #[must_use]
     pub fn start(self, reverse: bool, keys_only: bool) -> LocalScan {
         let reader = RangeReader::new(self.ranges, reverse, keys_only);
-        LocalScan { access: self.access, reader, consumed: 0, obstacle: None }
+        LocalScan {
+            access: self.access,
+            reader,
+            reverse,
+            consumed: 0,
+            obstacle: None,
+            dropped: None,
+        }
     }
 }
 
@@ -95,9 +103,12 @@ impl OpenScan {
 pub struct LocalScan {
     access: Access,
     reader: RangeReader,
+    reverse: bool,
     consumed: usize,
     /// What comes after the batch.
     obstacle: Option<Obstacle>,
+    /// The dropped keys on the scan's way. A scan that ends before them is complete.
+    dropped: Option<DroppedKeys>,
 }
 
 impl LocalScan {
@@ -171,6 +182,12 @@ impl LocalScan {
         else {
             return Ok(Ok(0));
         };
+        if let Some(DroppedKeys { keys, at }) = snapshot.lender.dropped() {
+            let ahead =
+                self.reader.left().flat_map(|it| keys.iter().filter_map(|key| key.intersect(it)));
+            let known = self.dropped.iter().flat_map(|it| it.keys.iter().cloned());
+            self.dropped = Some(DroppedKeys { keys: RangeSet::new(ahead.chain(known)), at: *at });
+        }
         let in_memory = stays_in_memory.then(|| snapshot.data.in_memory()).flatten();
         let source = Source {
             snapshot: in_memory.as_deref().unwrap_or(&*snapshot.data),
@@ -182,12 +199,26 @@ impl LocalScan {
         (self.consumed, self.obstacle) = (0, self.reader.take_obstacle());
         // This comes first, because a value that has been collected looks like corruption.
         snapshot.lender.check()?;
+        if let Some(dropped) = self.dropped.as_ref().filter(|it| self.has_reached(&it.keys)) {
+            return Err(dropped.refusal(context.ts()).into());
+        }
         Ok(read.map(|()| {
             let ends = self.reader.rows(0).next().zip(self.reader.rows(0).next_back());
             let ends = ends.map(|(first, last)| [first.key, last.key]);
             snapshot.lender.record(ends, self.reader.bytes() as u64);
             self.reader.versions()
         }))
+    }
+
+    /// Returns whether the batch is complete only if there are no rows in `keys`.
+    fn has_reached(&self, keys: &RangeSet) -> bool {
+        let last = self.reader.rows(0).next_back().map(|row| row.key);
+        keys.iter().any(|range| match last {
+            _ if self.reader.is_at_end() => true,
+            Some(last) if self.reverse => last < &range.end[..],
+            Some(last) => last >= &range.start[..],
+            None => false,
+        })
     }
 }
 
