@@ -110,5 +110,7 @@ fn may_be_title(header: &Row, below: &[Row]) -> bool {
     let is_set_apart =
         next.line > header.line + 1 && below.first().is_some_and(|it| it.line == next.line + 1);
     next.record.cells != header.record.cells
-        && ((is_set_apart && numbers(next) == 0) || names_numbers(next, below))
+        && ((is_set_apart && numbers(next) == 0)
+            || names_numbers(next, below)
+            || header.record.width() < next.record.width())
 }

@@ -48,6 +48,7 @@ fn an_empty_last_cell_does_not_make_a_title() {
     let read = read("\"Bonaire, Saba\",\"BQ\",\"\"\nAruba,AW,AA\nChad,TD,CD", by("@row"));
     assert_eq!(read.lines, [2, 3]);
     assert!(read.notes.iter().all(|it| !it.contains("skipped")), "{:?}", read.notes);
+    assert!(read.notes.iter().any(|it| it.contains("if it is a title")), "{:?}", read.notes);
     for title in ["Exported by,Ann,\n", "Sales,,\n", "Sales,net,\n\n"] {
         let expected = [document("1", r#"{"a":"x","b":"y","c":1}"#)];
         assert_eq!(rows(format!("{title}a,b,c\nx,y,1"), by("@row")), expected, "{title}");
