@@ -67,7 +67,7 @@ impl Jobs {
         let mut with_definitions = new.range.is_none() && !takeover.is_data_only;
         let planned = async {
             if !new.task.reads_backup() {
-                return self.plan_read(&mut job, new.range.is_some()).await;
+                return self.plan_read(&mut job, new.range.is_some(), options).await;
             }
             let archive = self.archive_of(&job)?;
             plan_restore(&mut job, &archive.inspect().await?, new.at)?;
@@ -182,7 +182,7 @@ impl Jobs {
     }
 
     /// Plans a job that reads this cluster.
-    async fn plan_read(&self, job: &mut Job, has_range: bool) -> Result<()> {
+    async fn plan_read(&self, job: &mut Job, has_range: bool, options: &CallOptions) -> Result<()> {
         if job.base > job.id {
             return fail(Code::BadParameter, format!("timestamp {} is in the future", job.base));
         }
@@ -196,6 +196,9 @@ impl Jobs {
                 _ if has_range => return Err(no_history),
                 _ => job.ranges.retain(|range| !range.is_raw()),
             }
+        }
+        for range in job.ranges.iter().filter(|_| job.base < job.id) {
+            self.service().check_not_given_up(range, job.base, options).await?;
         }
         if job.task.is_endless() && job.interval > self.parts.hold / 2 {
             return fail(Code::BadParameter, "`interval` must not exceed half of jobs.hold");

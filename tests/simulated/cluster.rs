@@ -8,6 +8,7 @@ use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::node::RegionService;
 use troupe_actors::replica::router::RegionView;
 use troupe_actors::runtime::env::Clock;
+use troupe_jobs::{Jobs, JobsParts, RealOutside};
 use troupe_storage::engine::{Cf, KvEngine};
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::{World, simulate};
@@ -113,6 +114,18 @@ pub struct Watch {
 }
 
 impl Cluster {
+    /// Returns the jobs of `node` without a runner, so that none ever starts.
+    pub fn idle_jobs(&self, node: NodeId) -> Jobs {
+        Jobs::new(JobsParts {
+            service: self.service(node),
+            node,
+            outside: Box::new(RealOutside { directory: Default::default() }),
+            hold: 60 * SECOND,
+            life_time: self.world.plan.gc_life_time,
+            render: |_, _| Vec::new(),
+        })
+    }
+
     pub fn service(&self, node: NodeId) -> KvService {
         self.world.service(node).expect("the node is up")
     }

@@ -263,10 +263,10 @@ fn every_replica_rejects_a_snapshot_from_before_a_drop_however_it_learned_of_it(
             assert_eq!(count_at(&cluster, node, 0..9, after).await, Ok(6));
         }
         for reverse in [false, true] {
-            let scan = ScanOptions { limit: 2, max_bytes: 1 << 20, reverse, keys_only: true };
+            let scan = ScanOptions { limit: 3, max_bytes: 1 << 20, reverse, keys_only: true };
             let (service, options) = (cluster.service(NODE), cluster.options(NODE, SECOND));
             let page = service.txn_scan(rows(0..9), scan, Some(before), &options).await;
-            assert_eq!(page.unwrap().rows.len(), 2, "it stops before the dropped rows");
+            assert_eq!(page.unwrap().rows.len(), 3, "it stops before the dropped rows");
         }
     });
 }

@@ -3,6 +3,7 @@ use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
 use crate::ranges::{RIGHT, boundary};
 use crate::transactions::{key, prewrite};
 use troupe_actors::client::kv_service::{Loss, ServiceError, WatchOptions};
+use troupe_jobs::{NewJob, Task};
 use troupe_storage::raft_log::RaftLog;
 use troupe_tests::sim::checkers::linear;
 use troupe_tests::sim::clients::Clients;
@@ -289,6 +290,17 @@ fn a_snapshot_from_before_a_range_was_given_up_fails_instead_of_finding_it_empty
             service.watch(watch, &options).await.err().map(|it| it.code),
             Some(Code::SnapshotGone)
         );
+        let (task, at) = (Task::Flashback, Some(before));
+        let job = NewJob {
+            name: None,
+            task,
+            range: Some(range.clone()),
+            at,
+            bytes_per_second: None,
+            interval: None,
+        };
+        let refused = cluster.idle_jobs(FIRST).create(job, &options).await;
+        assert_eq!(refused.err().map(|it| it.code), Some(Code::SnapshotGone));
         let within = DropRequest::After { ts: before, within: range };
         let for_feeds = cluster.insist(PdRequest::Drops(within.into())).await;
         assert_eq!(for_feeds, PdReply::Drops(DropReply::Ranges(Vec::new())), "they carry on");

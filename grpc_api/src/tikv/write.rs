@@ -241,9 +241,6 @@ pub(super) async fn delete_range(
 /// Drops `range` with its history, unless a job would then miss the deletions.
 pub(super) async fn drop_range(call: &Call, range: KeyRange) -> Result<()> {
     let (service, options) = (call.service(), &call.options);
-    all_written(if !range.is_raw() && troupe_jobs::needs_history(service, &range, options).await? {
-        service.txn_delete_range(range, options).await
-    } else {
-        service.drop_range(range, options).await
-    })
+    let needs_history = async || troupe_jobs::needs_history(service, &range, options).await;
+    all_written(service.drop_range_unless(range.clone(), needs_history, options).await)
 }

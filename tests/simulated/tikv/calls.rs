@@ -5,7 +5,8 @@ use kvrpcpb::*;
 use troupe_grpc_api::proto::tikvpb::batch_commands_request::{Request, request::Cmd};
 use troupe_grpc_api::proto::tikvpb::batch_commands_response::response::Cmd as Reply;
 use troupe_grpc_api::proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
-use troupe_jobs::{Jobs, JobsParts, NewJob, RealOutside, Task};
+use troupe_jobs::{NewJob, Task};
+use troupe_tests::sim::node::Plan;
 use troupe_types::txn::session::{OneShot, TxnOp};
 
 #[test]
@@ -193,15 +194,7 @@ fn destroying_a_range_erases_its_history_unless_a_job_needs_it() {
         let keys = [key(0), key(1)];
         wire.store(&keys, 1, None).await;
         let before = wire.timestamp().await;
-        // There is no runner, so the job never starts.
-        let jobs = Jobs::new(JobsParts {
-            service: wire.service(N1),
-            node: N1,
-            outside: Box::new(RealOutside { directory: Default::default() }),
-            hold: 60 * SECOND,
-            life_time: wire.world.plan.gc_life_time,
-            render: |_, _| Vec::new(),
-        });
+        let jobs = wire.idle_jobs(N1);
         let (task, at, range) =
             (Task::Flashback, Some(before), Some(troupe_types::KeyRange::single(&keys[0])));
         let job = NewJob { name: None, task, range, at, bytes_per_second: None, interval: None };
@@ -216,6 +209,35 @@ fn destroying_a_range_erases_its_history_unless_a_job_needs_it() {
         let gone =
             tikv!(wire, key, "KvGet", GetRequest { key: key.clone(), version } -> GetResponse);
         assert!(gone.error.is_some_and(|it| it.abort.contains("safe point")));
+    });
+}
+
+#[test]
+fn a_job_that_starts_while_a_drop_waits_for_a_transaction_keeps_its_history() {
+    in_cluster(Plan { gc_life_time: 600 * SECOND, ..plan(1) }, |cluster| async move {
+        let wire = Wire::new(&cluster, TikvApi::V2);
+        let (stored, locked) = (key(0), troupe_types::key::successor(&key(0)));
+        wire.store(std::slice::from_ref(&stored), 1, None).await;
+        let start_ts = wire.now().await;
+        wire.prewrite_key(&locked, &locked, start_ts).await;
+        let (start_key, end_key) = (stored.clone(), troupe_types::key::successor(&locked));
+        let destroy = async {
+            tikv!(wire, stored, "UnsafeDestroyRange", UnsafeDestroyRangeRequest { start_key, end_key } -> ());
+        };
+        let start_job = async {
+            sleep(SECOND / 2).await;
+            let (task, at) = (Task::Flashback, Some(wire.timestamp().await));
+            let range = Some(troupe_types::KeyRange::single(&stored));
+            let job =
+                NewJob { name: None, task, range, at, bytes_per_second: None, interval: None };
+            wire.idle_jobs(N1).create(job, &wire.options(N1, 9 * SECOND)).await.unwrap();
+            wire.commit_key(&locked, start_ts).await;
+            at
+        };
+        let ((), at) = futures::future::join(destroy, start_job).await;
+        let keys = [stored];
+        assert_eq!(wire.values(N1, &keys, None).await.0, [None]);
+        assert!(wire.values(N1, &keys, at).await.0[0].is_some());
     });
 }
 

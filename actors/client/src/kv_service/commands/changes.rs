@@ -75,6 +75,16 @@ impl KvService {
         Ok(Watch::new(self, watch, now))
     }
 
+    /// Fails with `SNAPSHOT_GONE` if some of `range` has been given up since `ts`.
+    pub async fn check_not_given_up(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        self.history.check_not_given_up(range, ts, options).await
+    }
+
     /// Returns a reader of the changes in `ranges` from a position on, for the node's own work.
     #[must_use]
     pub fn changes(&self, ranges: Vec<KeyRange>, from: ChangeId, with_old: bool) -> ChangeReader {

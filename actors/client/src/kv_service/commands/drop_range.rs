@@ -40,6 +40,17 @@ impl KvService {
     /// space of its start. Not atomic: `written` is 0 only if no part is known to be gone, and `failed` has
     /// the first key of each part that failed or may have.
     pub async fn drop_range(&self, range: KeyRange, options: &CallOptions) -> WriteOutcome {
+        self.drop_range_unless(range, async || Ok(false), options).await
+    }
+
+    /// Like [`Self::drop_range`], but deletes transactional rows one by one if `needs_history` says so.
+    /// That is asked once the drop has its timestamp, so it sees every reader that the drop would fail.
+    pub async fn drop_range_unless(
+        &self,
+        range: KeyRange,
+        needs_history: impl AsyncFn() -> Result<bool, ServiceError>,
+        options: &CallOptions,
+    ) -> WriteOutcome {
         if let Err(error) = options.caller.check(Need::Range(Level::Write, &range)) {
             return WriteOutcome::refused(range.start, error);
         }
@@ -51,15 +62,18 @@ impl KvService {
             (true, true) if !self.keeps_raw_history() => self.drop_parts(range, options).await.0,
             (true, _) => self.raw_delete_range(range, options).await,
             (false, false) => self.txn_delete_range(range, options).await,
-            (false, true) => self.drop_in_turn(&range, options).await.unwrap_or_else(|error| {
-                WriteOutcome::refused(range.start, options.caller.censor(error))
-            }),
+            (false, true) => {
+                self.drop_in_turn(&range, needs_history, options).await.unwrap_or_else(|error| {
+                    WriteOutcome::refused(range.start, options.caller.censor(error))
+                })
+            }
         }
     }
 
     async fn drop_in_turn(
         &self,
         range: &KeyRange,
+        needs_history: impl AsyncFn() -> Result<bool, ServiceError>,
         options: &CallOptions,
     ) -> Result<WriteOutcome, ServiceError> {
         if !self.may_have_rows(range, options).await {
@@ -72,6 +86,9 @@ impl KvService {
         let mut pause = FIRST_PAUSE;
         loop {
             let (id, now) = (self.timestamp(options).await?, self.client.now());
+            if needs_history().await? {
+                return Ok(self.txn_delete_range(range.clone(), options).await);
+            }
             let left_ms = (options.deadline.since(now) + LATE_ENTRY).as_millis() as u64;
             let until = Timestamp::compose(id.physical_ms() + left_ms, 0);
             let mark = DropMark { id, range: range.clone(), until };

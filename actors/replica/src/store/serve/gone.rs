@@ -1,6 +1,7 @@
 //! Rejects reads whose versions are gone, because garbage collection or a drop has removed them.
 use crate::store::{SafePointRefusal, StoreHandle};
 use troupe_types::error::NotReadyReason;
+use troupe_types::key::successor;
 use troupe_types::pd::drops::DroppedKeys;
 use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
 use troupe_types::txn::TxnError;
@@ -21,9 +22,12 @@ impl StoreHandle {
         &self,
         target: RegionTarget,
         (ts, suspect): (Option<Timestamp>, Option<Box<ReadCommand>>),
-        reply: RegionReply,
+        mut reply: RegionReply,
     ) -> RegionResult {
         let Some(ts) = ts else { return Ok(reply) };
+        if let Some(ReadCommand::TxnScan { reverse, .. }) = suspect.as_deref() {
+            end_at_last_row(&mut reply, *reverse);
+        }
         let rest = match &reply {
             RegionReply::Read(ReadReply::TxnRows { rest, .. }) => rest.as_ref(),
             _ => None,
@@ -72,6 +76,18 @@ impl StoreHandle {
         let space = KeyRange::txn_space();
         let bounded = keys().into_iter().filter_map(|range| range.intersect(&space));
         dropped.missing(ts, &RangeSet::new(bounded)).map_err(|_| awaits_pd(target))
+    }
+}
+
+/// A scan looks ahead for its next row. Dropped keys on the way there concern only its next page.
+fn end_at_last_row(reply: &mut RegionReply, reverse: bool) {
+    if let RegionReply::Read(ReadReply::TxnRows { rows, rest: Some(rest), lock: None }) = reply
+        && let Some(last) = rows.last()
+    {
+        match reverse {
+            true => rest.end = last.key.clone(),
+            false => rest.start = successor(&last.key),
+        }
     }
 }
 
