@@ -43,9 +43,11 @@ pub(super) fn store_config(call: &Call) -> Value {
     let regions = &call.shared().parts.config.regions;
     json!({
         "storage": { "engine": "raft-kv", "api-version": version, "enable-ttl": api != TikvApi::V1Txn },
-        // Importers fill each Region to this size, which leaves room before the next split.
+        // Importers fill each Region to this size, which leaves room before the next split. The default must
+        // exceed 192 MiB, as TiKV's does. Otherwise TiDB reuses outdated ranges after it has reached its disk
+        // quota, skips rows, and fails its checksum.
         "coprocessor": {
-            "region-split-size": format!("{}MiB", mebibytes(regions.split_size.bytes() / 2)),
+            "region-split-size": format!("{}MiB", mebibytes(regions.split_size.bytes() / 5 * 4)),
             "region-split-keys": regions.split_keys / 2,
         },
         // BR runs eight downloads for each thread.

@@ -130,7 +130,7 @@ func TestTiDBReadsTheClustersState(t *testing.T) {
 		response := must(http.Get("http://" + store.Store.StatusAddress + "/config"))(t)
 		require.JSONEq(t, `{
 			"storage": {"engine": "raft-kv", "api-version": 1, "enable-ttl": false},
-			"coprocessor": {"region-split-keys": 549755813888, "region-split-size": "524288MiB"},
+			"coprocessor": {"region-split-keys": 549755813888, "region-split-size": "838861MiB"},
 			"import": {"num-threads": 1},
 			"log-backup": {"enable": false}
 		}`, string(must(io.ReadAll(response.Body))(t)))

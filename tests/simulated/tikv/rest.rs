@@ -313,6 +313,7 @@ fn a_store_reports_the_api_version_of_the_port() {
             wire.listener.set(listener);
             let (_, config) = wire.http_at("GET", "/config", b"").await;
             assert_eq!(config["storage"]["api-version"], version);
+            assert_eq!(config["coprocessor"]["region-split-size"], "205MiB", "TiDB needs over 192");
         }
     });
 }
