@@ -78,7 +78,7 @@ pub(super) fn download_error(error: &ServiceError) -> Result<import_sstpb::Error
     }
 }
 
-/// Returns what the node's log may say about `error`. Those of the cluster can quote keys.
+/// Returns what the node's log may say about `error`. The cluster's errors can quote keys.
 pub(super) fn for_log(error: &ServiceError) -> &str {
     match error.code {
         Code::Forbidden
