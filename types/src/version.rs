@@ -42,6 +42,14 @@ pub enum Feature {
     TxnUsers,
     /// PD tells Stores when their ranges were dropped or given up.
     DropTimes,
+    /// Stores compare their health with each other, and tell PD why they are sick.
+    Health,
+    /// A node passes on the messages between two others whose link is cut.
+    Relays,
+    /// Requests for a busy key are served in order.
+    Turns,
+    /// A node can be asked whether the cluster can do without it.
+    StopChecks,
 }
 
 impl Feature {
@@ -55,6 +63,7 @@ impl Feature {
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
             Self::TxnUsers | Self::DropTimes => ClusterVersion(4),
+            Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
         }
     }
 }
