@@ -9,6 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import textwrap
 import time
 from collections import Counter, namedtuple
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ from itertools import takewhile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-TIME_LIMIT = 180  # seconds for one document
+TIME_LIMIT = int(os.environ.get("DOCUMENT_SECONDS", "180"))  # for one document
 BLOCK = re.compile(
     r"(?P<markers>(?:^ *<!--(?:(?!-->).)*-->\n+)*)"
     r"(?:^ *```(?P<language>[^\n]*)\n(?P<fenced>.*?)^ *```$"
@@ -24,8 +25,10 @@ BLOCK = re.compile(
     re.M | re.S,
 )
 MARKER = re.compile(r"(setup|fails|keeps running|not run|scenario)(?: `(.+?)`)?:\s+(.+)", re.S)
+RESPONSE = re.compile(r"\w+ response(?: of (.+))?")
 
-# `kind` is "run" or the name of a marker, and `detail` is the marker's text.
+# `kind` is "run" or the name of a marker, and `detail` is the marker's text. The kind "response" is
+# a shown response, whose `detail` lists the commands that print it.
 Command = namedtuple("Command", "line text kind detail")
 
 
@@ -50,13 +53,49 @@ def split(block, first_line):
         raise Failure(first_line, text.strip(), "this is not valid bash; put other text in a ```text block")
 
 
-def commands_in_blocks(document):
-    for block in BLOCK.finditer(document):
-        if block["language"] not in (None, "", "sh", "bash", "shell", "console"):
+def response(line: int, language: str, text: str, blocks: list[list[Command]]) -> Command:
+    """Pairs a shown response with the commands that print it. `blocks` are those before it."""
+    label = RESPONSE.fullmatch(language)
+    if not label or not text.strip("…\n "):
+        raise Failure(line, language, "write `LANGUAGE response` or `LANGUAGE response of TEXT`, and show some output")
+    if label[1]:
+        sources = [command for block in blocks for command in block if label[1] in command.text][-1:]
+    else:
+        sources = blocks[-1] if blocks else []
+    if not sources or any(command.kind in ("not run", "scenario") for command in sources):
+        raise Failure(line, language, "this response follows no command that is run")
+    return Command(line, text, "response", sources)
+
+
+def pattern(shown: str, is_finished: bool) -> str:
+    """Returns the Perl regular expression for a shown response. A command that still runs may print more."""
+    parts = []
+    for line in filter(None, map(str.strip, shown.splitlines())):
+        if line == "…":
+            parts.append(r"(?s:.*?)")
             continue
+        is_quoted = False
+        for token in re.findall(r"\s+|\\.|.", line):
+            is_quoted ^= token == '"'
+            if token == "…":
+                parts.append(r'(?:[^"\\\n]|\\.)*?' if is_quoted else ".*?")
+            else:
+                parts.append(r"\s+" if token.isspace() else re.escape(token))
+        # A long line may be shown as several.
+        parts.append(r"\s*")
+    return r"\A\s*" + "".join(parts) + (r"\z" if is_finished else "")
+
+
+def commands_in_blocks(document):
+    blocks = []
+    for block in BLOCK.finditer(document):
         body = "indented" if block["indented"] else "fenced"
         first_line = document.count("\n", 0, block.start(body)) + 1
-        commands = list(split(block[body], first_line))
+        if "response" in (block["language"] or ""):
+            yield response(first_line, block["language"], block[body], blocks)
+        if block["language"] not in (None, "", "sh", "bash", "shell", "console"):
+            continue
+        commands = list(split(textwrap.dedent(block[body]), first_line))
         setups, kinds = [], {}
         for comment in re.findall(r"<!--\s*(.*?)\s*-->", block["markers"], re.S):
             marker = MARKER.fullmatch(comment)
@@ -67,9 +106,10 @@ def commands_in_blocks(document):
                 setups.append(Command(lines[0], marker[3], "setup", ""))
             else:
                 kinds.update(dict.fromkeys(lines, (marker[1], marker[3])))
-        for line, text in commands:
-            yield from (setup for setup in setups if setup.line == line)
-            yield Command(line, text, *kinds.get(line, ("run", "")))
+        blocks.append([Command(line, text, *kinds.get(line, ("run", ""))) for line, text in commands])
+        for command in blocks[-1]:
+            yield from (setup for setup in setups if setup.line == command.line)
+            yield command
 
 
 def commands_in_sentences(document):
@@ -149,10 +189,16 @@ def run(commands, folder):
     if not commands[0].text.startswith(("make run", "stop_all")):
         commands = [Command(commands[0].line, "make run", "setup", ""), *commands]
     script = [f"source {shlex.quote(str(ROOT / 'scenarios/documents/lib.sh'))}"]
-    for line, text, kind, detail in commands:
-        function = "run" if kind == "setup" else kind.replace(" ", "_")
-        script.append(shlex.join(["at", str(line), text]))
-        script.append(shlex.join([function, text.replace("/var/lib/", "./"), detail]))
+    logs = [f"{number}-line-{command.line}.log" for number, command in enumerate(commands, 1)]
+    for (line, text, kind, detail), log in zip(commands, logs):
+        script.append(shlex.join(["at", str(line), text.strip(), log]))
+        if kind == "response":
+            is_finished = all(source.kind != "keeps running" for source in detail)
+            sources = [logs[commands.index(source)] for source in detail]
+            script.append(shlex.join(["printed" if is_finished else "will_print", pattern(text, is_finished), *sources]))
+        else:
+            function = "run" if kind == "setup" else kind.replace(" ", "_")
+            script.append(shlex.join([function, text.replace("/var/lib/", "./"), detail]))
     folder.mkdir(parents=True)
     (folder / "session.sh").write_text("\n".join(script))
     # The reader sits at a terminal, and confirms every prompt.
@@ -200,7 +246,8 @@ def main():
     with ThreadPoolExecutor(5) as pool:
         count = sum(pool.map(test, paths.split()), Counter())
     ran = count["run"] + count["fails"] + count["keeps running"]
-    print(f"- ran {ran} commands; only checked {count['not run']} in blocks and {count['mentioned']} in sentences")
+    print(f"- ran {ran} commands, and compared {count['response']} responses")
+    print(f"- only checked {count['not run']} commands in blocks and {count['mentioned']} in sentences")
     sys.exit(count["failed"] > 0 or not count)
 
 

@@ -23,4 +23,5 @@ export PATH=$PWD/bin:$PATH CURL_HOME=$PWD no_proxy='*'
 export TROUPE__STORAGE__RESERVE=64MiB # as in the demo
 unset TROUPE_URL TROUPE_CERTS MAKEFLAGS
 
+[ -n "${DOCUMENTS:-}" ] || python3 "$(dirname "$0")/documents/test_responses.py" unshare "$flags"
 exec python3 -u "$(dirname "$0")/documents.py" unshare "$flags"
