@@ -28,6 +28,18 @@ replace() {
     restart_node "$1"
 }
 
+step "a survivor warns, and its advice is to bring the others back"
+log=$(dirname "$(data_of 1)")/log.txt
+kill_node 2
+kill_node 3
+wait_until 60 "node 1 warns" grep -q "WARN.*Placement Driver does not respond" "$log"
+get /v1/problems
+expect '.items[0] | (.why | contains("Raw reads and writes fail")) and (.next_step | test("^Bring back nodes 2 and 3.*troupe recover"))'
+restart_node 2
+restart_node 3
+wait_ready 60 1 2 3
+wait_until 60 "node 1 logs the end" grep -q "Placement Driver responds" "$log"
+
 step "write rows that only nodes 1 and 2 receive"
 troupe auth user set ann --role admin
 token=$("$TROUPE_BIN" auth token create ann --ttl 1h)

@@ -12,6 +12,8 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Without PD, the screen must still be redrawn.
+const PD_PATIENCE: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 const NODES: &[Column] = &[
@@ -44,6 +46,7 @@ const REGIONS: &[Column] = &[
     column("HOT REGION", "/id", Cell::Plain),
     column("START", "/range/start", Cell::Plain),
     column("LEADER", "/leader/store", Cell::Plain),
+    column("DOWN", "/down", Cell::Plain),
     column("READS/S", "/load/reads_per_second", Cell::Plain),
     column("WRITES/S", "/load/writes_per_second", Cell::Plain),
 ];
@@ -54,6 +57,7 @@ pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
         ApiRequest::get(path).with_query(name, args.limit).with_timeout(client.timeout)
     };
     let (nodes, hot) = (get("/v1/nodes", "actors"), get("/v1/regions/hot", "limit"));
+    let hot = hot.with_timeout(client.timeout.is_none().then_some(PD_PATIENCE));
     if client.show_curl {
         return write_line(&curl_line(client, &nodes));
     }

@@ -134,13 +134,20 @@ describe("a cluster with problems", () => {
 
   test("the list and the bundle work without a majority", async (t) => {
     const page = await open(cluster, "actors");
+    const watching = await open(cluster, "overview");
+    await watching.locator('a[aria-label*="led by Store"]').first().waitFor();
     // Stopped nodes time out, which is slower than a refusal. They also keep their ports.
     t.after(() => [2, 3].forEach((node) => cluster.signal(node, "SIGCONT")));
     [2, 3].forEach((node) => cluster.signal(node, "SIGSTOP"));
     await page.getByRole("link", { name: "Overview" }).click();
     await heading(page, "The Placement Driver does not respond");
     await page.getByText(/^Not checked: .*jobs/).waitFor();
+    await item(page, "pd_down").getByText("troupe recover").waitFor();
     await picture(page, "no-majority");
+    await watching.getByRole("row", { name: /^Store 3 .*Does not respond/ }).waitFor();
+    const first = watching.locator('a[aria-label$="without a leader"]').first();
+    await first.getByText("✕").nth(1).waitFor();
+    assert.equal(await first.locator("circle.fill-ink").count(), 0);
     const { code, files } = await bundle("partial");
     assert.equal(code, 6);
     assert.match(files["missing.txt"], /^node-2\/\*/m);

@@ -143,7 +143,7 @@ pub struct RegionOut {
     pub epoch: EpochOut,
     /// Its replicas.
     pub peers: Vec<PeerOut>,
-    /// The leader replica, as last reported.
+    /// The leader replica, as last reported; null if its Store or the Region's majority is down.
     pub leader: Option<PeerOut>,
     /// Ids of replicas that are down. They are replaced if they stay down and another Store is
     /// available.

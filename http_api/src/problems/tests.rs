@@ -248,6 +248,42 @@ fn each_fault_is_one_finding_with_a_next_step() {
     assert_eq!(kinds, Kind::ALL);
 }
 
+/// Regression test: without a majority, the list claimed that raw requests go on, and gave no way out.
+#[test]
+fn advice_on_a_lost_majority_follows_from_the_nodes_that_respond() {
+    let advice = |nodes: u64, silent: &[usize]| {
+        let (cluster, nodes) = (Err("down".to_owned()), (1..=nodes).map(node).collect());
+        let mut facts = Facts { cluster, nodes, ..healthy() };
+        silent.iter().for_each(|id| facts.nodes[id - 1].pulse = Err("refused".to_owned()));
+        let first = Survey::of(&facts).findings.remove(0);
+        format!("{} {}", first.why, first.next_step)
+    };
+    let (fail, may_work) = ("Raw reads and writes fail too", "A raw request works only if");
+    let cases = [
+        (advice(3, &[2, 3]), fail, Some("Bring back nodes 2 and 3;")),
+        (advice(5, &[2, 4, 5]), may_work, Some("Bring back nodes 2, 4 and 5;")),
+        (advice(2, &[2]), may_work, Some("Bring back node 2;")),
+        (advice(3, &[2]), may_work, None),
+        (advice(3, &[]), may_work, None),
+    ];
+    for (text, raw, first_step) in cases {
+        assert!(text.contains(raw), "{text}");
+        let before_recovery = text.split_once("`troupe recover`").map(|(before, _)| before);
+        assert_eq!(before_recovery.is_some(), first_step.is_some(), "{text}");
+        assert!(
+            before_recovery.zip(first_step).is_none_or(|(it, step)| it.contains(step)),
+            "{text}"
+        );
+    }
+
+    let of_regions = survey(|it| {
+        it.majority.as_mut().unwrap().count = 2;
+        it.silence(Some(20_000));
+    });
+    let next_step = &of_regions.findings[0].next_step;
+    assert!(next_step.starts_with("Bring back node 2;") && next_step.contains("`troupe recover`"));
+}
+
 #[test]
 fn normal_states_are_no_problem() {
     let cases: &[Change] = &[

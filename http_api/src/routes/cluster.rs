@@ -14,8 +14,9 @@ use crate::pd;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
 use std::collections::BTreeSet;
+use troupe_actors::replica::support::core::is_quorum;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
-use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest, RegionRoute};
+use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest, RegionRoute, StoreView};
 use troupe_types::{Code, Peer, StoreId, to_millis};
 
 const STORE: Param = path("id", ParamType::Number, "Id of the Store.");
@@ -248,21 +249,31 @@ async fn give_up(call: Call) -> HandlerResult {
     ok(&out)
 }
 
-/// Corrects the routes whose leader's Store is down. They are its last reports, which show no trouble.
-pub(super) async fn mark_dead_leaders(
-    call: &Call,
-    routes: &mut [RegionRoute],
-) -> Result<(), Problem> {
+/// Corrects the routes that have replicas on Stores that are down. A leader that sleeps, or has lost
+/// its majority, does not report that.
+pub(super) async fn mark_dead(call: &Call, routes: &mut [RegionRoute]) -> Result<(), Problem> {
     let (view, silence) = (pd::cluster(call).await?, silence_ms(call));
-    let alive = view.stores.iter().filter(|it| it.silent_ms.is_some_and(|ms| ms <= silence));
-    let alive: BTreeSet<StoreId> = alive.map(|store| store.info.id).collect();
-    for route in routes {
-        if route.leader.take_if(|leader| !alive.contains(&leader.store)).is_some() {
-            let is_down = |it: &&Peer| !alive.contains(&it.store) || route.down.contains(&it.id);
-            route.down = route.region.peers.iter().filter(is_down).map(|it| it.id).collect();
+    let is_alive = |store: &&StoreView| match store.silent_ms {
+        Some(ms) => ms <= silence,
+        // PD's leader is new, and the Store's first report may be on its way.
+        None => {
+            let node = store.info.node;
+            node == call.state.parts.node.id || call.service().is_connected(node)
         }
+    };
+    let alive = view.stores.iter().filter(is_alive).map(|store| store.info.id).collect();
+    for route in routes {
+        mark_dead_in(route, &alive);
     }
     Ok(())
+}
+
+pub(crate) fn mark_dead_in(route: &mut RegionRoute, alive: &BTreeSet<StoreId>) {
+    let peers = &route.region.peers;
+    let has_majority = is_quorum(peers.iter().map(|it| (it.role, alive.contains(&it.store))));
+    route.leader.take_if(|leader| !has_majority || !alive.contains(&leader.store));
+    let is_down = |it: &&Peer| !alive.contains(&it.store) || route.down.contains(&it.id);
+    route.down = peers.iter().filter(is_down).map(|it| it.id).collect();
 }
 
 async fn timestamps(call: Call) -> HandlerResult {

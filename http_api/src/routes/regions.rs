@@ -1,5 +1,5 @@
 //! `/v1/regions`: inspecting Regions and changing their replicas.
-use super::cluster::mark_dead_leaders;
+use super::cluster::mark_dead;
 use super::operation::{
     Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
@@ -198,7 +198,7 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let enc = call.enc()?.or_auto();
     if let Some(key) = call.query_key("key")? {
         let mut found = pd::region_by_key(&call, space.key(&call, &key)).await?;
-        mark_dead_leaders(&call, &mut found).await?;
+        mark_dead(&call, &mut found).await?;
         let items = found.iter().map(|route| RegionOut::new(route, enc)).collect();
         return ok(&RegionsOut { items, next_cursor: None });
     }
@@ -208,7 +208,7 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let list = ListingParams { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
     let page = Page::requested(&call, list)?;
     let (mut found, rest) = find(&call, (page.range(), store), page.limit).await?;
-    mark_dead_leaders(&call, &mut found).await?;
+    mark_dead(&call, &mut found).await?;
     let next_cursor = page.next_cursor(rest);
     let show = move |found: Vec<RegionRoute>| RegionsOut {
         items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
@@ -219,11 +219,12 @@ pub(super) async fn list(call: Call) -> HandlerResult {
 
 pub(super) async fn hot(call: Call) -> HandlerResult {
     let (enc, limit) = (call.enc()?.or_auto(), limit(&call)?);
-    let ScheduleReply::HotRegions(found) =
+    let ScheduleReply::HotRegions(mut found) =
         pd::schedule(&call, ScheduleRequest::HotRegions { limit }).await?
     else {
         return Err(pd::other());
     };
+    mark_dead(&call, &mut found).await?;
     let show = move |found: Vec<RegionRoute>| RegionsOut {
         items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
         next_cursor: None,
@@ -274,7 +275,7 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
 
 pub(super) async fn show(call: Call, region: RegionId) -> HandlerResult {
     let mut route = pd::region(&call, region).await?;
-    mark_dead_leaders(&call, std::slice::from_mut(&mut route)).await?;
+    mark_dead(&call, std::slice::from_mut(&mut route)).await?;
     let options = call.options();
     let ask = async |store: StoreId| match call
         .service()

@@ -1,11 +1,12 @@
 //! Tests for the cluster, Store, Region and operator endpoints.
-use super::fake::{Fake, app, gateway, request, send};
+use super::fake::{Fake, app, gateway, regions, request, route, send};
 use crate::json::stores::StoreOut;
+use crate::routes::cluster::mark_dead_in;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 use troupe_config::Config;
-use troupe_types::RegionError;
 use troupe_types::pd::{PdError, PdRequest, StoreStats};
+use troupe_types::{Peer, PeerId, RegionError, StoreId};
 
 #[actix_web::test]
 async fn the_cluster_and_its_stores_are_shown() {
@@ -88,6 +89,26 @@ async fn regions_are_listed_page_by_page() {
     });
     let none = send!(app, request("GET", "/v1/regions?store=2&limit=1"));
     assert_eq!(none.status, 200, "{:?}", none.body);
+}
+
+/// Regression test: while the leader's Store was up, replicas on dead Stores were listed as healthy.
+#[test]
+fn replicas_on_dead_stores_are_down_and_a_minority_has_no_leader() {
+    let peers: Vec<_> = (1..=3).map(|id| Peer::voter(PeerId(10 + id), StoreId(id))).collect();
+    let mut reported = route(regions().remove(0));
+    (reported.leader, reported.region.peers) = (Some(peers[0]), peers);
+    let cases: [(&[u64], &[u64], bool); 4] = [
+        (&[1, 2, 3], &[], true),
+        (&[1, 2], &[13], true),
+        (&[1], &[12, 13], false),
+        (&[2, 3], &[11], false),
+    ];
+    for (alive, down, has_leader) in cases {
+        let mut route = reported.clone();
+        mark_dead_in(&mut route, &alive.iter().copied().map(StoreId).collect());
+        let shown: Vec<u64> = route.down.iter().map(|peer| peer.get()).collect();
+        assert_eq!((&shown[..], route.leader.is_some()), (down, has_leader), "{alive:?}");
+    }
 }
 
 #[actix_web::test]

@@ -39,6 +39,8 @@ use troupe_types::{
 
 mod pd;
 
+pub use pd::route;
+
 pub const NAME: &str = "test-cluster";
 const STORE: StoreId = StoreId(1);
 

@@ -1,4 +1,5 @@
 // The list of Regions, and one Region: do its replicas agree, and who holds it up?
+import { deadStores, withDead } from "../findings.js";
 import { capital, count, keyName, most, plural, range, size, spaceName, words } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
 import { Action, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html, percent, regionLink } from "../parts.js";
@@ -20,6 +21,7 @@ export function Regions({ params: { start, kenc, store, cursor, space, keyspace 
   const [live, filtered] = [useTopic(!store && list), useFetch(store && `/v1/${list}`)];
   const topic = store ? filtered : live;
   const { data: cluster } = useTopic("cluster");
+  const dead = deadStores(useTopic("stores").data, useTopic("problems").data);
   const next = topic.data?.next_cursor;
   return html`
     <${Heading} title=${store ? `Regions with a replica on Store ${store}` : cluster ? `The keys are divided into ${plural(cluster.regions, "Region")}` : "Regions"} lead="They are listed in key order.">
@@ -27,7 +29,7 @@ export function Regions({ params: { start, kenc, store, cursor, space, keyspace 
       <${Field} label="Start at a key" value=${start} onEnter=${(start) => change({ start, kenc: null, cursor: null })} />
     <//>
     <${Card} footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>
-      <${Table} source=${topic} rows=${topic.data?.items} empty="No Region on this page matches." mark=${(it) => isTroubled(it) && "troubled"} columns=${[
+      <${Table} source=${topic} rows=${topic.data?.items.map((region) => withDead(region, dead))} empty="No Region on this page matches." mark=${(it) => isTroubled(it) && "troubled"} columns=${[
         ["Region", (it) => regionLink(it.id)],
         ["Space", (it) => spaceName(it.range)],
         ["Starts at", (it) => (it.range.start == null ? html`<span class="soft">the first key</span>` : html`<code>${keyName(it.range.start, 40)}</code>`)],
@@ -75,13 +77,16 @@ export function Region({ id }) {
   const isValid = /^\d{1,15}$/.test(id);
   const topic = useTopic(isValid && `regions/${id}`);
   const [operators, history] = [useTopic(isValid && `operators?region=${id}&limit=6`), useTopic(isValid && `regions/history?region=${id}&limit=6`)];
-  const region = topic.data;
+  const dead = deadStores(useTopic("stores").data, useTopic("problems").data);
+  const region = topic.data && withDead(topic.data, dead);
   if (!isValid) return html`<${Heading} title="There is no such Region" />`;
   if (!region) return html`<${Heading} title="Region ${id}" /><${Card}><${Pending} of=${topic} /><//>`;
   const matched = region.replicas.flatMap((it) => it.matched ?? []);
   const replicas = region.replicas.map((it) => {
     const peer = region.peers.find((peer) => peer.store === it.store);
     const role = it.store === region.leader?.store ? "leader" : peer.role === "voter" ? "follower" : words(peer.role);
+    // Without the Placement Driver, the page keeps the replicas' last answers.
+    if (topic.problem && dead.has(it.store)) return { store: it.store, role, error: "its node does not respond" };
     return { ...it, role, matched: matched.find(({ store }) => store === it.store)?.index };
   });
   const post = (action, body) => ({ method: "POST", path: `/v1/regions/${id}/${action}`, body: JSON.stringify(body) });
@@ -114,7 +119,7 @@ export function Region({ id }) {
         ["Reads", `${count(region.load.reads_per_second)} /s`],
         ["Writes", `${count(region.load.writes_per_second)} /s`],
         ["Traffic", `${size(region.load.bytes_per_second)} /s`],
-        ["Leader's lease", replicas.some((it) => it.lease_valid) ? "valid" : "none"],
+        ["Leader's lease", region.leader && replicas.some((it) => it.lease_valid) ? "valid" : "none"],
         ["Epoch", `members ${region.epoch.conf_ver}, range ${region.epoch.version}`],
         region.merge && ["Merge", html`${region.merge.state}, with Region ${regionLink(region.merge.with)}`],
       ]} /></div><//>

@@ -12,7 +12,7 @@
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `strays.rs` | refusing to run as a copy, an old image or a second cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
-//! | `health.rs` | readiness and metrics |
+//! | `health.rs`, `outage.rs` | readiness and metrics; warnings about a lost majority |
 //! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs`, `sizing.rs` | each component's options; the node's threads and budgets |
@@ -28,6 +28,7 @@ mod identity;
 mod late;
 mod options;
 mod otlp;
+mod outage;
 mod raw_history;
 mod seeds;
 mod server;

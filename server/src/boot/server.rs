@@ -6,7 +6,7 @@ use super::late::LateStores;
 use super::raw_history;
 use super::strays::Guarded;
 use super::tikv_ports::TikvPorts;
-use super::{BootConfig, BootError, health, options, otlp, seeds, settings, sizing, usage};
+use super::{BootConfig, BootError, health, options, otlp, outage, seeds, settings, sizing, usage};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use actix_rt::Arbiter;
 use search::Search;
@@ -58,6 +58,7 @@ pub struct Server {
     history: ChildHandle,
     job_runner: Arbiter,
     search: actix_rt::task::JoinHandle<()>,
+    outages: actix_rt::task::JoinHandle<()>,
 }
 
 impl Server {
@@ -149,6 +150,7 @@ impl Server {
             guarded: guarded.patrol(&node),
             settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
             history: usage::start_history(&node.env),
+            outages: actix_rt::spawn(outage::watch(node.service.clone())),
             tikv_ports,
             node,
             progress,
@@ -167,6 +169,7 @@ impl Server {
         self.history.stop();
         self.job_runner.stop();
         self.search.abort();
+        self.outages.abort();
         // First, because the last requests may need replicas that only this node has.
         self.http.drain().await;
         let env = self.node.env.clone();

@@ -2,17 +2,21 @@
 //!
 //! | file | finds |
 //! |---|---|
-//! | `stores` | what is wrong with PD, majorities, Stores and their disks |
+//! | `majorities` | PD or Regions without a majority |
+//! | `stores` | what is wrong with Stores and their disks |
 //! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
 //! | `work` | failing jobs, stalled garbage collection and old locks |
 //!
 //! Monitors see the findings, so only [`Finding::error`] may contain keys or values.
+mod majorities;
 mod nodes;
 mod stores;
 mod work;
 
+pub use majorities::LAST_RESORT;
 pub use work::old_lock_limit;
 
+use std::collections::BTreeSet;
 use troupe_actors::client::kv_service::OldLocks;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
@@ -220,6 +224,18 @@ impl Survey {
 
 fn plural(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Returns "node 2" or "nodes 2, 3 and 5". Of many nodes, it names the first few.
+pub(crate) fn nodes_named(nodes: &BTreeSet<NodeId>) -> String {
+    const NAMED: usize = 5;
+    let mut names: Vec<String> = nodes.iter().take(NAMED).map(NodeId::to_string).collect();
+    names.extend((nodes.len() > NAMED).then(|| format!("{} more", nodes.len() - NAMED)));
+    match names.split_last() {
+        None => "no node".to_owned(),
+        Some((only, [])) => format!("node {only}"),
+        Some((last, others)) => format!("nodes {} and {last}", others.join(", ")),
+    }
 }
 
 fn duration(ms: u64) -> String {

@@ -48,7 +48,7 @@ fn crash(node: NodeId, pulse: &Pulse, date: UnixMillis) -> Option<Finding> {
     let age = date.get().saturating_sub(crash.at.get());
     let outcome = match crash.verdict.as_str() {
         "restart" => "its supervisor has restarted it",
-        _ => "has crashed too often to be restarted",
+        _ => "has not been restarted",
     };
     let title = format!("The actor {} has crashed on node {node}", crash.name);
     (age < CRASH_NOTICE_MS).then(|| Finding {
@@ -107,7 +107,7 @@ fn versions(nodes: &[NodeFacts]) -> Option<Finding> {
     };
     let all: Vec<String> = builds.iter().map(describe).collect();
     (all.len() > 1).then(|| Finding {
-        why: format!("New features wait for the oldest build: {}.", all.join("; ")),
+        why: format!("Any new features wait for the oldest build: {}.", all.join("; ")),
         next_step: "Finish the upgrade, or remove the old nodes. `troupe ctl cluster` lists each node's version."
             .to_owned(),
         ..Finding::new(Kind::MixedVersions, Warning, "The nodes run different versions".to_owned())

@@ -1,12 +1,12 @@
-//! Finds what is wrong with PD, with Regions' majorities, and with Stores.
+//! Finds what is wrong with Stores, and asks `majorities` about the rest that PD knows.
 use super::Severity::{Critical, Warning};
+use super::majorities::{no_majority, pd_down};
 use super::{Facts, Finding, Kind, Survey, duration, plural};
 use std::collections::BTreeMap;
 use troupe_actors::runtime::observe::pulse::Timing;
 use troupe_types::StoreId;
 use troupe_types::pd::StoreView;
 use troupe_types::pd::schedule::StoreScore;
-use troupe_types::pd::schedule::lost::WithoutMajority;
 
 /// A disk is slow if its median sync takes at least this long, and several times what is normal.
 const SLOW_SYNC_US: u64 = 10_000;
@@ -14,19 +14,12 @@ const SLOW_FACTOR: u64 = 4;
 
 pub(super) fn check(facts: &Facts, survey: &mut Survey) {
     let Some(cluster) = survey.known("Stores", &facts.cluster) else {
-        survey.findings.push(Finding {
-            why: "Raw requests to known Regions go on, but transactions wait for timestamps and nothing can be \
-                  moved. It elects a new leader as soon as a majority of its replicas is up."
-                .to_owned(),
-            next_step: "Restart the nodes that are down, or check the network.".to_owned(),
-            page: Some("actors".to_owned()),
-            ..Finding::new(Kind::PdDown, Critical, "The Placement Driver does not respond".to_owned())
-        });
+        survey.findings.push(pd_down(facts));
         survey.known("the majorities of Regions", &facts.majority);
         return;
     };
     let majority = survey.known("the majorities of Regions", &facts.majority);
-    survey.findings.extend(majority.and_then(no_majority));
+    survey.findings.extend(majority.and_then(|it| no_majority(facts, cluster, it)));
     let scores = survey.known("full disks", &facts.scores).map_or(&[][..], Vec::as_slice);
     let scores: BTreeMap<StoreId, &StoreScore> = scores.iter().map(|it| (it.store, it)).collect();
     let disks = Disks::of(facts);
@@ -44,26 +37,6 @@ pub(super) fn check(facts: &Facts, survey: &mut Survey) {
     }
 }
 
-fn no_majority(regions: &WithoutMajority) -> Option<Finding> {
-    let title = match regions.count {
-        0 if regions.has_unreported => "Some Regions have no leader".to_owned(),
-        0 => return None,
-        1 => "1 Region has no majority".to_owned(),
-        count => format!("{count} Regions have no majority"),
-    };
-    let unreported = match regions.has_unreported {
-        true => " Some ranges have not reported since the Placement Driver's leader changed.",
-        false => "",
-    };
-    Some(Finding {
-        why: format!("Too many replicas are on Stores that are down, so their keys cannot be read or written.{unreported}"),
-        next_step: "Restart those Stores. If they are lost for good, see docs/operating/accidents.md#a-majority-is-lost."
-            .to_owned(),
-        page: Some(regions.first.map_or("regions".to_owned(), |id| format!("region/{id}"))),
-        ..Finding::new(Kind::NoMajority, Critical, title)
-    })
-}
-
 fn down(facts: &Facts, store: &StoreView, score: Option<&StoreScore>) -> Option<Finding> {
     let (id, node) = (store.info.id, store.info.node);
     let responds = facts.nodes.iter().any(|it| it.info.id == node && it.pulse.is_ok());
@@ -75,12 +48,23 @@ fn down(facts: &Facts, store: &StoreView, score: Option<&StoreScore>) -> Option<
         None => "It has not reported to the Placement Driver's current leader.".to_owned(),
     };
     let repair = match score.is_some_and(|it| it.is_down) {
-        true => "are replaced where another Store is available",
-        false => "will be replaced if it stays away",
+        true => "Its replicas are replaced",
+        false => "If it stays away, its replicas will be replaced",
+    };
+    let next_step = match responds {
+        true => {
+            format!("Node {node} responds, so read its log, and check its disks and its network.")
+        }
+        false => format!(
+            "Bring back node {node} or the network to it. If it is gone for good, \
+             see docs/operating/maintenance.md#replacing-a-node."
+        ),
     };
     Some(Finding {
-        why: format!("{heard} Its replicas {repair}."),
-        next_step: format!("Restart node {node}, or check its network."),
+        why: format!(
+            "{heard} {repair} where their Region has a majority and another Store is available."
+        ),
+        next_step,
         page: Some(format!("regions?store={id}")),
         ..Finding::new(Kind::StoreDown, Critical, format!("Store {id} does not respond"))
     })
@@ -108,7 +92,7 @@ fn speed(store: &StoreView, score: Option<&StoreScore>, disks: &Disks<'_>) -> Op
     let (id, node) = (store.info.id, store.info.node);
     if score.is_some_and(|it| it.health.is_stalled) {
         return Some(Finding {
-            why: "Its Raft log makes no progress, so other Stores take over its leaders."
+            why: "Its Raft log makes no progress. Other Stores take over the Regions that have a majority without it."
                 .to_owned(),
             next_step: format!("Check the disk of node {node}."),
             page: Some(format!("logs?node={node}")),
@@ -123,8 +107,12 @@ fn speed(store: &StoreView, score: Option<&StoreScore>, disks: &Disks<'_>) -> Op
         None => return None,
     };
     let effect = match store.stats.leaders {
-        _ if is_evicted => "Its leaders are moved to other Stores.".to_owned(),
-        0 => "It leads no Region, so writes need not wait for it.".to_owned(),
+        _ if is_evicted => {
+            "Its leaders are moved wherever a healthy Store can take them.".to_owned()
+        }
+        0 => {
+            "It leads no Region, so writes wait for it only if their majority needs it.".to_owned()
+        }
         leaders => format!("It leads {}, whose writes wait for it.", plural(leaders, "Region")),
     };
     Some(Finding {
@@ -141,9 +129,10 @@ fn halted(store: &StoreView) -> Option<Finding> {
     let (id, count) = (store.info.id, store.stats.halted);
     let title = format!("Store {id} has {} out of service", plural(count, "replica"));
     (count > 0).then(|| Finding {
-        why: "They crashed too often, or failed a consistency check. They are replaced where another Store is available."
+        why: "They crashed too often, cannot apply an entry, or failed a consistency check. They are replaced where \
+              their Region has a healthy majority."
             .to_owned(),
-        next_step: format!("Read the log of node {}, and report the bug with `troupe debug bundle`.", store.info.node),
+        next_step: format!("Read the log of node {}. Unless it asks for a newer build, report the bug with `troupe debug bundle`.", store.info.node),
         page: Some("actors".to_owned()),
         ..Finding::new(Kind::ReplicasHalted, Critical, title)
     })

@@ -123,7 +123,7 @@ fn old_locks(holders: &[LockHolder], now: UnixMillis) -> Option<Finding> {
             "Let its client finish, or end it with `troupe txn rollback`.",
         ),
         None => (
-            "It is not an interactive transaction, so it probably belongs to a TiKV client such as TiDB.".to_owned(),
+            "No node that responds has it as an interactive transaction, so it probably belongs to a TiKV client such as TiDB.".to_owned(),
             "End the transaction in its client. In TiDB, look for this id in `INFORMATION_SCHEMA.CLUSTER_TIDB_TRX`.",
         ),
     };

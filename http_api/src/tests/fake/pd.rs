@@ -274,7 +274,7 @@ fn refused(code: Code) -> PdError {
     PdError::Refused { code, detail: "refused by the fake".to_owned() }
 }
 
-fn route(region: Region) -> RegionRoute {
+pub fn route(region: Region) -> RegionRoute {
     let leader = region.peers.first().copied();
     RegionRoute { approximate_bytes: 5, ..troupe_actors::testing::route(region, leader) }
 }

@@ -59,6 +59,12 @@ impl KvService {
         }
     }
 
+    /// Returns whether another `node` has a connection to this one.
+    #[must_use]
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.client.directory.presence(node).is_some()
+    }
+
     /// Gives `access` to every node but `own`. Returns those that have not confirmed by `deadline`.
     pub async fn publish_access(
         &self,
