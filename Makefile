@@ -15,6 +15,8 @@ RUNS ?= 1
 JSON ?=
 IDLE ?=
 WATCH ?=
+LIVE ?=
+FAULT ?=
 SEED ?= 1
 EVENTS ?= 60
 GIB ?= 0.1
@@ -33,6 +35,9 @@ RELEASE_DIR := $(CARGO_TARGET_DIR)/release
 TROUPE_BENCH := $(RELEASE_DIR)/troupe-bench
 PGO_DIR := $(CARGO_TARGET_DIR)/pgo
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,$(if $(WATCH),watchers_see_every_change_under_random_faults,a_cluster_keeps_its_promises_under_random_faults))
+ifneq ($(LIVE)$(FAULT),)
+SIM_TEST := a_healthy_majority_serves_whatever_ails_the_rest
+endif
 
 # Cargo.toml explains the profiles. With all crates selected, dependencies get the same features in every command.
 BUILD := cargo build --locked --workspace --bin troupe
@@ -85,6 +90,7 @@ test-long: test-binaries ## run floods, large data and many seeds; do so after a
 	$(MAKE) sim SEEDS=120 RUNS=2
 	$(MAKE) sim SEEDS=50 RUNS=2 IDLE=1
 	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1
+	$(MAKE) sim SEEDS=200 LIVE=1
 
 # Building the tests of the two binaries builds the binaries too.
 test-binaries:
@@ -187,12 +193,12 @@ scenario: test-binaries ## run one scenario: make scenario NAME=cas-race
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
-sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 WATCH=1 BALANCE=1 FIRST=1 RUNS=2 JSON=out.json]
-	SIM_BALANCE="$(BALANCE)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" \
+sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 WATCH=1 BALANCE=1 LIVE=1 FAULT=dead FIRST=1 RUNS=2 JSON=out.json]
+	SIM_BALANCE="$(BALANCE)" SIM_FAULT="$(FAULT)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" \
 		$(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 WATCH=1 BALANCE=1]
-	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" $(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
+sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 WATCH=1 BALANCE=1 LIVE=1 FAULT=dead]
+	SIM_BALANCE="$(BALANCE)" SIM_FAULT="$(FAULT)" SIM_SEED="$(SEED)" $(INTEGRATION) --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 queries: ## compare random queries with a model while Regions split and leaders move: make queries PLANS=10000
 	QUERY_PLANS="$(PLANS)" $(INTEGRATION) --test simulated -- --nocapture queries::

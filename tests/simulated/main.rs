@@ -29,6 +29,7 @@ mod queries;
 mod replay;
 mod sessions;
 mod short_of_room;
+mod sick;
 mod strays;
 mod tikv;
 mod traces;

@@ -1,6 +1,8 @@
 //! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
 //! of one seed, run `make sim-one SEED=42`. With `IDLE=1`, both run a mostly idle cluster.
+//! With `LIVE=1`, their faults never end, and `FAULT=dead` picks one kind.
 use troupe_tests::sim::campaign::{Campaign, serve};
+use troupe_tests::sim::live::{Case, Kind};
 use troupe_tests::sim::run::{RunOptions, run, try_run};
 use troupe_tests::sim::summary::Summary;
 
@@ -80,6 +82,19 @@ fn a_mostly_idle_cluster_keeps_its_promises() {
 #[test]
 fn watchers_see_every_change_under_random_faults() {
     simulate("watchers_see_every_change_under_random_faults", RunOptions::watched, 8);
+}
+
+fn live(seed: u64) -> RunOptions {
+    let name = std::env::var("SIM_FAULT").ok().filter(|name| !name.is_empty());
+    let kind = name.map_or_else(|| Kind::of_seed(seed), |name| Kind::named(&name));
+    RunOptions::live(seed, Case::draw(seed, kind))
+}
+
+#[test]
+fn a_healthy_majority_serves_whatever_ails_the_rest() {
+    // Reject a misspelt kind here, because the children's messages are not shown.
+    let _ = live(0);
+    simulate("a_healthy_majority_serves_whatever_ails_the_rest", live, 20);
 }
 
 #[test]

@@ -39,6 +39,7 @@ mod tikv_ports;
 mod usage;
 
 pub(crate) use identity::nodes_known_to;
+pub use options::node as node_options;
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
 pub(crate) use settings::certificates;

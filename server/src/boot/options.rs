@@ -32,7 +32,9 @@ pub(super) fn cells(config: &Config) -> CellOptions {
     }
 }
 
-pub(super) fn node(config: &Config) -> NodeOptions {
+/// Returns the limits and timeouts of a node that runs with `config`.
+#[must_use]
+pub fn node(config: &Config) -> NodeOptions {
     NodeOptions {
         store: store(config),
         snapshots: snapshots(config),

@@ -143,7 +143,7 @@ impl Clients {
             let pause = generator.between(habits.pause_ms.0, habits.pause_ms.1);
             let rushed = || self.world.rushed.get().filter(|_| habits.rushes);
             let pause = if rushed().is_some() { pause / 20 } else { pause };
-            tokio::time::sleep(millis(pause) * self.world.plan.pause_factor).await;
+            self.world.pause(millis(pause)).await;
             let ids = self.world.ids();
             let node = ids[usize::try_from(generator.between(0, ids.len() as u64)).unwrap()];
             let node = rushed().unwrap_or(node);
@@ -192,7 +192,7 @@ impl Clients {
     async fn clerk(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("clerk");
         while !self.is_over.get() {
-            tokio::time::sleep(millis(rng.between(20, 300)) * self.world.plan.pause_factor).await;
+            self.world.pause(millis(rng.between(20, 300))).await;
             let ids = self.world.ids();
             let node = ids[pick(&mut *rng, ids.len())];
             let count = u32::try_from(rng.between(1, 50)).unwrap();

@@ -18,6 +18,11 @@ use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{Cut, LogBatch, LogState, LogStats, RaftLog};
 use troupe_types::{KeyRange, LogIndex, NodeId, RegionId, Term, Timestamp};
 
+/// The [debt](KvEngine::debt_percent) at which RocksDB delays writes: 20 files in level 0.
+pub const DELAYING_DEBT: u64 = 100;
+/// The debt at which it stops them: 36 files.
+pub const STOPPING_DEBT: u64 = 180;
+
 /// A fault that strikes during a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
@@ -132,6 +137,7 @@ impl Disk {
         (state.planned, state.spoils_next_snapshot) = (None, false);
         drop(state);
         self.slow_ms.store(0, Ordering::Relaxed);
+        self.debt.store(0, Ordering::Relaxed);
         self.log.set_disk_full(false);
     }
 
@@ -386,7 +392,19 @@ impl KvEngine for Mounted {
     }
 
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
-        self.disk.engine.health()
+        let mut figures = self.disk.engine.health()?;
+        let debt = self.disk.debt.load(Ordering::Relaxed);
+        if debt > 0 {
+            // The names and values are RocksDB's.
+            let is_delayed = (DELAYING_DEBT..STOPPING_DEBT).contains(&debt);
+            figures.extend([
+                ("debt_percent", debt),
+                ("write_stopped", u64::from(debt >= STOPPING_DEBT)),
+                ("delayed_write_bytes_per_second", if is_delayed { 16 << 10 } else { 0 }),
+                ("level0_files", debt / 5),
+            ]);
+        }
+        Ok(figures)
     }
 }
 

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use troupe_actors::runtime::env::{
     CellOptions, Env, EnvParts, Faults, Job, Rng, Rngs, Spawner, Worker,
@@ -79,6 +80,11 @@ impl Pace {
         let extra = delays.between(0, self.disk.slow_ms.load(Ordering::Relaxed) + 1);
         Duration::from_millis(delays.between(low, high) + extra)
     }
+
+    /// Returns `time`, give or take a fifth.
+    fn about(&self, time: Duration) -> Duration {
+        time * u32::try_from(self.delays.lock().unwrap().between(80, 121)).unwrap() / 100
+    }
 }
 
 /// Spawns everything on the simulator's single thread.
@@ -91,9 +97,10 @@ struct SimSpawner {
 }
 
 impl Spawner for SimSpawner {
-    fn worker(&self, name: &str, _threads: usize) -> Arc<dyn Worker> {
+    fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
         let (gate, pace, holds) = (self.gate.clone(), self.pace.clone(), self.holds.clone());
-        Arc::new(SimWorker { name: name.to_owned(), gate, pace, holds, queue: Arc::default() })
+        let (name, threads) = (name.to_owned(), Arc::new(Semaphore::new(threads)));
+        Arc::new(SimWorker { name, gate, pace, holds, threads, queue: Arc::default() })
     }
 
     fn actor_threads(&self) -> usize {
@@ -116,6 +123,8 @@ struct SimWorker {
     holds: Arc<Holds>,
     gate: Arc<Gate>,
     pace: Arc<Pace>,
+    /// Only slow jobs occupy a thread. Normal ones overlap.
+    threads: Arc<Semaphore>,
     queue: Arc<Mutex<Queue>>,
 }
 
@@ -135,8 +144,15 @@ impl Worker for SimWorker {
         drop(queue);
         let (queue, power) = (self.queue.clone(), self.gate.power().clone());
         let (name, holds) = (self.name.clone(), self.holds.clone());
+        let (pace, threads) = (self.pace.clone(), self.threads.clone());
         actix_rt::spawn(self.gate.gated(async move {
             tokio::time::sleep_until(due).await;
+            if holds.slowness(&name).is_some() {
+                let _thread = threads.acquire().await;
+                if let Some(time) = holds.slowness(&name) {
+                    tokio::time::sleep(pace.about(time)).await;
+                }
+            }
             holds.pass(&name).await;
             let job = queue.lock().unwrap().jobs.pop_front();
             if power.is_on() {

@@ -107,6 +107,12 @@ impl FaultInjector {
                 self.apply(fault, &mut draw);
             }
         }
+        self.heal().await;
+    }
+
+    /// Heals all faults for good, and waits until all nodes are up.
+    pub(super) async fn heal(&self) {
+        let world = &self.world;
         self.is_over.set(true);
         world.net.heal();
         world.net.set_conditions(NetConditions::CALM);

@@ -27,6 +27,7 @@
 //! | [`faults`] | fault kinds, generated from the seed |
 //! | [`hand_over`] | forced leader changes |
 //! | [`injector`] | injecting, recording and healing faults |
+//! | [`live`] | faults that never end, and the progress that a healthy majority must make |
 //! | [`admin`], [`reshape`] | splits and merges: on request; at random, with faults aimed at them |
 //! | `schedule` | random rules and weights; checking that the schedulers come to rest |
 //! | [`rows`], [`settled`] | observing replica rows; the state in which a run must end |
@@ -50,6 +51,7 @@ pub mod hand_over;
 pub mod holds;
 pub mod injector;
 pub mod jobs;
+pub mod live;
 pub mod log;
 pub mod net;
 pub mod node;

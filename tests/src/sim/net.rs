@@ -41,6 +41,17 @@ impl NetConditions {
     pub const CALM: Self = Self { lost: 0, doubled: 0, late: 0, stray: 0, delay_ms: (0, 2) };
 }
 
+/// What is wrong with one link, on top of the network's conditions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Nothing arrives, and the sender is told at once.
+    Cut,
+    /// This many packets in a thousand vanish.
+    Loses(u64),
+    /// Each packet takes this many milliseconds longer.
+    Delays(u64),
+}
+
 /// Counts of packets affected by network faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetFaultCounts {
@@ -113,6 +124,8 @@ struct State {
     ends: BTreeMap<NodeId, Endpoint>,
     guards: BTreeMap<NodeId, Guarded>,
     cuts: BTreeSet<Link>,
+    losses: BTreeMap<Link, u64>,
+    delays: BTreeMap<Link, u64>,
     queue: BTreeMap<(u64, u64), Packet>,
     next: u64,
     /// Arrival time of the last in-order packet on each link.
@@ -148,6 +161,8 @@ impl Net {
             ends: BTreeMap::new(),
             guards: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            losses: BTreeMap::new(),
+            delays: BTreeMap::new(),
             queue: BTreeMap::new(),
             next: 0,
             last_due: BTreeMap::new(),
@@ -200,9 +215,21 @@ impl Net {
         self.state().cuts.insert(link);
     }
 
-    /// Unblocks a link in one direction.
+    /// Harms a link in one direction.
+    pub fn impair(&self, link: Link, fault: LinkFault) {
+        match fault {
+            LinkFault::Cut => self.cut(link),
+            LinkFault::Loses(share) => _ = self.state().losses.insert(link, share),
+            LinkFault::Delays(ms) => _ = self.state().delays.insert(link, ms),
+        }
+    }
+
+    /// Repairs a link in one direction.
     pub fn mend(&self, link: Link) {
-        self.state().cuts.remove(&link);
+        let mut state = self.state();
+        state.cuts.remove(&link);
+        state.losses.remove(&link);
+        state.delays.remove(&link);
     }
 
     /// Delivers the packets that arrived while a node was paused.
@@ -225,9 +252,12 @@ impl Net {
         self.state().harm
     }
 
-    /// Heals all partitions.
+    /// Repairs all links.
     pub fn heal(&self) {
-        self.state().cuts.clear();
+        let mut state = self.state();
+        state.cuts.clear();
+        state.losses.clear();
+        state.delays.clear();
     }
 
     /// Returns the pairs of replicas whose messages claimed leadership of the same Region and term.
@@ -337,7 +367,7 @@ impl Net {
             state.obey(verdict, Parked { link, store, envelope, trace_header }, now);
         } else if is_down {
             state.report_unreachable(link, store, now);
-        } else if !state.chance(|w| w.lost) {
+        } else if !state.loses(link) {
             let copies = if state.chance(|w| w.doubled) { 2 } else { 1 };
             state.harm.doubled += copies - 1;
             for _ in 0..copies {
@@ -426,7 +456,7 @@ impl Net {
         let (arrived, fate) = oneshot::channel();
         {
             let mut state = self.state();
-            if state.chance(|w| w.lost) {
+            if state.loses(link) {
                 state.harm.lost += 1;
                 return false;
             }
@@ -451,6 +481,11 @@ impl State {
         self.rng.between(0, 1000) < of(&self.weather)
     }
 
+    fn loses(&mut self, link: Link) -> bool {
+        let more = self.losses.get(&link).copied().unwrap_or_default();
+        self.chance(|w| w.lost + more)
+    }
+
     /// Applies a filter's verdict to a message.
     fn obey(&mut self, verdict: Verdict, parked: Parked, now: u64) {
         let wait = match verdict {
@@ -465,7 +500,8 @@ impl State {
 
     fn push(&mut self, link: Link, load: Load, in_order: bool, now: u64) {
         let (low, high) = self.weather.delay_ms;
-        let mut due = now + self.rng.between(low, high + 1);
+        let more = self.delays.get(&link).copied().unwrap_or_default();
+        let mut due = now + more + self.rng.between(low, high + 1);
         if in_order {
             let last = self.last_due.entry(link).or_default();
             due = due.max(*last);

@@ -1,4 +1,5 @@
 //! World configuration: the numbers of nodes, Regions and replicas, and the limits of all actors.
+use super::live::Case;
 use super::net::millis;
 use super::reshape::Reshaping;
 use super::space::space_of;
@@ -154,6 +155,8 @@ pub struct Plan {
     pub records: bool,
     /// Whether nodes check each other for copied and rolled-back disks.
     pub has_guards: bool,
+    /// The case of a liveness run. Its nodes have the server's defaults instead of the limits above.
+    pub live: Option<Case>,
 }
 
 impl Plan {
@@ -205,6 +208,7 @@ impl Plan {
             has_history: false,
             records: true,
             has_guards: false,
+            live: None,
         }
     }
 
@@ -312,6 +316,9 @@ impl Plan {
     }
 
     pub(super) fn node(&self, id: NodeId, is_outdated: bool) -> NodeOptions {
+        if let Some(case) = &self.live {
+            return case.node_options(self);
+        }
         NodeOptions {
             store: StoreOptions {
                 support: if is_outdated { Duration::ZERO } else { SUPPORT },

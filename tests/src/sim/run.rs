@@ -3,12 +3,13 @@ use super::checkers::linear;
 use super::checkers::logs::LogWatch;
 use super::checkers::order::{Claim, LeaderWatch, timestamps};
 use super::checkers::ranges::Changes;
-use super::checkers::state::{differences, have_converged};
+use super::checkers::state::{differences, have_converged, have_reached};
 use super::checkers::txn::book::{Counts, Verdict};
 use super::clients::{Clients, KEYS};
 use super::faults::Kind;
 use super::injector::FaultInjector;
 use super::jobs::JobClients;
+use super::live::{self, Case};
 use super::log::Place;
 use super::net::millis;
 pub use super::panics::catch_quietly;
@@ -62,6 +63,8 @@ pub struct RunOptions {
     pub has_jobs: bool,
     /// Number of watchers. With any, the cluster keeps the history of raw keys.
     pub watchers: u32,
+    /// Replaces the random faults by ones that never end, and demands progress meanwhile.
+    pub live: Option<Case>,
     /// Whether to replay every replica's tape once a second.
     pub checks_replays: bool,
     /// Whether another run checks this seed. A repeat skips the periodic checks.
@@ -90,6 +93,7 @@ impl RunOptions {
             has_guards: false,
             has_jobs: false,
             watchers: 0,
+            live: None,
             checks_replays: false,
             is_repeat: false,
             is_printing: false,
@@ -115,6 +119,27 @@ impl RunOptions {
             indexes: false,
             ..base
         }
+    }
+
+    /// Returns options for a liveness run.
+    #[must_use]
+    pub fn live(seed: u64, case: Case) -> Self {
+        Self { live: Some(case), deletes_ranges: false, clients: 3, ..Self::of_seed(seed) }
+    }
+
+    /// Returns the configuration of the run's world.
+    fn plan(&self) -> Plan {
+        if let Some(case) = self.live {
+            return case.plan(self.seed);
+        }
+        let mut plan = Plan::wild(self.seed);
+        (plan.balances, plan.strands) = (self.balances, self.strands);
+        (plan.indexes, plan.has_guards) = (self.indexes, self.has_guards);
+        plan.ingests = self.ingests;
+        plan.records = self.is_printing || self.checks_replays;
+        plan.reshaping = self.reshaping.unwrap_or(plan.reshaping);
+        let plan = if self.is_mostly_idle { plan.mostly_idle() } else { plan };
+        if self.watchers > 0 { plan.watched() } else { plan }
     }
 
     /// Returns whether to check logs and leaders throughout. Runs with watchers leave that to the others.
@@ -226,6 +251,10 @@ impl fmt::Display for Violation {
         writeln!(f, "plan for seed {seed}: {plan:?}\n")?;
         writeln!(f, "faults for seed {seed}, in order:\n{faults}\n")?;
         writeln!(f, "VIOLATION in seed {seed}: {verdict}\n")?;
+        write!(f, "to see all events, run: make sim-one SEED={seed}")?;
+        if let Some(case) = plan.live {
+            return write!(f, " LIVE=1 FAULT={}", case.kind);
+        }
         let idle = if plan.has_history {
             " WATCH=1"
         } else if plan.pause_factor > 1 {
@@ -234,7 +263,7 @@ impl fmt::Display for Violation {
             ""
         };
         let balance = if plan.balances { " BALANCE=1" } else { "" };
-        write!(f, "to see all events, run: make sim-one SEED={seed}{idle}{balance}")
+        write!(f, "{idle}{balance}")
     }
 }
 
@@ -268,15 +297,7 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
 async fn in_new_world(options: RunOptions) -> Result<Report, Box<Violation>> {
     OWN_PANIC.set(None);
     RECORDING.set(None);
-    let mut plan = Plan::wild(options.seed);
-    (plan.balances, plan.strands) = (options.balances, options.strands);
-    (plan.indexes, plan.has_guards) = (options.indexes, options.has_guards);
-    plan.ingests = options.ingests;
-    plan.records = options.is_printing || options.checks_replays;
-    plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
-    let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
-    let plan = if options.watchers > 0 { plan.watched() } else { plan };
-    let world = Rc::new(World::new(plan, options.is_printing));
+    let world = Rc::new(World::new(options.plan(), options.is_printing));
     let injector = FaultInjector::new(&world);
     let result = AssertUnwindSafe(inside(&world, &injector, options)).catch_unwind().await;
     let result = result.map_err(|panic| verdict_of(panic.as_ref()));
@@ -327,6 +348,9 @@ async fn under_load(
     let mut jobs = options.has_jobs.then(|| JobClients::start(world, injector));
     let reshaper = Reshaper::start(world, injector);
     let faults_and_heal = async {
+        if let Some(case) = &options.live {
+            return live::run(world, injector, case).await;
+        }
         tokio::time::sleep(world.plan.reshaping.prelude).await;
         injector.run(options.fault_phase, options.likes).await;
     };
@@ -433,6 +457,8 @@ impl Watch {
 /// Checks leadership continuously, and the logs less often.
 async fn watch_invariants(world: &World, watch: &RefCell<Watch>, options: RunOptions) {
     let checks = options.checks_logs();
+    // The default timers are ten times as long as those of the other runs.
+    let interval = millis(if options.live.is_some() { 100 } else { 10 });
     for round in 0_u64.. {
         if options.checks_replays && round.is_multiple_of(10) {
             watch.borrow_mut().replayed_steps += check_replays(world);
@@ -447,7 +473,7 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>, options: RunOpt
                 watch.borrow_mut().leaders.look(&world.claims());
                 world.shapes().values().for_each(|shape| world.rows.watch().leased(shape));
             }
-            tokio::time::sleep(millis(10)).await;
+            tokio::time::sleep(interval).await;
         }
         if checks {
             watch.borrow().check(world);
@@ -571,7 +597,15 @@ async fn check_replicas(world: &World) {
         assert!(start.elapsed() < PLACEMENT, "the cluster settles: {unsettled:#?}");
         tokio::time::sleep(millis(200)).await;
     }
-    let is_level = || std::future::ready(have_converged(&world.replicas()));
+    // With the default timers, the leases' Region is written more often than its followers get a heartbeat.
+    // They are then always one entry behind.
+    let before = world.plan.live.map(|_| world.replicas());
+    let is_level = || {
+        let now = world.replicas();
+        std::future::ready(
+            before.as_ref().map_or_else(|| have_converged(&now), |it| have_reached(&now, it)),
+        )
+    };
     world.until("all replicas to catch up", LIVENESS, is_level).await;
     assert_eq!(differences(&world.replicas()), Vec::<String>::new(), "replicas are equal");
 }

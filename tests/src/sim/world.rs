@@ -45,6 +45,8 @@ pub struct World {
     pub rngs: SeededRngs,
     /// The node, if any, that the crowd is flooding with requests.
     pub rushed: Cell<Option<NodeId>>,
+    /// Clients send nothing before this time.
+    pub quiet_until: Cell<Instant>,
     nodes: RefCell<BTreeMap<NodeId, SimNode>>,
     deaths: (UnboundedSender<Death>, Mutex<Option<UnboundedReceiver<Death>>>),
     folder: tempfile::TempDir,
@@ -73,9 +75,9 @@ impl World {
         let deaths = (tell, Mutex::new(Some(told)));
         let nodes = RefCell::default();
         actix_rt::spawn(net.clone().run());
-        let rushed = Cell::default();
+        let (rushed, quiet_until) = (Cell::default(), Cell::new(start));
         let rows = Rows::new(log.clone());
-        let world = Self { log, net, plan, rows, rngs, rushed, nodes, deaths, folder };
+        let world = Self { log, net, plan, rows, rngs, rushed, quiet_until, nodes, deaths, folder };
         for _ in 0..world.plan.nodes {
             let _ = world.add_node();
         }
@@ -232,6 +234,14 @@ impl World {
         self.log.note(id, format_args!("crashes; {batches} buffered writes survive"));
         self.with_node(id, |node| node.crash(batches));
         self.net.release(id);
+    }
+
+    /// Waits between two requests of a client, for `pause` at the normal load.
+    pub async fn pause(&self, pause: Duration) {
+        tokio::time::sleep(pause * self.plan.pause_factor).await;
+        if Instant::now() < self.quiet_until.get() {
+            tokio::time::sleep_until(self.quiet_until.get() + pause).await;
+        }
     }
 
     /// Polls `is_so` until it returns true. Panics after `within`.

@@ -137,5 +137,17 @@ pub fn have_converged(all: &BTreeMap<RegionId, Vec<Replica>>) -> bool {
     all.values().all(|replicas| replicas.windows(2).all(|pair| pair[0].applied == pair[1].applied))
 }
 
+/// Returns whether all replicas have applied what any replica of their Region had applied `before`.
+#[must_use]
+pub fn have_reached(
+    all: &BTreeMap<RegionId, Vec<Replica>>,
+    before: &BTreeMap<RegionId, Vec<Replica>>,
+) -> bool {
+    all.iter().all(|(region, replicas)| {
+        let goal = before.get(region).into_iter().flatten().map(|replica| replica.applied).max();
+        replicas.iter().all(|replica| Some(replica.applied) >= goal)
+    })
+}
+
 #[cfg(test)]
 mod tests;

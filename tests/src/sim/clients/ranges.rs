@@ -33,7 +33,7 @@ impl Clients {
         let mut shared = Vec::from_iter((0..KEYS).chain((0..CROWDED_KEYS).map(crowded_key)));
         shared.sort_by_key(|key| World::key(*key));
         for own in (FIRST_OWN_KEY..).step_by(REGIONS as usize) {
-            tokio::time::sleep(millis(rng.between(50, 1_000)) * self.world.plan.pause_factor).await;
+            self.world.pause(millis(rng.between(50, 1_000))).await;
             if self.is_over.get() {
                 return;
             }

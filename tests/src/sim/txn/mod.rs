@@ -203,7 +203,7 @@ impl TxnClients {
     async fn run(self: Rc<Self>, number: u32, kind: Kind, mut draw: Draw) {
         let mut values = Values { client: number, written: 0 };
         while !self.is_over.get() {
-            tokio::time::sleep(draw.ms(20, 500) * self.world.plan.pause_factor).await;
+            self.world.pause(draw.ms(20, 500)).await;
             match kind {
                 Kind::Lists if draw.percent(5) => self.commit_again(&mut draw).await,
                 Kind::Lists => self.list_step(&mut draw, &mut values).await,
