@@ -12,6 +12,7 @@
 //! | [`ranges`] | which replica holds which keys; the steps of splits and merges |
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
 //! | [`support`] | support between Stores, on which leases rest |
+//! | [`health`] | compares the Store with its peers, and decides whether it is sick |
 //! | [`resolved`] | resolved timestamps, on which stale reads rest |
 //! | [`changes`] | the journal of recent changes, and timestamps for raw writes |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
@@ -28,6 +29,7 @@ pub mod apply;
 pub mod changes;
 pub mod consistency;
 pub mod deadlock;
+pub mod health;
 pub mod log_writer;
 pub mod ranges;
 pub mod region_peer;

@@ -111,6 +111,11 @@ pub trait Spawner: Send + Sync + 'static {
         1
     }
 
+    /// Returns the CPU time that the calling thread has used. Work takes none in a simulation.
+    fn cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
 

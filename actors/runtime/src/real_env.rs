@@ -204,6 +204,10 @@ impl Spawner for ThreadSpawner {
         }
     }
 
+    fn cpu_time(&self) -> Duration {
+        Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+    }
+
     fn ping_threads(&self) -> Pin<Box<dyn Future<Output = ()>>> {
         let ping = |arbiter: &ArbiterHandle| {
             let (sender, dropped) = oneshot::channel::<()>();

@@ -87,7 +87,8 @@ impl Sender {
                 reports.iter().all(|report| self.runs(report.leader.store))
             }
             (_, PdRequest::Schedule(request)) => match **request {
-                ScheduleRequest::ReportHealth { store, .. } => self.runs(store),
+                ScheduleRequest::ReportHealth { store, .. }
+                | ScheduleRequest::ReportSilent { store, .. } => self.runs(store),
                 _ => true,
             },
             (Self::Member { node: own, .. }, PdRequest::Access(request)) => match **request {

@@ -1,6 +1,6 @@
-//! Tells clients how slow the disks of this node's Stores are.
+//! Tells clients whether this node's Stores are sick.
 //!
-//! The score is the one by which PD moves leaders away. It runs from 1 to 100, and from 80 on, client-go
+//! The score is 100 for a sick Store, and 1 for a healthy one. From 80 on, client-go
 //! prefers other Stores for reads that any replica may serve. One feedback describes one Store, so
 //! a node's Stores take turns.
 use super::Response;

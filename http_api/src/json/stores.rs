@@ -153,9 +153,9 @@ pub struct ScheduleOut {
     pub leader_load: u64,
     /// Writes per second to the hot Regions that it has a replica of.
     pub write_load: u64,
-    /// The recent share of its log's sync time that was spent in slow syncs, in percent.
+    /// 100 while it is sick, and 0 otherwise. `/v1/problems` gives the cause.
     pub slow_score: u8,
-    /// Any of `slow` (its leaders move away), `low_space` (it gets no replicas for balance), `full` (it
+    /// Any of `slow` (it is sick or has just been, so its leaders move away), `low_space` (it gets no replicas for balance), `full` (it
     /// rejects new values), `stalled` (it cannot write) and `stopping`.
     pub troubles: Vec<&'static str>,
 }

@@ -26,6 +26,8 @@ pub struct StoreReport {
     pub troubled: Moment,
     /// When it last reported a high slow score.
     pub slow: Option<Moment>,
+    /// Another Store has lost contact with it since it was last heard.
+    pub is_missed: bool,
     health: (StoreHealth, Moment),
 }
 
@@ -56,6 +58,9 @@ impl StoreReports {
         let report = self.0.entry(store).or_insert_with(new);
         if now.since(report.heard) > gap {
             (report.returned, report.troubled) = (now, now);
+        }
+        if std::mem::take(&mut report.is_missed) {
+            report.troubled = now;
         }
         report.heard = now;
         report
@@ -147,6 +152,24 @@ impl Serving {
         if health.slow_score >= SLOW_SCORE {
             report.slow = Some(now);
             self.controller.compare_stores_soon();
+        }
+        Ok(())
+    }
+
+    /// Keeps leaders away from the `silent` Stores until they are heard again, and have warmed up.
+    pub(super) fn on_silent(
+        &mut self,
+        witness: StoreId,
+        silent: &[StoreId],
+        now: Moment,
+    ) -> Result<(), PdError> {
+        self.state.live_store(witness)?;
+        let view = self.view(now);
+        // A Store with bad links misses the healthy ones.
+        if !view.is_slow(witness) && !view.is_missed(witness) {
+            for store in silent {
+                self.store_reports.0.entry(*store).and_modify(|it| it.is_missed = true);
+            }
         }
         Ok(())
     }

@@ -86,6 +86,10 @@ impl<'a> View<'a> {
         !self.store_reports.is_alive(store, self.now, self.options.silent_after)
     }
 
+    pub(super) fn is_missed(self, store: StoreId) -> bool {
+        self.store_reports.get(store).is_some_and(|it| it.is_missed)
+    }
+
     /// Returns whether this PD leader is still waiting for the first heartbeat from `store`.
     pub(super) fn awaits_first_heartbeat(self, store: StoreId) -> bool {
         let since = self.store_reports.since(store).unwrap_or(self.began);
@@ -118,7 +122,7 @@ impl<'a> View<'a> {
         } else if self.tuning(store).leader_weight == 0 {
             Some("has a leader weight of 0")
         } else {
-            self.is_slow(store).then_some("has a slow disk")
+            self.is_slow(store).then_some("is sick, or was a moment ago")
         }
     }
 
@@ -126,7 +130,7 @@ impl<'a> View<'a> {
     pub(super) fn leader_cost(self, report: &RegionReport, store: StoreId) -> LeaderCost {
         let health = self.health(store);
         let leaders = self.routes.tally(store).leaders + self.operators.influence(store).leaders;
-        let is_unavailable = health.is_stalled || self.is_silent(store);
+        let is_unavailable = health.is_stalled || self.is_silent(store) || self.is_missed(store);
         LeaderCost {
             is_unavailable,
             is_shunned: is_unavailable || health.is_stopping || self.eviction(store).is_some(),

@@ -225,7 +225,7 @@ pub struct OperatorFilter {
 /// What a Store reports about itself whenever something is wrong, and once more afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {
-    /// The recent share of log sync time that was spent in slow syncs, in percent.
+    /// 100 while the Store is sick, and 0 otherwise. Older builds report values in between.
     pub slow_score: u8,
     /// It cannot write to its Raft log.
     pub is_stalled: bool,
@@ -383,6 +383,12 @@ pub enum ScheduleRequest {
     },
     /// Returns [`ScheduleReply::WithoutMajority`]. Needs [`crate::version::Feature::Problems`].
     WithoutMajority,
+    /// `store` no longer hears the Stores in `silent`. Returns [`ScheduleReply::Done`]. Needs
+    /// [`crate::version::Feature::Health`].
+    ReportSilent {
+        store: StoreId,
+        silent: Vec<StoreId>,
+    },
 }
 
 impl ScheduleRequest {
@@ -401,6 +407,7 @@ impl ScheduleRequest {
             | Self::ChangeSettings { .. } => true,
             // Like a report, restrictions only repeat what is stored elsewhere.
             Self::ReportHealth { .. }
+            | Self::ReportSilent { .. }
             | Self::SetRestrictions(_)
             | Self::Scores
             | Self::FindUnserved { .. }

@@ -1,9 +1,9 @@
 //! The LogWriter actor. See `mod.rs` for an overview and `core.rs` for the logic.
 use super::LogMessage;
 use super::core::{Input, LogWriterCore, Output, Work};
+use crate::health::Meter;
 use crate::region_peer::PeerMessage;
 use crate::router::Router;
-use crate::store::slow_disk::SlowDisk;
 use crate::store::space::DiskSpace;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct LogWriter {
     thread: Arc<dyn Worker>,
     router: Arc<Router>,
     space: Arc<DiskSpace>,
-    slow_disk: Arc<SlowDisk>,
+    meter: Arc<Meter>,
     syncs: Arc<Histogram>,
     me: Mailbox<Self>,
 }
@@ -42,7 +42,7 @@ impl LogWriter {
         log: Arc<dyn RaftLog>,
         thread: Arc<dyn Worker>,
         router: Arc<Router>,
-        (space, slow_disk): (Arc<DiskSpace>, Arc<SlowDisk>),
+        (space, meter): (Arc<DiskSpace>, Arc<Meter>),
     ) -> Self {
         Self {
             core: LogWriterCore::default(),
@@ -50,7 +50,7 @@ impl LogWriter {
             thread,
             router,
             space,
-            slow_disk,
+            meter,
             syncs: me.env().observer.syncs_of(store_of(me)),
             me: me.clone(),
         }
@@ -81,19 +81,19 @@ impl LogWriter {
     }
 
     fn submit(&self, work: Work) {
-        let (log, slow_disk, me) = (self.log.clone(), self.slow_disk.clone(), self.me.clone());
+        let (log, meter, me) = (self.log.clone(), self.meter.clone(), self.me.clone());
         let (traces, queued) = (self.core.traces_in_flight(), me.env().now());
         let syncs = (!work.batch.regions.is_empty()).then(|| self.syncs.clone());
+        let entries = work.batch.regions.iter().flat_map(|(_, write)| &write.entries);
+        meter.begin(entries.map(|entry| entry.data.len() as u64).sum(), queued);
         self.thread.run(essential("the log thread", move || {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
                 .map(|sync| sync.queued_at(queued));
-            let entries = work.batch.regions.iter().flat_map(|(_, write)| &write.entries);
             let began = me.env().now();
-            slow_disk.begin(entries.map(|entry| entry.data.len() as u64).sum(), began);
             let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
             let ended = me.env().now();
-            slow_disk.end(ended);
+            meter.end(ended);
             if let Some(syncs) = syncs {
                 syncs.record(ended.since(began));
                 me.env().observer.waits.add_sync(store_of(&me), queued, ended);

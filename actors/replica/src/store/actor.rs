@@ -7,6 +7,7 @@ mod hand_over;
 mod pd;
 mod quarantine;
 mod ranges;
+mod sickness;
 mod sleepers;
 mod version;
 mod votes;
@@ -28,6 +29,7 @@ use hand_over::{Stopping, shared_lead, step_aside};
 use protobuf::Message as _;
 use raft::eraftpb;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
@@ -37,7 +39,9 @@ use troupe_runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervis
 use troupe_transport::OutgoingSnapshot;
 use troupe_types::pd::RegionReport;
 use troupe_types::pd::schedule::StoreHealth;
-use troupe_types::{Key, LogIndex, Moment, Peer, PeerId, RegionEpoch, RegionId, SYSTEM_REGION};
+use troupe_types::{
+    Key, LogIndex, Moment, Peer, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, StoreId,
+};
 
 /// PD handles a call in one piece, on the thread that also renews support.
 const REPORTS_PER_CALL: usize = 512;
@@ -119,6 +123,10 @@ pub struct Store {
     leaderless: BTreeMap<RegionId, Moment>,
     stopping: Option<Stopping>,
     hand_overs: LeaderTransfers,
+    /// The last Region that a sick Store's search for sleeping leaders has reached.
+    shed_through: RegionId,
+    /// The neighbours that were silent when support last changed.
+    silent: BTreeSet<StoreId>,
     collector: Collector,
     /// Whether a scan for expired raw values is running.
     removing_expired: bool,
@@ -173,6 +181,8 @@ impl Store {
             leaderless: BTreeMap::new(),
             stopping: None,
             hand_overs: LeaderTransfers::default(),
+            shed_through: RegionId(0),
+            silent: BTreeSet::new(),
             collector,
             removing_expired: false,
             space_checker,
@@ -309,8 +319,10 @@ impl Store {
         let (now, observer) = (self.parts.env.now(), &self.parts.env.observer);
         self.parts.governor.lock().tick(now, [observer.reads.counts(), observer.writes.counts()]);
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
+        let meters = self.parts.meters.clone();
         self.space_checker.run(essential("the disk space check", move || {
             space.measure(chores::or_fatal(engine.adapt_to_disk()));
+            meters.debt_percent.store(chores::or_fatal(engine.debt_percent()), Ordering::Relaxed);
         }));
         let (engine, health) = (self.parts.engine.clone(), self.parts.health.clone());
         self.on_disk(move || {
@@ -528,7 +540,11 @@ impl ActorBehavior for Store {
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
             StoreMessage::PeerStarted(region) => self.on_peer_started(region),
             StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
-            StoreMessage::SupportChanged => self.on_support_changed(cx),
+            StoreMessage::SupportChanged => {
+                self.report_silent(cx);
+                self.on_support_changed(cx);
+            }
+            StoreMessage::FoundSick => self.shed_leaders(),
             StoreMessage::CatchUpPostponed(region) => self.on_catch_up_postponed(region, cx),
             StoreMessage::ReportAll => {
                 (self.reported_through, self.has_new_reports) = (Some(RegionId(0)), true);

@@ -73,6 +73,8 @@ pub enum StoreMessage {
     RegionsMeasured { reports: Vec<RegionReport> },
     /// Worker → Store: a garbage collection run has finished.
     GarbageCollected(Collected),
+    /// Health → Store: the Store is sick, so its leaders should leave. Best effort; repeated by the sender.
+    FoundSick,
 }
 
 impl Message for StoreMessage {
@@ -97,6 +99,7 @@ impl Message for StoreMessage {
             Self::DiskMeasured { .. } => ("Measured", Must),
             Self::RegionsMeasured { .. } => ("Measured", Must),
             Self::GarbageCollected(_) => ("GarbageCollected", Must),
+            Self::FoundSick => ("FoundSick", Droppable),
         }
     }
 

@@ -8,7 +8,7 @@
 //! node
 //!  └─ store-1 ─┬─ log_writer, apply               essential: a crash aborts the process
 //!              ├─ snapshot, split_check           restarted
-//!              ├─ consistency                     restarted
+//!              ├─ consistency, health             restarted
 //!              └─ region-1 … region-n             restarted individually, from disk
 //! ```
 //! | file | subject |
@@ -22,7 +22,6 @@
 //! | [`safe_point`] | which versions the Store still serves |
 //! | [`dropped`] | which ranges have lost their history |
 //! | [`space`] | handles a full disk |
-//! | [`slow_disk`] | scores how slow the disk is |
 //! | [`oracle_time`] | rejects timestamps that PD cannot have issued |
 //! | [`serve`] | serves region-scoped requests on this Store |
 //! | [`inbox`] | routes incoming messages to the replicas |

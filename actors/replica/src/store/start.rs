@@ -7,7 +7,6 @@ use super::inbox::WeakStores;
 use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
 use super::serve::QueryPools;
-use super::slow_disk::SlowDisk;
 use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
 use crate::apply::executor::{ApplyShared, Executor};
@@ -15,6 +14,7 @@ use crate::apply::{Apply, ApplyParts};
 use crate::changes::{RawWrites, Stamper};
 use crate::consistency::{self, CheckerHandle, CheckerParts};
 use crate::deadlock::{DetectorClient, DetectorHost};
+use crate::health::{Health, HealthParts, Meters};
 use crate::log_writer::{LogMessage, LogWriter};
 use crate::ranges::{Holder, Phase, RangeMap, Ranges};
 use crate::region_peer::core::CoreOptions;
@@ -41,6 +41,7 @@ use troupe_runtime::cell::{ActorBehavior, Mailbox, Port};
 use troupe_runtime::env::{Env, Worker};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::thread_beside_main;
+use troupe_runtime::supervision::start_service;
 use troupe_runtime::supervision::{
     Policy, start_essential, start_essential_as, start_essential_at,
 };
@@ -149,7 +150,7 @@ pub struct StoreParts {
     pub(super) engine: Arc<dyn KvEngine>,
     pub(super) log: Arc<dyn RaftLog>,
     pub(super) space: Arc<DiskSpace>,
-    pub(super) slow_disk: Arc<SlowDisk>,
+    pub(super) meters: Arc<Meters>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: SharedDirectory,
     pub(super) pd: Arc<dyn PdCaller>,
@@ -313,8 +314,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let dropped = DroppedRanges::unknown(version.allows(Feature::DropTimes));
     let apply_shared = Arc::new(ApplyShared { dropped, ..ApplyShared::default() });
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
-    let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
-    env.observer.set_slow_score(ident.store, 0);
+    let (log_thread, meters) = (thread("log", 1), Arc::<Meters>::default());
     let log_writer =
         start_essential_at(env, (entry.id, beside_main(0)), name("log-writer"), |me| {
             LogWriter::new(
@@ -322,7 +322,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
                 log,
                 log_thread.clone(),
                 router.clone(),
-                (space.clone(), slow_disk.clone()),
+                (space.clone(), meters.log.clone()),
             )
         });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
@@ -338,7 +338,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         executor: Executor::new(both, ranges.clone(), faults, ident.store, apply_shared.clone()),
         store: store.port(),
         engine,
-        thread: thread("apply", options.apply_threads),
+        thread: meters.engine.attach(env, thread("apply", options.apply_threads)),
         lanes: options.apply_threads,
         installer: thread("install", 1),
         router: router.clone(),
@@ -407,7 +407,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         me: ident.store,
         length: options.support,
         log: disks.log.clone(),
-        log_thread,
+        log_thread: meters.log.attach(env, log_thread),
         ranges: ranges.clone(),
         space: space.clone(),
         transport: setup.transport.clone(),
@@ -421,7 +421,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         engine: disks.engine.clone(),
         log: disks.log.clone(),
         space: space.clone(),
-        slow_disk,
+        meters: meters.clone(),
         transport: setup.transport.clone(),
         directory: setup.directory.clone(),
         pd: setup.pd.clone(),
@@ -460,6 +460,21 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         let support = start_essential(env, id, name("support"), support).port();
         Store::new(store, parts(apply, support_port.insert(support).clone()))
     });
+    let support = support_port.expect("invariant: the Store has been built");
+    let judge = HealthParts {
+        me: ident.store,
+        // A minute by default.
+        period: options.support * 24,
+        meters: meters.clone(),
+        ranges: ranges.clone(),
+        transport: setup.transport.clone(),
+        directory: setup.directory.clone(),
+        support: support.clone(),
+        store: mailbox.port(),
+    };
+    let own_env = env.clone();
+    let judge = move |_| Health::new(&own_env, judge.clone());
+    start_service(env, (id, name("health")), MailboxSlot::empty(), judge);
     StoreHandle {
         id: ident.store,
         cluster: ident.cluster,
@@ -474,7 +489,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         range_list_turn: Arc::new(Semaphore::new(1)),
         other_scan_turn: Arc::new(Semaphore::new(1)),
         queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
-        point_reads: thread("get", options.read_threads),
+        point_reads: meters.reads.attach(env, thread("get", options.read_threads)),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         lengths: Arc::default(),
@@ -485,7 +500,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         oracle_time,
         scheduler,
         split_check,
-        support: support_port.expect("invariant: the Store has been built"),
+        support,
         support_view,
         checker,
         resolved: Arc::new(Resolved::new(env.rngs.rng(&name("resolved")).next_u64())),

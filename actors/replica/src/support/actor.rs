@@ -4,9 +4,10 @@ use crate::ranges::Ranges;
 use crate::store::space::DiskSpace;
 use crate::store::{StoreMessage, chores};
 use arc_swap::ArcSwap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_runtime::cell::Delivery::{self, Ask, Droppable};
+use troupe_runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use troupe_runtime::cell::{ActorBehavior, Cx, Message, Port, ReplyTo};
 use troupe_runtime::env::{Worker, essential};
 use troupe_storage::StorageError;
@@ -29,6 +30,8 @@ pub enum SupportMessage {
     /// RegionPeer → Support: withdraw the expired support of a Store, so that the replica can vote.
     /// Best effort; repeated by the sender.
     WithdrawSupport(StoreId),
+    /// Health → Support: these Stores are sick now, which the replicas learn from the view.
+    SickStores(BTreeSet<StoreId>),
 }
 
 impl Message for SupportMessage {
@@ -36,6 +39,7 @@ impl Message for SupportMessage {
         match self {
             Self::SupportRequested { .. } => ("SupportRequested", Ask),
             Self::WithdrawSupport(_) => ("WithdrawSupport", Droppable),
+            Self::SickStores(_) => ("SickStores", Must),
         }
     }
 
@@ -43,6 +47,7 @@ impl Message for SupportMessage {
         match self {
             Self::SupportRequested { request, .. } => [request.from.get(), 0],
             Self::WithdrawSupport(store) => [store.get(), 0],
+            Self::SickStores(stores) => [stores.len() as u64, 0],
         }
     }
 }
@@ -136,6 +141,7 @@ impl ActorBehavior for Support {
                 self.step(Input::Asked { request, room, waiter }, cx);
             }
             SupportMessage::WithdrawSupport(store) => self.step(Input::Withdraw(store), cx),
+            SupportMessage::SickStores(stores) => self.step(Input::Sick(stores), cx),
         }
     }
 

@@ -10,6 +10,7 @@
 //! | [`history`] | its figures over the last 24 hours |
 //! | [`requests`] | recent slow, failed and traced requests |
 //! | [`queries`] | the text of recent slow queries |
+//! | [`health`] | whether its Stores are sick |
 //! | [`vitals`] | the node's clock and certificate |
 //! | [`gather`] | traces that wait to be kept or exported |
 //! | [`methods`] | counts the requests of TiKV's clients |
@@ -20,6 +21,7 @@
 pub mod audit;
 pub mod calls;
 pub mod gather;
+pub mod health;
 pub mod histogram;
 pub mod history;
 pub mod log;
@@ -75,6 +77,8 @@ pub enum Query {
     Calls(Option<Timestamp>),
     /// Returns [`Report::History`]. Needs `Feature::NodeHistory`.
     History(history::Grid),
+    /// Returns [`Report::Health`]. Needs `Feature::Health`.
+    Health,
 }
 
 /// A node's answer to a [`Query`].
@@ -98,6 +102,7 @@ pub enum Report {
     Vitals(vitals::Vitals),
     Calls(Vec<calls::TxnCall>),
     History(Box<history::NodeHistory>),
+    Health(BTreeMap<StoreId, health::HealthNote>),
 }
 
 /// A recording that was saved on request.
@@ -123,6 +128,7 @@ pub struct Observer {
     pub calls: calls::CallLog,
     pub waits: waits::WaitLog,
     pub queries: QueryLog,
+    pub health: health::HealthBoard,
     /// Shared by all nodes in a process.
     pub log: Arc<LogRing>,
     pub archive: Option<Arc<dyn Archive>>,
@@ -154,12 +160,12 @@ impl Observer {
         self.syncs.lock().entry(store.to_owned()).or_default().clone()
     }
 
-    /// Records the latest score of a Store's disk.
+    /// Records a Store's verdict as a score for TiKV's clients.
     pub fn set_slow_score(&self, store: StoreId, score: u8) {
         self.slow_scores.lock().insert(store, score);
     }
 
-    /// Returns how slow each Store's disk is, from 0 to 100.
+    /// Returns each Store's score, which is 100 while it is sick and 0 otherwise.
     #[must_use]
     pub fn slow_scores(&self) -> Vec<(StoreId, u8)> {
         self.slow_scores.lock().iter().map(|(store, score)| (*store, *score)).collect()
@@ -174,8 +180,8 @@ impl Observer {
 
 /// Runs [`answer`] on a thread that may block, one query at a time. Returns `None` if it panics.
 pub async fn ask(env: &Env, node: NodeId, query: Query) -> Option<Report> {
-    // This takes no time, and a schema change waits for it.
-    if query == Query::EtcdChanged {
+    // These take no time. A schema change waits for the first, and the second is timed.
+    if matches!(query, Query::EtcdChanged | Query::Health) {
         return Some(answer(env, node, &query));
     }
     let Observer { turn, turn_at_disk, .. } = &*env.observer;
@@ -214,6 +220,7 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         Query::Audit { kind, limit } => {
             Report::Audit(observer.audit.iter().flat_map(|log| log.last(kind, limit)).collect())
         }
+        Query::Health => Report::Health(observer.health.notes()),
         Query::Vitals => Report::Vitals(vitals::Vitals::of(env)),
         Query::EtcdChanged => {
             observer.etcd_notices.send_modify(|count| *count += 1);

@@ -46,8 +46,9 @@ impl<'a> Candidate<'a> {
         let is_usable = info.state == StoreState::Up
             && stats.is_some()
             && !(view.is_silent(id) || health.is_stalled || health.is_stopping);
-        let is_punctual =
-            is_usable && view.store_reports.is_alive(id, view.now, options.late_after());
+        let is_punctual = is_usable
+            && !view.is_missed(id)
+            && view.store_reports.is_alive(id, view.now, options.late_after());
         let is_new = view
             .store_reports
             .get(id)

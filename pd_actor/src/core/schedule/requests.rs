@@ -16,6 +16,9 @@ impl Serving {
         let (now, done) = (turn.now, |()| Reply::Done);
         match request {
             Request::ReportHealth { store, health } => self.on_health(store, health, now).map(done),
+            Request::ReportSilent { store, silent } => {
+                self.on_silent(store, &silent, now).map(done)
+            }
             Request::Scores => Ok(Reply::Scores(self.scores(now))),
             Request::TuneStore { store, region_weight, leader_weight, snapshots } => {
                 let change = |old: StoreTuning| StoreTuning {

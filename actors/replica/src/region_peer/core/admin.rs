@@ -132,8 +132,13 @@ impl<W> RegionCore<W> {
         if self.is_far_behind(to.id) {
             return Some("the target is far behind");
         }
-        if self.time_since_contact(to.id) >= self.options.election_timeout() {
+        if self.time_since_contact(to.id) >= self.options.election_timeout()
+            || !self.support.is_usable(to.store)
+        {
             return Some("the target is not responding");
+        }
+        if self.support.sick.contains(&to.store) && !self.support.sick.contains(&self.me.store) {
+            return Some("the target is sick; see `troupe ctl problems`");
         }
         self.hand_over(to, out);
         None
@@ -161,8 +166,13 @@ impl<W> RegionCore<W> {
         self.node.transfer_leader(to.id.get());
     }
 
-    /// Re-sends `MsgTimeoutNow` in case it was lost, since writes are rejected during a transfer.
-    pub(super) fn resend_timeout_now(&mut self, target: u64) {
+    /// Re-sends `MsgTimeoutNow` in case it was lost, or gives up a target whose Store has failed.
+    /// Writes are rejected during a transfer, which would otherwise last for an election timeout.
+    pub(super) fn pursue_transfer(&mut self, target: u64) {
+        if !self.is_on_usable_store(PeerId(target)) {
+            self.node.raft.abort_leader_transfer();
+            return self.end_term();
+        }
         let last = self.node.raft.raft_log.last_index();
         if self.node.raft.prs().get(target).is_some_and(|progress| progress.matched == last) {
             self.node.raft.send_timeout_now(target);
@@ -181,8 +191,13 @@ impl<W> RegionCore<W> {
     /// and if the next term cannot commit an entry, reads stop as well.
     fn can_take_over(&self, id: PeerId) -> bool {
         self.answers(id)
+            && self.is_on_usable_store(id)
             && !self.is_far_behind(id)
             && (self.has_room(id) || self.is_nearly_caught_up(id))
+    }
+
+    fn is_on_usable_store(&self, id: PeerId) -> bool {
+        self.region().peer(id).is_none_or(|peer| self.support.is_usable(peer.store))
     }
 
     pub(super) fn on_step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {
@@ -207,20 +222,27 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Picks the most up-to-date active voter, preferring one with free disk space. A replica that
-    /// has just transferred leadership to us ranks last, because it may be stopping too.
+    /// Picks the most up-to-date active voter, preferring a healthy one with free disk space. A replica
+    /// that has just transferred leadership to us ranks last, because it may be stopping too.
     fn next_leader(&self, require_free_space: bool) -> Option<Peer> {
+        let is_healthy = |peer: &Peer| !self.support.sick.contains(&peer.store);
         let may_lead = |peer: &&Peer| {
             peer.id != self.me.id
                 && peer.role == PeerRole::Voter
                 && !self.is_peer_halted(peer.id)
-                && (!require_free_space || self.takes_values(peer.id))
+                && (!require_free_space || self.takes_values(peer.id) && is_healthy(peer))
         };
         let fitness = |peer: &&Peer| {
             let progress = self.node.raft.prs().get(peer.id.get());
             let matched = progress.filter(|p| p.recent_active).map_or(0, |p| p.matched);
             let is_staying = matched > 0 && !self.may_be_stopping(peer.id);
-            (self.can_take_over(peer.id), is_staying, self.has_room(peer.id), matched)
+            (
+                self.can_take_over(peer.id),
+                is_staying,
+                self.has_room(peer.id),
+                is_healthy(peer),
+                matched,
+            )
         };
         self.region().peers.iter().filter(may_lead).max_by_key(fitness).copied()
     }

@@ -46,7 +46,7 @@ impl<W> RegionCore<W> {
             self.report_due = true;
         }
         match self.node.raft.lead_transferee {
-            Some(target) => self.resend_timeout_now(target),
+            Some(target) => self.pursue_transfer(target),
             None if self.lease.is_forfeited() => self.end_term(),
             None if self.must_step_down() => self.step_aside(false, out),
             None if self.needs_timed_lease() && !self.node.raft.has_pending_conf() => {

@@ -121,13 +121,13 @@ impl Store {
 
     /// Sends nothing while all is well. PD forgets bad news unless it is repeated.
     pub(super) fn report_health(&mut self, cx: &mut Cx<'_, Self>) {
+        let view = self.parts.support_view.load();
         let health = StoreHealth {
-            slow_score: self.parts.slow_disk.sample(cx.now()),
-            is_stalled: self.parts.support_view.load().is_stalled,
+            slow_score: 100 * u8::from(view.sick.contains(&self.parts.ident.store)),
+            is_stalled: view.is_stalled,
             is_full: self.parts.space.room() != Room::Enough,
             is_stopping: self.stopping.is_some(),
         };
-        self.parts.env.observer.set_slow_score(self.parts.ident.store, health.slow_score);
         let is_old_news = [health, self.reported_health] == [StoreHealth::default(); 2];
         if is_old_news || (self.health_in_flight && !health.is_stopping) {
             return;

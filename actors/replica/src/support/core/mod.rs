@@ -7,7 +7,7 @@ mod view;
 pub use view::{Backing, SupportView, Supported, Supporter, is_quorum};
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;
@@ -42,6 +42,8 @@ pub enum Input<W> {
     Saved(bool),
     /// A replica is bound to a leader on this Store and wants to vote.
     Withdraw(StoreId),
+    /// These Stores are known to be sick.
+    Sick(BTreeSet<StoreId>),
     /// End of a batch.
     Flush,
 }
@@ -76,6 +78,7 @@ pub struct SupportCore {
     length: Duration,
     supporters: BTreeMap<StoreId, Supporter>,
     promises: BTreeMap<StoreId, Promise>,
+    sick: BTreeSet<StoreId>,
     durable: Promises,
     saving: Option<Promises>,
     /// When the oldest save that has not succeeded yet was first tried.
@@ -104,6 +107,7 @@ impl SupportCore {
             length,
             supporters: BTreeMap::new(),
             promises: durable.iter().map(|(store, terms)| (*store, promise(*terms))).collect(),
+            sick: BTreeSet::new(),
             durable,
             saving: None,
             unsaved_since: None,
@@ -138,6 +142,7 @@ impl SupportCore {
             Input::Answered { store, sent, answer } => self.on_answered(store, sent, answer),
             Input::Saved(is_durable) => self.on_saved(is_durable),
             Input::Withdraw(store) => self.withdraw(store),
+            Input::Sick(stores) => self.sick = stores,
             Input::Flush => self.on_flush(out),
         }
     }
@@ -334,6 +339,7 @@ impl SupportCore {
             is_stalled: self.is_stalled(),
             supporters: self.supporters.clone(),
             supported: supported.collect(),
+            sick: self.sick.clone(),
         }
     }
 }

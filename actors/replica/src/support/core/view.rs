@@ -2,7 +2,7 @@
 //!
 //! A stale view is always safe: support only ends earlier in it, and a withdrawal only comes later.
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_runtime::env::spread;
 use troupe_types::raft_message::{DiskRoom, Room};
@@ -20,6 +20,8 @@ pub struct SupportView {
     pub supporters: BTreeMap<StoreId, Supporter>,
     /// The Stores that this one supports, or used to.
     pub supported: BTreeMap<StoreId, Supported>,
+    /// The Stores that are known to be [sick](crate::health), including this one.
+    pub sick: BTreeSet<StoreId>,
 }
 
 /// What another Store has answered.
@@ -84,7 +86,8 @@ impl SupportView {
         }
         let mut supporters = narrow(&self.supporters, stores);
         supporters.values_mut().for_each(|it| it.misses.retain(|store| stores.contains(store)));
-        Self { supporters, supported: narrow(&self.supported, stores), ..*self }
+        let sick = stores.iter().copied().filter(|it| self.sick.contains(it)).collect();
+        Self { supporters, supported: narrow(&self.supported, stores), sick, ..*self }
     }
 
     /// Returns whether this Store takes part in support.
@@ -127,6 +130,22 @@ impl SupportView {
     #[must_use]
     pub fn is_usable(&self, store: StoreId) -> bool {
         self.is_connected(store) && self.supporters.get(&store).is_none_or(|it| !it.is_stalled)
+    }
+
+    /// Returns whether `store` has stopped answering or asking.
+    #[must_use]
+    pub fn is_silent(&self, store: StoreId) -> bool {
+        self.supporters
+            .get(&store)
+            .is_some_and(|it| !it.is_heard || self.promise_to(store).is_missed)
+    }
+
+    /// Returns whether `store` is usable, healthy and has space, as far as is known.
+    #[must_use]
+    pub fn is_fit_to_lead(&self, store: StoreId) -> bool {
+        self.is_usable(store)
+            && !self.sick.contains(&store)
+            && self.room_on(store).writes == Room::Enough
     }
 
     /// Returns whether this Store can write, and a majority of `members` is on usable Stores.
@@ -188,10 +207,13 @@ impl SupportView {
     }
 
     /// Returns how many of `members` campaign before `me` when their leader is deserted. The order
-    /// is the same on all Stores, and `turn` varies it so that the new leaders spread evenly.
+    /// is the same on all Stores, and `turn` varies it so that the new leaders spread evenly. Sick
+    /// Stores come last.
     #[must_use]
     pub fn rank(&self, members: &[Peer], me: StoreId, turn: u64) -> u32 {
-        let order = |store: StoreId| spread(turn.wrapping_mul(store.get()), usize::MAX);
+        let order = |store: StoreId| {
+            (self.sick.contains(&store), spread(turn.wrapping_mul(store.get()), usize::MAX))
+        };
         let is_before = |peer: &&Peer| {
             peer.role != PeerRole::Learner
                 && !self.promise_to(peer.store).is_missed

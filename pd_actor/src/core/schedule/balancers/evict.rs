@@ -29,7 +29,7 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
 
 fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
     let view = draft.view;
-    // PD writes little, and a new PD leader has to collect all reports again.
+    // A sick Store hands PD over by itself. One that has recovered may keep it.
     let is_only_slow = !view.is_leaving(from) && view.tuning(from).leader_weight > 0;
     // A new leader of PD would drop the running operator, which may be about to move it anyway.
     let is_pd = region == SYSTEM_REGION;

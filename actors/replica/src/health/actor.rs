@@ -1,0 +1,161 @@
+//! The actor shell around [`HealthCore`].
+use super::Meters;
+use super::core::{HealthCore, INTERVAL, Measured};
+use crate::ranges::Ranges;
+use crate::store::StoreMessage;
+use crate::support::SupportMessage;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use troupe_runtime::cell::{ActorBehavior, Cx, Delivery, Message, Port};
+use troupe_runtime::env::{Env, Rng};
+use troupe_runtime::observe::health::{Sickness, Symptom};
+use troupe_runtime::observe::{Query, Report};
+use troupe_transport::Transport;
+use troupe_transport::node::SharedDirectory;
+use troupe_types::version::Feature;
+use troupe_types::{Moment, StoreId};
+
+/// How long an answer is waited for. A late one still carries a note.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The actor has only its timer, and the answers to its own calls.
+#[derive(Debug)]
+pub enum HealthMessage {}
+
+impl Message for HealthMessage {
+    fn label(&self) -> (&'static str, Delivery) {
+        match *self {}
+    }
+}
+
+/// Dependencies of [`Health`].
+#[derive(Clone)]
+pub struct HealthParts {
+    pub me: StoreId,
+    /// See [`HealthCore::new`].
+    pub period: Duration,
+    pub meters: Arc<Meters>,
+    pub ranges: Ranges,
+    pub transport: Arc<dyn Transport>,
+    pub directory: SharedDirectory,
+    pub support: Port<SupportMessage>,
+    pub store: Port<StoreMessage>,
+}
+
+/// The actor that decides whether a Store is sick.
+pub struct Health {
+    core: HealthCore,
+    parts: HealthParts,
+    rng: Box<dyn Rng>,
+    /// The time of the last tick, and the CPU time that this thread had used by then.
+    ticked: (Moment, Duration),
+    due: Moment,
+    /// What Support was last told.
+    sick: Option<BTreeSet<StoreId>>,
+}
+
+impl Health {
+    /// Creates the actor of a Store that counts as healthy.
+    #[must_use]
+    pub fn new(env: &Env, parts: HealthParts) -> Self {
+        let mut rng = env.rngs.rng(&format!("store-{}/health", parts.me));
+        let core = HealthCore::new(parts.me, rng.next_u64(), parts.period);
+        let now = env.now();
+        Self { core, parts, rng, ticked: (now, env.spawner.cpu_time()), due: now, sick: None }
+    }
+
+    fn measure(&mut self, env: &Env) -> Measured {
+        let (now, used, meters) = (env.now(), env.spawner.cpu_time(), &self.parts.meters);
+        let (before, used_before) = std::mem::replace(&mut self.ticked, (now, used));
+        let passed = now.since(before).max(Duration::from_millis(1));
+        let all = [
+            (Symptom::Log, &meters.log),
+            (Symptom::Engine, &meters.engine),
+            (Symptom::Reads, &meters.reads),
+        ];
+        Measured {
+            delays: all
+                .iter()
+                .filter_map(|(kind, it)| Some((*kind, it.take_delay(now)?)))
+                .collect(),
+            lateness: now.since(self.due),
+            idle_share: (1.0 - used.saturating_sub(used_before).div_duration_f64(passed)).max(0.0),
+            is_in_debt: meters.debt_percent.load(Relaxed) >= 100,
+        }
+    }
+
+    fn ask(&self, store: StoreId, sent: Moment, cx: &mut Cx<'_, Self>) {
+        let Some(node) = self.parts.directory.load().stores.get(&store).copied() else { return };
+        let asked = self.parts.transport.inspect(node, Query::Health, sent.after(PATIENCE));
+        cx.spawn(asked, move |health, answer, cx| {
+            let now = cx.now();
+            if let Ok(Report::Health(mut notes)) = answer
+                && let Some(note) = notes.remove(&store)
+                && health.core.hear(store, note, sent, now)
+            {
+                health.ask(store, now, cx);
+            }
+        });
+    }
+
+    fn publish(&mut self, before: Option<Sickness>, env: &Env) {
+        let (store, note) = (self.parts.me, self.core.note().clone());
+        match note.sickness {
+            Some(sickness) if before.is_none_or(|it| it.symptom != sickness.symptom) => {
+                let (node, cause) = (self.node(), sickness.symptom.name());
+                tracing::warn!(%store, node, cause, "this Store is sick, and hands its leaders to healthy ones: {sickness}");
+            }
+            None if before.is_some() => {
+                tracing::info!(%store, node = self.node(), "this Store is healthy again");
+            }
+            Some(_) | None => {}
+        }
+        let sick = self.core.sick_stores();
+        if self.sick.as_ref() != Some(&sick) {
+            self.sick = Some(sick.clone());
+            self.parts.support.cast(SupportMessage::SickStores(sick));
+        }
+        env.observer.set_slow_score(store, 100 * u8::from(note.sickness.is_some()));
+        if note.sickness.is_some() {
+            self.parts.store.cast(StoreMessage::FoundSick);
+        }
+        env.observer.health.post(store, note);
+    }
+
+    fn node(&self) -> Option<u64> {
+        self.parts.directory.load().stores.get(&self.parts.me).map(|node| node.get())
+    }
+}
+
+impl ActorBehavior for Health {
+    const KIND: &'static str = "health";
+    type Message = HealthMessage;
+
+    fn on(&mut self, message: HealthMessage, _cx: &mut Cx<'_, Self>) {
+        match message {}
+    }
+
+    fn started(&mut self, cx: &mut Cx<'_, Self>) {
+        self.wake(0, cx);
+    }
+
+    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        let (measured, before) = (self.measure(cx.env()), self.core.note().sickness);
+        let (now, _) = self.ticked;
+        let is_peer = |it: &StoreId| *it != self.parts.me;
+        let neighbours: Vec<_> = match self.parts.directory.allows(Feature::Health) {
+            true => self.parts.ranges.lock().stores().filter(is_peer).collect(),
+            false => Vec::new(),
+        };
+        for store in self.core.tick(&measured, &neighbours, now) {
+            self.ask(store, now, cx);
+        }
+        self.publish(before, cx.env());
+        // A fixed interval could fall in step with the periods in which a throttled process may run.
+        let wait = INTERVAL.mul_f64(self.rng.between(80, 120) as f64 / 100.0);
+        self.due = cx.now().after(wait);
+        cx.wake_after(wait, token);
+    }
+}

@@ -1,0 +1,239 @@
+//! Judges of several Stores that exchange their notes, and the meter.
+use super::Meter;
+use super::core::{HealthCore, INTERVAL, Measured};
+use std::time::Duration;
+use troupe_runtime::env::Rngs;
+use troupe_runtime::observe::health::Symptom::{self, *};
+use troupe_runtime::real_env::SeededRngs;
+use troupe_types::{Moment, StoreId};
+
+const PERIOD: Duration = Duration::from_secs(60);
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+/// Returns the milliseconds for a question from one Store to another, or `None` if it is lost.
+type RoundTrip = Box<dyn FnMut(usize, usize) -> Option<u64>>;
+
+/// Stores that tick together.
+struct Cluster {
+    cores: Vec<HealthCore>,
+    now: Moment,
+    questions: usize,
+    round_trip: RoundTrip,
+}
+
+impl Cluster {
+    fn new(stores: u64) -> Self {
+        let cores = (0..stores).map(|id| HealthCore::new(StoreId(id), id, PERIOD)).collect();
+        let now = Moment(0).after(PERIOD);
+        let mut cluster = Self { cores, now, questions: 0, round_trip: Box::new(|_, _| Some(1)) };
+        assert_eq!(cluster.run(20, |_| syncs(1)), []);
+        cluster
+    }
+
+    /// Runs for `seconds`, and returns every verdict that a Store had at any time.
+    fn run(
+        &mut self,
+        seconds: u64,
+        mut of: impl FnMut(usize) -> Measured,
+    ) -> Vec<(usize, Symptom)> {
+        let (mut found, count) = (Vec::new(), self.cores.len());
+        for _ in 0..2 * seconds {
+            self.now = self.now.after(INTERVAL);
+            for me in 0..count {
+                let others = (0..count).filter(|it| *it != me).map(|it| StoreId(it as u64));
+                for store in self.cores[me].tick(&of(me), &others.collect::<Vec<_>>(), self.now) {
+                    self.ask(me, store);
+                }
+                found.extend(self.cores[me].note().sickness.map(|it| (me, it.symptom)));
+            }
+        }
+        found.sort_unstable();
+        found.dedup();
+        found
+    }
+
+    fn ask(&mut self, me: usize, store: StoreId) {
+        let (mut sent, other) = (self.now, store.get() as usize);
+        self.questions += 1;
+        while let Some(took) = (self.round_trip)(me, other) {
+            let (note, now) = (self.cores[other].note().clone(), sent.after(ms(took)));
+            if !self.cores[me].hear(store, note, sent, now) {
+                return;
+            }
+            sent = now;
+        }
+    }
+
+    fn restart(&mut self, store: usize) {
+        self.cores[store] = HealthCore::new(StoreId(store as u64), self.now.0, PERIOD);
+    }
+
+    fn sick(&self) -> Vec<u64> {
+        self.cores[1].sick_stores().iter().map(|it| it.get()).collect()
+    }
+}
+
+fn delayed(symptom: Symptom, delay: u64) -> Measured {
+    Measured { delays: vec![(symptom, ms(delay))], idle_share: 1.0, ..Measured::default() }
+}
+
+fn syncs(delay: u64) -> Measured {
+    delayed(Log, delay)
+}
+
+fn first(sick: Measured) -> impl FnMut(usize) -> Measured {
+    move |store| if store == 0 { sick.clone() } else { syncs(1) }
+}
+
+#[test]
+fn a_store_that_is_slower_than_its_peers_is_sick_within_five_seconds_and_recovers() {
+    let cases = [
+        (syncs(80), Log),
+        (syncs(3000), Log),
+        (delayed(Engine, 80), Engine),
+        (Measured { is_in_debt: true, ..delayed(Engine, 900) }, Compactions),
+        (delayed(Reads, 300), Reads),
+        (Measured { lateness: ms(90), ..syncs(90) }, Cpu),
+    ];
+    for (measured, symptom) in cases {
+        let mut cluster = Cluster::new(3);
+        assert_eq!(cluster.run(5, first(measured)), [(0, symptom)]);
+        assert_eq!(cluster.sick(), [0]);
+        cluster.run(12, |_| syncs(1));
+        assert_eq!(cluster.run(60, |_| syncs(1)), [], "{symptom:?}");
+    }
+}
+
+#[test]
+fn two_sick_stores_of_five_do_not_hide_each_other() {
+    let verdicts = Cluster::new(5).run(5, |store| syncs(if store < 2 { 300 } else { 1 }));
+    assert_eq!(verdicts, [(0, Log), (1, Log)]);
+}
+
+#[test]
+fn nobody_is_sick_while_all_become_slow_and_fast_again_a_second_apart() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.run(1, first(syncs(800))), []);
+    assert_eq!(cluster.run(60, |store| syncs(500 + 200 * store as u64)), []);
+    assert_eq!(cluster.run(1, first(syncs(800))), []);
+    assert_eq!(cluster.run(60, |_| syncs(1)), []);
+}
+
+#[test]
+fn small_delays_hiccups_one_pause_and_hard_work_are_no_sickness() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.run(60, first(syncs(15))), []);
+    let busy = Measured { lateness: ms(300), idle_share: 0.05, ..syncs(1) };
+    assert_eq!(cluster.run(60, first(busy)), []);
+    for hiccup in [syncs(2000), Measured { lateness: ms(20_000), ..syncs(1) }] {
+        let mut once = Some(hiccup);
+        assert_eq!(cluster.run(30, |_| once.take().unwrap_or(syncs(1))), []);
+    }
+}
+
+#[test]
+fn a_fault_that_comes_and_goes_is_one_sickness() {
+    let mut cluster = Cluster::new(3);
+    for round in 0..20 {
+        cluster.run(2, first(syncs(500)));
+        for _ in 0..3 {
+            cluster.run(1, |_| syncs(1));
+            assert_eq!(cluster.sick().is_empty(), round == 0);
+        }
+    }
+}
+
+#[test]
+fn each_relapse_lasts_longer() {
+    let mut cluster = Cluster::new(3);
+    let mut lengths = Vec::new();
+    for _ in 0..4 {
+        cluster.run(5, first(delayed(Reads, 300)));
+        lengths
+            .push((0..1000).take_while(|_| !cluster.run(1, |_| syncs(1)).is_empty()).count() / 60);
+        cluster.run(120, |_| syncs(1));
+    }
+    assert_eq!(lengths, [0, 0, 2, 6]);
+}
+
+#[test]
+fn reads_that_are_slow_wherever_the_leaders_go_are_no_sickness_the_second_time() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.run(5, first(delayed(Reads, 300))), [(0, Reads)]);
+    cluster.run(300, |_| syncs(1));
+    let second = |store| if store == 1 { delayed(Reads, 300) } else { syncs(1) };
+    assert_eq!(cluster.run(60, second), []);
+}
+
+#[test]
+fn a_store_whose_links_are_all_lossy_or_slow_is_sick() {
+    let mut rng = SeededRngs::new(1).rng("losses");
+    let lossy = move |from: usize, to: usize| {
+        (from != 0 && to != 0 || rng.between(0, 10) > 0).then_some(1_u64)
+    };
+    let slow = |from: usize, to: usize| Some(if from == 0 || to == 0 { 120_u64 } else { 1 });
+    for links in [Box::new(lossy) as RoundTrip, Box::new(slow)] {
+        let mut cluster = Cluster::new(3);
+        cluster.round_trip = links;
+        assert_eq!(cluster.run(10, |_| syncs(1)), [(0, Network)]);
+    }
+}
+
+#[test]
+fn distance_one_cut_link_and_a_dead_peer_are_no_sickness() {
+    let mut cluster = Cluster::new(3);
+    cluster.round_trip = Box::new(|from, to| Some(if from == 0 || to == 0 { 200 } else { 1 }));
+    (0..3).for_each(|store| cluster.restart(store));
+    assert_eq!(cluster.run(60, |_| syncs(1)), []);
+    let cut = |from: usize, to: usize| (from + to != 1).then_some(1_u64);
+    let dead = |from: usize, to: usize| (from != 2 && to != 2).then_some(1_u64);
+    for links in [Box::new(cut) as RoundTrip, Box::new(dead)] {
+        let mut cluster = Cluster::new(3);
+        cluster.round_trip = links;
+        assert_eq!(cluster.run(60, |_| syncs(1)), []);
+    }
+}
+
+#[test]
+fn one_restart_is_no_sickness_but_a_second_soon_after_is() {
+    let mut cluster = Cluster::new(3);
+    cluster.round_trip = Box::new(|from, to| (from != 0 && to != 0).then_some(1_u64));
+    cluster.run(30, |_| syncs(1));
+    cluster.restart(0);
+    cluster.round_trip = Box::new(|_, _| Some(1));
+    assert_eq!(cluster.run(10, |_| syncs(1)), []);
+    cluster.restart(0);
+    assert_eq!(cluster.run(3, |_| syncs(1)), [(0, Flapping)]);
+    cluster.run(60, |_| syncs(1));
+    assert!(cluster.sick().is_empty());
+}
+
+#[test]
+fn a_store_asks_few_of_many_peers_and_still_learns_who_is_sick() {
+    let mut cluster = Cluster::new(40);
+    cluster.questions = 0;
+    let verdicts = cluster.run(15, |store| syncs(if store == 20 { 300 } else { 1 }));
+    assert_eq!((verdicts, cluster.sick()), (vec![(20, Log)], vec![20]));
+    assert!(cluster.questions <= 30 * 40 * 10);
+}
+
+#[test]
+fn a_meter_counts_neither_queueing_nor_large_writes_but_sees_a_hung_job() {
+    let (meter, at) = (Meter::default(), |time| Moment(0).after(ms(time)));
+    assert_eq!(meter.take_delay(at(0)), None);
+    (0..50).for_each(|_| meter.begin(0, at(0)));
+    (1..=50).for_each(|job| meter.end(at(2 * job)));
+    assert_eq!(meter.take_delay(at(500)), Some(ms(2)));
+    meter.begin(10 << 20, at(500));
+    meter.end(at(900));
+    assert_eq!(meter.take_delay(at(1000)), Some(ms(0)));
+    meter.begin(0, at(1200));
+    assert_eq!(meter.take_delay(at(1500)), None);
+    assert_eq!(meter.take_delay(at(2000)), Some(ms(800)));
+    (0..99).for_each(|_| meter.begin(0, at(2100)));
+    (0..100).for_each(|_| meter.end(at(2100)));
+    assert_eq!(meter.take_delay(at(2500)), Some(ms(900)));
+}
