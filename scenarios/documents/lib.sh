@@ -63,6 +63,12 @@ stop_all() {
 # COMMAND: repeats it until it succeeds. The document's time limit ends the wait.
 wait_for() { until eval "$1" >"$LOGS/output" 2>&1; do sleep 0.2; done; }
 
+# PAGE: runs the page's `>>>` examples with doctest, which would take a closing fence for output.
+python_examples() {
+    sed 's/^```.*//' "$REPOSITORY/$1" >page.txt &&
+        PYTHONPATH=$REPOSITORY/http_api/python python3 -B -m doctest -o ELLIPSIS page.txt
+}
+
 # N: kills a node of `make run ARGS=--processes`, with the command that the demo has printed.
 kill_node() {
     local command
