@@ -17,6 +17,7 @@ mod indexes;
 mod ingest;
 mod joining;
 mod known_bugs;
+mod late_sync;
 mod leases;
 mod left_behind;
 mod lost_stores;

@@ -1,6 +1,6 @@
 //! Recovery from a lost majority, with the code of `troupe recover`. `RECOVERY_SEEDS=200` runs more seeds.
 mod model;
-mod outage;
+pub mod outage;
 
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use crate::ranges::{MERGE_STEPS, RIGHT, boundary};

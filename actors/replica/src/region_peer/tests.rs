@@ -5,6 +5,7 @@ mod elections;
 mod fetches;
 mod filling_disks;
 mod halted;
+mod late_sync;
 mod leases;
 mod logs;
 mod members;

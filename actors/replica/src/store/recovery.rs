@@ -6,7 +6,7 @@
 //! | state on disk | cause | action |
 //! |---|---|---|
 //! | applied index inside the log, same term | the usual case | replay the log from there |
-//! | no log, or it ends before the applied index, or has another term there | a snapshot (or initial replica) was installed, but the log was not yet reset | reset the log to the applied index |
+//! | no log, or it ends before the applied index, or has another term there | a snapshot (or initial replica) was installed, but the log was not yet reset; or a leader applied committed entries before it had synced them | reset the log to the applied index |
 //! | the log starts after the applied index | impossible: logs are truncated only up to durable data | fail |
 //! | a tombstone, and a log with commits | an earlier replica was destroyed, but its log was not yet deleted | ignore that log |
 //! | a new child, and a log with commits | a crash undid the split, which was then repeated | continue with that log |

@@ -44,7 +44,7 @@ const COLLECTION_TIME: Duration = Duration::from_millis(100);
 /// Tracks committed entries from their release by raft-rs until they are applied.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
-    /// Last entry that raft-rs has released.
+    /// Last entry that raft-rs or `late_sync.rs` has released.
     released: u64,
     /// Last entry handed to Apply.
     handed: u64,
@@ -77,6 +77,10 @@ impl Backlog {
     /// Returns whether committed entries are being held back because Apply lags.
     pub(super) fn is_behind(&self) -> bool {
         self.handed < self.released
+    }
+
+    pub(super) fn released(&self) -> u64 {
+        self.released
     }
 
     pub(super) fn is_collecting(&self) -> bool {
@@ -124,14 +128,16 @@ impl<W> RegionCore<W> {
         self.backlog.held.move_to(memory);
     }
 
-    /// Passes the entries that raft-rs has released to Apply, or holds them back. If they are
+    /// Passes committed entries to Apply, or holds them back. If they are
     /// [unread](Self::leaves_entries_unread), only the last index counts.
     pub(super) fn release(
         &mut self,
-        entries: Vec<Entry>,
+        mut entries: Vec<Entry>,
         is_unread: bool,
         out: &mut Vec<Output<W>>,
     ) {
+        // raft-rs repeats the entries that were released before their sync.
+        entries.retain(|entry| entry.index > self.backlog.released);
         let Some(last) = entries.last() else { return };
         let was_behind = self.backlog.is_behind();
         self.backlog.released = last.index;

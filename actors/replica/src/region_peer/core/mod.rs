@@ -22,6 +22,7 @@
 //! | `propose.rs` | batching writes into entries, tracking proposals |
 //! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
 //! | `ready.rs` | turning raft-rs's Ready into outputs |
+//! | `late_sync.rs` | applying committed entries before this replica has synced them |
 //! | `elections.rs` | when a replica campaigns, votes and steps down |
 //! | `pledges.rs` | pledges, and leases by support between Stores |
 //! | `sleep.rs` | when an idle replica rests and sleeps, and how it wakes |
@@ -51,6 +52,7 @@ mod doze;
 mod elections;
 mod halted;
 mod heard;
+mod late_sync;
 mod log_reader;
 mod node;
 mod options;
@@ -166,6 +168,8 @@ pub struct RegionCore<W> {
     members_changed: Moment,
     /// The peer that transferred leadership to this replica, and the resulting term.
     received_lead_from: Option<(PeerId, Term)>,
+    /// The order to take over was held back; see `late_sync.rs`.
+    is_transfer_delayed: bool,
     #[serde(with = "serde_raft")]
     role: StateRole,
 }
@@ -232,6 +236,7 @@ impl<W> RegionCore<W> {
             led_since: now,
             members_changed: now,
             received_lead_from: None,
+            is_transfer_delayed: false,
             role: StateRole::Follower,
         };
         if let Some(pledge) = pledge.filter(|pledge| pledge.leader.id != me.id) {

@@ -97,6 +97,12 @@ impl RaftNode {
         }
     }
 
+    /// Returns the last committed entry that raft-rs has released. It is durable, unless it is the
+    /// index of a snapshot.
+    pub(super) fn released(&self) -> u64 {
+        self.readies.released
+    }
+
     /// Returns whether a snapshot has been accepted and is not durable yet.
     pub(super) fn has_unpersisted_snapshot(&self) -> bool {
         self.raw.snap().is_some() || self.readies.unpersisted.iter().any(|it| it.has_snapshot)

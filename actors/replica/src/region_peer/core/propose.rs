@@ -176,7 +176,8 @@ impl<W> RegionCore<W> {
         {
             return Some(RegionError::DiskFull { store });
         }
-        let is_full = self.proposals.in_flight >= self.options.proposals;
+        let is_full =
+            self.proposals.in_flight >= self.options.proposals || self.is_too_far_ahead_of_disk();
         (is_full || self.backlog.is_behind() || self.is_out_of_memory()).then_some(busy())
     }
 

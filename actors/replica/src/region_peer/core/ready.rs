@@ -7,7 +7,8 @@
 //!    and terms that a learner already has.
 //! 2. Entries, votes and terms are persisted.
 //! 3. Once they are durable, the responses that depend on them are sent and more entries commit.
-//! 4. Committed entries are applied. raft-rs 0.7 releases only those that are persisted locally.
+//! 4. Committed entries are applied. raft-rs 0.7 releases only those that are persisted locally, and
+//!    `late_sync.rs` adds those that a majority has persisted without this leader.
 //!
 //! A commit index is normally not worth a write, unless it may commit a step of a split or merge.
 //! That write is queued before the step is applied, and so before anything that a child logs. After a
@@ -56,6 +57,7 @@ impl<W> RegionCore<W> {
             self.submit_proposals(out);
         }
         self.submit_reads();
+        self.resume_transfer();
         self.drain_ready(out);
         // If the term's first commit happened in this batch, waiting readers can now proceed.
         self.submit_reads();
@@ -77,6 +79,7 @@ impl<W> RegionCore<W> {
             self.on_ready(out);
             self.on_role(out);
         }
+        self.release_unsynced(out);
     }
 
     fn on_ready(&mut self, out: &mut Vec<Output<W>>) {
@@ -188,12 +191,12 @@ impl<W> RegionCore<W> {
         waits >= self.options.election_timeout() && log.committed > log.persisted
     }
 
-    /// Advances raft-rs's applied index, which must not pass the persisted index. A snapshot is
-    /// applied before it is persisted.
+    /// Advances raft-rs's applied index, which must not pass the persisted index. Snapshots and
+    /// a leader's entries may be applied before they are persisted.
     pub(super) fn note_applied(&mut self) {
         let log = &self.node.raft.raft_log;
-        let applied = self.applied.get();
-        if applied > log.applied && applied <= log.persisted.min(log.committed) {
+        let applied = self.applied.get().min(log.persisted).min(log.committed);
+        if applied > log.applied {
             self.node.advance_apply_to(applied);
         }
     }
@@ -207,6 +210,10 @@ impl<W> RegionCore<W> {
             let Some(to) = known else { continue };
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.send_snapshot(to, message, out);
+            } else if message.get_msg_type() == MessageType::MsgTimeoutNow
+                && self.must_delay_transfer()
+            {
+                self.is_transfer_delayed = true;
             } else {
                 self.withhold_entries(&mut message);
                 outgoing.push((to, message));

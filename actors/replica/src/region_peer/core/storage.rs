@@ -416,7 +416,7 @@ impl PeerStorage {
         Ok(entries)
     }
 
-    fn cached(&self, index: LogIndex) -> Option<&Entry> {
+    pub(super) fn cached(&self, index: LogIndex) -> Option<&Entry> {
         let first = self.cache.front()?.index;
         let offset = index.get().checked_sub(first)?;
         self.cache.get(usize::try_from(offset).ok()?)

@@ -9,7 +9,8 @@ impl<W> RegionCore<W> {
         is_nearly_full: bool,
         out: &mut Vec<Output<W>>,
     ) {
-        let durable = durable.min(self.applied);
+        // The engine may be ahead of the log, and raft-rs must still see each entry once it is synced.
+        let durable = durable.min(self.applied).min(LogIndex(self.node.released()));
         let kept = self.kept_after(durable);
         self.node.mut_store().shorten_retention(false);
         let for_snapshots = if is_nearly_full { 0 } else { self.options.log_after_snapshot };

@@ -10,19 +10,19 @@ use troupe_types::{
     KeyRange, LogIndex, Merge, Moment, PeerId, Region, RegionEpoch, RegionError, RegionId,
 };
 
-fn split() -> AdminCommand {
+pub(super) fn split() -> AdminCommand {
     let peers = vec![PeerId(201), PeerId(202), PeerId(203)];
     AdminCommand::Split { children: vec![Child { id: RegionId(9), start: "g".into(), peers }] }
 }
 
 /// Returns a left neighbour at `version` that expects the cluster's Region.
-fn target(version: u64) -> Region {
+pub(super) fn target(version: u64) -> Region {
     let merge = Merge::Expecting { source: REGION, epoch: RegionEpoch::INITIAL };
     let (range, epoch) = (KeyRange::new("A", "a"), RegionEpoch { conf_ver: 1, version });
     Region { id: RegionId(6), range, epoch, merge, ..region_of((1..=3).map(voter).collect()) }
 }
 
-fn show(cluster: &mut Cluster, store: u64, left: Region, is_merged: bool) {
+pub(super) fn show(cluster: &mut Cluster, store: u64, left: Region, is_merged: bool) {
     let neighbours = Neighbours { left: Some(left), right: None, is_merged };
     cluster.give(store, Input::NeighboursSeen(Box::new(neighbours)));
     cluster.settle();
