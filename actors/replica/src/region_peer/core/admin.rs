@@ -166,13 +166,18 @@ impl<W> RegionCore<W> {
         self.node.transfer_leader(to.id.get());
     }
 
-    /// Re-sends `MsgTimeoutNow` in case it was lost, or gives up a target whose Store has failed.
-    /// Writes are rejected during a transfer, which would otherwise last for an election timeout.
+    /// Gives up a target whose Store has failed, or else repeats the order to take over. Writes are
+    /// rejected during a transfer, which would otherwise last for an election timeout.
     pub(super) fn pursue_transfer(&mut self, target: u64) {
         if !self.is_on_usable_store(PeerId(target)) {
             self.node.raft.abort_leader_transfer();
             return self.end_term();
         }
+        self.resend_timeout_now(target);
+    }
+
+    /// Re-sends `MsgTimeoutNow` in case it was lost.
+    pub(super) fn resend_timeout_now(&mut self, target: u64) {
         let last = self.node.raft.raft_log.last_index();
         if self.node.raft.prs().get(target).is_some_and(|progress| progress.matched == last) {
             self.node.raft.send_timeout_now(target);
