@@ -57,7 +57,7 @@ impl<W> RegionCore<W> {
             && std::mem::take(&mut self.is_transfer_delayed)
             && let Some(target) = self.node.raft.lead_transferee
         {
-            self.pursue_transfer(target);
+            self.resend_timeout_now(target);
         }
     }
 
