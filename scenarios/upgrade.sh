@@ -123,7 +123,7 @@ record() (
     describe_newer >"$folder/newer.txt"
     over_grpc leave-locks
     stop_alone
-    tar -C "$folder" --exclude=RESERVE --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
+    tar -C "$folder" --exclude='RESERVE*' --exclude='LOG*' --owner=0 --group=0 -czf "$RELEASES/$version.tar.gz" .
 )
 [ -z "${RECORD:-}" ] || record
 

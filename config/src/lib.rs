@@ -33,6 +33,7 @@ mod file;
 pub mod layers;
 mod listeners;
 mod log_filter;
+mod open_files;
 pub mod sample;
 pub mod sections;
 mod sizing;
@@ -44,6 +45,7 @@ pub use cluster::{Combined, Scope, check_key};
 pub use error::{ConfigError, Finding, UnknownKey};
 pub use layers::{Explained, Layers, Loaded, Origin};
 pub use listeners::TikvListener;
+pub use open_files::Sockets;
 pub use sections::{
     ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
     NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,

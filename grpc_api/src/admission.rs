@@ -52,7 +52,8 @@ impl Admission {
     }
 
     pub(crate) fn admit_connection(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
-        let detail = "the node has too many connections (http.max-connections)";
+        let detail =
+            "the node has too many connections (http.max-connections, or its limit on open files)";
         take(&self.connections).ok_or_else(|| ServiceError::new(Code::ServerBusy, detail))
     }
 

@@ -17,6 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::client::kv_service::KvService;
+use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::{Config, TikvApi, TikvListener};
 use troupe_types::{ClusterId, NodeId};
@@ -66,6 +67,7 @@ impl Gateway {
                 actix_rt::spawn(work(shared, jobs));
             } else {
                 Arbiter::new().spawn(async {
+                    actix_rt::spawn(keep_blocking_thread());
                     work(shared, jobs).await;
                     Arbiter::current().stop();
                 });

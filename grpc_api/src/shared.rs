@@ -10,6 +10,7 @@ use crate::tikv::TikvState;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::open_files;
 use troupe_config::TikvApi;
 
 /// What all requests share.
@@ -29,7 +30,7 @@ impl Shared {
     pub(crate) fn new(parts: GatewayParts) -> Self {
         Self {
             api: RwLock::new(parts.config.cluster.tikv_api).into(),
-            admission: Admission::new(parts.config.http.max_connections),
+            admission: Admission::new(parts.config.http.sockets(open_files::limit()).tikv),
             tikv: TikvState::new(parts.service.env(), &parts.config.limits),
             pd: PdState::new(),
             etcd: EtcdState::new(),

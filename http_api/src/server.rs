@@ -22,6 +22,7 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::time::timeout;
+use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::transport::http2::PREFACE;
 use troupe_actors::transport::tls::{Port, Stream};
 
@@ -29,8 +30,6 @@ use troupe_actors::transport::tls::{Port, Stream};
 const STOP_SECONDS: u64 = 10;
 /// How long a client has to close its end of a connection that the server is closing.
 pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Per-worker headroom above the limit, for probes and for connections that are still closing.
-const EXTRA_CONNECTIONS: usize = 64;
 
 /// A handle to a running server. Dropping it does not stop the server; call `stop`.
 pub struct HttpServer {
@@ -107,9 +106,7 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
     let http = &state.parts.config.http;
     let server = Server::build()
         .workers(http.workers)
-        .max_concurrent_connections(
-            http.max_connections + state.connections.max_watch_sockets + EXTRA_CONNECTIONS,
-        )
+        .max_concurrent_connections(state.connections.max_sockets.div_ceil(http.workers))
         .shutdown_timeout(STOP_SECONDS)
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
@@ -132,6 +129,7 @@ async fn connection_service<F: Future<Output = ()> + 'static>(
     stopping: impl Fn() -> F + 'static,
 ) -> Result<impl Service<TcpStream, Response = (), Error = DispatchError>, ()> {
     let http = &state.parts.config.http;
+    actix_web::rt::spawn(keep_blocking_thread());
     let app = Rc::new(app(state.clone()).into_factory().new_service(AppConfig::default()).await?);
     let shared = app.clone();
     let shared = fn_factory(move || std::future::ready(Ok::<_, ()>(shared.clone())));

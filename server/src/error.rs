@@ -1,6 +1,7 @@
 //! The error type of CLI commands.
 use crate::api::Problem;
 use crate::exit::Exit;
+use std::io::Write;
 use std::process::ExitCode;
 use troupe_config::ConfigError;
 
@@ -102,7 +103,8 @@ impl CliError {
     #[must_use]
     pub fn report(&self, program: &str) -> ExitCode {
         if !matches!(self, Self::NoReader) {
-            eprintln!("{program}: {self}");
+            // The exit code must not depend on whether stderr can be written.
+            let _ = writeln!(std::io::stderr(), "{program}: {self}");
         }
         self.exit().into()
     }

@@ -3,7 +3,7 @@ use crate::error::CliError;
 use crate::output::stderr_in_colour;
 use lossy::Lossy;
 use std::fmt::Write as _;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write as _};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -31,6 +31,7 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
         key: "log.level".to_owned(),
         message: format!("`{}` is not a valid filter: {error}", config.level),
     })?;
+    crate::sys::survive_large_files();
     let terminal = std::io::stderr().is_terminal();
     let human = match config.format {
         LogFormat::Auto => terminal,
@@ -51,6 +52,11 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
         tracing::debug!("logging is already set up");
     }
     Ok(())
+}
+
+/// Prints one plain line. Unlike `eprintln!`, it neither blocks nor panics if stderr is full.
+pub(crate) fn print(line: &str) {
+    let _ = Lossy::new(std::io::stderr()).write_all(format!("{line}\n").as_bytes());
 }
 
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {

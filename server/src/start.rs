@@ -146,7 +146,7 @@ pub fn file_and_environment(
     }
     let warn = |(name, _): &(String, String)| {
         if let Some(warning) = troupe_config::layers::misspelt_variable(name) {
-            eprintln!("troupe: {warning}");
+            logs::print(&format!("troupe: {warning}"));
         }
     };
     Ok(layers.environment(environment.into_iter().inspect(warn))?)

@@ -1,5 +1,5 @@
 //! The few system calls that the standard library lacks.
-#![allow(unsafe_code, reason = "std has no safe wrappers for kill, statvfs and pre_exec")]
+#![allow(unsafe_code, reason = "std has no safe wrappers for kill, signal, statvfs and pre_exec")]
 pub(crate) mod resources;
 
 use std::ffi::CString;
@@ -60,4 +60,10 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
 /// Makes the files and directories that this process creates accessible only to their owner.
 pub(crate) fn create_private_files() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}
+
+/// Makes a write beyond the limit on file size fail, instead of killing the process.
+pub(crate) fn survive_large_files() {
+    // SAFETY: ignoring a signal installs no handler.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }

@@ -72,10 +72,13 @@ pub fn abort_process(reason: &str) -> ! {
         write_mark(folder, &AbortRecord { at: wall_clock(), reason: reason.clone() })
     });
     // Writing to stderr blocks if nobody reads it.
-    let _ = std::thread::Builder::new().spawn(|| {
+    let watchdog = std::thread::Builder::new().spawn(|| {
         std::thread::sleep(std::time::Duration::from_secs(1));
         std::process::abort()
     });
+    if watchdog.is_err() && matches!(marked, Some(Ok(()))) {
+        std::process::abort();
+    }
     let mut stderr = std::io::stderr();
     // Ignore errors: the process is about to abort and has nowhere else to report them.
     let _ = writeln!(stderr, "fatal: {reason}; aborting to avoid acknowledging lost writes");

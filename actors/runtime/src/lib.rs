@@ -11,11 +11,13 @@
 //! | [`env`], [`real_env`] | clock, randomness, workers: traits and production implementations |
 //! | [`cluster_clock`] | the time that the nodes agree on |
 //! | [`meter`] | a rate limiter |
+//! | [`open_files`] | a node's limit on open files |
 pub mod cell;
 pub mod cluster_clock;
 pub mod env;
 pub mod meter;
 pub mod observe;
+pub mod open_files;
 pub mod real_env;
 pub mod registry;
 pub mod shard;

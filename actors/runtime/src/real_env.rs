@@ -1,7 +1,6 @@
 //! The production environment: system clocks, seeded generators and OS threads.
 use crate::env::{
-    CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Priority, Rng, Rngs, Spawner, Task,
-    Worker,
+    CellOptions, Clock, Env, EnvParts, NoFaults, Power, Priority, Rng, Rngs, Spawner, Task, Worker,
 };
 use crate::registry::Registry;
 use crate::trace::TraceRing;
@@ -15,9 +14,13 @@ use rustix::time::{ClockId, clock_gettime};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use threads::Threads;
 use troupe_types::{Moment, UnixMillis};
+
+mod threads;
+
+pub use threads::keep_blocking_thread;
 
 /// The operating system's clocks.
 ///
@@ -136,46 +139,6 @@ impl Drop for ThreadSpawner {
     }
 }
 
-/// On Linux, these calls affect only the calling thread. If they fail, it keeps its priority.
-#[allow(unsafe_code, reason = "rustix has no wrapper for sched_setscheduler")]
-fn set_priority(priority: Priority) {
-    match priority {
-        Priority::Normal => {}
-        Priority::Low => drop(rustix::process::nice(10)),
-        // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
-        Priority::Idle => unsafe {
-            libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed());
-        },
-    }
-}
-
-struct Threads {
-    jobs: Sender<Job>,
-}
-
-impl Threads {
-    fn start(name: &str, threads: usize, priority: Priority) -> Arc<Self> {
-        let (jobs, queue) = channel::<Job>();
-        let queue = Arc::new(std::sync::Mutex::new(queue));
-        for i in 0..threads.max(1) {
-            let queue = queue.clone();
-            let built = std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || {
-                set_priority(priority);
-                work(&queue);
-            });
-            built.expect("invariant: the OS can spawn a thread");
-        }
-        Arc::new(Self { jobs })
-    }
-}
-
-impl Worker for Threads {
-    fn run(&self, job: Job) {
-        // The threads live as long as the sender, so this can only fail during process exit.
-        let _ = self.jobs.send(job);
-    }
-}
-
 impl Spawner for ThreadSpawner {
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker> {
         Threads::start(name, threads, Priority::Normal)
@@ -219,19 +182,6 @@ impl Spawner for ThreadSpawner {
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(tokio::time::sleep(duration))
-    }
-}
-
-fn work(queue: &std::sync::Mutex<Receiver<Job>>) {
-    loop {
-        let next = queue.lock().map(|jobs| jobs.recv());
-        match next {
-            Ok(Ok(job)) => {
-                // Keep the thread alive if a job panics. The caller sees its reply channel close.
-                let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
-            }
-            Ok(Err(_)) | Err(_) => return,
-        }
     }
 }
 

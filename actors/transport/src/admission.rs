@@ -1,8 +1,7 @@
 //! Admission control for the gRPC server: checks the sender before allocating for its message.
 //!
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
-//! send only small messages. Connections that have never carried a member's request are limited in
-//! number, and the oldest are closed first. With TLS, the headers must also fit the certificate.
+//! send only small messages. With TLS, the headers must also fit the certificate.
 use super::clients::{ClientApi, Remote};
 use super::options::ServerOptions;
 use super::sender::Sender;
@@ -13,11 +12,7 @@ use super::wire::{CLUSTER_HEADER, LINEAGE_HEADER, MAX_MESSAGE_BYTES, SENDER_HEAD
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use std::collections::VecDeque;
-use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsFd;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -33,35 +28,6 @@ const GREET_PATH: &str = "/troupe.node.v1.Node/Greet";
 const QUESTION_PATH: &str = "/troupe.node.v1.Node/Question";
 const PD_PATH: &str = "/troupe.node.v1.Node/Pd";
 const RAFT_PATH: &str = "/troupe.node.v1.Node/Raft";
-
-/// Connections that have not yet carried a member's or a known client's request, oldest first.
-#[derive(Default)]
-pub(super) struct UnverifiedConnections(Mutex<VecDeque<Weak<TcpStream>>>);
-
-impl UnverifiedConnections {
-    /// Adds a new connection, which counts until the returned handle is removed or dropped. If
-    /// there are too many, the oldest is shut down.
-    ///
-    /// # Errors
-    /// Fails if the process is out of file descriptors.
-    pub(super) fn add(&self, socket: impl AsFd, limit: usize) -> std::io::Result<Arc<TcpStream>> {
-        let handle = Arc::new(socket.as_fd().try_clone_to_owned()?.into());
-        let mut list = self.0.lock();
-        list.retain(|other| other.strong_count() > 0);
-        list.push_back(Arc::downgrade(&handle));
-        if list.len() > limit
-            && let Some(oldest) = list.pop_front().and_then(|it| it.upgrade())
-        {
-            // Fails only if the connection is already closed.
-            let _ = oldest.shutdown(Shutdown::Both);
-        }
-        Ok(handle)
-    }
-
-    pub(super) fn remove(&self, handle: &Arc<TcpStream>) {
-        self.0.lock().retain(|other| other.as_ptr() != Arc::as_ptr(handle));
-    }
-}
 
 /// Wraps the node service with separate message size limits for members and non-members.
 #[derive(Clone)]

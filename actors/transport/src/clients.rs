@@ -1,7 +1,7 @@
 //! The gRPC port also serves TiKV's clients. This is what their gateway sees of it.
 use super::Strangers;
-use super::admission::UnverifiedConnections;
 use super::tls::{Certificate, Stream, Traffic};
+use super::unverified::UnverifiedConnections;
 use crate::node::Presence;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -55,6 +55,7 @@ mod stream_pd;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tls;
+mod unverified;
 pub mod wire;
 
 pub use counters::NetCounters;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use tonic::metadata::BinaryMetadataValue;
+use troupe_runtime::real_env::keep_blocking_thread;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{ClusterId, NodeId, StoreId, codec};
 
@@ -36,6 +37,7 @@ impl NetRuntime {
             .thread_name("net")
             .enable_all()
             .build()?;
+        runtime.spawn(keep_blocking_thread());
         Ok(Self(Arc::new(Place::Own(Some(runtime)))))
     }
 

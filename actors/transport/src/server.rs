@@ -10,7 +10,7 @@ use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
 use super::tls::{Port, Stream, Tls};
 use crate::node::{AccessInbox, LocalPd, RaftInbox, RegionService, SharedDirectory};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,6 +195,7 @@ fn incoming(
     (strangers, unverified): StrangerLimits,
     max_unverified: usize,
 ) -> impl futures::Stream<Item = (Stream, Arc<Remote>)> {
+    let waiting = unverified.clone();
     let open = move |socket: tokio::net::TcpStream, from: SocketAddr| {
         let is_welcome =
             (tls.is_none() || strangers.admit(from.ip())) && socket.set_nodelay(true).is_ok();
@@ -213,20 +214,23 @@ fn incoming(
             Some((stream, Arc::new(remote)))
         }
     };
-    futures::stream::unfold((listener, JoinSet::new(), open), |mut state| async move {
-        let (listener, handshakes, open) = &mut state;
-        let stream = loop {
-            tokio::select! {
-                biased;
-                Some(ended) = handshakes.join_next() => if let Ok(Some(stream)) = ended {
-                    break stream;
-                },
-                accepted = listener.accept() => match accepted {
-                    Ok((socket, from)) => drop(handshakes.spawn(open(socket, from))),
-                    Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
-                },
-            }
-        };
-        Some((stream, state))
-    })
+    futures::stream::unfold(
+        (listener, JoinSet::new(), open, waiting),
+        move |mut state| async move {
+            let (listener, handshakes, open, waiting) = &mut state;
+            let stream = loop {
+                tokio::select! {
+                    biased;
+                    Some(ended) = handshakes.join_next() => if let Ok(Some(stream)) = ended {
+                        break stream;
+                    },
+                    accepted = waiting.until_room(max_unverified).then(|()| listener.accept()) => match accepted {
+                        Ok((socket, from)) => drop(handshakes.spawn(open(socket, from))),
+                        Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+                    },
+                }
+            };
+            Some((stream, state))
+        },
+    )
 }

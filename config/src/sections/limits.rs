@@ -97,9 +97,10 @@ section! {
         /// is idle or whose client has stalled for a second. If all are busy, 16 more are accepted,
         /// 4 per address; beyond that, only `/livez`, `/readyz` and `/metrics` are served.
         /// TiKV's clients may have as many connections to a node as one worker.
+        /// A low limit on open files reduces both numbers.
         max_connections: usize = 1024,
         /// Maximum number of watches per node. They do not count as connections or requests. Over HTTP/1.1,
-        /// there can be one for every eight files that the process may open.
+        /// the limit on open files may allow fewer.
         max_watches: usize = 16_384,
         /// With TLS: how many connections and requests per second one address may make without valid
         /// credentials. Ten seconds' worth may arrive at once. 0 means no limit; use that if all clients

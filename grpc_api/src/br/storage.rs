@@ -10,19 +10,38 @@ use bytes::Bytes;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt};
+use parking_lot::Mutex;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use troupe_actors::client::kv_service::ServiceError;
+use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_jobs::{RealOutside, is_refusal, unavailable};
 use troupe_types::Code;
 
-/// Signing and sending megabytes would hold up the other requests on a gateway's thread.
-static TRANSFERS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-    Builder::new_multi_thread().worker_threads(1).thread_name("transfers").enable_all().build()
-});
+/// Returns the runtime for buckets, whose thread starts on demand. Signing and sending megabytes would
+/// hold up the other requests on a gateway's thread.
+fn transfers() -> std::io::Result<Handle> {
+    static STARTED: Mutex<Option<Handle>> = Mutex::new(None);
+    let mut started = STARTED.lock();
+    if let Some(handle) = &*started {
+        return Ok(handle.clone());
+    }
+    let (sender, built) = std::sync::mpsc::channel();
+    // Built on its own thread, because a runtime must not be dropped within another.
+    std::thread::Builder::new().name("transfers".to_owned()).spawn(move || {
+        match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                runtime.block_on(keep_blocking_thread());
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        }
+    })?;
+    Ok(started.insert(built.recv().map_err(std::io::Error::other)??).clone())
+}
 
 /// The seconds before an upload is tried again. One that fails after that ends the whole backup.
 const UPLOAD_PAUSES: [u64; 12] = [1, 4, 15, 20, 20, 30, 30, 30, 30, 40, 40, 40];
@@ -58,7 +77,7 @@ impl Object {
                 });
             }
             Some(Backend::Local(_)) | None => Handle::current(),
-            _ => TRANSFERS.as_ref().map_err(|it| unavailable("a bucket", it))?.handle().clone(),
+            _ => transfers().map_err(|it| unavailable("a bucket", &it))?,
         };
         let (own, backend, name) = (shared.clone(), backend.clone(), name.to_owned());
         let now = shared.env().now();

@@ -20,6 +20,7 @@ use crate::txn::steps::{Steps, check_size};
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::time::Duration;
 use troupe_actors::client::kv_service::Waiter;
+use troupe_actors::runtime::open_files;
 use troupe_config::Config;
 use troupe_config::units::duration;
 use troupe_types::txn::TxnRow;
@@ -63,7 +64,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
 
 /// Returns how many takes may wait on a node. They must leave room for the requests that they wait for.
 pub(crate) fn max_waiting(config: &Config) -> usize {
-    let connections = config.http.max_connections * config.http.workers;
+    let connections = config.http.sockets(open_files::limit()).http;
     connections.min(config.limits.in_flight_requests) / 2
 }
 

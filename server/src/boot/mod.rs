@@ -16,6 +16,7 @@
 //! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs`, `sizing.rs` | each component's options; the node's threads and budgets |
+//! | `limits.rs` | refusing to start with too few files or threads |
 //! | `usage.rs` | how busy the threads are, for splits by load |
 mod access;
 mod archive;
@@ -26,6 +27,7 @@ pub(crate) mod files;
 mod health;
 mod identity;
 mod late;
+pub(crate) mod limits;
 mod options;
 mod otlp;
 mod outage;
@@ -43,7 +45,7 @@ pub use options::node as node_options;
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
 pub(crate) use settings::certificates;
-pub(crate) use sizing::{describe_budgets, describe_threads};
+pub(crate) use sizing::{describe_budgets, describe_connections, describe_threads};
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -52,6 +54,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::observe::Observer;
+use troupe_actors::runtime::open_files;
 use troupe_actors::runtime::real_env::{ThreadSpawner, real_env};
 use troupe_config::Config;
 use troupe_storage::error::with_causes;
@@ -163,6 +166,11 @@ pub enum BootError {
 #[must_use]
 pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
+    open_files::raise_limit(1);
+    if let Err(error) = limits::check(&boot.config) {
+        crate::logs::print(&format!("troupe: {error}"));
+        return ExitCode::FAILURE;
+    }
     let result = actix_rt::System::new().block_on(async move {
         seeds::wait_for_own_names(&boot).await;
         // Early, so that a node that cannot listen does not use up its token.
@@ -188,7 +196,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("troupe: {error}");
+            crate::logs::print(&format!("troupe: {error}"));
             match error {
                 BootError::Folder { .. } | BootError::Unopened { .. } | BootError::Storage(_) => {
                     ExitCode::from(74)
@@ -234,15 +242,6 @@ pub fn environment(config: &Config) -> Env {
         config.node.data.first().map(|data| Arc::new(audit::FileAuditLog::new(data)) as _);
     let env = real_env(options::cells(config), config.actors.trace_spans).with_cluster_clock();
     env.with(|it| (it.spawner, it.observer) = (spawner, Arc::new(observer)))
-}
-
-/// Raises the process's limit on open files as far as it may, and returns the limit.
-pub(crate) fn raise_open_files_limit() -> u64 {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    // If this fails, the current limit stays.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Binds the HTTP and gRPC addresses in `config`.

@@ -13,6 +13,7 @@ use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
 use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::CellOptions;
+use troupe_actors::runtime::open_files;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
 use troupe_config::{Config, TikvApi, TikvListener};
@@ -191,6 +192,8 @@ pub(super) fn transport(config: &Config) -> TransportOptions {
 
 pub(super) fn server(config: &Config) -> ServerOptions {
     ServerOptions {
+        // The rest is for those that are closing.
+        unverified_connections: config.http.sockets(open_files::limit()).unverified * 4 / 5,
         snapshots_in_flight: config.snapshot.concurrent_receive,
         max_call_timeout: config.limits.deadline_max,
         transport: transport(config),
@@ -212,8 +215,7 @@ pub(super) fn pd(config: &Config) -> PdOptions {
 }
 
 pub(super) fn rocks(config: &Config) -> RocksOptions {
-    // The rest is for connections and the Raft log. The demo runs three nodes in one process.
-    let files = super::raise_open_files_limit() / 4 / config.node.data.len().max(1) as u64;
+    let files = config.open_tables(sizing::cores(config), open_files::limit());
     RocksOptions {
         max_open_files: u32::try_from(files).unwrap_or(u32::MAX),
         block_cache_bytes: config.storage.block_cache.bytes(),

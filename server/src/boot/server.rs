@@ -19,6 +19,7 @@ use std::time::Duration;
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::node::SharedDirectory;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, Tls,
@@ -72,7 +73,11 @@ impl Server {
         let BootConfig { config, layers, tls, authority, .. } = boot.clone();
         let (threads, budgets) =
             (sizing::describe_threads(&config), sizing::describe_budgets(&config));
-        tracing::info!(threads, budgets, "sized the node");
+        let connections = sizing::describe_connections(&config);
+        tracing::info!(threads, budgets, connections, "sized the node");
+        for thread in 0..env.spawner.actor_threads() {
+            env.spawner.spawn_at(thread, Box::new(|| Box::pin(keep_blocking_thread())));
+        }
         let disks = disks::open(&config, &env)?;
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::unless_joining(&config, &disks)? {
@@ -197,6 +202,7 @@ fn start_jobs(node: &Node, id: NodeId, config: &Config) -> (Jobs, Arbiter) {
     })
     .with_registry(Arc::new(registry));
     let (arbiter, for_runner, cloned) = (Arbiter::new(), jobs.clone(), node.cloned);
+    arbiter.spawn(keep_blocking_thread());
     arbiter.spawn_fn(move || {
         actix_rt::spawn(async move {
             if let Some(cluster) = cloned {

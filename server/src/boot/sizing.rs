@@ -1,6 +1,7 @@
 //! Tells how large a node has made itself. [`troupe_config::Layers::size_for`] does the choosing.
 use crate::sys::resources::Resources;
-use troupe_config::{Config, Threads};
+use troupe_actors::runtime::open_files;
+use troupe_config::{Config, Sockets, Threads};
 
 /// Returns the node's cores, even if `config` was loaded without a machine.
 pub(super) fn cores(config: &Config) -> usize {
@@ -42,5 +43,14 @@ pub(crate) fn describe_budgets(config: &Config) -> String {
         storage.block_cache,
         raft.log_memory,
         storage.write_buffer,
+    )
+}
+
+/// Lists how many connections the node accepts, for the log and for `troupe doctor`.
+pub(crate) fn describe_connections(config: &Config) -> String {
+    let limit = open_files::limit();
+    let Sockets { http, watches, tikv, .. } = config.http.sockets(limit);
+    format!(
+        "for {limit} open files: {http} for HTTP, {watches} for watches, {tikv} for TiKV's clients"
     )
 }

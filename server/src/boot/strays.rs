@@ -100,7 +100,7 @@ impl Guarded {
         let patrol = actix_rt::spawn(async move {
             let stray = patrol.await;
             power.cut();
-            eprintln!("troupe: {stray}");
+            crate::logs::print(&format!("troupe: {stray}"));
             std::process::exit(1);
         });
         Self { patrol: Some(patrol), ..self }

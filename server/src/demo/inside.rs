@@ -4,6 +4,7 @@ use super::{DemoError, banner};
 use crate::boot::{self, BootConfig, Listeners, STOP_TIMEOUT, Server, shutdown_signal};
 use std::thread::JoinHandle;
 use tokio::sync::{oneshot, watch};
+use troupe_actors::runtime::open_files;
 use troupe_config::Layers;
 use troupe_storage::failure;
 
@@ -16,6 +17,7 @@ struct Running {
 /// Runs all nodes until the process receives a stop signal.
 pub(super) fn run(plans: Vec<NodePlan>, certs: Option<&std::path::Path>) -> Result<(), DemoError> {
     failure::install_panic_hook(|_| {});
+    open_files::raise_limit(plans.len());
     let first = plans[0].config.clone();
     let urls: Vec<String> = plans.iter().map(NodePlan::url).collect();
     let (stop, stopped) = watch::channel(false);
@@ -63,6 +65,8 @@ fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, 
     let mut layers = Layers::new();
     layers.profile("demo", &plan.config);
     let config = BootConfig::load(layers, None)
+        .map_err(|error| DemoError::Node { node: number, why: error.to_string() })?;
+    boot::limits::check(&config.config)
         .map_err(|error| DemoError::Node { node: number, why: error.to_string() })?;
     let (started_tx, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{number}")).spawn(move || {

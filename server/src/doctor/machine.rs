@@ -4,12 +4,13 @@ use crate::clock::{now, unix_seconds};
 use crate::sys::resources::Memory;
 use std::net::{TcpListener, ToSocketAddrs};
 use std::time::Duration;
+use troupe_actors::runtime::open_files;
 use troupe_config::Config;
 
 /// Recommended open-file limit, enough for a node with many Regions.
-const RECOMMENDED_OPEN_FILES: u64 = 65_536;
+const RECOMMENDED_OPEN_FILES: usize = 65_536;
 /// Below this limit, even a node with few Regions fails.
-const MIN_OPEN_FILES: u64 = 1024;
+const MIN_OPEN_FILES: usize = 1024;
 /// A clock that reads earlier than this (2024-01-01) is certainly wrong.
 const EARLIEST: f64 = 1_704_067_200.0;
 /// How long to compare the wall clock with the monotonic clock.
@@ -43,7 +44,8 @@ pub(super) fn port(name: &str, address: &str, flag: &str) -> Check {
 }
 
 pub(super) fn open_files() -> Check {
-    let limit = crate::boot::raise_open_files_limit();
+    open_files::raise_limit(1);
+    let limit = open_files::limit();
     let found = format!("at most {limit}");
     let advice = format!(
         "`ulimit -n {RECOMMENDED_OPEN_FILES}`, or LimitNOFILE={RECOMMENDED_OPEN_FILES} in systemd"

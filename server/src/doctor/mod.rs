@@ -82,6 +82,10 @@ pub fn checks(config: &Config) -> Vec<Check> {
     checks.push(machine::port("HTTP port", &config.node.http_address, "--http"));
     checks.push(machine::port("gRPC port", &config.node.grpc_address, "--grpc"));
     checks.push(machine::open_files());
+    checks.push(match crate::boot::limits::check(config) {
+        Ok(()) => Check::ok("connections", crate::boot::describe_connections(config)),
+        Err(error) => Check::fail("limits", "too low to start", error.to_string()),
+    });
     let resources = Resources::of_this_process();
     checks.push(machine::cores(resources.cores));
     checks.push(machine::memory(config, resources.memory));

@@ -44,14 +44,16 @@ impl<W: Write + AsFd> Lossy<W> {
 
     /// Returns whether all of `text` was written.
     fn try_write(&mut self, text: &[u8]) -> bool {
-        text.chunks(PIPE_BUF).all(|chunk| {
-            let is_ready = self.is_ready_within(Timespec::default()) || self.wait_until_ready();
-            let is_written = is_ready && self.to.write_all(chunk).is_ok();
-            if is_written {
-                self.is_mid_line = !chunk.ends_with(b"\n");
-            }
-            is_written
-        })
+        let mut rest = text;
+        while !rest.is_empty()
+            && (self.is_ready_within(Timespec::default()) || self.wait_until_ready())
+        {
+            // A disk that fills up takes only a part.
+            let Ok(count @ 1..) = self.to.write(&rest[..rest.len().min(PIPE_BUF)]) else { break };
+            self.is_mid_line = rest[count - 1] != b'\n';
+            rest = &rest[count..];
+        }
+        rest.is_empty()
     }
 
     /// Reports the lines that were dropped, if any. Returns `false` if the reader is still stalled.
@@ -60,7 +62,8 @@ impl<W: Write + AsFd> Lossy<W> {
             return true;
         }
         let start = if self.is_mid_line { "\n" } else { "" };
-        let message = format!("dropped {} log lines, because nobody read them", self.dropped);
+        let message =
+            format!("dropped {} log lines: nobody read them, or their file was full", self.dropped);
         let notice = format!("{start}{{\"level\":\"WARN\",\"message\":\"{message}\"}}\n");
         let is_reading = self.try_write(notice.as_bytes());
         if is_reading {

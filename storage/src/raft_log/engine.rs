@@ -168,7 +168,7 @@ impl EngineRaftLog {
             engine,
             watch,
             synced,
-            cache: CacheOwner::new(),
+            cache: CacheOwner::new(dir)?,
             batches: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             lazy: Mutex::default(),

@@ -17,11 +17,14 @@ use super::synced::SyncedEnds;
 use super::torn::first_torn_block;
 use crate::error::{SEE_DAMAGED, is_disk_full};
 use crate::failure::abort_process;
+use descriptor::Descriptor;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use std::io::{Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+mod descriptor;
 
 type InnerHandle = <DefaultFileSystem as FileSystem>::Handle;
 type InnerReader = <DefaultFileSystem as FileSystem>::Reader;
@@ -114,7 +117,7 @@ impl AbortingFileSystem {
     fn wrap(&self, inner: InnerHandle, path: &Path, permission: Permission) -> WatchedHandle {
         let (watch, synced) = (Arc::clone(&self.watch), Arc::clone(&self.synced));
         let file = WatchedFile { path: path.to_path_buf(), watch, synced, end: Arc::default() };
-        WatchedHandle { inner: Arc::new(inner), file, permission }
+        WatchedHandle { descriptor: Descriptor::new(inner), file, permission }
     }
 }
 
@@ -156,12 +159,12 @@ impl FileSystem for AbortingFileSystem {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> Result<Self::Reader> {
-        let inner = self.inner.new_reader(Arc::clone(&handle.inner))?;
+        let inner = self.inner.new_reader(handle.inner()?)?;
         Ok(WatchedReader { inner, watch: Arc::clone(&handle.file.watch) })
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> Result<Self::Writer> {
-        let inner = self.inner.new_writer(Arc::clone(&handle.inner))?;
+        let inner = self.inner.new_writer(handle.inner()?)?;
         Ok(WatchedWriter { inner, file: handle.file.clone(), position: 0 })
     }
 }
@@ -207,12 +210,16 @@ impl WatchedFile {
 
 /// An open file of the Raft log.
 pub struct WatchedHandle {
-    inner: Arc<InnerHandle>,
+    descriptor: Descriptor,
     file: WatchedFile,
     permission: Permission,
 }
 
 impl WatchedHandle {
+    fn inner(&self) -> Result<Arc<InnerHandle>> {
+        self.descriptor.get(&self.file.path, self.permission)
+    }
+
     /// Truncates the file at the first block with damaged entries that is not known to be synced.
     fn drop_torn_write(&self) -> Result<()> {
         let WatchedFile { path, synced, .. } = &self.file;
@@ -235,11 +242,13 @@ impl Handle for WatchedHandle {
             ));
         }
         self.file.check_end(offset)?;
-        self.inner.truncate(offset).or_else(|error| self.file.abort_process("truncation", &error))
+        self.inner()?
+            .truncate(offset)
+            .or_else(|error| self.file.abort_process("truncation", &error))
     }
 
     fn file_size(&self) -> Result<usize> {
-        self.inner.file_size()
+        self.inner()?.file_size()
     }
 
     fn sync(&self) -> Result<()> {
@@ -247,7 +256,7 @@ impl Handle for WatchedHandle {
         let result = if self.file.watch.fails_this_sync() {
             Err(Error::other("injected failure"))
         } else {
-            self.inner.sync()
+            self.inner().and_then(|file| file.sync())
         };
         match result {
             Ok(()) => {

@@ -37,6 +37,8 @@ use troupe_types::pd::largest_snapshot;
 use troupe_types::raft_message::DiskRoom;
 pub use troupe_types::raft_message::Room;
 
+mod inodes;
+
 /// The disk is nearly full when the free space is below this multiple of the reserve. Logs kept for
 /// snapshot receivers are truncated at that point, before any value is rejected.
 const NEARLY_FULL: u64 = 4;
@@ -198,6 +200,10 @@ impl DiskSpace {
             self.has_no_reserve.store(!is_transient, Ordering::Relaxed);
             tracing::warn!(file = %file.display(), %error, "cannot create or remove the disk reserve");
         }
+        // A failure is harmless, and the next check tries again.
+        if reserve > 0 {
+            let _ = inodes::adjust(&self.folder);
+        }
         // Exclude a released reserve, or PD would immediately move replicas and leaders here.
         let space = (capacity, if is_held { free } else { free.saturating_sub(reserve) });
         self.largest_snapshot.store(largest_snapshot(space), Ordering::Relaxed);
@@ -208,6 +214,9 @@ impl DiskSpace {
         let folder = self.folder.display();
         match room {
             Room::Enough => tracing::info!(%folder, free, "disk space is sufficient again"),
+            Room::Short | Room::Exhausted if inodes::are_short(&self.folder) => {
+                tracing::warn!(%folder, "the disk is short of inodes: rejecting new values");
+            }
             Room::Short => {
                 tracing::warn!(%folder, free, wants, "disk space is low: rejecting new values");
             }
@@ -235,6 +244,7 @@ fn take(file: &Path, bytes: u64) -> std::io::Result<()> {
 /// # Errors
 /// Fails if the reserve file cannot be removed.
 pub fn make_room(folder: &Path) -> std::io::Result<()> {
+    inodes::release_if_needed(folder)?;
     let file = folder.join(RESERVE);
     let Ok(reserve) = file.metadata() else { return Ok(()) };
     match space_of(folder) {

@@ -1,5 +1,6 @@
 //! Tests of the system clock and the actor threads.
 use super::*;
+use std::sync::mpsc::channel;
 
 /// Regression test: `std::time::Instant` stops during suspend, so a resumed leader used its old lease
 /// and issued stale timestamps. Run under `unshare --time --boottime 1000000` to see the difference.

@@ -177,6 +177,10 @@ impl Tls {
     /// Reloads and checks for expiry every second, until the last clone is dropped. The disk may stall,
     /// so each has a thread of its own.
     pub fn keep_reloading(&self) {
+        // By the first handshake, the system may refuse to start a thread.
+        for thread in &HANDSHAKES {
+            LazyLock::force(thread);
+        }
         self.repeat(|tls| tls.withdraw_invalid(SystemClock.unix()));
         let mut last_error = None;
         self.repeat(move |tls| {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::open_files;
 use troupe_config::HttpConfig;
 use troupe_types::Moment;
 
@@ -39,21 +40,24 @@ pub struct Connections {
     watches: Arc<Slots>,
     are_draining: AtomicBool,
     /// A watch with a socket of its own is refused once there are this many watches. It needs two file descriptors.
-    pub(crate) max_watch_sockets: usize,
+    max_watch_sockets: usize,
+    /// With this many sockets open in any state, the server must accept no more.
+    pub(crate) max_sockets: usize,
 }
 
 impl Connections {
     /// Creates an empty set with the limits in `config`.
     #[must_use]
     pub fn new(config: &HttpConfig, env: Env) -> Self {
-        let max = config.max_connections * config.workers;
+        let sockets = config.sockets(open_files::limit());
+        let max = sockets.http;
         let timeout = config.keep_alive + config.header_timeout;
-        let [usual, spare, probing, streams] = [max, MAX_SPARE, MAX_PROBING, max].map(Slots::new);
-        let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let max_watch_sockets = open_files
-            .and_then(|files| usize::try_from(files / 8).ok())
-            .unwrap_or(usize::MAX)
-            .min(config.max_watches);
+        // The last quarter of the extra sockets is for connections that are still closing.
+        let (spare, probing) =
+            (MAX_SPARE.min(sockets.extra / 4), MAX_PROBING.min(sockets.extra / 2));
+        // Streams need no descriptors.
+        let streams = config.max_connections * config.workers;
+        let [usual, spare, probing, streams] = [max, spare, probing, streams].map(Slots::new);
         Self {
             max,
             timeout,
@@ -64,7 +68,8 @@ impl Connections {
             streams,
             watches: Slots::new(config.max_watches),
             are_draining: AtomicBool::new(false),
-            max_watch_sockets,
+            max_watch_sockets: sockets.watches,
+            max_sockets: max + sockets.extra + sockets.watches,
         }
     }
 

@@ -82,7 +82,7 @@ fn space(store: &StoreView, score: Option<&StoreScore>) -> Option<Finding> {
     let (free, all) = (store.stats.available_bytes >> 20, store.stats.capacity_bytes >> 20);
     Some(Finding {
         why: format!("{free} of {all} MiB are free. {effect}."),
-        next_step: format!("Free space on node {node}, delete data, or add a node."),
+        next_step: format!("Free space or inodes on node {node}, delete data, or add a node."),
         page: Some(format!("regions?store={id}")),
         ..Finding::new(kind, severity, format!("Store {id} {title}"))
     })

@@ -17,6 +17,9 @@ fn lines_are_dropped_and_counted_while_the_reader_is_stalled() {
     let rest = std::io::read_to_string(reader).unwrap();
     let (notice, next) = rest.split_once('\n').unwrap();
     let notice: serde_json::Value = serde_json::from_str(notice).unwrap();
-    assert_eq!(notice["message"], format!("dropped {dropped} log lines, because nobody read them"));
+    assert_eq!(
+        notice["message"],
+        format!("dropped {dropped} log lines: nobody read them, or their file was full")
+    );
     assert_eq!(next, "next\n");
 }

@@ -92,6 +92,9 @@ impl RocksOptions {
         options.set_allow_concurrent_memtable_write(self.max_background_jobs > 2);
         options.set_paranoid_checks(true);
         options.set_max_open_files(i32::try_from(self.max_open_files).unwrap_or(i32::MAX));
+        // Each shard of the cache of open files rounds its share up, so few files need few shards.
+        let shard_bits = (self.max_open_files / 256).clamp(1, 64).ilog2();
+        options.set_table_cache_num_shard_bits(shard_bits.cast_signed());
         options.set_max_background_jobs(i32::from(self.max_background_jobs.max(2)));
         let buffers = usize_of(self.total_write_buffer_bytes);
         options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager(

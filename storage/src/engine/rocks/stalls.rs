@@ -14,7 +14,7 @@ use super::layout::compaction_bytes;
 use super::options::LEVEL_BASE_BYTES;
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
-use crate::space::space_of;
+use crate::space::free_bytes;
 use rocksdb::properties::SIZE_ALL_MEM_TABLES;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -71,7 +71,7 @@ impl RocksEngine {
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
-        space_of(self.db.path()).map_or(u64::MAX, |(_, free)| free)
+        free_bytes(self.db.path()).unwrap_or(u64::MAX)
     }
 
     /// Returns whether there is space for twice the usual maximum of level 0 plus the level below,

@@ -330,7 +330,7 @@ fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
 #[test]
 fn the_number_of_open_files_is_limited() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, options) = (dir.path().join("kv"), RocksOptions { max_open_files: 74, ..small() });
+    let (path, options) = (dir.path().join("kv"), RocksOptions { max_open_files: 40, ..small() });
     let engine = RocksEngine::open(&path, &options).unwrap();
     engine.replace_range(&range("k", "l"), &many_files(60_000, dir.path())).unwrap();
     assert_eq!(scan(&*engine.snapshot(), Cf::Default, &range("", ""), false).len(), 60_000);
@@ -338,7 +338,7 @@ fn the_number_of_open_files_is_limited() {
     let open = open.filter_map(|it| std::fs::read_link(it.path()).ok());
     let (open, all) =
         (open.filter(|it| it.starts_with(&path)).count(), engine.db.live_files().unwrap().len());
-    assert!(open <= 74 && all > 100, "{open} of {all} files are open");
+    assert!(open <= 40 && all > 100, "{open} of {all} files are open");
 }
 
 fn level0(engine: &RocksEngine) -> u64 {

@@ -39,7 +39,7 @@ impl EngineRaftLog {
                 tracing::warn!(%error, name, "cannot copy all of a Raft log file");
             }
             match Engine::open(options.to_config(&alone)?) {
-                Ok(file) => log.take_from(&file, applied)?,
+                Ok(file) => log.take_from((&file, &alone), applied)?,
                 Err(error) => tracing::warn!(%error, name, "skipping a Raft log file"),
             }
             std::fs::remove_dir_all(&alone).map_err(|e| StorageError::io("removing", &alone, e))?;
@@ -47,7 +47,11 @@ impl EngineRaftLog {
         Ok(log)
     }
 
-    fn take_from(&self, file: &Engine, applied: &dyn KvEngine) -> Result<(), StorageError> {
+    fn take_from(
+        &self,
+        (file, dir): (&Engine, &Path),
+        applied: &dyn KvEngine,
+    ) -> Result<(), StorageError> {
         for group in file.raft_groups().into_iter().filter(|group| *group != STORE_GROUP) {
             let region = RegionId(group);
             let start = read_apply_state(applied, region)?.map(|it| (it.applied, it.applied_term));
@@ -55,7 +59,7 @@ impl EngineRaftLog {
             let first = file.first_index(group).unwrap_or(0).max(start.0.get() + 1);
             let read = |index| file.get_entry::<RaftEntry>(group, index).ok().flatten();
             let mut entries: Vec<Entry> =
-                CacheOwner::new().run(|| (first..u64::MAX).map_while(read).collect());
+                CacheOwner::new(dir)?.run(|| (first..u64::MAX).map_while(read).collect());
             let before = LogIndex(first - 1);
             let term = if before == start.0 { Ok(start.1) } else { self.term(region, before) };
             if !term.is_ok_and(|term| entries.first().is_some_and(|it| it.term >= term.get())) {

@@ -67,7 +67,7 @@ struct Node {
     log: PathBuf,
     data: PathBuf,
     http: SocketAddr,
-    _ports: [TcpSocket; 2],
+    ports: [TcpSocket; 2],
     disk: FaultyDisk,
     life: Option<Child>,
 }
@@ -144,7 +144,7 @@ impl Cluster {
             log: folder.join("log.txt"),
             data: folder.join("data"),
             http,
-            _ports: ports,
+            ports,
             disk: FaultyDisk::new(folder.join("disk")),
             life: None,
         }
@@ -160,6 +160,18 @@ impl Cluster {
     #[must_use]
     pub fn url(&self, node: usize) -> String {
         format!("http://{}", self.nodes[node].http)
+    }
+
+    /// Returns the addresses on which a node itself listens for HTTP and gRPC.
+    #[must_use]
+    pub fn addresses(&self, node: usize) -> [SocketAddr; 2] {
+        self.nodes[node].ports.each_ref().map(|port| port.local_addr().expect("its address"))
+    }
+
+    /// Returns the directory in `/proc` of a running node.
+    #[must_use]
+    pub fn process(&self, node: usize) -> PathBuf {
+        format!("/proc/{}", self.nodes[node].life.as_ref().expect("node is running").id()).into()
     }
 
     /// Returns the base URLs of all nodes.

@@ -9,7 +9,7 @@ use std::time::Duration;
 const SOURCE: &str = include_str!("faulty_disk.c");
 
 /// Size of the control file. See `faulty_disk.c` for the layout.
-const SIZE: u64 = 64;
+const SIZE: u64 = 136;
 const SYNC_ERROR: u64 = 0;
 const WRITE_ERROR: u64 = 4;
 const SYNC_DELAY: u64 = 8;
@@ -20,6 +20,9 @@ const SLOW_SYNCS: u64 = 40;
 const HOLD_AT: u64 = 48;
 const HOLD_AFTER: u64 = 52;
 const IS_HELD: u64 = 56;
+const SLOW_PATH: u64 = 112;
+const STALLS_COMPACTIONS: u64 = 128;
+const REFUSES_THREADS: u64 = 132;
 
 /// A step in installing a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,12 +101,32 @@ impl FaultyDisk {
 
     /// Adds `delay` to all subsequent syncs.
     pub fn slow_down(&self, delay: Duration) {
+        self.slow_down_within("", delay);
+    }
+
+    /// Adds `delay` to the syncs of files whose path contains `part`, of at most 15 bytes.
+    pub fn slow_down_within(&self, part: &str, delay: Duration) {
+        self.file
+            .write_all_at(format!("{part:\0<16}").as_bytes(), SLOW_PATH)
+            .expect("a path is set");
         self.set(SYNC_DELAY, u32::try_from(delay.as_millis()).unwrap_or(u32::MAX));
+    }
+
+    /// Blocks the engine's compactions, but not its flushes.
+    pub fn stall_compactions(&self) {
+        self.set(STALLS_COMPACTIONS, 1);
+    }
+
+    /// Lets no further thread start, like a limit on processes that has been reached.
+    pub fn refuse_threads(&self) {
+        self.set(REFUSES_THREADS, 1);
     }
 
     /// Clears all faults and immediately releases any blocked calls.
     pub fn heal(&self) {
-        for switch in [SYNC_ERROR, WRITE_ERROR, SYNC_DELAY, HOLD_AT] {
+        for switch in
+            [SYNC_ERROR, WRITE_ERROR, SYNC_DELAY, HOLD_AT, STALLS_COMPACTIONS, REFUSES_THREADS]
+        {
             self.set(switch, 0);
         }
     }

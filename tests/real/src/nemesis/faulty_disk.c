@@ -15,6 +15,9 @@
  *   byte 52  u32  occurrences of that step to skip first
  *   byte 56  u32  1 while blocked
  *   byte 64  three strings of 16 bytes: parts of a thread's name, a path, and the bytes written
+ *   byte 112      16 bytes: a part of the paths whose syncs are slow; empty = all
+ *   byte 128 u32  1 = compactions block at their next write
+ *   byte 132 u32  1 = no thread can start
  *
  * Steps: 1 = the old data is discarded (the `Applying` row is durable), 2 = a file is about to be
  * linked into the engine, 3 = the new data is durable. They are inferred from the install thread's
@@ -32,6 +35,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdint.h>
@@ -50,7 +54,8 @@ struct control {
     int64_t first_failed_ns;
     uint64_t failed_syncs, failed_writes, slow_syncs;
     volatile uint32_t hold_at, hold_after, is_held, unused;
-    char thread[16], path[16], content[16];
+    char thread[16], path[16], content[16], slow_path[16];
+    volatile uint32_t stalls_compactions, refuses_threads;
 };
 
 enum step { GIVEN_UP = 1, LINKS, DURABLE, TORN, WRITTEN, LINKED, REMOVES };
@@ -106,13 +111,20 @@ static void wait_for_disk(void) {
 /* Returns the errno to inject for this sync, or 0. */
 static int sync_fault(int fd) {
     if (!(control->sync_error | control->sync_delay_ms) || !is_data(fd)) return 0;
-    if (control->sync_delay_ms) wait_for_disk();
+    if (control->sync_delay_ms && is_below(fd, control->slow_path)) wait_for_disk();
     int error = (int)control->sync_error;
     if (error) note_failure();
     return error;
 }
 
+static int is_thread(const char *part) {
+    char name[17] = "";
+    return !prctl(PR_GET_NAME, name) && strstr(name, part);
+}
+
 static int write_fault(int fd) {
+    while (control->stalls_compactions && is_thread("rocksdb:low") && is_below(fd, ".sst"))
+        usleep(5000);
     int error = (int)control->write_error;
     if (!error || !is_data(fd)) return 0;
     __atomic_fetch_add(&control->failed_writes, 1, __ATOMIC_SEQ_CST);
@@ -120,10 +132,7 @@ static int write_fault(int fd) {
 }
 
 /* Returns whether a hold is set and this thread's name contains `part`. */
-static int may_hold(const char *part) {
-    char name[17] = "";
-    return control->hold_at && !prctl(PR_GET_NAME, name) && strstr(name, part);
-}
+static int may_hold(const char *part) { return control->hold_at && is_thread(part); }
 
 static int installs(void) { return may_hold("-install"); }
 
@@ -253,6 +262,11 @@ int fallocate(int fd, int mode, off_t at, off_t size) {
 int fallocate64(int fd, int mode, off64_t at, off64_t size) {
     REAL(fallocate64);
     FAIL_OR(write_fault(fd), real(fd, mode, at, size));
+}
+
+int pthread_create(pthread_t *thread, const pthread_attr_t *how, void *(*run)(void *), void *with) {
+    REAL(pthread_create);
+    return control->refuses_threads ? EAGAIN : real(thread, how, run, with);
 }
 
 int connect(int fd, const struct sockaddr *to, socklen_t size) {

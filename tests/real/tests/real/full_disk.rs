@@ -208,7 +208,7 @@ async fn replace_while_the_leader_lacks_room(folder: &Path) {
     assert!(ended.is_empty(), "{ended:?}");
 }
 
-fn run(test: impl AsyncFnOnce(&Path)) {
+pub(crate) fn run(test: impl AsyncFnOnce(&Path)) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let folder = std::fs::canonicalize(folder.path()).expect("its full path");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -2,3 +2,4 @@
 mod crashes;
 mod fsync_failure;
 mod full_disk;
+mod running_out;
