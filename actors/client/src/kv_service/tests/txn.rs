@@ -10,6 +10,7 @@ mod idempotency;
 mod indexes;
 mod isolation;
 mod large;
+mod late_copies;
 mod lease_lists;
 mod leases;
 mod lists;

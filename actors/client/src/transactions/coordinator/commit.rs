@@ -192,7 +192,7 @@ impl Coordinator {
                 Finished { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), cleanup }
             }
             Prewritten::Locked => self.commit_primary(context, must_validate, options).await,
-            Prewritten::Failed { error, is_certain, may_be_locked } => {
+            Prewritten::Failed { error, is_certain, may_succeed_late, may_be_locked } => {
                 let commits_alone = protocol != Protocol::TWO_PHASE;
                 if commits_alone && !is_certain {
                     return self.settle_now(plan, start_ts, error, options).await;
@@ -200,17 +200,12 @@ impl Coordinator {
                 let mut keys = may_be_locked;
                 keys.extend(txn.may_be_locked.iter().cloned());
                 // A late duplicate of the prewrite must not commit a transaction reported as failed.
-                if commits_alone && gave_up_on_lock(context, &error) {
+                if commits_alone && may_succeed_late {
                     let short = self.client.with_timeout(SETTLE_TIME, options);
                     match self.resolver.force_outcome(&plan.primary, start_ts, &short).await {
                         Ok(Timestamp::ZERO) => {}
                         Ok(commit_ts) => return committed_alone(plan, start_ts, commit_ts),
-                        // The request would run again, and could add twice.
-                        Err(_) if context.findings.is_some() => {
-                            return self.settle_now(plan, start_ts, error, options).await;
-                        }
-                        // Out of time: leave it to the background cleanup.
-                        Err(_) => keys.extend(plan.locked_keys()),
+                        Err(_) => return self.settle_now(plan, start_ts, error, options).await,
                     }
                 }
                 keys.sort();
@@ -324,12 +319,4 @@ pub(crate) fn outcome_unknown(error: ServiceError) -> ServiceError {
 fn committed_alone(plan: &Plan, start_ts: Timestamp, commit_ts: Timestamp) -> Finished {
     let cleanup = Cleanup::Commit { keys: plan.locked_keys(), start_ts, commit_ts };
     Finished { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), cleanup }
-}
-
-/// Returns whether a prewrite gave up waiting for locks, which a late duplicate might find gone.
-fn gave_up_on_lock(context: CommitContext<'_>, error: &ServiceError) -> bool {
-    let has_waited = context.txn.lock_wait_ms() > 0;
-    // A request with formulas runs again even if it does not wait.
-    (has_waited || context.findings.is_some())
-        && matches!(error.txn.as_deref(), Some(TxnError::Locked(_)))
 }

@@ -39,23 +39,40 @@ pub(super) enum Prewritten {
         /// A key was definitely rejected and no request for it is in flight, so the full set of locks
         /// can never exist.
         is_certain: bool,
+        /// A leader rejected a prewrite for a reason that may pass, so a copy of it could still succeed.
+        may_succeed_late: bool,
         may_be_locked: Vec<Key>,
     },
 }
 
 impl Prewritten {
     /// `is_clean` means that the prewrite left no locks.
-    fn failed(plan: &Plan, error: ServiceError, is_certain: bool, is_clean: bool) -> Self {
+    fn failed(plan: &Plan, error: ServiceError, doubts: Doubts, is_clean: bool) -> Self {
         let may_be_locked = if is_clean { Vec::new() } else { plan.locked_keys() };
-        Self::Failed { error, is_certain, may_be_locked }
+        let (is_certain, may_succeed_late) = (!doubts.may_be_in_flight, doubts.may_succeed_late);
+        Self::Failed { error, is_certain, may_succeed_late, may_be_locked }
+    }
+}
+
+/// How the earlier attempts of a batch could still take effect.
+#[derive(Clone, Copy, Default)]
+struct Doubts {
+    /// One got no reply.
+    may_be_in_flight: bool,
+    /// See [`Prewritten::Failed`].
+    may_succeed_late: bool,
+}
+
+impl Doubts {
+    fn any(self) -> bool {
+        self.may_be_in_flight || self.may_succeed_late
     }
 }
 
 /// The mutations sent in one command.
 struct Batch {
     mutations: Vec<Mutation>,
-    /// An earlier attempt may still arrive.
-    may_be_in_flight: bool,
+    doubts: Doubts,
     stage: Stage,
 }
 
@@ -130,12 +147,10 @@ impl Coordinator {
         let CommitContext { txn, plan, .. } = shared;
         // A pessimistic transaction has locked its documents already.
         let stage = if txn.is_pessimistic() { Stage::First } else { Stage::Entries };
-        let all = Batch { mutations: plan.mutations.clone(), may_be_in_flight: false, stage };
+        let all = Batch { mutations: plan.mutations.clone(), doubts: Doubts::default(), stage };
         let mut batches = match self.batches(plan, all, options).await {
             Ok(batches) => batches,
-            Err(error) => {
-                return Prewritten::Failed { error, is_certain: true, may_be_locked: Vec::new() };
-            }
+            Err(error) => return Prewritten::failed(plan, error, Doubts::default(), true),
         };
         protocol.one_phase &= batches.len() == 1;
         let mut is_alone = batches.len() == 1;
@@ -173,8 +188,8 @@ impl Coordinator {
                     batches.push_back(batch);
                 }
                 BatchOutcome::Moved => {
-                    let may_be_in_flight = batch.may_be_in_flight;
-                    may_have_committed |= may_be_in_flight && protocol.one_phase;
+                    let doubts = batch.doubts;
+                    may_have_committed |= doubts.any() && protocol.one_phase;
                     match self.batches(plan, batch, options).await {
                         Ok(parts) => {
                             protocol.one_phase &= parts.len() == 1;
@@ -182,14 +197,12 @@ impl Coordinator {
                             // The parts go first, because one of them may hold the primary.
                             parts.into_iter().rev().for_each(|part| batches.push_front(part));
                         }
-                        Err(error) => {
-                            return Prewritten::failed(plan, error, !may_be_in_flight, false);
-                        }
+                        Err(error) => return Prewritten::failed(plan, error, doubts, false),
                     }
                 }
                 BatchOutcome::Failed(error) => {
-                    let is_certain = !batch.may_be_in_flight;
-                    return Prewritten::failed(plan, error, is_certain, is_alone && is_certain);
+                    let is_clean = is_alone && !batch.doubts.may_be_in_flight;
+                    return Prewritten::failed(plan, error, batch.doubts, is_clean);
                 }
             }
         }
@@ -198,7 +211,8 @@ impl Coordinator {
         }
         if may_have_committed {
             let checked = self.check_one_phase(txn, plan, options).await;
-            return checked.unwrap_or_else(|error| Prewritten::failed(plan, error, false, false));
+            let doubts = Doubts { may_be_in_flight: true, ..Doubts::default() };
+            return checked.unwrap_or_else(|error| Prewritten::failed(plan, error, doubts, false));
         }
         Prewritten::Locked
     }
@@ -233,7 +247,7 @@ impl Coordinator {
     async fn batches(
         &self,
         plan: &Plan,
-        Batch { mutations, may_be_in_flight, stage }: Batch,
+        Batch { mutations, doubts, stage }: Batch,
         options: &CallOptions,
     ) -> Result<VecDeque<Batch>, ServiceError> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
@@ -252,7 +266,7 @@ impl Coordinator {
             .map(|mutations| Batch {
                 stage: if stage == Stage::First { stage } else { Stage::of(&mutations) },
                 mutations,
-                may_be_in_flight,
+                doubts,
             })
             .collect())
     }
@@ -265,7 +279,7 @@ impl Coordinator {
         is_alone: bool,
         options: &CallOptions,
     ) -> (Batch, BatchOutcome) {
-        let is_fast_path = protocol != Protocol::TWO_PHASE && !batch.may_be_in_flight;
+        let is_fast_path = protocol != Protocol::TWO_PHASE && !batch.doubts.any();
         let mut causes = if is_fast_path {
             Causes::with_sync_retries(MAX_UNSYNCED_REJECTIONS)
         } else {
@@ -277,7 +291,7 @@ impl Coordinator {
             let command = self.prewrite_command(shared, &batch.mutations, protocol);
             let anchor = batch.mutations[0].key.clone();
             let result = self.client.send_command(&anchor, command, options, &mut causes).await;
-            batch.may_be_in_flight |= causes.may_have_arrived();
+            batch.doubts.may_be_in_flight |= causes.may_have_arrived();
             let blocked = match result {
                 Ok(CommandOutcome::Answer(Ok(TxnReply::Prewritten {
                     min_commit_ts,
@@ -294,6 +308,8 @@ impl Coordinator {
                     return (batch, BatchOutcome::Done { min_commit_ts, one_pc: one_pc_commit_ts });
                 }
                 Ok(CommandOutcome::Answer(Ok(TxnReply::Declined(why)))) => {
+                    // Every copy reads the same snapshot.
+                    batch.doubts.may_succeed_late = false;
                     shared.record(|findings| findings.declined = Some(why));
                     let detail =
                         "the transaction was rolled back to read its keys; retry the request";
@@ -306,11 +322,13 @@ impl Coordinator {
                     return (batch, BatchOutcome::Failed(ServiceError::unexpected(&other)));
                 }
                 Ok(CommandOutcome::Answer(Err(error))) => {
-                    let error = ServiceError::from_txn(as_insert(error), &causes);
+                    let error = as_insert(error);
+                    batch.doubts.may_succeed_late = may_pass(&error, shared.txn);
+                    let error = ServiceError::from_txn(error, &causes);
                     return (batch, BatchOutcome::Failed(error));
                 }
                 Ok(CommandOutcome::Moved) => return (batch, BatchOutcome::Moved),
-                Err(_) if causes.sync_retries_exhausted() && !batch.may_be_in_flight => {
+                Err(_) if causes.sync_retries_exhausted() && !batch.doubts.any() => {
                     return (batch, BatchOutcome::Unsynced);
                 }
                 // An earlier attempt may still arrive, so the protocol must not change.
@@ -326,6 +344,7 @@ impl Coordinator {
                     return (batch, BatchOutcome::Failed(error));
                 }
             };
+            batch.doubts.may_succeed_late = true;
             blocking_lock = blocked.first().cloned();
             if let Err(error) =
                 self.wait_for_locks(shared, &blocked, began, waits, is_alone, options).await
@@ -399,6 +418,17 @@ impl Coordinator {
             async_commit: protocol.asynchronous.then(secondaries),
             try_one_pc: protocol.one_phase,
         })
+    }
+}
+
+/// Returns whether a prewrite that was rejected with `error` could succeed later.
+fn may_pass(error: &TxnError, txn: &Transaction) -> bool {
+    match error {
+        // A lost lock is taken again if the key is free and unchanged.
+        TxnError::PessimisticLockNotFound { .. } => true,
+        // For an optimistic transaction, deleting the key would be a conflict.
+        TxnError::AlreadyExists { .. } => txn.locks_early(),
+        _ => false,
     }
 }
 
