@@ -1,5 +1,5 @@
 //! Connections for requests that do not use a link: PD, support, traces and snapshots.
-use super::dial::{Dialed, Expect, dial};
+use super::dial::{Dialed, Expect, dial, dial_through};
 use super::link::actor::LinkParts;
 use super::link::stream::describe;
 use super::port::TransportError;
@@ -8,16 +8,30 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
+use troupe_types::{Moment, NodeId};
 
 type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
 
-/// One connection per address, opened on demand. Used only on the network runtime.
+/// A connection through a relay is closed once it has had no new call for this long.
+const RELAYED_IDLE: Duration = Duration::from_secs(10);
+
+/// A path to an address. Those through a relay sort last.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Way {
+    pub(super) via: Option<NodeId>,
+    pub(super) address: String,
+}
+
+/// One connection per path, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
     parts: LinkParts,
     expect: Expect,
-    open: Mutex<BTreeMap<String, Dialing>>,
+    /// With the time of the latest call.
+    open: Mutex<BTreeMap<Way, (Dialing, Moment)>>,
 }
 
 impl Channels {
@@ -30,42 +44,57 @@ impl Channels {
         Self { expect: Expect::Anyone, ..Self::new(parts) }
     }
 
-    pub(super) fn is_connected(&self, address: &str) -> bool {
+    pub(super) fn is_connected(&self, way: &Way) -> bool {
         let open = self.open.lock();
-        matches!(open.get(address).and_then(|it| it.peek()), Some(Ok(dialed)) if dialed.is_open())
+        matches!(open.get(way).and_then(|(it, _)| it.peek()), Some(Ok(dialed)) if dialed.is_open())
     }
 
-    /// Returns a client for `address`, connecting if necessary.
+    /// Returns a client for `way`, connecting if necessary.
     ///
     /// # Errors
     /// Fails if connecting does, in which case nothing was sent.
     pub(super) async fn client(
-        &self,
-        address: &str,
+        self: &Arc<Self>,
+        way: &Way,
     ) -> Result<NodeClient<Channel>, TransportError> {
-        Ok(self.dialing(address).await?.client)
+        Ok(self.dialed(way).await?.client)
     }
 
     /// Callers share one attempt, which outlasts them: a resolver may take longer than any of them waits.
-    fn dialing(&self, address: &str) -> Dialing {
-        let mut open = self.open.lock();
-        if let Some(known) = open.get(address)
+    pub(super) fn dialed(self: &Arc<Self>, way: &Way) -> Dialing {
+        let (mut open, now) = (self.open.lock(), self.parts.env.now());
+        if let Some((known, used)) = open.get_mut(way)
             && known.peek().is_none_or(|ended| ended.as_ref().is_ok_and(Dialed::is_open))
         {
+            *used = now;
             return known.clone();
         }
-        let (parts, to, expect) = (self.parts.clone(), address.to_owned(), self.expect);
-        let dialing = async move { dial(&parts, &to, expect).await }.boxed().shared();
+        let (this, Way { via, address }) = (self.clone(), way.clone());
+        let dialing = async move {
+            let Some(relay) = via else { return dial(&this.parts, &address, this.expect).await };
+            // The tunnel shares a connection only with traffic of its own kind.
+            let connect = |address| this.dialed(&Way { via: None, address });
+            dial_through(&this.parts, &address, relay, connect).await
+        };
+        let dialing = dialing.boxed().shared();
         tokio::spawn(dialing.clone());
-        open.insert(address.to_owned(), dialing.clone());
+        open.insert(way.clone(), (dialing.clone(), now));
         dialing
     }
 
+    /// Frees the relays of tunnels that are no longer used. Calls in progress still finish.
+    pub(super) fn close_idle_tunnels(&self) {
+        let (mut open, now) = (self.open.lock(), self.parts.env.now());
+        if open.last_key_value().is_some_and(|(way, _)| way.via.is_some()) {
+            open.retain(|way, (_, used)| way.via.is_none() || now.since(*used) < RELAYED_IDLE);
+        }
+    }
+
     /// Classifies a failed call, and discards the connection if it is broken.
-    pub(super) fn failed(&self, address: &str, status: &tonic::Status) -> TransportError {
+    pub(super) fn failed(&self, way: &Way, status: &tonic::Status) -> TransportError {
         let error = classify(status);
         if matches!(error, TransportError::Broken { .. }) {
-            self.open.lock().remove(address);
+            self.open.lock().remove(way);
         }
         error
     }

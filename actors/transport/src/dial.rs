@@ -7,6 +7,7 @@ use super::greeting::{self, Greeted};
 use super::link::actor::LinkParts;
 use super::options::TransportOptions;
 use super::port::TransportError;
+use super::relay::tunnel;
 use super::tls::{self, Certificate, Stream, Tls, Traffic};
 use super::wire::proto::node_client::NodeClient;
 use super::wire::{MAX_MESSAGE_BYTES, proto};
@@ -23,6 +24,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint, Uri};
 use troupe_storage::error::with_causes;
+use troupe_types::NodeId;
 
 /// The head start that each address of a name has on the next.
 const STAGGER: Duration = Duration::from_millis(50);
@@ -43,6 +45,8 @@ pub(super) struct Dialed {
     pub(super) client: NodeClient<Channel>,
     /// `None` if this node has not joined, or the other is an older build or has not proved who it is.
     pub(super) greeted: Option<Greeted>,
+    /// `None` if the connection leads through a relay.
+    pub(super) socket: Option<SocketAddr>,
     certificate: Option<Arc<Certificate>>,
     /// Lives as long as the socket.
     traffic: Weak<Traffic>,
@@ -60,11 +64,41 @@ pub(super) async fn dial(
     address: &str,
     expect: Expect,
 ) -> Result<Dialed, TransportError> {
+    if let Some(node) = parts.directory.node_at(address) {
+        parts.directory.note_dial(node);
+    }
     let sockets: Vec<SocketAddr> = lookup_host(address)
         .await
         .map_err(|error| unreachable(address, &error.to_string()))?
         .collect();
     dial_any(parts, address, sockets, expect).await
+}
+
+/// Connects to the node at `address` through a tunnel. `connect` gets the address of the node `relay`,
+/// and connects to it directly. An error means that no request was sent.
+pub(super) async fn dial_through<F: Future<Output = Result<Dialed, TransportError>>>(
+    parts: &LinkParts,
+    address: &str,
+    relay: NodeId,
+    connect: impl FnOnce(String) -> F,
+) -> Result<Dialed, TransportError> {
+    let ends = parts.directory.address_of(relay).zip(parts.directory.node_at(address));
+    let (first, to) = ends.ok_or(TransportError::UnknownAddress)?;
+    let opened = async {
+        let client = connect(first).await.map_err(io::Error::other)?.client;
+        let tunnel = tunnel::open(parts, client, to).await?;
+        let handshake = |config| Stream::tunnel(config, tunnel, address);
+        let stream = async {
+            match &parts.tls {
+                Some(tls) => tls.secure(|config| handshake(Some(config))).await,
+                None => handshake(None).await,
+            }
+        };
+        open(address, stream, &parts.options).await
+    };
+    let dialed =
+        opened.await.map_err(|error| failed(&format!("{address} through node {relay}"), &error))?;
+    greet(parts, address, dialed, Expect::Advertiser).await
 }
 
 /// Connects to whichever of `sockets`, to which `address` has resolved, is the first to meet `expect`.
@@ -99,10 +133,17 @@ async fn attempt(
     socket: SocketAddr,
     expect: Expect,
 ) -> Result<Dialed, TransportError> {
-    let opened = open(address, socket, &parts.options, parts.tls.as_ref()).await;
-    let mut dialed = opened.map_err(|error| {
-        unreachable(address, &tls::explain(&error).unwrap_or_else(|| with_causes(&error)))
-    })?;
+    let stream = handshake(address, socket, parts.tls.as_ref());
+    let dialed = open(address, stream, &parts.options).await.map_err(|it| failed(address, &it))?;
+    greet(parts, address, Dialed { socket: Some(socket), ..dialed }, expect).await
+}
+
+async fn greet(
+    parts: &LinkParts,
+    address: &str,
+    mut dialed: Dialed,
+    expect: Expect,
+) -> Result<Dialed, TransportError> {
     let cluster = parts.identity.cluster().get();
     if expect == Expect::Anyone || cluster == 0 {
         return Ok(dialed);
@@ -124,6 +165,7 @@ async fn attempt(
         && expect == Expect::Advertiser
         && node.grpc_address != address
     {
+        let socket = dialed.socket.map_or_else(|| address.to_owned(), |it| it.to_string());
         let why = format!("{socket} is node {}, which advertises {}", node.id, node.grpc_address);
         return Err(unreachable(address, &why));
     }
@@ -134,15 +176,17 @@ fn unreachable(address: &str, why: &str) -> TransportError {
     TransportError::Unreachable { why: format!("cannot connect to {address}: {why}") }
 }
 
-/// Connects to `socket` without a greeting. With TLS, its certificate must name the host of `address`.
+fn failed(address: &str, error: &io::Error) -> TransportError {
+    unreachable(address, &tls::explain(error).unwrap_or_else(|| with_causes(error)))
+}
+
+/// Starts HTTP/2 on `stream`, without a greeting.
 async fn open(
     address: &str,
-    socket: SocketAddr,
+    stream: impl Future<Output = io::Result<Stream>>,
     options: &TransportOptions,
-    tls: Option<&Tls>,
 ) -> io::Result<Dialed> {
-    let stream =
-        tokio::time::timeout(options.connect_timeout, handshake(address, socket, tls)).await??;
+    let stream = tokio::time::timeout(options.connect_timeout, stream).await??;
     let (certificate, traffic) = (stream.certificate().cloned(), Arc::downgrade(&stream.traffic));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(io::Error::other)?
@@ -156,9 +200,10 @@ async fn open(
     let client = NodeClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    Ok(Dialed { client, greeted: None, certificate, traffic })
+    Ok(Dialed { client, greeted: None, socket: None, certificate, traffic })
 }
 
+/// With TLS, the certificate must name the host of `address`.
 async fn handshake(address: &str, socket: SocketAddr, tls: Option<&Tls>) -> io::Result<Stream> {
     let socket = TcpStream::connect(socket).await?;
     socket.set_nodelay(true)?;

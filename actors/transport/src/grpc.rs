@@ -1,5 +1,5 @@
 //! The production [`Transport`], built on gRPC.
-use super::channels::Channels;
+use super::channels::{Channels, Way};
 use super::dial::{Expect, dial};
 use super::greeting::Greeted;
 use super::link::actor::{LinkParts, LinkSpec, PeerLink, Reported};
@@ -27,7 +27,7 @@ use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{ChildHandle, supervise_at};
 use troupe_runtime::trace;
 use troupe_types::codec;
-use troupe_types::pd::{PdRequest, PdResult};
+use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
@@ -132,16 +132,32 @@ impl GrpcTransport {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         // Only a greeted connection is sure not to have followed a stale record of a name.
-        let channels =
-            if self.support.is_connected(address) { &self.support } else { &self.ungreeted };
-        let (channels, address) = (channels.clone(), address.to_owned());
+        let (channels, way) = match self.way_to(address) {
+            way if self.support.is_connected(&way) => (self.support.clone(), way),
+            way => (self.ungreeted.clone(), Way { via: None, ..way }),
+        };
         let call = self.parts.identity.request(proto::DoorkeeperNote { content: question });
         self.run(deadline, async move {
-            let mut client = channels.client(&address).await?;
+            let mut client = channels.client(&way).await?;
             let answer =
-                client.question(call).await.map_err(|status| channels.failed(&address, &status))?;
+                client.question(call).await.map_err(|status| channels.failed(&way, &status))?;
             Ok(answer.into_inner().content)
         })
+    }
+
+    fn way_to(&self, address: &str) -> Way {
+        Way { via: self.parts.directory.relay_to_address(address), address: address.to_owned() }
+    }
+
+    fn way_to_node(&self, node: &NodeInfo) -> Way {
+        Way { via: self.parts.directory.relay_to(node.id), address: node.grpc_address.clone() }
+    }
+
+    fn close_unused_tunnels(&self) {
+        for channels in [&self.support, &self.channels, &self.snapshots.channels] {
+            channels.close_idle_tunnels();
+        }
+        self.timestamps.close_old_tunnels(|way| self.way_to(&way.address) == *way);
     }
 
     fn links_to(&self, store: StoreId) -> Option<Arc<[LinkHandle]>> {
@@ -235,7 +251,7 @@ impl Transport for GrpcTransport {
         let Some(node) = directory.node_of(to) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let work = self.snapshots.send(node.grpc_address.clone(), to, snapshot);
+        let work = self.snapshots.send(self.way_to_node(node), to, snapshot);
         self.run(self.parts.env.now().after(send_snapshot::TRANSFER_TIMEOUT), work)
     }
 
@@ -288,15 +304,15 @@ impl Transport for GrpcTransport {
             request: wire::to_bytes(&request),
         };
         if matches!(request, PdRequest::Timestamps { .. }) {
-            return self.run(deadline, self.timestamps.call(address.to_owned(), call));
+            return self.run(deadline, self.timestamps.call(self.way_to(address), call));
         }
-        let (channels, address) = (self.channels.clone(), address.to_owned());
+        let (channels, way) = (self.channels.clone(), self.way_to(address));
         let call = self.parts.identity.request(call);
         self.run(deadline, async move {
-            let mut client = channels.client(&address).await?;
+            let mut client = channels.client(&way).await?;
             match client.pd(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
-                Err(status) => Err(channels.failed(&address, &status)),
+                Err(status) => Err(channels.failed(&way, &status)),
             }
         })
     }
@@ -311,7 +327,7 @@ impl Transport for GrpcTransport {
         let Some(node) = directory.node_of(to) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let (channels, address) = (self.support.clone(), node.grpc_address.clone());
+        let (channels, way) = (self.support.clone(), self.way_to_node(node));
         let (cluster, request) = (self.parts.identity.cluster().get(), wire::to_bytes(&request));
         let call = self.parts.identity.request(proto::SupportCall {
             cluster,
@@ -319,12 +335,32 @@ impl Transport for GrpcTransport {
             request,
         });
         self.run(deadline, async move {
-            let mut client = channels.client(&address).await?;
+            let mut client = channels.client(&way).await?;
             match client.support(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
                 Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
-                Err(status) => Err(channels.failed(&address, &status)),
+                Err(status) => Err(channels.failed(&way, &status)),
             }
+        })
+    }
+
+    fn probe(
+        &self,
+        node: NodeId,
+        via: Option<NodeId>,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<(), TransportError>> {
+        // Probes never stop, so this needs no timer of its own.
+        self.close_unused_tunnels();
+        let Some(address) = self.parts.directory.address_of(node) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let (channels, way) = (self.support.clone(), Way { via, address });
+        let cluster = self.parts.identity.cluster().get();
+        let call = self.parts.identity.request(proto::GreetCall { cluster });
+        self.run(deadline, async move {
+            let answer = channels.client(&way).await?.probe(call).await;
+            answer.map(drop).map_err(|status| channels.failed(&way, &status))
         })
     }
 
@@ -338,17 +374,17 @@ impl Transport for GrpcTransport {
         let Some(info) = directory.nodes.get(&node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let (channels, address) = (self.channels.clone(), info.grpc_address.clone());
+        let (channels, way) = (self.channels.clone(), self.way_to_node(info));
         let cluster = self.parts.identity.cluster().get();
         let call = self
             .parts
             .identity
             .request(proto::InspectCall { cluster, request: wire::to_bytes(&query) });
         self.run(deadline, async move {
-            let mut client = channels.client(&address).await?;
+            let mut client = channels.client(&way).await?;
             match client.inspect(call).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
-                Err(status) => Err(channels.failed(&address, &status)),
+                Err(status) => Err(channels.failed(&way, &status)),
             }
         })
     }

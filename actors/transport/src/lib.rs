@@ -14,6 +14,7 @@
 //! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `dial`, [`greeting`] | opening a connection, and finding out who is at its other end |
+//! | [`relay`] | reaching a node through a third one |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
 //! | [`server`], `connection`, `admission`, `service`, `receive_snapshot` | the server side |
 //! | [`folder`], [`limiter`] | the directory and the bandwidth of a snapshot in transit |
@@ -45,6 +46,7 @@ pub mod options;
 pub mod port;
 mod reads;
 mod receive_snapshot;
+pub mod relay;
 pub mod runtime;
 mod send_snapshot;
 mod sender;

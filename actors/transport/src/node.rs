@@ -19,6 +19,7 @@ use troupe_types::{
 };
 
 mod presence;
+mod relays;
 mod snapshot;
 
 pub use presence::Presence;
@@ -81,6 +82,7 @@ struct Shared {
     directory: ArcSwap<Directory>,
     cluster_version: AtomicU8,
     present: parking_lot::Mutex<presence::Present>,
+    relays: relays::Relays,
 }
 
 impl SharedDirectory {

@@ -76,6 +76,19 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>>;
 
+    /// Makes a round trip to `node`, through the node `via` if there is one. All other traffic takes
+    /// the path that [`relay_to`](crate::node::SharedDirectory::relay_to) names when it is sent.
+    ///
+    /// A transport that refuses, as by default, is never asked to use a relay.
+    fn probe(
+        &self,
+        _node: NodeId,
+        _via: Option<NodeId>,
+        _deadline: Moment,
+    ) -> BoxFuture<'static, Result<(), TransportError>> {
+        Box::pin(async { Err(TransportError::Refused { why: "there are no relays".to_owned() }) })
+    }
+
     /// Asks `node` about itself.
     fn inspect(
         &self,

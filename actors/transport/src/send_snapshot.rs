@@ -1,5 +1,5 @@
 //! Sends a snapshot: the header, then the file contents, subject to a rate limit.
-use super::channels::Channels;
+use super::channels::{Channels, Way};
 use super::counters::{NetCounters, add, count};
 use super::link::actor::LinkParts;
 use super::options::TransportOptions;
@@ -36,7 +36,7 @@ pub(super) struct SnapshotSender {
     identity: Identity,
     options: TransportOptions,
     counters: Arc<NetCounters>,
-    channels: Arc<Channels>,
+    pub(super) channels: Arc<Channels>,
     /// Shared by all snapshots in flight.
     bucket: Arc<Mutex<TokenBucket>>,
 }
@@ -54,16 +54,16 @@ impl SnapshotSender {
         }
     }
 
-    /// Sends `snapshot` to the Store `to` at `address`; completes when the receiver has verified it.
+    /// Sends `snapshot` to the Store `to` over `way`; completes when the receiver has verified it.
     pub(super) fn send(
         &self,
-        address: String,
+        way: Way,
         to: StoreId,
         snapshot: OutgoingSnapshot,
     ) -> impl Future<Output = Result<(), TransportError>> + Send + 'static {
         let sender = self.clone();
         async move {
-            let result = sender.send_all(&address, to, snapshot).await;
+            let result = sender.send_all(&way, to, snapshot).await;
             match &result {
                 Ok(()) => count(&sender.counters.snapshots_sent),
                 Err(_) => count(&sender.counters.snapshots_failed),
@@ -74,11 +74,11 @@ impl SnapshotSender {
 
     async fn send_all(
         &self,
-        address: &str,
+        way: &Way,
         to: StoreId,
         snapshot: OutgoingSnapshot,
     ) -> Result<(), TransportError> {
-        let mut client = self.channels.client(address).await?;
+        let mut client = self.channels.client(way).await?;
         let (chunks, queue) = mpsc::channel(CHUNKS_AHEAD);
         let call = pin!(client.snapshot(self.identity.request(ReceiverStream::new(queue))));
         let feed = pin!(self.feed(to, snapshot, chunks));
@@ -92,7 +92,7 @@ impl SnapshotSender {
             }
         };
         // The receiver verifies all files against the manifest, so its response is authoritative.
-        answer.map(|_| ()).map_err(|status| self.channels.failed(address, &status))
+        answer.map(|_| ()).map_err(|status| self.channels.failed(way, &status))
     }
 
     /// Streams the chunks. It is not an error here if the receiver closes the stream.

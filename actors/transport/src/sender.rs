@@ -65,6 +65,15 @@ impl Sender {
         }
     }
 
+    /// Returns whether it may speak as the node `id`.
+    pub(super) fn is(&self, id: NodeId) -> bool {
+        match self {
+            Self::Unchecked => true,
+            Self::Joining(_) => false,
+            Self::Member { node, .. } => node.id == id,
+        }
+    }
+
     pub(super) fn check_runs(&self, store: StoreId) -> Result<(), tonic::Status> {
         if self.runs(store) {
             return Ok(());

@@ -4,8 +4,10 @@ use super::admission::Admission;
 use super::clients::{ClientApi, Remote, StrangerLimits};
 use super::connection::Connection;
 use super::counters::NetCounters;
+use super::link::actor::LinkParts;
 use super::options::ServerOptions;
 use super::receive_snapshot::Slots;
+use super::relay::tunnel::Tunnels;
 use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
 use super::tls::{Port, Stream, Tls};
@@ -111,8 +113,18 @@ pub fn serve(
     let strangers = Arc::new(Strangers::new(STRANGERS_PER_SECOND, parts.env.clock.clone()));
     let (phase, phases) = watch::channel(Phase::Serving);
     let slots = Arc::new(Slots::new(parts.options.snapshots_in_flight));
+    let tunnels = Arc::new(Tunnels::new(LinkParts {
+        env: parts.env.clone(),
+        runtime: runtime.clone(),
+        identity: parts.identity.clone(),
+        tls: tls.clone(),
+        directory: parts.directory.clone(),
+        inbox: parts.inbox.clone(),
+        options: parts.options.transport,
+        counters: parts.counters.clone(),
+    }));
     let acceptor = Acceptor {
-        admission: Admission::new(NodeService { parts: Arc::new(parts), slots, phases }),
+        admission: Admission::new(NodeService { parts: Arc::new(parts), slots, tunnels, phases }),
         handle: runtime.handle(),
         client_runtime: tls.as_ref().map(|_| NetRuntime::start(runtime.threads())).transpose()?,
         tls,

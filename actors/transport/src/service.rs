@@ -3,6 +3,7 @@ use super::counters::{add, count};
 use super::greeting;
 use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
+use super::relay::tunnel::Tunnels;
 use super::sender::Sender;
 use super::server::{Phase, ServerParts, reached};
 use super::wire::{self, proto};
@@ -32,6 +33,7 @@ pub(super) struct NodeService {
     pub(super) parts: Arc<ServerParts>,
     /// Limits the number of snapshots received concurrently.
     pub(super) slots: Arc<Slots>,
+    pub(super) tunnels: Arc<Tunnels>,
     pub(super) phases: watch::Receiver<Phase>,
 }
 
@@ -88,6 +90,7 @@ const MAX_RESPONSE_FRAME_BYTES: usize = 2 << 20;
 impl proto::node_server::Node for NodeService {
     type RegionsStream = AnswerStream<proto::RegionAnswers>;
     type TimestampsStream = AnswerStream<proto::PdAnswer>;
+    type RelayStream = AnswerStream<proto::RelayChunk>;
 
     async fn greet(
         &self,
@@ -210,6 +213,23 @@ impl proto::node_server::Node for NodeService {
         let report = observe::ask(&env, node, query).await;
         let report = report.ok_or_else(|| Status::internal("the query crashed"))?;
         Ok(Response::new(proto::InspectAnswer { answer: wire::to_bytes(&report) }))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<proto::GreetCall>,
+    ) -> Result<Response<proto::Ack>, Status> {
+        self.check_cluster(request.get_ref().cluster)?;
+        Ok(Response::new(proto::Ack {}))
+    }
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<proto::RelayChunk>>,
+    ) -> Result<Response<Self::RelayStream>, Status> {
+        let (sender, chunks) = open(request);
+        let chunks = self.tunnels.carry(&sender, chunks).await?;
+        Ok(Response::new(Box::pin(chunks.map(Ok).take_until(self.reached(Phase::Draining)))))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Timestamp requests use one long-lived stream per address, with responses in order. Each costs one
 //! small message in each direction instead of a separate RPC.
-use super::channels::Channels;
+use super::channels::{Channels, Way};
 use super::grpc::decode_answer;
 use super::link::actor::LinkParts;
 use super::port::TransportError;
@@ -24,7 +24,7 @@ pub(super) struct TimestampStreams {
     runtime: NetRuntime,
     identity: Identity,
     channels: Arc<Channels>,
-    open: Arc<Mutex<BTreeMap<String, PdCallSender>>>,
+    open: Arc<Mutex<BTreeMap<Way, PdCallSender>>>,
 }
 
 impl TimestampStreams {
@@ -33,13 +33,13 @@ impl TimestampStreams {
         Self { runtime, identity, channels, open: Arc::default() }
     }
 
-    /// Sends `call` on the stream to `address`, opening the stream if necessary.
+    /// Sends `call` on the stream over `way`, opening the stream if necessary.
     pub(super) fn call(
         &self,
-        address: String,
+        way: Way,
         call: proto::PdCall,
     ) -> impl Future<Output = Result<PdResult, TransportError>> + Send + 'static {
-        let asks = self.asks(&address);
+        let asks = self.asks(&way);
         async move {
             let (reply, answer) = oneshot::channel();
             let gone = || TransportError::Broken { why: "the timestamp stream ended".to_owned() };
@@ -48,26 +48,29 @@ impl TimestampStreams {
         }
     }
 
-    fn asks(&self, address: &str) -> PdCallSender {
+    /// Ends the streams through relays that `is_current` no longer names.
+    pub(super) fn close_old_tunnels(&self, is_current: impl Fn(&Way) -> bool) {
+        self.open.lock().retain(|way, _| way.via.is_none() || is_current(way));
+    }
+
+    fn asks(&self, way: &Way) -> PdCallSender {
         let mut open = self.open.lock();
-        if let Some(asks) = open.get(address).filter(|asks| !asks.is_closed()) {
+        if let Some(asks) = open.get(way).filter(|asks| !asks.is_closed()) {
             return asks.clone();
         }
         let (asks, queue) = mpsc::unbounded_channel();
-        open.insert(address.to_owned(), asks.clone());
-        let (channels, address) = (self.channels.clone(), address.to_owned());
+        open.insert(way.to_owned(), asks.clone());
+        let (channels, way) = (self.channels.clone(), way.clone());
         let identity = self.identity.clone();
-        self.runtime
-            .handle()
-            .spawn(async move { run(&channels, (&address, &identity), queue).await });
+        self.runtime.handle().spawn(async move { run(&channels, (&way, &identity), queue).await });
         asks
     }
 }
 
 /// Runs one stream until it breaks, then fails all pending requests.
 async fn run(
-    channels: &Channels,
-    (address, identity): (&str, &Identity),
+    channels: &Arc<Channels>,
+    (way, identity): (&Way, &Identity),
     mut queue: mpsc::UnboundedReceiver<(proto::PdCall, Reply)>,
 ) {
     let fail_all = |queue: &mut mpsc::UnboundedReceiver<(proto::PdCall, Reply)>, error| {
@@ -76,7 +79,7 @@ async fn run(
             let _ = reply.send(Err(TransportError::clone(&error)));
         }
     };
-    let mut client = match channels.client(address).await {
+    let mut client = match channels.client(way).await {
         Ok(client) => client,
         Err(error) => return fail_all(&mut queue, error),
     };
@@ -84,7 +87,7 @@ async fn run(
     let frames = UnboundedReceiverStream::new(frames);
     let mut answers = match client.timestamps(identity.request(frames)).await {
         Ok(answers) => answers.into_inner(),
-        Err(status) => return fail_all(&mut queue, channels.failed(address, &status)),
+        Err(status) => return fail_all(&mut queue, channels.failed(way, &status)),
     };
     let mut waiting = std::collections::VecDeque::<Reply>::new();
     let error = loop {
@@ -101,7 +104,7 @@ async fn run(
                         let _ = reply.send(decode_answer(&answer.answer));
                     }
                 }
-                Some(Err(status)) => break channels.failed(address, &status),
+                Some(Err(status)) => break channels.failed(way, &status),
                 None => break TransportError::Broken { why: "the stream was closed".to_owned() },
             },
         }

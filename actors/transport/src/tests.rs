@@ -43,6 +43,7 @@ mod fuzz;
 mod greetings;
 mod non_members;
 mod raft;
+mod relays;
 mod requests;
 mod snapshots;
 mod support;

@@ -12,6 +12,7 @@ use crate::wire::{self, MAX_CALL_BYTES, proto};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox};
 use troupe_runtime::env::{Env, Rng};
@@ -21,6 +22,10 @@ use troupe_runtime::trace::{self, TraceHeader};
 use troupe_types::pd::NodeInfo;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{Generation, Moment, NodeId, RegionError, StoreId, TraceTags};
+
+/// The token of the timer that makes a quiet link give up a relay that is no longer needed.
+const PATH_CHECK: u64 = u64::MAX;
+const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Dependencies shared by all links.
 #[derive(Clone)]
@@ -50,6 +55,10 @@ pub struct PeerLink {
     reported: Reported,
     jitter: Box<dyn Rng>,
     connection: Option<Connection>,
+    /// The relay that `connection` uses, or the next one will.
+    via: Option<NodeId>,
+    /// Connections on earlier paths, which still wait for responses.
+    retired: Vec<Connection>,
     /// The latest attempt to connect, and the remote node's presence when it began.
     latest: (Attempt, Weak<NodeInfo>),
 }
@@ -113,10 +122,26 @@ impl PeerLink {
         let plan = Plan {
             address: info.grpc_address.clone(),
             node: self.node,
+            via: self.via,
             parts: self.parts.clone(),
             calls: self.calls.clone(),
         };
         self.connection = Some(Connection::open(&self.parts.runtime, plan, attempt, events));
+    }
+
+    /// Moves to the path that the directory names.
+    fn follow_path(&mut self, cx: &mut Cx<'_, Self>) {
+        let via = self.parts.directory.relay_to(self.node);
+        if std::mem::replace(&mut self.via, via) != via {
+            if let Some(mut old) = self.connection.take() {
+                old.close_calls();
+                self.retired.push(old);
+            }
+            self.step(Input::Rerouted, cx);
+        }
+        if via.is_some() {
+            cx.wake_after(PATH_CHECK_INTERVAL, PATH_CHECK);
+        }
     }
 
     /// Another node may have taken over the old address, in which case the connection never fails.
@@ -202,6 +227,13 @@ impl PeerLink {
     }
 
     fn on_event(&mut self, attempt: Attempt, event: LinkEvent, cx: &mut Cx<'_, Self>) {
+        if self.retired.iter().any(|old| old.attempt == attempt) {
+            if matches!(event, LinkEvent::Lost { .. }) {
+                self.retired.retain(|old| old.attempt != attempt);
+                self.calls.break_sent(attempt, "the connection was lost");
+            }
+            return;
+        }
         match event {
             LinkEvent::Connected => {
                 count(&self.parts.counters.connections_made);
@@ -238,6 +270,7 @@ impl ActorBehavior for PeerLink {
                     *tags = trace::current().tags;
                     // On a quiet link, this may be the first input since the node came back.
                     if self.connection.is_none() {
+                        self.follow_path(cx);
                         self.reconnect_if_back(cx);
                     }
                 }
@@ -248,6 +281,7 @@ impl ActorBehavior for PeerLink {
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.follow_path(cx);
         match self.connection {
             Some(_) => self.disconnect_if_moved(cx),
             None => self.reconnect_if_back(cx),
@@ -257,7 +291,10 @@ impl ActorBehavior for PeerLink {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Woken(token), cx);
+        match token {
+            PATH_CHECK => self.follow_path(cx),
+            attempt => self.step(Input::Woken(attempt), cx),
+        }
     }
 }
 
@@ -293,6 +330,8 @@ impl ChildSpec for LinkSpec {
             reported: self.reported.clone(),
             jitter: self.parts.env.rngs.rng(&self.name()),
             connection: None,
+            via: None,
+            retired: Vec::new(),
             latest: Default::default(),
         })
     }

@@ -52,6 +52,8 @@ pub enum Input {
     },
     /// The reconnection backoff has elapsed.
     Woken(Attempt),
+    /// The path to the remote node has changed, and the connection takes no more frames.
+    Rerouted,
 }
 
 /// An action requested by [`LinkCore`].
@@ -171,6 +173,7 @@ impl LinkCore {
                 }
             }
             Input::Lost { attempt, jitter } => self.on_lost(now, attempt, jitter, out),
+            Input::Rerouted => self.on_rerouted(now, out),
             Input::Woken(attempt) => {
                 if attempt == self.attempt && self.state == State::BackingOff {
                     self.state = State::Idle;
@@ -180,6 +183,17 @@ impl LinkCore {
                 }
             }
         }
+    }
+
+    fn on_rerouted(&mut self, now: Moment, out: &mut Vec<Output>) {
+        self.failures = 0;
+        self.abandoned.clear();
+        if std::mem::replace(&mut self.state, State::Idle) != State::Idle {
+            self.connect(out);
+        }
+        // Raft messages on the old path may never arrive.
+        let known: Vec<StoreId> = self.stores.keys().copied().collect();
+        known.into_iter().for_each(|to| self.report(now, to, out));
     }
 
     fn connect(&mut self, out: &mut Vec<Output>) {

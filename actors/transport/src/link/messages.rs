@@ -35,7 +35,11 @@ impl Message for LinkMessage {
             Self::Core(Input::Abandon(_)) => ("Abandon", Droppable),
             Self::Event(..) => ("LinkEvent", Must),
             Self::Core(
-                Input::Flush { .. } | Input::Connected(_) | Input::Lost { .. } | Input::Woken(_),
+                Input::Flush { .. }
+                | Input::Connected(_)
+                | Input::Lost { .. }
+                | Input::Woken(_)
+                | Input::Rerouted,
             ) => {
                 unreachable!("only the actor itself produces this input")
             }

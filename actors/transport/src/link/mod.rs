@@ -14,6 +14,9 @@
 //! connection. A Region always uses the same one, so its messages stay in order. Their outboxes
 //! share one budget.
 //!
+//! When the [path](crate::relay) changes, the link opens a new connection for what is still queued. The
+//! old one stays until its requests are answered, or it breaks.
+//!
 //! A request that never reached a stream fails as `Unreachable`. One that did fails as `Broken`,
 //! meaning that a write may have taken effect.
 pub mod actor;

@@ -4,7 +4,7 @@ use super::calls::Calls;
 use super::core::Attempt;
 use super::messages::LinkEvent;
 use crate::counters::count;
-use crate::dial::{Dialed, Expect, dial};
+use crate::dial::{Dialed, Expect, dial, dial_through};
 use crate::runtime::NetRuntime;
 use crate::wire::{self, proto};
 use futures::{FutureExt, Stream, StreamExt};
@@ -22,6 +22,7 @@ use troupe_types::{KeyRange, NodeId};
 pub(super) struct Plan {
     pub(super) address: String,
     pub(super) node: NodeId,
+    pub(super) via: Option<NodeId>,
     pub(super) parts: LinkParts,
     pub(super) calls: Arc<Calls>,
 }
@@ -177,11 +178,16 @@ async fn run(
     calls: Frames<proto::RegionCalls>,
     events: &(dyn Fn(LinkEvent) + Send + Sync),
 ) -> String {
-    let Dialed { mut client, greeted, .. } =
-        match dial(&plan.parts, &plan.address, Expect::Advertiser).await {
-            Ok(dialed) => dialed,
-            Err(error) => return error.to_string(),
-        };
+    let parts = &plan.parts;
+    let direct = |address: String| async move { dial(parts, &address, Expect::Advertiser).await };
+    let dialed = match plan.via {
+        Some(relay) => dial_through(parts, &plan.address, relay, direct).await,
+        None => direct(plan.address.clone()).await,
+    };
+    let Dialed { mut client, greeted, .. } = match dialed {
+        Ok(dialed) => dialed,
+        Err(error) => return error.to_string(),
+    };
     if let Some(other) = greeted.map(|it| it.node.id).filter(|id| *id != plan.node) {
         return format!("node {other} runs at {} now", plan.address);
     }

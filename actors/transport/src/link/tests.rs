@@ -269,3 +269,46 @@ fn expired_large_requests_leave_the_queue() {
     }
     assert!(matches!(&link.flush()[0], Output::SendCalls { calls, .. } if calls[0].id == 1));
 }
+
+/// Explores every sequence of six events. Whatever happens to the path, a request is sent once, fails
+/// unsent, or is still queued, and it is sent only on the latest connection once that is up.
+#[test]
+fn no_change_of_path_sends_a_request_twice_or_loses_it() {
+    const EVENTS: u64 = 7;
+    for mut sequence in 0..EVENTS.pow(6) {
+        let (mut link, mut latest, mut is_up) = (Link::new(), 0, false);
+        let (mut calls, mut ended) = (0, Vec::new());
+        let events = (0..6).map(|_| {
+            let event = sequence % EVENTS;
+            sequence /= EVENTS;
+            event
+        });
+        // In the end, a working connection takes what is left.
+        for event in events.chain([2, 1]) {
+            let input = match event {
+                0 => call(calls),
+                1 => Input::Flush { raft_room: 4, call_room: 4 },
+                2 => Input::Connected(latest),
+                3 => Input::Connected(latest.wrapping_sub(1)),
+                4 => Input::Lost { attempt: latest, jitter: 0 },
+                5 => Input::Woken(latest),
+                _ => Input::Rerouted,
+            };
+            calls += u64::from(event == 0);
+            is_up = event == 2 || (is_up && event != 4 && event != 6);
+            for output in link.step(input) {
+                match output {
+                    Output::Connect(attempt) => (latest, is_up) = (attempt, false),
+                    Output::SendCalls { calls, .. } => {
+                        assert!(is_up);
+                        ended.extend(calls.iter().map(|call| call.id));
+                    }
+                    Output::FailCall { id, .. } => ended.push(id),
+                    _ => {}
+                }
+            }
+        }
+        ended.sort_unstable();
+        assert!(ended.iter().copied().eq(0..calls), "{ended:?} of {calls}");
+    }
+}

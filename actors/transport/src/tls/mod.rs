@@ -227,8 +227,16 @@ impl Tls {
 
     /// Performs the handshake with the node at `address`, whose certificate must name that host.
     pub(super) async fn connect(&self, socket: TcpStream, address: &str) -> io::Result<Stream> {
+        self.secure(|config| Stream::connect(config, socket, address)).await
+    }
+
+    /// Runs a client's `handshake` with this node's credentials, and identifies the other end.
+    pub(super) async fn secure<F: Future<Output = io::Result<Stream>>>(
+        &self,
+        handshake: impl FnOnce(Arc<rustls::ClientConfig>) -> F,
+    ) -> io::Result<Stream> {
         let credentials = self.0.current.load_full();
-        let stream = Stream::connect(credentials.outgoing.clone(), socket, address).await?;
+        let stream = handshake(credentials.outgoing.clone()).await?;
         Ok(stream.identified(|chain| {
             let mut certificate = credentials.certificate_of(chain)?;
             certificate.is_revoked = self.0.revoked_keys.lock().contains(&certificate.key.digest);

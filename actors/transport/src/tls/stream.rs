@@ -1,14 +1,14 @@
 //! One type for connections with and without TLS, so that the servers are compiled only once.
 use super::certificate::{Certificate, host_of};
-use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, CommonState};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::{TlsConnector, TlsStream};
@@ -54,6 +54,9 @@ pub struct Stream {
 enum Io {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>),
+    /// Only the side that connects sees a tunnel. Its other end is the relay's TCP connection.
+    Tunnel(DuplexStream),
+    EncryptedTunnel(Box<TlsStream<DuplexStream>>),
 }
 
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
@@ -84,15 +87,38 @@ impl Stream {
         Ok(Self::encrypted(TlsConnector::from(config).connect(host, socket).await?.into(), None))
     }
 
+    /// Wraps a tunnel through a relay. With a `config`, it is like [`Self::connect`].
+    pub(crate) async fn tunnel(
+        config: Option<Arc<ClientConfig>>,
+        tunnel: DuplexStream,
+        address: &str,
+    ) -> io::Result<Self> {
+        let io = match config {
+            Some(config) => {
+                let host = host_of(address).ok_or(io::ErrorKind::InvalidInput)?;
+                let stream = TlsConnector::from(config).connect(host, tunnel).await?;
+                Io::EncryptedTunnel(Box::new(stream.into()))
+            }
+            None => Io::Tunnel(tunnel),
+        };
+        Ok(Self { io, certificate: None, traffic: Arc::default(), grace: None })
+    }
+
+    fn session(&self) -> Option<&CommonState> {
+        match &self.io {
+            Io::Plain(_) | Io::Tunnel(_) => None,
+            Io::Encrypted(stream) => Some(stream.get_ref().1),
+            Io::EncryptedTunnel(stream) => Some(stream.get_ref().1),
+        }
+    }
+
     /// Records the certificate that `describe` finds in the other end's chain.
     pub(super) fn identified(
         mut self,
         describe: impl FnOnce(&[CertificateDer<'static>]) -> Option<Certificate>,
     ) -> Self {
-        if let Io::Encrypted(stream) = &self.io {
-            self.certificate =
-                stream.get_ref().1.peer_certificates().and_then(describe).map(Arc::new);
-        }
+        let chain = self.session().and_then(CommonState::peer_certificates);
+        self.certificate = chain.and_then(describe).map(Arc::new);
         self
     }
 
@@ -111,10 +137,7 @@ impl Stream {
     /// Returns the protocol that the TLS handshake has chosen, if any.
     #[must_use]
     pub fn negotiated_protocol(&self) -> Option<&[u8]> {
-        match &self.io {
-            Io::Plain(_) => None,
-            Io::Encrypted(stream) => stream.get_ref().1.alpn_protocol(),
-        }
+        self.session()?.alpn_protocol()
     }
 
     /// Returns the TCP connection underneath.
@@ -123,6 +146,9 @@ impl Stream {
         match &self.io {
             Io::Plain(socket) => socket,
             Io::Encrypted(stream) => stream.get_ref().0,
+            Io::Tunnel(_) | Io::EncryptedTunnel(_) => {
+                unreachable!("invariant: a tunnel never leaves the channel that it was opened for")
+            }
         }
     }
 
@@ -135,6 +161,8 @@ impl Stream {
         let io: &mut dyn Duplex = match &mut self.get_mut().io {
             Io::Plain(socket) => socket,
             Io::Encrypted(stream) => &mut **stream,
+            Io::Tunnel(tunnel) => tunnel,
+            Io::EncryptedTunnel(stream) => &mut **stream,
         };
         Pin::new(io)
     }

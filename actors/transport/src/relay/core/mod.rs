@@ -1,0 +1,171 @@
+//! Decides whom to probe, and which path to take to each node. Pure.
+//!
+//! ```text
+//!           a probe is lost or late           a relay is far faster, five times
+//! direct ───────────────────────────► trial ───────────────────────────────────► relayed
+//!    ▲ ◄──────── no more trouble ───────┘                                           │
+//!    └────────────── the relay has not been better for a while, or fails ───────────┘
+//! ```
+//! A trial probes the current path and a few relays side by side. A relay in trouble gets one too.
+//! Each node decides only for the connections that it opens, so nodes need not agree.
+mod peer;
+mod way;
+
+use peer::Peer;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use troupe_runtime::env::spread;
+use troupe_types::{Moment, NodeId};
+
+/// How often [`PathCore::tick`] must be called. Trials and relayed nodes are probed on every tick.
+pub const TICK: Duration = Duration::from_millis(250);
+/// A probe that takes longer counts as lost.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between the probes of a healthy link.
+const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most trials at a time. A tick probes at most as many relayed nodes, and as many others.
+const BUDGET: usize = 16;
+/// A node watches those that it connects to, but at least this many, so that it knows some relays.
+const MIN_WATCHED: usize = 16;
+
+/// A round trip to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub to: NodeId,
+    /// `None` for the direct path.
+    pub via: Option<NodeId>,
+    pub sent: Moment,
+}
+
+/// An action requested by [`PathCore`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Send the probe, and call [`PathCore::on_result`] within [`PROBE_TIMEOUT`].
+    Probe(Probe),
+    /// Reach `to` through `via` from now on, or directly if that is `None`.
+    Switch { to: NodeId, via: Option<NodeId> },
+}
+
+/// One node's paths to the others.
+#[derive(Debug, Default)]
+pub struct PathCore {
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+impl PathCore {
+    /// Advances time. `others` are the cluster's other nodes, and `dialed` those that this node has
+    /// begun to connect to since the last tick.
+    pub fn tick(
+        &mut self,
+        now: Moment,
+        others: &BTreeSet<NodeId>,
+        dialed: &BTreeSet<NodeId>,
+    ) -> Vec<Output> {
+        let mut out = Vec::new();
+        self.watch(now, others, dialed, &mut out);
+        for (to, peer) in &mut self.peers {
+            let before = peer.via();
+            peer.decide(now);
+            if peer.via() != before {
+                out.push(Output::Switch { to: *to, via: peer.via() });
+            }
+        }
+        let relays = self.relays();
+        self.begin_trials(now, relays.first().map(|(distance, _)| *distance));
+        for to in self.due(now) {
+            let Some(peer) = self.peers.get_mut(&to) else { continue };
+            peer.recruit(2 * relays.len(), |turn| {
+                // The nearest are best, but may all be on this side of the cut.
+                let scattered = spread(now.0 ^ (to.get() << 32) ^ turn as u64, relays.len());
+                let place = if turn % 2 == 0 { turn / 2 % relays.len() } else { scattered };
+                Some(relays[place].1).filter(|relay| *relay != to)
+            });
+            let is_routine = peer.via().is_none() && !peer.is_on_trial();
+            peer.next_probe = if is_routine { now.after(ROUTINE_INTERVAL) } else { now };
+            for way in peer.ways() {
+                way.on_sent(now);
+                out.push(Output::Probe(Probe { to, via: way.via, sent: now }));
+            }
+        }
+        out
+    }
+
+    /// Records whether `probe` got an answer.
+    pub fn on_result(&mut self, now: Moment, probe: Probe, is_answered: bool) {
+        let mut ways = self.peers.get_mut(&probe.to).into_iter().flat_map(Peer::ways);
+        if let Some(way) = ways.find(|way| way.via == probe.via) {
+            way.on_result(now, probe.sent, is_answered);
+        }
+    }
+
+    fn watch(
+        &mut self,
+        now: Moment,
+        others: &BTreeSet<NodeId>,
+        dialed: &BTreeSet<NodeId>,
+        out: &mut Vec<Output>,
+    ) {
+        let removed = self.peers.extract_if(.., |id, _| !others.contains(id));
+        let relayed = removed.filter(|(_, peer)| peer.via().is_some());
+        out.extend(relayed.map(|(to, _)| Output::Switch { to, via: None }));
+        for id in dialed.intersection(others) {
+            let peer = self.peers.entry(*id).or_default();
+            // Its last connection may have broken, and in a large cluster its turn may be far off.
+            if !peer.is_in_trouble(now) {
+                peer.next_probe = Moment(0);
+            }
+        }
+        for id in others {
+            if self.peers.len() >= MIN_WATCHED {
+                break;
+            }
+            self.peers.entry(*id).or_default();
+        }
+    }
+
+    /// Returns the nodes that could relay, nearest first.
+    fn relays(&self) -> Vec<(Duration, NodeId)> {
+        let relays = self.peers.iter().filter_map(|(id, it)| Some((it.distance_as_relay()?, *id)));
+        let mut relays: Vec<_> = relays.collect();
+        relays.sort_unstable();
+        relays
+    }
+
+    fn begin_trials(&mut self, now: Moment, nearest: Option<Duration>) {
+        let running = self.peers.values().filter(|peer| peer.is_on_trial());
+        let has_review = running.clone().any(|peer| !peer.is_in_trouble(now));
+        let room = BUDGET.saturating_sub(running.count());
+        let mut waiting: Vec<_> =
+            self.peers.values_mut().filter(|it| it.wants_trial(now)).collect();
+        // Dead nodes are always in trouble, and must not keep others waiting.
+        waiting.sort_by_key(|peer| peer.vain_trials);
+        let has_room = waiting.len() < room;
+        waiting.into_iter().take(room).for_each(|peer| peer.begin_trial(now));
+        if let Some(nearest) = nearest.filter(|_| has_room && !has_review) {
+            let due = self.peers.values_mut();
+            let due = due.filter_map(|peer| Some((peer.wants_review(now, nearest)?, peer)));
+            if let Some((_, slowest)) = due.max_by_key(|(distance, _)| *distance) {
+                slowest.begin_trial(now);
+            }
+        }
+    }
+
+    /// Returns the nodes to probe now: of each kind, those that have waited longest.
+    fn due(&self, now: Moment) -> Vec<NodeId> {
+        let mut kinds = BTreeMap::<_, Vec<_>>::new();
+        for (id, peer) in &self.peers {
+            if peer.is_on_trial() || peer.next_probe <= now {
+                let kind = (!peer.is_on_trial()).then(|| peer.via().is_some());
+                kinds.entry(kind).or_default().push((peer.next_probe, *id));
+            }
+        }
+        let first = |mut due: Vec<(Moment, NodeId)>| {
+            due.sort_unstable();
+            due.into_iter().take(BUDGET).map(|(_, id)| id)
+        };
+        kinds.into_values().flat_map(first).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

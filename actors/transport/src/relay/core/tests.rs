@@ -1,0 +1,231 @@
+//! Runs one node's core against a model of the network, in virtual time.
+use super::*;
+use troupe_runtime::env::{Rng, Rngs};
+use troupe_runtime::real_env::SeededRngs;
+
+const TARGET: u64 = 2;
+
+/// What becomes of a probe on one link.
+#[derive(Clone, Copy)]
+enum Link {
+    Up(u64),
+    /// This percentage of round trips takes 300 ms longer, as TCP repairs a loss.
+    Lossy(u64, u64),
+    Refused,
+    Silent,
+}
+use Link::{Lossy, Refused, Silent, Up};
+
+/// Node 1 and its network.
+struct Model {
+    core: PathCore,
+    others: BTreeSet<NodeId>,
+    dialed: BTreeSet<NodeId>,
+    ms: u64,
+    rng: Box<dyn Rng>,
+    results: Vec<(u64, Probe, bool)>,
+    switches: Vec<(u64, Option<u64>)>,
+    /// The most probes that a tick has sent.
+    peak: usize,
+    probes: usize,
+}
+
+fn at(ms: u64) -> Moment {
+    Moment(0).after(Duration::from_millis(ms))
+}
+
+impl Model {
+    fn new(nodes: u64, seed: u64) -> Self {
+        let others: BTreeSet<_> = (2..=nodes).map(NodeId).collect();
+        Self {
+            core: PathCore::default(),
+            dialed: others.clone(),
+            others,
+            ms: 0,
+            rng: SeededRngs::new(seed).rng("network"),
+            results: Vec::new(),
+            switches: Vec::new(),
+            peak: 0,
+            probes: 0,
+        }
+    }
+
+    /// Returns the switches of these `seconds`. `link` gets the lower id first.
+    fn run(&mut self, seconds: u64, link: impl Fn(u64, u64) -> Link) -> Vec<(u64, Option<u64>)> {
+        for _ in 0..seconds * 4 {
+            self.ms += 250;
+            for (ms, probe, is_answered) in self.results.extract_if(.., |it| it.0 <= self.ms) {
+                self.core.on_result(at(ms), probe, is_answered);
+            }
+            let (dialed, before) = (std::mem::take(&mut self.dialed), self.probes);
+            for output in self.core.tick(at(self.ms), &self.others, &dialed) {
+                match output {
+                    Output::Probe(probe) => self.send(probe, &link),
+                    Output::Switch { to, via } => {
+                        self.switches.push((to.get(), via.map(NodeId::get)));
+                    }
+                }
+            }
+            self.peak = self.peak.max(self.probes - before);
+        }
+        std::mem::take(&mut self.switches)
+    }
+
+    fn send(&mut self, probe: Probe, link: impl Fn(u64, u64) -> Link) {
+        let hops: Vec<_> = [1].into_iter().chain(probe.via.map(NodeId::get)).collect();
+        let ends = hops.iter().skip(1).copied().chain([probe.to.get()]);
+        let (mut ms, mut is_answered) = (0, true);
+        for (a, b) in hops.iter().copied().zip(ends) {
+            assert_ne!(a, b, "{probe:?}");
+            match link(a.min(b), a.max(b)) {
+                Up(time) => ms += time,
+                Lossy(time, rate) => ms += time + 300 * u64::from(self.rng.between(0, 100) < rate),
+                Refused => is_answered = false,
+                Silent => ms += 2_000,
+            }
+        }
+        self.probes += 1;
+        self.results.push((self.ms + ms.min(2_000), probe, is_answered && ms < 2_000));
+    }
+}
+
+/// Three continents, where the link from node 1 to the target is `direct`.
+fn world(direct: Link) -> impl Fn(u64, u64) -> Link {
+    move |a, b| match (a, b) {
+        (1, TARGET) => direct,
+        (1, _) => Up(160),
+        _ => Up(80),
+    }
+}
+
+fn lan(direct: Link) -> impl Fn(u64, u64) -> Link {
+    move |a, b| if (a, b) == (1, TARGET) { direct } else { Up(1) }
+}
+
+#[test]
+fn a_bad_link_is_avoided_within_seconds_and_used_again_once_it_has_healed() {
+    for bad in [Refused, Silent, Up(900)] {
+        let mut model = Model::new(3, 0);
+        assert_eq!(model.run(30, world(Up(200))), []);
+        assert_eq!(model.run(4, world(bad)), [(TARGET, Some(3))]);
+        assert_eq!(model.run(300, world(bad)), []);
+        assert_eq!(model.run(13, world(Up(200))), [(TARGET, None)]);
+        assert_eq!(model.run(60, world(Up(200))), []);
+    }
+}
+
+#[test]
+fn a_link_that_is_bad_from_the_start_is_avoided() {
+    for bad in [Refused, Silent, Up(120)] {
+        assert_eq!(Model::new(3, 0).run(4, lan(bad)), [(TARGET, Some(3))]);
+    }
+}
+
+#[test]
+fn a_lossy_link_is_avoided_without_flapping() {
+    for seed in 0..20 {
+        let mut model = Model::new(3, seed);
+        model.run(10, lan(Up(1)));
+        assert_eq!(model.run(15, lan(Lossy(1, 40))), [(TARGET, Some(3))], "seed {seed}");
+        assert_eq!(model.run(300, lan(Lossy(1, 20))), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn distance_alone_causes_no_relaying() {
+    for [direct, first, second] in [[200, 160, 80], [200, 80, 160], [200, 80, 80], [40, 1, 1]] {
+        let link = |a, b| match (a, b) {
+            (1, TARGET) => Up(direct),
+            (1, _) => Up(first),
+            _ => Up(second),
+        };
+        let mut model = Model::new(3, 0);
+        assert_eq!(model.run(1_000, link), []);
+        assert!(model.probes < 2_200, "{} probes", model.probes);
+    }
+}
+
+#[test]
+fn a_node_that_is_slow_or_dead_for_everybody_causes_no_relaying() {
+    for fault in [Refused, Silent, Up(500)] {
+        let mut model = Model::new(5, 0);
+        for _ in 0..3 {
+            assert_eq!(model.run(10, lan(Up(1))), []);
+            let link = |a, b| if a == TARGET || b == TARGET { fault } else { Up(1) };
+            assert_eq!(model.run(21, link), []);
+        }
+    }
+}
+
+#[test]
+fn a_short_stall_causes_no_relaying() {
+    let mut model = Model::new(3, 0);
+    for _ in 0..10 {
+        assert_eq!(model.run(20, lan(Up(1))), []);
+        assert_eq!(model.run(1, lan(Silent)), []);
+    }
+}
+
+#[test]
+fn a_link_that_keeps_failing_stays_avoided() {
+    let mut model = Model::new(3, 0);
+    let mut flap = || [model.run(5, lan(Silent)), model.run(25, lan(Up(1)))].concat();
+    (0..4).for_each(|_| drop(flap()));
+    assert!((0..20).all(|_| flap().is_empty()));
+    assert_eq!(model.run(60, lan(Up(1))), [(TARGET, None)]);
+}
+
+#[test]
+fn a_relay_that_fails_is_replaced_and_the_nearest_is_preferred() {
+    let network = |dead: u64| {
+        move |a, b| match (a, b) {
+            (1, TARGET) => Silent,
+            _ if a == dead || b == dead => Silent,
+            (1 | TARGET, 5) => Up(1),
+            _ => Up(80),
+        }
+    };
+    let mut model = Model::new(5, 0);
+    assert_eq!(model.run(10, network(0)).last(), Some(&(TARGET, Some(5))));
+    assert!(matches!(model.run(4, network(5))[..], [(TARGET, Some(3 | 4))]));
+}
+
+#[test]
+fn a_node_that_dies_or_is_removed_is_no_longer_relayed() {
+    let mut model = Model::new(3, 0);
+    assert_eq!(model.run(5, lan(Silent)), [(TARGET, Some(3))]);
+    let dead = |a, b| if (a, b) == (1, 3) { Up(1) } else { Silent };
+    assert_eq!(model.run(30, dead), [(TARGET, None)]);
+    assert_eq!(model.run(5, lan(Silent)), [(TARGET, Some(3))]);
+    model.others.remove(&NodeId(TARGET));
+    assert_eq!(model.run(1, lan(Silent)), [(TARGET, None)]);
+}
+
+#[test]
+fn the_only_relay_is_found_among_many_nodes() {
+    for relay in 3..=9 {
+        let link = |a, b| if (a == TARGET || b == TARGET) && b != relay { Silent } else { Up(1) };
+        assert_eq!(Model::new(9, 0).run(12, link), [(TARGET, Some(relay))]);
+    }
+}
+
+#[test]
+fn a_thousand_nodes_cost_a_bounded_number_of_probes() {
+    let mut model = Model::new(1_000, 0);
+    assert_eq!(model.run(20, lan(Up(1))), []);
+    assert_eq!(model.peak, BUDGET);
+    let tenth_is_dead =
+        |direct| move |a, b| if a > 900 || b > 900 { Silent } else { lan(direct)(a, b) };
+    assert_eq!(model.run(50, tenth_is_dead(Up(1))), []);
+    model.dialed.insert(NodeId(TARGET));
+    assert!(matches!(model.run(8, tenth_is_dead(Silent))[..], [(TARGET, Some(_))]));
+    assert!(model.peak <= 8 * BUDGET, "{}", model.peak);
+}
+
+#[test]
+fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
+    let mut model = Model::new(1_000, 0);
+    model.dialed.clear();
+    model.run(10, lan(Up(1)));
+    assert_eq!(model.probes, 10 * MIN_WATCHED);
+}

@@ -1,0 +1,129 @@
+//! The latest probes over one path, and how two paths compare.
+//!
+//! Paths are compared by probes that were sent at the same moment. A node that is slow or paused
+//! delays both, so only the link makes a difference.
+use super::PROBE_TIMEOUT;
+use std::collections::VecDeque;
+use std::time::Duration;
+use troupe_types::{Moment, NodeId};
+
+/// The number of probes that are remembered.
+const WINDOW: usize = 32;
+/// The number of latest probes that can show trouble. They span more than a probe's timeout.
+const RECENT: usize = 10;
+/// How often a path must be far faster to replace another. One late packet is not enough.
+const WINS: usize = 5;
+/// Smaller differences do not justify a relay. TCP takes at least 200 ms to repair a loss.
+const MARGIN: Duration = Duration::from_millis(50);
+
+/// Returns whether `fast` is so much less than `slow` that it is worth changing paths.
+pub(super) fn is_far_faster(fast: Duration, slow: Duration) -> bool {
+    fast * 3 / 2 + MARGIN < slow
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Pending,
+    Answered(Duration),
+    Lost,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    sent: Moment,
+    outcome: Outcome,
+}
+
+impl Sample {
+    fn round_trip(&self) -> Option<Duration> {
+        if let Outcome::Answered(time) = self.outcome { Some(time) } else { None }
+    }
+
+    /// Returns how long the probe has taken so far. A loss counts as a timeout.
+    fn cost(&self, now: Moment) -> Duration {
+        match self.outcome {
+            Outcome::Pending => now.since(self.sent).min(PROBE_TIMEOUT),
+            Outcome::Answered(time) => time,
+            Outcome::Lost => PROBE_TIMEOUT,
+        }
+    }
+}
+
+/// One path to a node.
+#[derive(Debug, Default)]
+pub(super) struct Way {
+    /// `None` for the direct path.
+    pub(super) via: Option<NodeId>,
+    /// Oldest first.
+    samples: VecDeque<Sample>,
+}
+
+impl Way {
+    pub(super) fn through(relay: NodeId) -> Self {
+        Self { via: Some(relay), samples: VecDeque::new() }
+    }
+
+    pub(super) fn on_sent(&mut self, now: Moment) {
+        if self.samples.len() == WINDOW {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(Sample { sent: now, outcome: Outcome::Pending });
+    }
+
+    pub(super) fn on_result(&mut self, now: Moment, sent: Moment, is_answered: bool) {
+        let is_awaited = |it: &&mut Sample| it.sent == sent && it.outcome == Outcome::Pending;
+        if let Some(sample) = self.samples.iter_mut().find(is_awaited) {
+            sample.outcome =
+                if is_answered { Outcome::Answered(now.since(sent)) } else { Outcome::Lost };
+        }
+    }
+
+    /// Returns the shortest round trip, or `None` if no probe was answered.
+    pub(super) fn distance(&self) -> Option<Duration> {
+        self.samples.iter().filter_map(Sample::round_trip).min()
+    }
+
+    /// Returns whether a recent probe was lost, or is far slower than is usual for this path.
+    pub(super) fn is_in_trouble(&self, now: Moment) -> bool {
+        let usual = self.distance().unwrap_or(PROBE_TIMEOUT / 4);
+        let mut recent = self.samples.iter().rev().take(RECENT);
+        recent.any(|it| it.outcome == Outcome::Lost || is_far_faster(usual, it.cost(now)))
+    }
+
+    /// Returns whether the latest probes were all lost, or all that there have been.
+    pub(super) fn is_down(&self) -> bool {
+        let settled = self.samples.iter().rev().filter(|it| it.outcome != Outcome::Pending);
+        let mut latest = settled.take(WINS).peekable();
+        latest.peek().is_some() && latest.all(|it| it.outcome == Outcome::Lost)
+    }
+
+    /// Returns whether this path should replace `other`.
+    pub(super) fn beats(&self, other: &Self, now: Moment) -> bool {
+        let (wins, own, others) = self.compare(other, now, is_far_faster);
+        wins >= WINS && own * 5 / 4 < others
+    }
+
+    /// Returns whether this path, having replaced `other`, should stay. It asks less than [`Self::beats`].
+    pub(super) fn holds_against(&self, other: &Self, now: Moment) -> bool {
+        let (wins, own, others) =
+            self.compare(other, now, |fast, slow| fast * 5 / 4 + MARGIN / 2 < slow);
+        wins > 0 && own < others
+    }
+
+    /// Returns how often this path has won against `other`, and the total cost of each.
+    fn compare(
+        &self,
+        other: &Self,
+        now: Moment,
+        wins: fn(Duration, Duration) -> bool,
+    ) -> (usize, Duration, Duration) {
+        let (mut count, mut own, mut others) = (0, Duration::ZERO, Duration::ZERO);
+        // A path that is probed is probed in every round, so the latest samples pair up.
+        for (mine, theirs) in self.samples.iter().rev().zip(other.samples.iter().rev()) {
+            count += usize::from(mine.round_trip().is_some_and(|it| wins(it, theirs.cost(now))));
+            own += mine.cost(now);
+            others += theirs.cost(now);
+        }
+        (count, own, others)
+    }
+}
