@@ -252,6 +252,7 @@ fn a_running_store_of_an_older_build_is_not_given_up() {
             RegionBody::Check(_) if request.store.get() == LOST.get() => CallVerdict::LoseAnswer,
             _ => CallVerdict::Deliver,
         });
+        net.forbid_relays();
         net.cut((LOST, pd));
         net.cut((pd, LOST));
         sleep(35 * SECOND).await;

@@ -26,6 +26,7 @@ mod mutants;
 mod pacing;
 mod placement;
 mod queries;
+mod relays;
 #[cfg(feature = "mutants")]
 mod replay;
 mod sessions;

@@ -37,6 +37,7 @@ use troupe_actors::runtime::cell::ReplyTo;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::runtime::supervision::ChildHandle;
+use troupe_actors::transport::relay::{self, PathfinderParts};
 use troupe_pd_actor::{BootstrapPlan, PdHandle, PdParts};
 use troupe_storage::StorageError;
 use troupe_types::pd::{PdRequest, StoreRegistration};
@@ -69,6 +70,7 @@ pub struct Node {
     indexer: ChildHandle,
     leases: ChildHandle,
     watches: ChildHandle,
+    paths: ChildHandle,
     resolved: Option<ChildHandle>,
 }
 
@@ -130,6 +132,7 @@ impl Node {
         });
         Ok(Self {
             watches: watches::start(service.clone(), ROOT),
+            paths: start_paths(parts),
             env: env.clone(),
             stores,
             service,
@@ -177,6 +180,7 @@ impl Node {
         self.resolved.iter().for_each(ChildHandle::stop);
         self.pd.stop();
         close_peers.await;
+        self.paths.stop();
         self.snapshots.iter().for_each(ChildHandle::stop);
     }
 }
@@ -223,6 +227,16 @@ fn start_store(
         options: parts.options.store,
     };
     Ok((store::start(ROOT, &setup), child))
+}
+
+fn start_paths(parts: &NodeParts) -> ChildHandle {
+    let parts = PathfinderParts {
+        env: parts.env.clone(),
+        node: parts.info.id,
+        transport: parts.transport.clone(),
+        directory: parts.directory.clone(),
+    };
+    relay::start(parts, ROOT)
 }
 
 fn start_pd(parts: &NodeParts, stores: &LocalStores, clone_name: Option<String>) -> PdHandle {

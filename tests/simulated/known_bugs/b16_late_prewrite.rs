@@ -48,12 +48,9 @@ fn b16_a_prewrite_after_the_rollback_leaves_no_lock() {
 
 /// Regression (the later seeds): duplicates of prewrites whose lock wait had failed committed
 /// transactions that their clients believed had failed.
-///
-/// A prewrite that does not wait for locks leaves no record, so a hidden copy of it can still commit
-/// (`docs/internals/transactions.md`). The real transport makes no such copies, but some seeds do, such as 1,616.
 #[test]
 fn b16_duplicate_commands_are_harmless() {
-    for seed in [1_617, 1_700, 1_703, 1_710] {
+    for seed in [1_616, 1_700, 1_703, 1_710] {
         let mut turn = 0_u64;
         let verdict = under_load(seed, None, |cluster| async move {
             cluster.world.net.judge_calls(move |request| match &request.body {

@@ -201,6 +201,7 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
         let region = before.id;
         let leader = cluster.wait_for_leader(region).await;
         let term = cluster.status(leader, region).await.term;
+        cluster.world.net.forbid_relays();
         cluster.world.net.cut((leader, pd));
         let mut nodes = cluster.others(pd).into_iter();
         let new = nodes.find(|node| before.peer_on(StoreId(node.get())).is_none());

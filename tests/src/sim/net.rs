@@ -74,12 +74,45 @@ pub struct NetFaultCounts {
 /// A directed link: (sender, receiver).
 pub type Link = (NodeId, NodeId);
 
+/// The way from one node to another, which may lead through a relay.
+#[derive(Clone, Copy)]
+pub(super) struct Route {
+    pub(super) link: Link,
+    pub(super) via: Option<NodeId>,
+}
+
+impl Route {
+    pub(super) fn hops(self) -> impl Iterator<Item = Link> {
+        [self.first_hop()].into_iter().chain(self.via.map(|via| (via, self.link.1)))
+    }
+
+    fn first_hop(self) -> Link {
+        (self.link.0, self.via.unwrap_or(self.link.1))
+    }
+
+    pub(super) fn reversed(self) -> Self {
+        Self { link: (self.link.1, self.link.0), ..self }
+    }
+
+    fn wrap(self, load: Load) -> Load {
+        match self.via {
+            Some(_) => Load::Relayed { link: self.link, load: Box::new(load) },
+            None => load,
+        }
+    }
+}
+
 #[expect(clippy::large_enum_variant, reason = "most packets are Raft messages")]
 pub(super) enum Load {
     Raft {
         store: StoreId,
         envelope: RaftEnvelope,
         trace_header: TraceHeader,
+    },
+    /// Travels between the ends of `link`, through a relay.
+    Relayed {
+        link: Link,
+        load: Box<Load>,
     },
     /// Notifies the sending node that a Store is unreachable.
     Unreachable {
@@ -138,6 +171,7 @@ struct State {
     held: BTreeMap<NodeId, Vec<Packet>>,
     harm: NetFaultCounts,
     filters: Filters,
+    allows_relays: bool,
 }
 
 /// The network. Cheap to clone.
@@ -173,6 +207,7 @@ impl Net {
             held: BTreeMap::new(),
             harm: NetFaultCounts::default(),
             filters: Filters::default(),
+            allows_relays: true,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), wake: Notify::new(), log }))
     }
@@ -230,6 +265,15 @@ impl Net {
         state.cuts.remove(&link);
         state.losses.remove(&link);
         state.delays.remove(&link);
+    }
+
+    /// Keeps nodes from routing around a cut link, as in a cluster with an older build.
+    pub fn forbid_relays(&self) {
+        self.state().allows_relays = false;
+    }
+
+    pub(super) fn allows_relays(&self) -> bool {
+        self.state().allows_relays
     }
 
     /// Delivers the packets that arrived while a node was paused.
@@ -319,8 +363,19 @@ impl Net {
             state.harm.cut += u64::from(is_cut);
             (is_cut, end)
         };
+        self.unload((from, to), packet.load, (is_cut, end));
+    }
+
+    fn unload(&self, (from, to): Link, load: Load, (is_cut, end): (bool, Option<Endpoint>)) {
         let log = &self.0.log;
-        match (packet.load, end) {
+        match (load, end) {
+            (Load::Relayed { link, load }, Some(_)) if link.1 != to => {
+                let (mut state, onward) = (self.state(), (to, link.1));
+                if !state.loses(onward) {
+                    state.push(onward, Load::Relayed { link, load }, true, log.now_ms());
+                }
+            }
+            (Load::Relayed { link, load }, end) => self.unload(link, *load, (is_cut, end)),
             (Load::Raft { store, envelope, trace_header }, Some(end))
                 if self.admits((from, to)) =>
             {
@@ -352,22 +407,24 @@ impl Net {
 
     pub(super) fn send_raft(
         &self,
-        link: Link,
+        route: Route,
         store: StoreId,
         envelope: RaftEnvelope,
         trace_header: TraceHeader,
     ) {
+        let (link, first) = (route.link, route.first_hop());
         let mut state = self.state();
         state.watch_leaders(&envelope);
         state.watch_votes(&envelope);
         let now = self.0.log.now_ms();
-        let is_down = !state.ends.contains_key(&link.1) || state.cuts.contains(&link);
+        let is_down =
+            route.hops().any(|hop| !state.ends.contains_key(&hop.1) || state.cuts.contains(&hop));
         let verdict = state.filters.judge(link, &envelope);
         if !matches!(verdict, Verdict::Deliver) {
             state.obey(verdict, Parked { link, store, envelope, trace_header }, now);
         } else if is_down {
             state.report_unreachable(link, store, now);
-        } else if !state.loses(link) {
+        } else if !state.loses(first) {
             let copies = if state.chance(|w| w.doubled) { 2 } else { 1 };
             state.harm.doubled += copies - 1;
             for _ in 0..copies {
@@ -375,7 +432,7 @@ impl Net {
                 state.harm.late += u64::from(is_late);
                 let (envelope, trace_header) = (envelope.clone(), trace_header.clone());
                 let load = Load::Raft { store, envelope, trace_header };
-                state.push(link, load, !is_late, now);
+                state.push(first, route.wrap(load), !is_late, now);
             }
             if state.chance(|w| w.stray) {
                 state.harm.stray += 1;

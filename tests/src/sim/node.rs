@@ -60,7 +60,7 @@ pub struct SimNode {
     /// Disk threads that a test has blocked.
     pub holds: Arc<Holds>,
     /// The cluster directory. Survives restarts, like the file that a real node keeps.
-    directory: SharedDirectory,
+    pub directory: SharedDirectory,
     /// Directory for snapshot files.
     folder: PathBuf,
     plan: Plan,

@@ -1,7 +1,7 @@
 //! A simulated node's interface to the network.
 use super::disk::Disk;
 use super::gate::Gate;
-use super::net::{CallVerdict, Link, Net, millis};
+use super::net::{CallVerdict, Net, Route, millis};
 use super::space::space_of;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -103,10 +103,19 @@ impl SimTransport {
         tokio::time::sleep(millis(ms)).await;
     }
 
+    /// Returns the path that traffic to `node` takes now.
+    fn path_to(&self, node: NodeId) -> Route {
+        Route { link: (self.node, node), via: self.directory.relay_to(node) }
+    }
+
+    fn path_to_store(&self, store: StoreId) -> Option<Route> {
+        self.home(store).map(|node| self.path_to(node))
+    }
+
     /// Performs one RPC round trip. As on a real remote node, it continues if the caller gives up.
     fn call<T, F>(
         &self,
-        to: Option<NodeId>,
+        to: Option<Route>,
         what: String,
         patience: Duration,
         serve: impl FnOnce(Endpoint) -> F + Send + 'static,
@@ -121,7 +130,11 @@ impl SimTransport {
         let (told, answer) = oneshot::channel();
         let transport = self.clone();
         actix_rt::spawn(async move {
-            let result = transport.exchange((transport.node, to), what, serve).await;
+            let result = transport.exchange(to, what, serve).await;
+            if result.is_err() {
+                // A real node would have to connect again.
+                transport.directory.note_dial(to.link.1);
+            }
             let _ = told.send(result);
         });
         async move {
@@ -136,7 +149,7 @@ impl SimTransport {
 
     async fn exchange<T, F>(
         &self,
-        link: Link,
+        route: Route,
         what: String,
         serve: impl FnOnce(Endpoint) -> F,
     ) -> Result<T, TransportError>
@@ -144,11 +157,12 @@ impl SimTransport {
         T: fmt::Debug + Serialize,
         F: Future<Output = Result<T, TransportError>>,
     {
-        if !self.net.is_up(link) || !self.env.power.is_on() {
+        let link = route.link;
+        if !route.hops().all(|hop| self.net.is_up(hop)) || !self.env.power.is_on() {
             self.wait(REFUSED_MS).await;
             return Err(TransportError::Unreachable { why: "connection refused".to_owned() });
         }
-        let end = if self.net.carry(link, what.clone(), false).await {
+        let end = if self.carry(route, &what, false).await {
             self.net.end(link.1).filter(|_| self.net.admits(link))
         } else {
             None
@@ -165,16 +179,26 @@ impl SimTransport {
         }?;
         let (crc, start) = (crc32c::crc32c(&codec::encode(&result)), preview(&result));
         let back = format!("reply ({crc:08x}) to {what}: {start}");
-        if self.net.carry((link.1, link.0), back, true).await {
+        if self.carry(route.reversed(), &back, true).await {
             return Ok(result);
         }
         self.wait(BROKEN_MS).await;
         Err(broken("the reply was lost"))
     }
 
+    /// Sends one leg of an RPC. Returns whether it arrived.
+    async fn carry(&self, route: Route, what: &str, is_answer: bool) -> bool {
+        for hop in route.hops() {
+            if !self.net.carry(hop, what.to_owned(), is_answer && hop.1 == route.link.1).await {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Delivers a duplicate of `request` without the sender's knowledge.
     fn repeat(&self, request: &RegionRequest, (wait, patience): (Duration, Duration)) {
-        let Some(to) = self.home(request.store) else { return };
+        let Some(to) = self.path_to_store(request.store) else { return };
         let (transport, request) = (self.clone(), request.clone());
         let what = format!("copy of {}", request_line(&request));
         actix_rt::spawn(async move {
@@ -183,7 +207,7 @@ impl SimTransport {
                 let deadline = end.env.now().after(patience);
                 Ok(end.stores.serve(request, deadline).await)
             };
-            let _ = transport.exchange((transport.node, to), what, serve).await;
+            let _ = transport.exchange(to, what, serve).await;
         });
     }
 
@@ -194,13 +218,13 @@ impl SimTransport {
 
 impl Transport for SimTransport {
     fn send_raft(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
-        let Some(home) = self.home(to) else { return };
+        let Some(route) = self.path_to_store(to) else { return };
         if !self.env.power.is_on() {
             return;
         }
         for envelope in messages {
             let trace_header = TraceHeader::new(&self.env, self.node, tags.clone());
-            self.net.send_raft((self.node, home), to, envelope, trace_header);
+            self.net.send_raft(route, to, envelope, trace_header);
         }
     }
 
@@ -211,7 +235,7 @@ impl Transport for SimTransport {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>> {
         let what = "request for support".to_owned();
-        self.call(self.home(to), what, self.patience(deadline), move |end| async move {
+        self.call(self.path_to_store(to), what, self.patience(deadline), move |end| async move {
             end.stores.answer_support(to, request).await.map_err(|_| broken("the Store is busy"))
         })
     }
@@ -226,7 +250,7 @@ impl Transport for SimTransport {
         let longest = u64::try_from(self.snapshot_transfer.as_millis()).unwrap();
         // Take at least half the maximum, so that premature log truncation is always exposed.
         let time = millis(self.net.between(longest / 2, longest + 1));
-        self.call(self.home(to), what, Duration::from_secs(60), move |end| async move {
+        self.call(self.path_to_store(to), what, Duration::from_secs(60), move |end| async move {
             receive(&end, to, &snapshot, time).await
         })
     }
@@ -266,20 +290,23 @@ impl Transport for SimTransport {
         let there = TraceHeader::new(&self.env, self.node, trace::current().tags);
         let (answered, back) = oneshot::channel();
         let (env, home) = (self.env.clone(), self.home(request.store));
-        let answer = self.call(home, what, patience, move |end| async move {
-            let deadline = end.env.now().after(patience);
-            let arrival = there.arrive(&end.env, "Request", 0);
-            let tags = trace::tags_of(arrival.as_ref());
-            let answer = trace::with_tags(tags.clone(), || end.stores.serve(request, deadline));
-            let answer = answer.await;
-            drop(arrival);
-            let _ = answered.send(TraceHeader::new(&end.env, home.unwrap_or_default(), tags));
-            Ok(answer)
-        });
+        let answer =
+            self.call(home.map(|node| self.path_to(node)), what, patience, move |end| async move {
+                let deadline = end.env.now().after(patience);
+                let arrival = there.arrive(&end.env, "Request", 0);
+                let tags = trace::tags_of(arrival.as_ref());
+                let answer = trace::with_tags(tags.clone(), || end.stores.serve(request, deadline));
+                let answer = answer.await;
+                drop(arrival);
+                let _ = answered.send(TraceHeader::new(&end.env, home.unwrap_or_default(), tags));
+                Ok(answer)
+            });
         async move {
             let answer = answer.await;
-            // `Unreachable` promises that nothing was sent, but the copy may still arrive.
-            if echo.is_some() && matches!(answer, Err(TransportError::Unreachable { .. })) {
+            // These errors promise that the request has no effect, but the copy may still arrive.
+            if echo.is_some()
+                && matches!(answer, Err(TransportError::Unreachable { .. }) | Ok(Err(_)))
+            {
                 return Err(broken("the request is delayed"));
             }
             if answer.is_ok()
@@ -301,10 +328,26 @@ impl Transport for SimTransport {
         let patience = self.patience(deadline);
         let crc = crc32c::crc32c(&codec::encode(&request));
         let what = format!("PD request {} ({crc:08x})", pd_name(&request));
-        self.call(node_at(address), what, patience, move |end| async move {
-            let deadline = end.env.now().after(patience);
-            Ok(end.pd.call(request, deadline).await)
-        })
+        self.call(
+            node_at(address).map(|node| self.path_to(node)),
+            what,
+            patience,
+            move |end| async move {
+                let deadline = end.env.now().after(patience);
+                Ok(end.pd.call(request, deadline).await)
+            },
+        )
+    }
+
+    fn probe(
+        &self,
+        node: NodeId,
+        via: Option<NodeId>,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<(), TransportError>> {
+        let route = Some(Route { link: (self.node, node), via });
+        let route = route.filter(|_| via.is_none() || self.net.allows_relays());
+        self.call(route, "probe".to_owned(), self.patience(deadline), |_| async { Ok(()) })
     }
 
     fn inspect(
@@ -314,9 +357,12 @@ impl Transport for SimTransport {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Report, TransportError>> {
         let patience = self.patience(deadline);
-        self.call(Some(node), format!("query {query:?}"), patience, move |end| async move {
-            Ok(observe::answer(&end.env, node, &query))
-        })
+        self.call(
+            Some(self.path_to(node)),
+            format!("query {query:?}"),
+            patience,
+            move |end| async move { Ok(observe::answer(&end.env, node, &query)) },
+        )
     }
 }
 

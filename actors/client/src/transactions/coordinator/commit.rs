@@ -66,7 +66,7 @@ pub(super) struct Writes<'a> {
     pub(super) must_validate: bool,
 }
 
-/// Time allowed for making a failure final before it is reported to the client.
+/// The least time allowed for making a failure final, even if a wait for a lock has used up the deadline.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// Maximum number of commit timestamps to try while readers keep pushing the transaction.
 const COMMIT_TRIES: u32 = 8;
@@ -201,11 +201,12 @@ impl Coordinator {
                 keys.extend(txn.may_be_locked.iter().cloned());
                 // A late duplicate of the prewrite must not commit a transaction reported as failed.
                 if commits_alone && may_succeed_late {
-                    let short = self.client.with_timeout(SETTLE_TIME, options);
-                    match self.resolver.force_outcome(&plan.primary, start_ts, &short).await {
+                    let deadline = options.deadline.max(self.client.now().after(SETTLE_TIME));
+                    let longer = CallOptions { deadline, ..options.clone() };
+                    match self.resolver.force_outcome(&plan.primary, start_ts, &longer).await {
                         Ok(Timestamp::ZERO) => {}
                         Ok(commit_ts) => return committed_alone(plan, start_ts, commit_ts),
-                        Err(_) => return self.settle_now(plan, start_ts, error, options).await,
+                        Err(_) => return unsettled(plan, start_ts, error),
                     }
                 }
                 keys.sort();
@@ -229,8 +230,7 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Finished {
         let keys = plan.locked_keys();
-        let primary = plan.primary.clone();
-        match self.resolver.force_outcome(&primary, start_ts, options).await {
+        match self.resolver.force_outcome(&plan.primary, start_ts, options).await {
             // It may have committed so long ago that its record has been collected.
             Ok(Timestamp::ZERO)
                 if error.code == Code::SnapshotGone && !planted!(CollectedMeansRolledBack) =>
@@ -242,10 +242,7 @@ impl Coordinator {
                 Finished { outcome: Err(error), cleanup: Cleanup::RollBack { keys, start_ts } }
             }
             Ok(commit_ts) => committed_alone(plan, start_ts, commit_ts),
-            Err(_) => {
-                let cleanup = Cleanup::Settle { primary, keys, start_ts };
-                Finished { outcome: Err(outcome_unknown(error)), cleanup }
-            }
+            Err(_) => unsettled(plan, start_ts, error),
         }
     }
 
@@ -319,4 +316,11 @@ pub(crate) fn outcome_unknown(error: ServiceError) -> ServiceError {
 fn committed_alone(plan: &Plan, start_ts: Timestamp, commit_ts: Timestamp) -> Finished {
     let cleanup = Cleanup::Commit { keys: plan.locked_keys(), start_ts, commit_ts };
     Finished { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), cleanup }
+}
+
+/// Builds the result of a transaction whose prewrites may still commit it.
+fn unsettled(plan: &Plan, start_ts: Timestamp, error: ServiceError) -> Finished {
+    let (primary, keys) = (plan.primary.clone(), plan.locked_keys());
+    let cleanup = Cleanup::Settle { primary, keys, start_ts };
+    Finished { outcome: Err(outcome_unknown(error)), cleanup }
 }

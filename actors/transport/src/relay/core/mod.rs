@@ -1,7 +1,7 @@
 //! Decides whom to probe, and which path to take to each node. Pure.
 //!
 //! ```text
-//!           a probe is lost or late           a relay is far faster, five times
+//!           a probe is lost or late           a relay is far faster, repeatedly
 //! direct ───────────────────────────► trial ───────────────────────────────────► relayed
 //!    ▲ ◄──────── no more trouble ───────┘                                           │
 //!    └────────────── the relay has not been better for a while, or fails ───────────┘
@@ -22,7 +22,7 @@ pub const TICK: Duration = Duration::from_millis(250);
 /// A probe that takes longer counts as lost.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between the probes of a healthy link.
-const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
+const ROUTINE_INTERVAL: Duration = Duration::from_millis(500);
 /// The most trials at a time. A tick probes at most as many relayed nodes, and as many others.
 const BUDGET: usize = 16;
 /// A node watches those that it connects to, but at least this many, so that it knows some relays.

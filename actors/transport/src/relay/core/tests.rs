@@ -126,7 +126,7 @@ fn a_lossy_link_is_avoided_without_flapping() {
     for seed in 0..20 {
         let mut model = Model::new(3, seed);
         model.run(10, lan(Up(1)));
-        assert_eq!(model.run(15, lan(Lossy(1, 40))), [(TARGET, Some(3))], "seed {seed}");
+        assert_eq!(model.run(15, lan(Lossy(1, 25))), [(TARGET, Some(3))], "seed {seed}");
         assert_eq!(model.run(300, lan(Lossy(1, 20))), [], "seed {seed}");
     }
 }
@@ -141,7 +141,7 @@ fn distance_alone_causes_no_relaying() {
         };
         let mut model = Model::new(3, 0);
         assert_eq!(model.run(1_000, link), []);
-        assert!(model.probes < 2_200, "{} probes", model.probes);
+        assert!(model.probes < 4_200, "{} probes", model.probes);
     }
 }
 
@@ -227,5 +227,5 @@ fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
     let mut model = Model::new(1_000, 0);
     model.dialed.clear();
     model.run(10, lan(Up(1)));
-    assert_eq!(model.probes, 10 * MIN_WATCHED);
+    assert_eq!(model.probes, 20 * MIN_WATCHED);
 }

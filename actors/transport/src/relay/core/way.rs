@@ -11,8 +11,12 @@ use troupe_types::{Moment, NodeId};
 const WINDOW: usize = 32;
 /// The number of latest probes that can show trouble. They span more than a probe's timeout.
 const RECENT: usize = 10;
-/// How often a path must be far faster to replace another. One late packet is not enough.
-const WINS: usize = 5;
+/// How often a path must be far faster to replace another.
+const WINS: usize = 3;
+/// The wins must be spread over this many rounds, because one lost packet holds up several probes.
+const MIN_SPAN: usize = 6;
+/// A path is down once this many probes in a row are lost.
+const LOSSES: usize = 5;
 /// Smaller differences do not justify a relay. TCP takes at least 200 ms to repair a loss.
 const MARGIN: Duration = Duration::from_millis(50);
 
@@ -93,37 +97,41 @@ impl Way {
     /// Returns whether the latest probes were all lost, or all that there have been.
     pub(super) fn is_down(&self) -> bool {
         let settled = self.samples.iter().rev().filter(|it| it.outcome != Outcome::Pending);
-        let mut latest = settled.take(WINS).peekable();
+        let mut latest = settled.take(LOSSES).peekable();
         latest.peek().is_some() && latest.all(|it| it.outcome == Outcome::Lost)
     }
 
     /// Returns whether this path should replace `other`.
     pub(super) fn beats(&self, other: &Self, now: Moment) -> bool {
         let (wins, own, others) = self.compare(other, now, is_far_faster);
-        wins >= WINS && own * 5 / 4 < others
+        let span = wins.last().zip(wins.first()).map_or(0, |(last, first)| last - first + 1);
+        wins.len() >= WINS && span >= MIN_SPAN && own * 5 / 4 < others
     }
 
     /// Returns whether this path, having replaced `other`, should stay. It asks less than [`Self::beats`].
     pub(super) fn holds_against(&self, other: &Self, now: Moment) -> bool {
         let (wins, own, others) =
             self.compare(other, now, |fast, slow| fast * 5 / 4 + MARGIN / 2 < slow);
-        wins > 0 && own < others
+        !wins.is_empty() && own < others
     }
 
-    /// Returns how often this path has won against `other`, and the total cost of each.
+    /// Returns the rounds in which this path has won against `other`, and the total cost of each.
     fn compare(
         &self,
         other: &Self,
         now: Moment,
-        wins: fn(Duration, Duration) -> bool,
-    ) -> (usize, Duration, Duration) {
-        let (mut count, mut own, mut others) = (0, Duration::ZERO, Duration::ZERO);
+        is_win: fn(Duration, Duration) -> bool,
+    ) -> (Vec<usize>, Duration, Duration) {
+        let (mut wins, mut own, mut others) = (Vec::new(), Duration::ZERO, Duration::ZERO);
         // A path that is probed is probed in every round, so the latest samples pair up.
-        for (mine, theirs) in self.samples.iter().rev().zip(other.samples.iter().rev()) {
-            count += usize::from(mine.round_trip().is_some_and(|it| wins(it, theirs.cost(now))));
+        let pairs = self.samples.iter().rev().zip(other.samples.iter().rev());
+        for (round, (mine, theirs)) in pairs.enumerate() {
+            if mine.round_trip().is_some_and(|time| is_win(time, theirs.cost(now))) {
+                wins.push(round);
+            }
             own += mine.cost(now);
             others += theirs.cost(now);
         }
-        (count, own, others)
+        (wins, own, others)
     }
 }

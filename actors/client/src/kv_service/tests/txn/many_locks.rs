@@ -42,7 +42,8 @@ async fn a_blocking_transaction_is_checked_once_for_all_its_locks() {
     let world = World::new();
     let keys = lock_many(&world, "a");
     write_is_blocked(&world).await;
-    assert_eq!(count_sent(&world, "check_txn_status"), count_sent(&world, "prewrite"));
+    // The last check makes the writer's own failure final.
+    assert_eq!(count_sent(&world, "check_txn_status"), count_sent(&world, "prewrite") + 1);
     let reader = world.of_node(2);
     read_finds_nothing(&reader, keys).await;
     assert_eq!(count_sent(&reader, "check_txn_status"), 1);
