@@ -6,24 +6,7 @@
 # parallel: yes
 #
 # Each host is a network namespace with an address of its own. The runner's cluster is not used.
-if [ -z "${IN_NAMESPACE:-}" ]; then
-    flags=-rn
-    ! unshare -n true 2>/dev/null || flags=-n
-    unshare "$flags" true || { echo "this scenario needs network namespaces; run it as root, or allow user namespaces" && exit 1; }
-    IN_NAMESPACE=1 exec unshare "$flags" bash "$0"
-fi
-source "$(dirname "$0")/lib.sh"
-NODE_URLS=(https://10.0.0.{1,2,3}:20180)
-declare -a HOSTS NODES
-
-add_host() {
-    unshare -n sleep infinity >/dev/null 2>&1 &
-    HOSTS[$1]=$!
-    wait_until 10 "host $1 has a namespace" test ! "/proc/$!/ns/net" -ef "/proc/$$/ns/net"
-    ip link add name "host$1" master hub up type veth peer name eth0 netns "$!"
-    on "$1" sh -c "ip address add 10.0.0.$1/24 dev eth0 && ip link set eth0 up && ip link set lo up"
-}
-on() { nsenter -t "${HOSTS[$1]}" -n "${@:2}"; }
+source "$(dirname "$0")/hosts/lib.sh"
 
 # AUTHORITY FILE NAME EXTENSIONS [DAYS]: writes FILE.key and FILE.crt, as the owner of another authority would.
 issue() {
@@ -35,18 +18,6 @@ issue() {
 # AUTHORITY DIR HOST [DAYS]
 issue_node() { issue "$1" "$2/node" node "extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName=IP:10.0.0.$3" "${4:-}"; }
 
-# HOST [ARGS]
-start_on() {
-    nsenter -t "${HOSTS[$1]}" -n "$TROUPE_BIN" start --fast-clock --data "data-$1" "${@:2}" >>"node-$1.log" 2>&1 &
-    NODES[$1]=$!
-    disown
-}
-wait_for_node() { wait_until 60 "node $1 is up" curl -sSf "https://10.0.0.$1:20180/v1/cluster"; }
-kill_on() {
-    kill -9 "${NODES[$1]}"
-    wait_until 10 "node $1 is gone" is_gone "${NODES[$1]}"
-}
-new_token() { "$TROUPE_BIN" join-token -o json | jq -r .token; }
 # REASON ARGS: starts a node on host 4, which must exit and give this reason.
 is_refused() {
     local output
@@ -58,20 +29,13 @@ is_refused() {
 }
 JOIN=(--join 10.0.0.1)
 AT_4=(--http 10.0.0.4:20180 --grpc 10.0.0.4:20160)
-has_logged() { grep -q "$2" "node-$1.log"; }
 # WHAT CURL_ARGS: waits until nodes 1 and 2 accept such a request.
 wait_for_both() {
     for host in 1 2; do wait_until 30 "node $host $1" curl -sSf "${@:2}" "$(url "$host")/v1/cluster"; done
 }
-has_three_replicas() {
-    ctl regions
-    expect '.items | length == 3 and all(.peers | map(select(.role == "voter")) | length == 3)'
-}
 fingerprint_of() { openssl x509 -in "$1" -outform DER | sha256sum | cut -c -64; }
 lasts_a_month() { openssl x509 -in "$1" -noout -checkend $((30 * 24 * 3600)); }
 
-ip link add name hub up type bridge
-ip address add 10.0.0.100/24 dev hub
 for host in 1 2 3 4; do add_host "$host"; done
 
 step "create the cluster on the first host"

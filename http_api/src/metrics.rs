@@ -108,6 +108,7 @@ impl Metrics {
         let mut samples = gate(state);
         samples.extend(actors(&state.parts.env.registry.totals()));
         samples.extend(clocks(state));
+        samples.push(relayed_nodes(state));
         samples.extend(state.surveys.samples());
         samples.extend((state.parts.extra_metrics)());
         let methods = state.parts.env.observer.methods.counts();
@@ -222,6 +223,16 @@ fn clocks(state: &HttpState) -> [Sample; 2] {
             to_f64(clock.shift().ms),
         ),
     ]
+}
+
+fn relayed_nodes(state: &HttpState) -> Sample {
+    Sample {
+        name: "troupe_relayed_nodes",
+        help: "Nodes that this one reaches through a relay, because the link is cut, lossy or slow.",
+        kind: SampleKind::Gauge,
+        labels: Vec::new(),
+        value: to_f64(state.parts.env.observer.relays.lock().len() as u64),
+    }
 }
 
 fn gate(state: &HttpState) -> Vec<Sample> {

@@ -3,6 +3,7 @@ use super::core::{Answer, Facts, GcFacts, JobFacts, NodeFacts, old_lock_limit};
 use crate::json::jobs::JobOut;
 use crate::state::HttpParts;
 use futures::future::join_all;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::background::gc::core::life_time;
@@ -149,8 +150,9 @@ async fn node(parts: &HttpParts, info: NodeInfo) -> NodeFacts {
             measured => Ok(measured),
         }
     };
-    let (pulse, vitals) = tokio::join!(figures, vitals(parts, info.id));
-    NodeFacts { info, pulse, vitals }
+    let (pulse, vitals, relays) =
+        tokio::join!(figures, vitals(parts, info.id), relays(parts, info.id));
+    NodeFacts { info, pulse, vitals, relays }
 }
 
 async fn pulse(parts: &HttpParts, node: NodeId) -> Answer<Pulse> {
@@ -168,6 +170,16 @@ async fn vitals(parts: &HttpParts, node: NodeId) -> Answer<Vitals> {
         return Err(UNEXPECTED.to_owned());
     };
     Ok(vitals)
+}
+
+async fn relays(parts: &HttpParts, node: NodeId) -> Answer<BTreeMap<NodeId, NodeId>> {
+    if !parts.service.cluster_version().allows(Feature::Relays) {
+        return Ok(BTreeMap::new());
+    }
+    let Report::Relays(relays) = ask(parts, node, Query::Relays).await? else {
+        return Err(UNEXPECTED.to_owned());
+    };
+    Ok(relays)
 }
 
 async fn ask(parts: &HttpParts, node: NodeId, query: Query) -> Answer<Report> {

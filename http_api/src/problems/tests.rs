@@ -42,6 +42,7 @@ fn node(id: u64) -> NodeFacts {
         },
         pulse: Ok(Pulse { syncs: vec![(format!("store-{id}"), syncs)], reads, ..Pulse::default() }),
         vitals: Ok(Vitals::default()),
+        relays: Ok([].into()),
     }
 }
 
@@ -117,6 +118,11 @@ impl Facts {
     fn silence(&mut self, silent_ms: Option<u64>) {
         self.store().silent_ms = silent_ms;
         self.nodes[1].pulse = Err("refused".to_owned());
+    }
+
+    fn cut_link(&mut self) {
+        self.nodes[0].relays = Ok([(NodeId(2), NodeId(3))].into());
+        self.nodes[1].relays = Ok([(NodeId(1), NodeId(3))].into());
     }
 
     fn certificate(&mut self, used: u64, left: u64) {
@@ -196,6 +202,7 @@ fn each_fault_is_one_finding_with_a_next_step() {
         (|it| it.silence(Some(20_000)), "critical: Store 2 does not respond"),
         (|it| it.silence(None), "critical: Store 2 does not respond"),
         (|it| it.silence(Some(900)), "critical: Node 2 does not respond"),
+        (Facts::cut_link, "warning: The link between node 1 and node 2 is cut, lossy or slow"),
         (|it| it.score().health.is_full = true, "critical: Store 2 has a full disk"),
         (|it| it.score().health.is_stalled = true, "critical: Store 2 cannot write"),
         (|it| it.score().is_low_on_space = true, "warning: Store 2 is low on space"),

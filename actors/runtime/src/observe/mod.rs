@@ -79,6 +79,8 @@ pub enum Query {
     History(history::Grid),
     /// Returns [`Report::Health`]. Needs `Feature::Health`.
     Health,
+    /// Returns [`Report::Relays`]. Needs `Feature::Relays`.
+    Relays,
 }
 
 /// A node's answer to a [`Query`].
@@ -103,6 +105,8 @@ pub enum Report {
     Calls(Vec<calls::TxnCall>),
     History(Box<history::NodeHistory>),
     Health(BTreeMap<StoreId, health::HealthNote>),
+    /// See [`Observer::relays`].
+    Relays(BTreeMap<NodeId, NodeId>),
 }
 
 /// A recording that was saved on request.
@@ -139,6 +143,8 @@ pub struct Observer {
     pub certificate: std::sync::OnceLock<vitals::CertificateDates>,
     /// Counts the notices from other nodes that they have changed etcd's keys. Watchers wait on it.
     pub etcd_notices: tokio::sync::watch::Sender<u64>,
+    /// The relay of each node that this one does not reach directly.
+    pub relays: Mutex<BTreeMap<NodeId, NodeId>>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
     slow_scores: Mutex<BTreeMap<StoreId, u8>>,
     window: Mutex<Window>,
@@ -221,6 +227,7 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
             Report::Audit(observer.audit.iter().flat_map(|log| log.last(kind, limit)).collect())
         }
         Query::Health => Report::Health(observer.health.notes()),
+        Query::Relays => Report::Relays(observer.relays.lock().clone()),
         Query::Vitals => Report::Vitals(vitals::Vitals::of(env)),
         Query::EtcdChanged => {
             observer.etcd_notices.send_modify(|count| *count += 1);

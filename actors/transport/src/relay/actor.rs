@@ -52,6 +52,7 @@ impl Pathfinder {
 
     fn switch(&self, node: NodeId, via: Option<NodeId>) {
         self.parts.directory.set_relay(node, via);
+        self.parts.env.observer.relays.lock().clone_from(&self.parts.directory.relays());
         match via {
             Some(relay) => tracing::warn!(
                 %node,

@@ -5,9 +5,11 @@
 //! | `majorities` | PD or Regions without a majority |
 //! | `stores` | what is wrong with Stores and their disks |
 //! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
+//! | `links` | links that nodes route around |
 //! | `work` | failing jobs, stalled garbage collection and old locks |
 //!
 //! Monitors see the findings, so only [`Finding::error`] may contain keys or values.
+mod links;
 mod majorities;
 mod nodes;
 mod stores;
@@ -16,7 +18,7 @@ mod work;
 pub use majorities::LAST_RESORT;
 pub use work::old_lock_limit;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::client::kv_service::OldLocks;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
@@ -67,6 +69,8 @@ pub struct NodeFacts {
     pub info: NodeInfo,
     pub pulse: Answer<Pulse>,
     pub vitals: Answer<Vitals>,
+    /// The relay of each node that it does not reach directly.
+    pub relays: Answer<BTreeMap<NodeId, NodeId>>,
 }
 
 /// The kinds of problem. Causes come before their effects.
@@ -76,6 +80,7 @@ pub enum Kind {
     NoMajority,
     StoreDown,
     NodeSilent,
+    LinkCut,
     DiskFull,
     DiskStalled,
     ReplicasHalted,
@@ -93,11 +98,12 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds, in order.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::PdDown,
         Self::NoMajority,
         Self::StoreDown,
         Self::NodeSilent,
+        Self::LinkCut,
         Self::DiskFull,
         Self::DiskStalled,
         Self::ReplicasHalted,
@@ -121,6 +127,7 @@ impl Kind {
             Self::NoMajority => "no_majority",
             Self::StoreDown => "store_down",
             Self::NodeSilent => "node_silent",
+            Self::LinkCut => "link_cut",
             Self::DiskFull => "disk_full",
             Self::DiskStalled => "disk_stalled",
             Self::ReplicasHalted => "replicas_halted",
@@ -208,6 +215,7 @@ impl Survey {
         let mut survey = Self { at: facts.date, findings: Vec::new(), unchecked: Vec::new() };
         stores::check(facts, &mut survey);
         nodes::check(facts, &mut survey);
+        links::check(facts, &mut survey);
         work::check(facts, &mut survey);
         survey.findings.sort_by_key(|it| (it.severity, it.kind));
         survey

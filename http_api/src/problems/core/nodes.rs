@@ -12,7 +12,7 @@ const CERTIFICATE_NOTICE_MS: u64 = 14 * DAY_MS;
 const CRASH_NOTICE_MS: u64 = 600_000;
 
 pub(super) fn check(facts: &Facts, survey: &mut Survey) {
-    for NodeFacts { info, pulse, vitals } in &facts.nodes {
+    for NodeFacts { info, pulse, vitals, .. } in &facts.nodes {
         let (node, mut found) = (info.id, Vec::new());
         match pulse {
             Ok(pulse) => found.extend(crash(node, pulse, facts.date)),
