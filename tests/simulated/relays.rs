@@ -106,7 +106,7 @@ fn watches_and_interactive_transactions_continue() {
 
 #[test]
 fn a_cluster_with_an_older_build_uses_no_relay() {
-    in_cluster(Plan { outdated: vec![RELAY], ..plan(8_504) }, |cluster| async move {
+    in_cluster(Plan { outdated: vec![FAR], ..plan(8_504) }, |cluster| async move {
         cluster.cut_from_leader(&BOTH_WAYS).await;
         sleep(10 * SECOND).await;
         assert_eq!(BOTH_WAYS.map(|(a, b)| cluster.relay(a, b)), [None; 2]);
