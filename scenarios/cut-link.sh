@@ -6,6 +6,7 @@
 # parallel: yes
 #
 # Each host is a network namespace with an address of its own. The runner's cluster is not used.
+# shellcheck source=scenarios/hosts/lib.sh
 source "$(dirname "$0")/hosts/lib.sh"
 
 # FROM TO: packets go to a hardware address that nobody has, so they vanish without an error.

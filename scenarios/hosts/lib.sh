@@ -1,10 +1,12 @@
 # For scenarios whose hosts are network namespaces; source this file first, instead of lib.sh. Host N is 10.0.0.N.
+# shellcheck shell=bash
 if [ -z "${IN_NAMESPACE:-}" ]; then
     flags=-rn
     ! unshare -n true 2>/dev/null || flags=-n
     unshare "$flags" true || { echo "this scenario needs network namespaces; run it as root, or allow user namespaces" && exit 1; }
     IN_NAMESPACE=1 exec unshare "$flags" bash "$0"
 fi
+# shellcheck source=scenarios/lib.sh
 source "$(dirname "$0")/lib.sh"
 NODE_URLS=(https://10.0.0.{1,2,3}:20180)
 declare -a HOSTS NODES
