@@ -91,6 +91,7 @@ test-long: test-binaries ## run floods, large data and many seeds; do so after a
 	$(MAKE) sim SEEDS=50 RUNS=2 IDLE=1
 	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1
 	$(MAKE) sim SEEDS=200 LIVE=1
+	$(MAKE) crash EVENTS=40 ARGS=--untimed
 
 # Building the tests of the two binaries builds the binaries too.
 test-binaries:

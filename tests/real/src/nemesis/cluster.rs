@@ -275,6 +275,12 @@ impl Cluster {
         Err(format!("node {} exited with {status}{}", number + 1, end_of(&self.nodes[number].log)))
     }
 
+    /// Returns whether a node has exited on its own, and leaves that for [`Self::check_alive`] to report.
+    pub fn has_exited(&mut self, number: usize) -> bool {
+        let life = self.nodes[number].life.as_mut().expect("node was started");
+        life.try_wait().expect("the node is a child of this process").is_some()
+    }
+
     /// Returns whether a node was running when last checked.
     #[must_use]
     pub fn runs(&self, number: usize) -> bool {

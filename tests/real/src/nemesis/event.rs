@@ -1,5 +1,6 @@
 //! Fault events, generated from the seed.
 use super::moment::Moment;
+use super::sickness::Sickness;
 use std::fmt;
 use std::time::Duration;
 use troupe_actors::runtime::env::Rng;
@@ -35,11 +36,13 @@ pub enum Kind {
     SnapshotFull,
     /// Like `Snapshot`, with `kill -9` during installation.
     SnapshotKill,
+    /// One node stays sick while the clients of the others are judged.
+    Lasting(Sickness),
 }
 
 impl Kind {
     /// Every kind, with its number of occurrences per round.
-    pub const ROUND: [(Self, usize); 14] = [
+    pub const ROUND: [(Self, usize); 24] = [
         (Self::KillOne, 4),
         (Self::KillTwo, 2),
         (Self::KillAll, 2),
@@ -54,6 +57,16 @@ impl Kind {
         (Self::Snapshot, 1),
         (Self::SnapshotFull, 2),
         (Self::SnapshotKill, 2),
+        (Self::Lasting(Sickness::Disk), 1),
+        (Self::Lasting(Sickness::Log), 1),
+        (Self::Lasting(Sickness::Engine), 1),
+        (Self::Lasting(Sickness::HeldSync), 1),
+        (Self::Lasting(Sickness::Compactions), 1),
+        (Self::Lasting(Sickness::Cpu), 1),
+        (Self::Lasting(Sickness::Lossy), 1),
+        (Self::Lasting(Sickness::OneWay), 1),
+        (Self::Lasting(Sickness::Partial), 1),
+        (Self::Lasting(Sickness::Flapping), 1),
     ];
 
     /// Returns the name used in text and JSON output.
@@ -74,6 +87,7 @@ impl Kind {
             Self::Snapshot => "snapshot",
             Self::SnapshotFull => "snapshot-full",
             Self::SnapshotKill => "snapshot-kill",
+            Self::Lasting(sickness) => sickness.name(),
         }
     }
 }
@@ -84,7 +98,9 @@ pub struct Event {
     pub kind: Kind,
     /// All nodes in random order. The event affects the first one or more, depending on its kind.
     pub order: Vec<usize>,
-    /// How long the fault lasts.
+    /// Whether PD's leader is to come first in `order`.
+    pub aims_at_pd: bool,
+    /// How long the fault lasts. For a lasting one, how long the clients are judged.
     pub hold: Duration,
     /// Added network or sync latency, if applicable.
     pub delay: Duration,
@@ -115,6 +131,10 @@ impl fmt::Display for Event {
             Kind::Snapshot => write!(f, "node {a}"),
             Kind::SnapshotFull => write!(f, "node {a} {} for {hold} ms", self.moment),
             Kind::SnapshotKill => write!(f, "node {a} {}", self.moment),
+            Kind::Lasting(sickness) => {
+                let role = if self.aims_at_pd { " (leads PD)" } else { "" };
+                write!(f, "node {a}{role}{}", sickness.describe(self))
+            }
         }
     }
 }
@@ -176,7 +196,12 @@ impl Events {
             }
             Kind::SlowNetwork => (self.millis(1_000, 5_000), self.millis(5, 300)),
             Kind::SlowDisk => (self.millis(1_000, 5_000), self.millis(10, 2_000)),
+            Kind::Lasting(sickness) => {
+                let delay = self.pick(&mut sickness.delays_ms().to_vec());
+                (self.millis(4_000, 10_000), Duration::from_millis(delay))
+            }
         };
+        let aims_at_pd = matches!(kind, Kind::Lasting(_)) && self.rng.between(0, 3) > 0;
         let other_form = self.rng.between(0, 2) == 1;
         let moment = self.pick(&mut vec![
             Moment::Received(256 << 10),
@@ -184,7 +209,7 @@ impl Events {
             Moment::Ingested(0),
             Moment::Durable,
         ]);
-        Event { kind, order, hold, delay, other_form, moment }
+        Event { kind, order, aims_at_pd, hold, delay, other_form, moment }
     }
 }
 

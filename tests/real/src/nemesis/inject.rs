@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::event::{Event, Kind};
 use super::links::Flow;
 use super::load::{KEYS, Load, PROBER};
-use super::snapshots;
+use super::{lasting, snapshots};
 use std::os::unix::process::ExitStatusExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,13 @@ const ABORT: i32 = 6;
 /// progress line.
 ///
 /// # Errors
-/// Fails if a node exits unexpectedly, or survives a fault that should be fatal.
+/// Fails if a node exits unexpectedly, survives a fault that should be fatal, or holds up the
+/// clients of the others with a lasting one.
 pub async fn perform(
     cluster: &mut Cluster,
     load: &Arc<Load>,
     event: &Event,
+    is_timed: bool,
 ) -> Result<String, String> {
     let victim = event.order[0];
     match event.kind {
@@ -48,6 +50,9 @@ pub async fn perform(
         }
         Kind::Snapshot | Kind::SnapshotFull | Kind::SnapshotKill => {
             return snapshots::perform(cluster, load, event).await;
+        }
+        Kind::Lasting(sickness) => {
+            return lasting::perform(cluster, load, (sickness, event), is_timed).await;
         }
     }
     Ok(String::new())
@@ -113,7 +118,8 @@ async fn cut(cluster: &Cluster, event: &Event) {
             | Kind::SlowDisk
             | Kind::Snapshot
             | Kind::SnapshotFull
-            | Kind::SnapshotKill => (Flow::Cut, Flow::Cut),
+            | Kind::SnapshotKill
+            | Kind::Lasting(_) => (Flow::Cut, Flow::Cut),
         };
         links.set(victim, *other, there);
         links.set(*other, victim, back);

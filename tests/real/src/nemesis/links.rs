@@ -10,6 +10,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use troupe_actors::runtime::env::Rngs;
+use troupe_actors::runtime::real_env::SeededRngs;
+
+/// A lossy link loses one in this many pieces of data.
+const LOST_ONE_IN: u64 = 5;
 
 /// State of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +25,8 @@ pub enum Flow {
     Cut,
     /// Bytes are delayed by this duration.
     Slow(Duration),
+    /// Packets get lost. TCP hides that, but each loss holds all bytes up for this duration.
+    Lossy(Duration),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,6 +115,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: watch::
     let resets = link.borrow().resets;
     let mut broken = link.clone();
     let carry = async {
+        let mut rng = SeededRngs::from_system().rng("losses");
         let mut bytes = vec![0; 64 << 10];
         loop {
             let Ok(count @ 1..) = from.read(&mut bytes).await else { return };
@@ -115,8 +123,12 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: watch::
             else {
                 return;
             };
-            if let Flow::Slow(delay) = flow {
-                tokio::time::sleep(delay).await;
+            match flow {
+                Flow::Slow(delay) => tokio::time::sleep(delay).await,
+                Flow::Lossy(delay) if rng.between(0, LOST_ONE_IN) == 0 => {
+                    tokio::time::sleep(delay).await
+                }
+                Flow::Lossy(_) | Flow::Open | Flow::Cut => {}
             }
             if to.write_all(&bytes[..count]).await.is_err() {
                 return;

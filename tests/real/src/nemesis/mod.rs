@@ -19,6 +19,7 @@
 //! | [`reshape`] | splits and merges throughout a run |
 //! | [`event`] | fault events, generated from the seed |
 //! | [`inject`] | injecting and healing faults |
+//! | [`sickness`], [`lasting`] | faults that last; what the clients of the other nodes get meanwhile |
 //! | [`snapshots`], [`moment`] | events that force snapshots; stages of snapshot installation |
 //! | [`regions`] | Region and replica status, as reported by the cluster |
 //! | [`recovery`] | waiting until every Region is available again |
@@ -33,6 +34,7 @@ pub mod cluster;
 pub mod disk;
 pub mod event;
 pub mod inject;
+pub mod lasting;
 pub mod links;
 pub mod load;
 pub mod lost;
@@ -44,6 +46,7 @@ pub mod regions;
 pub mod report;
 pub mod reshape;
 pub mod run;
+pub mod sickness;
 pub mod snapshots;
 pub mod text;
 pub mod txn_api;

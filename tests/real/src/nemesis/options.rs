@@ -23,6 +23,9 @@ pub struct Options {
     /// Inject only events of this kind, e.g. `snapshot-kill`. May be repeated.
     #[arg(long = "kind", value_name = "KIND", value_parser = kind)]
     kinds: Vec<Kind>,
+    /// Require only progress while a fault lasts, not the promised time. For a busy machine.
+    #[arg(long)]
+    untimed: bool,
     /// Write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -52,6 +55,7 @@ pub fn main() -> ExitCode {
         seed: options.seed.unwrap_or_else(made_up),
         events: options.events,
         kinds: options.kinds.clone(),
+        is_timed: !options.untimed,
         troupe: options.troupe.clone().unwrap_or_else(built_troupe),
         folder,
     };

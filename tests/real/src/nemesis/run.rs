@@ -1,7 +1,6 @@
 //! One run, from cluster creation to verdict.
 use super::cluster::{Cluster, Plan};
 use super::event::{Event, Events, Kind};
-use super::inject;
 use super::load::{KEYS, Load, Window};
 use super::recovery::{LIVENESS, read_all, until_level, until_serving};
 use super::regions::until_caught_up;
@@ -10,13 +9,14 @@ use super::reshape::Reshaper;
 use super::snapshots::shorten_logs;
 use super::txns::TxnLoad;
 use super::verdict::{WindowVerdict, check_replicas, check_window, level_pairs, stored};
+use super::{inject, lasting};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::real_env::SeededRngs;
-use troupe_config::Config;
+use troupe_config::{ByteSize, Config};
 
 const NODES: usize = 3;
 /// Initial number of Regions per key space.
@@ -36,6 +36,9 @@ pub struct RunOptions {
     pub events: usize,
     /// Kinds to inject, with equal frequency. If empty, uses [`Kind::ROUND`].
     pub kinds: Vec<Kind>,
+    /// Whether clients must be back to normal in the promised time while a fault lasts. If not, they
+    /// must only make progress, which holds on an overloaded machine too.
+    pub is_timed: bool,
     /// Path to the node binary.
     pub troupe: PathBuf,
     /// Directory for data, configuration and logs. Must be empty.
@@ -57,6 +60,10 @@ struct Run {
 pub async fn run(options: RunOptions) -> Report {
     let mut plan = Plan::new(options.troupe.clone(), options.folder.clone(), NODES, REGIONS);
     shorten_logs(&mut plan.config);
+    if options.is_timed {
+        // A sick engine stops writes only once the clients have filled its buffers.
+        plan.config.storage.write_buffer = ByteSize::mib(2);
+    }
     let cluster = Cluster::found(plan).await;
     let load = Load::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
     let txns = TxnLoad::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
@@ -125,7 +132,8 @@ impl Run {
         };
         until_serving(&self.load).await?;
         for number in 1..=self.options.events {
-            let event = events.draw();
+            let mut event = events.draw();
+            lasting::aim(&self.load, &mut event).await;
             self.one(number, &event)
                 .await
                 .map_err(|why| format!("event {number}, {event}: {why}"))?;
@@ -139,7 +147,8 @@ impl Run {
 
     async fn one(&mut self, number: usize, event: &Event) -> Result<(), String> {
         let before = self.load.current().counts().0;
-        let note = inject::perform(&mut self.cluster, &self.load, event).await?;
+        let note =
+            inject::perform(&mut self.cluster, &self.load, event, self.options.is_timed).await?;
         let recovery = until_serving(&self.load).await;
         self.check_lives(event.kind)?;
         let recovery = recovery?;

@@ -85,6 +85,7 @@ fn every_kind_of_event_once() {
         seed: 20,
         events: Kind::ROUND.len(),
         kinds: Kind::ROUND.iter().map(|(kind, _)| *kind).collect(),
+        is_timed: false,
         troupe: built_troupe(),
         folder: folder.path().join("run"),
     }));
