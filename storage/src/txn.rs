@@ -20,6 +20,7 @@
 //! | `status`, `secondaries` | determining a transaction's outcome; heartbeats |
 //! | `pessimistic` | locks acquired before the prewrite |
 //! | `lock_first` | pessimistic locking that skips locked keys |
+//! | `turn` | waiting for a busy key without locking it |
 //! | `flush` | transactions larger than memory |
 //! | `ingest` | sorted rows in bulk |
 //! | `account` | a summary of a key's records for one transaction |
@@ -47,6 +48,7 @@ mod resolve;
 mod rollback;
 mod secondaries;
 mod status;
+mod turn;
 
 pub use ingest::IngestPlan;
 
@@ -142,6 +144,7 @@ fn decide(
         TxnCommand::PessimisticRollback { keys, start_ts, for_update_ts } => {
             pessimistic::rollback(keys, (*start_ts, *for_update_ts), context, draft)
         }
+        TxnCommand::Turn(request) => return turn::check(request, context),
         TxnCommand::HeartBeat(beat) => status::heart_beat(beat, context, draft),
         TxnCommand::CheckTxnStatus(check) => status::check_txn_status(check, context, draft),
         TxnCommand::CheckSecondaryLocks { keys, start_ts } => {

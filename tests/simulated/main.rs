@@ -35,4 +35,5 @@ mod sick;
 mod strays;
 mod tikv;
 mod traces;
+mod turns;
 mod versions;

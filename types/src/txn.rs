@@ -16,6 +16,7 @@
 //! | [`gc`] | safe points |
 //! | [`patch`] | changes to the fields of documents, and tests on them |
 //! | [`session`] | operations, conditions and whole transactions submitted by gateways |
+//! | [`turn`] | how requests for a busy key are served in order |
 //! | `user` | how an interactive transaction's id records its user |
 //!
 //! A write takes one form at each boundary that it crosses:
@@ -43,6 +44,7 @@ pub mod gc;
 mod hints;
 pub mod patch;
 pub mod session;
+pub mod turn;
 mod user;
 
 pub use command::{
@@ -50,6 +52,7 @@ pub use command::{
 };
 pub use error::{TxnError, TxnResult};
 pub use hints::ClientHints;
+pub use turn::TurnRequest;
 
 /// What a transaction does to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -263,7 +263,7 @@ impl Transport for SimTransport {
         let patience = self.patience(deadline);
         let what = request_line(&request);
         let is_txn = match &request.body {
-            RegionBody::HintedTxn(_, hints) => hints.is_background,
+            RegionBody::HintedTxn(_, hints) => hints.is_background || hints.ticket().is_some(),
             body => matches!(body, RegionBody::Txn(_)),
         };
         let echo = is_txn.then(|| self.net.echo()).flatten();

@@ -1,6 +1,6 @@
 //! Transaction commands. `reply` has their replies, and `properties` what schedulers and limits need
 //! to know about them.
-use super::{Mutation, MutationOp};
+use super::{Mutation, MutationOp, TurnRequest};
 use crate::ids::{Term, Timestamp};
 use crate::ingest::Piece;
 use crate::key::{Key, KeyRange};
@@ -116,6 +116,9 @@ pub enum TxnCommand {
     /// Writes sorted rows in bulk. Returns [`TxnReply::Ingested`]. It also takes raw rows, and is then
     /// not idempotent. Needs [`crate::version::Feature::BulkData`].
     Ingest(Box<Piece>),
+    /// Waits for a turn on busy keys. Returns [`TxnReply::Turn`], or fails with the lock that is in the
+    /// way. Needs [`crate::version::Feature::Turns`].
+    Turn(TurnRequest),
 }
 
 /// Phase one of a commit, for the keys of one Region.

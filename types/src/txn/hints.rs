@@ -17,7 +17,8 @@ pub struct ClientHints {
     /// The reply to a lock request leaves out its values if they exceed
     /// [`SMALL_VALUE`](crate::command::SMALL_VALUE) together.
     pub small_values_only: bool,
-    /// Identifies the statement behind a lock request while it waits.
+    /// Identifies the statement behind a lock request while it waits. For a prewrite, it is a
+    /// [ticket](Self::ticket).
     pub tag: Bytes,
     /// Nobody waits for this commit, so it may wait briefly to share the Region's next Raft entry.
     pub is_background: bool,

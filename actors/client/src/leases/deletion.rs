@@ -329,7 +329,7 @@ impl Leases {
         txn.primary = Some(row.clone());
         let keys = vec![key.clone(), row.clone()];
         let is_bound = async {
-            self.coordinator.lock(&mut txn, keys, LOCK_WAIT_MS, options).await?;
+            self.coordinator.lock(&mut txn, keys, Some(LOCK_WAIT_MS), options).await?;
             let bound =
                 self.still_bound(std::slice::from_ref(bound), txn.for_update_ts, options).await?;
             Ok(!bound.is_empty())

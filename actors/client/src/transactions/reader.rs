@@ -3,7 +3,7 @@ use crate::routing::{
     Causes, Group, Quota, Read, RegionClient, ScanPart, keep_memory, remaining_range,
 };
 use crate::transactions::oracle::Oracle;
-use crate::transactions::resolver::{LockResolver, ReadContext, can_resolve};
+use crate::transactions::resolver::{LockResolver, ReadContext, can_resolve, or_locked};
 use crate::{CallOptions, ScanOptions, ScanPage, ServedBy, ServiceError, TxnScanPage};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -53,6 +53,7 @@ impl SnapshotReader {
         };
         let mut context = self.context(ts);
         let (mut causes, held) = (Causes::default(), options.memory.bytes());
+        let mut has_met_lock = false;
         loop {
             let build = |max_bytes| ReadCommand::TxnGet {
                 keys: vec![key.clone()],
@@ -64,6 +65,11 @@ impl SnapshotReader {
                 Read::Reply(ReadReply::TxnValues(mut values), served_by) if values.len() == 1 => {
                     match values.pop() {
                         Some(TxnValue::Locked(lock)) => lock,
+                        // The value may have expired, and the transaction that was passed may renew it.
+                        Some(TxnValue::Row(None)) if context.may_miss_commit() => {
+                            context = self.context(context.ts());
+                            continue;
+                        }
                         Some(TxnValue::Row(row)) => {
                             let end = row.as_ref().and_then(|row| row.expires_at);
                             // With an explicit timestamp, the Region has already checked expiry.
@@ -88,6 +94,16 @@ impl SnapshotReader {
                 Read::Moved => continue,
             };
             keep_memory(held, 0, options);
+            // Every lock blocks a read of the latest value, and a busy key has a new one each time.
+            // A timestamp leaves only the transactions that have already begun.
+            if context.ts() == Timestamp::MAX
+                && (has_met_lock || self.resolver.outcomes().get(&lock).is_none())
+            {
+                let ts = self.oracle.timestamp(options).await;
+                context = self.context(ts.map_err(|error| or_locked(error, &lock))?).of_latest();
+                continue;
+            }
+            has_met_lock = true;
             self.resolver.unblock_read(&[*lock], &mut context, options).await?;
         }
     }

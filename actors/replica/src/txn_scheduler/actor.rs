@@ -144,6 +144,7 @@ impl TxnScheduler {
                 self.open_waits.follow(observer, at, &change, lock_on);
                 self.wait_changes.push(change);
             }
+            Output::Parked(_) => {}
             Output::AskTimestamp => self.ask_timestamp(cx),
             Output::CheckLeads(regions) => {
                 let mut lost = regions;

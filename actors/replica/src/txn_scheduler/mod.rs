@@ -34,6 +34,7 @@
 //! |---|---|
 //! | which commands run concurrently | `core/latches.rs` |
 //! | which waiter a released lock wakes | `core/waiting.rs`, the commands' `Executed::released` |
+//! | whose turn it is on a busy key | `core/turns.rs` |
 //! | when a commit timestamp may be chosen | `core/max_ts.rs`, `concurrency.rs` |
 //! | what a split or merge does to locks and waits | `core/tenures.rs` |
 //! | how a Region error affects latches | `execute/conclude.rs`, `flights.rs` |

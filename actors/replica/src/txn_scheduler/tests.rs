@@ -7,6 +7,7 @@ mod range_changes;
 mod riders;
 mod spans;
 mod store;
+mod turns;
 mod waits;
 
 use super::core::{
@@ -166,6 +167,10 @@ impl Script {
                 format!("{} waits for {}", edge.waiter, edge.holder)
             }
             Output::Report(WaitChange::Ended { waiter, .. }) => format!("{waiter} waits no more"),
+            Output::Parked(WaitChange::Waiting(edge)) => {
+                format!("{} is behind {}", edge.waiter, edge.holder)
+            }
+            Output::Parked(WaitChange::Ended { .. }) => return,
             Output::AskTimestamp => "ask PD".to_owned(),
             Output::CheckLeads(regions) => format!("check {regions:?}"),
         };

@@ -84,6 +84,7 @@ fn reply(reply: &TxnReply) -> String {
         TxnReply::Blocked(locks) => format!("blocked by {}", join(locks, holder, ", ")),
         TxnReply::Locked(keys) => format!("ok{}", join(keys, locked_value, "")),
         TxnReply::Ingested { deferred, .. } => format!("ok deferred={deferred:?}"),
+        TxnReply::Turn { has_come, .. } => format!("turn={has_come}"),
         TxnReply::Alive { ttl_ms } => format!("alive ttl={ttl_ms}"),
         TxnReply::Status(TxnStatus::Committed { commit_ts }) => {
             format!("committed at {}", ts(*commit_ts))

@@ -30,6 +30,7 @@ impl TxnCommand {
             Self::HeartBeat(beat) => vec![&beat.primary],
             Self::CheckTxnStatus(check) => vec![&check.primary],
             Self::Ingest(piece) => vec![&piece.span.start],
+            Self::Turn(turn) => turn.keys.iter().collect(),
             Self::ResolveLocks { .. } | Self::PersistLocks { .. } => Vec::new(),
         }
     }
@@ -58,6 +59,7 @@ impl TxnCommand {
             | Self::ResolveKeys { start_ts, .. }
             | Self::Flush { start_ts, .. } => Some(*start_ts),
             Self::Ingest(piece) => Some(piece.terms.attempt_ts),
+            Self::Turn(turn) => Some(turn.ticket),
             Self::ResolveLocks { .. } | Self::PersistLocks { .. } => None,
         }
     }
@@ -89,6 +91,7 @@ impl TxnCommand {
             Self::PessimisticLock(lock) | Self::SharedLock(lock) => {
                 lock.wait_ms.filter(|wait| *wait > 0).map(Duration::from_millis)
             }
+            Self::Turn(turn) => Some(Duration::from_millis(turn.wait_ms)),
             Self::Prewrite(_)
             | Self::LockFirst { .. }
             | Self::Commit { .. }
@@ -126,6 +129,7 @@ impl TxnCommand {
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveKeys { .. }
             | Self::ResolveLocks { .. }
+            | Self::Turn(_)
             | Self::PersistLocks { .. } => None,
         }
     }
@@ -163,6 +167,7 @@ impl TxnCommand {
             | Self::ResolveKeys { .. }
             | Self::ResolveLocks { .. }
             | Self::Ingest(_)
+            | Self::Turn(_)
             | Self::PersistLocks { .. } => (false, Timestamp::ZERO),
         };
         if reads { ts } else { Timestamp::ZERO }
@@ -190,6 +195,7 @@ impl TxnCommand {
             | Self::ResolveLocks { .. }
             | Self::Flush { .. }
             | Self::Ingest(_)
+            | Self::Turn(_)
             | Self::PersistLocks { .. } => Timestamp::ZERO,
         };
         self.start_ts().unwrap_or_default().max(others)
@@ -225,6 +231,7 @@ impl TxnCommand {
             Self::Flush { .. } => "flush",
             Self::PersistLocks { .. } => "persist_locks",
             Self::Ingest(_) => "ingest",
+            Self::Turn(_) => "turn",
         }
     }
 

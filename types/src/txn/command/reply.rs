@@ -1,5 +1,6 @@
 //! The replies to transaction commands.
 use crate::ids::{Timestamp, UnixMillis};
+use crate::key::Key;
 use crate::txn::formula::Decline;
 use crate::txn::{LockInfo, TxnRow};
 use bytes::Bytes;
@@ -53,6 +54,13 @@ pub enum TxnReply {
     },
     /// A formula yields no write. Nothing was changed, and no other delivery can lock its key.
     Declined(Decline),
+    /// Reply to [`super::TxnCommand::Turn`].
+    Turn {
+        /// If not, older claims are still ahead.
+        has_come: bool,
+        /// The key that the request last had to wait for.
+        waited_for: Option<Key>,
+    },
 }
 
 /// The result of a pessimistic lock request for one key.

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::session::CommittedBy;
 use troupe_types::txn::{Mutation, TxnCommand, TxnError};
-use troupe_types::{Code, Key, Timestamp};
+use troupe_types::{Code, Key, Timestamp, to_millis};
 
 /// The outcome of a transaction, and the cleanup that it needs.
 pub(crate) struct Finished<T = Committed> {
@@ -70,7 +70,7 @@ pub(super) struct Writes<'a> {
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// Maximum number of commit timestamps to try while readers keep pushing the transaction.
 const COMMIT_TRIES: u32 = 8;
-/// How long readers wait for a transaction that must revalidate because a reader pushed its commit.
+/// How long readers wait for a transaction whose commit they have pushed twice, or that must revalidate.
 /// Doubles with each attempt, up to `MAX_READERS_WAIT_MS`.
 const READERS_WAIT_MS: u64 = 32;
 const MAX_READERS_WAIT_MS: u64 = 2_000;
@@ -261,6 +261,7 @@ impl Coordinator {
         };
         let mut last = None;
         for attempt in 0..COMMIT_TRIES {
+            let began = self.client.now();
             let commit_ts = match self.commit_timestamp(txn, indexes, options).await {
                 Ok(commit_ts) => commit_ts,
                 Err(error) => return failed(error),
@@ -281,8 +282,11 @@ impl Coordinator {
                 }
                 Ok(Err(error @ TxnError::CommitTsExpired { min_commit_ts, .. })) => {
                     last = Some(ServiceError::from_txn(error, &causes));
-                    if must_validate {
-                        let wait_ms = (READERS_WAIT_MS << attempt).min(MAX_READERS_WAIT_MS);
+                    if must_validate || attempt > 0 {
+                        // The wait must cover the heartbeat and the next try, also of a distant node.
+                        let needed_ms = 3 * to_millis(self.client.now().since(began));
+                        let wait_ms =
+                            (READERS_WAIT_MS << attempt).max(needed_ms).min(MAX_READERS_WAIT_MS);
                         let until = Timestamp::compose(min_commit_ts.physical_ms() + wait_ms, 0);
                         // Best effort: without it, readers may delay the next attempt too.
                         let _ = self.make_readers_wait(primary, start_ts, until, options).await;

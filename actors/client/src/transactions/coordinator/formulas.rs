@@ -45,9 +45,13 @@ pub(super) enum Tried {
 }
 
 /// Returns whether the ordinary steps would only repeat `error`, or must not run after it.
-fn is_final(error: &ServiceError, request: &OneShot) -> bool {
+fn is_final(error: &ServiceError, request: &OneShot, txn: &Transaction) -> bool {
     match error.txn.as_deref() {
         _ if matches!(error.code, Code::WriteConflict | Code::TxnOutcomeUnknown) => true,
+        // Only a false condition could spare the request a wait in line.
+        Some(TxnError::Locked(_)) if txn.poll_time.is_some() && request.conditions.is_empty() => {
+            true
+        }
         Some(TxnError::Locked(lock)) => {
             lock.kind == LockKind::Pessimistic && formulas::has_one_key(request)
         }
@@ -56,15 +60,14 @@ fn is_final(error: &ServiceError, request: &OneShot) -> bool {
 }
 
 impl Coordinator {
-    /// Returns whether the attempt numbered `attempt` should use formulas.
+    /// Returns whether an attempt should use formulas.
     ///
     /// With several keys, a try that meets a lock must roll back the others. Where keys are contended,
     /// it is cheaper to wait in a read, which holds no locks.
-    pub(super) fn should_use_formulas(&self, request: &OneShot, attempt: u32) -> bool {
+    pub(super) fn should_use_formulas(&self, request: &OneShot, may_be_contended: bool) -> bool {
         self.client.directory.allows(Feature::Formulas)
             && formulas::fits(request)
-            && (formulas::has_one_key(request)
-                || (attempt == 1 && !self.retry_queues.has_any(formulas::keys(request))))
+            && (formulas::has_one_key(request) || !may_be_contended)
     }
 
     /// Tries to commit `request` as the transaction `blank`, which has run no steps.
@@ -88,7 +91,7 @@ impl Coordinator {
                 let branch = self.read_branch(blank, request, options).await;
                 branch.map(|branch| (branch, committed)).map_err(outcome_unknown)
             }
-            Err(error) if is_final(&error, request) => {
+            Err(error) if is_final(&error, request, blank) => {
                 return finished(Err(error), cleanup);
             }
             Err(error)

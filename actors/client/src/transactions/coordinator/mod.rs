@@ -18,7 +18,7 @@
 //! | `commit`, `prewrite` | the commit protocols |
 //! | `serializable` | read validation |
 //! | `cleanup` | commits or rolls back the remaining locks after the response |
-//! | `one_shot`, `retry_queue` | one-shot transactions and their retries |
+//! | `one_shot`, `turns` | one-shot transactions, and their turns on busy keys |
 //! | `formulas` | commits sums and conditions without reading first |
 //! | `idempotency` | transactions that commit at most once |
 //! | `session`, `session_record` | interactive transactions, driven by `crate::txn_session` |
@@ -35,13 +35,13 @@ mod patch;
 mod pessimistic;
 mod prewrite;
 mod reclaim;
-pub(crate) mod retry_queue;
 mod serializable;
 mod session;
 mod session_record;
 mod steps;
 mod take;
 mod transaction;
+mod turns;
 
 pub(crate) use bindings::{
     DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
@@ -54,14 +54,15 @@ pub(crate) use session_record::{already_committed, session_key};
 pub(crate) use transaction::Transaction;
 
 use self::cleanup::CleanupLimits;
+use self::core::place::BusyKeys;
 use self::reclaim::Reclaimer;
-use self::retry_queue::RetryQueues;
 use crate::offload::Offload;
 use crate::queries::indexes::CatalogCache;
 use crate::routing::RegionClient;
 use crate::transactions::oracle::Oracle;
 use crate::transactions::reader::SnapshotReader;
 use crate::transactions::resolver::LockResolver;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use troupe_runtime::env::Priority;
 
@@ -78,7 +79,7 @@ pub(crate) struct Coordinator {
     max_value_bytes: usize,
     reclaimer: Arc<Reclaimer>,
     cleanup_limits: CleanupLimits,
-    pub(crate) retry_queues: Arc<RetryQueues>,
+    busy_keys: Mutex<BusyKeys>,
 }
 
 impl Coordinator {
@@ -100,7 +101,7 @@ impl Coordinator {
             max_value_bytes,
             reclaimer: Reclaimer::new(client, resolver),
             cleanup_limits: CleanupLimits::default(),
-            retry_queues: Arc::default(),
+            busy_keys: Mutex::default(),
         })
     }
 }

@@ -2,19 +2,21 @@
 use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::commit::{Committed, Finished, outcome_unknown};
+use super::core::place::{self, Place};
 use super::formulas::Tried;
 use super::idempotency::{
     RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, record_key, still_running,
     store_record,
 };
 use super::patch::ParseBudget;
-use super::retry_queue::HeldTurn;
 use super::steps::{check_keys, not_an_integer};
 use super::transaction::Transaction;
+use super::turns::{leave, lost_on};
 use crate::routing::Causes;
 use crate::transactions::resolver::lock_backoff;
 use crate::{CallOptions, ServiceError};
-use std::pin::pin;
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -22,14 +24,9 @@ use troupe_types::txn::session::{
     CommittedBy, Condition, DEFAULT_LOCK_WAIT_MS, OneShot, OneShotOutcome, SessionError, TxnMode,
     TxnOp, TxnOpResult,
 };
-use troupe_types::txn::{TxnError, eval};
-use troupe_types::{Code, Key, Moment, Timestamp};
-
-/// Caps the backoff of the transaction that holds the turn at 4 ms (1 ms, doubled this many times).
-/// It competes with only one transaction from each other node.
-const MAX_DOUBLINGS: u32 = 2;
-/// After this long, the turn passes to the next waiter.
-const MAX_TURN_DURATION: Duration = Duration::from_millis(500);
+use troupe_types::txn::{LockInfo, TxnError, eval};
+use troupe_types::version::Feature;
+use troupe_types::{Code, Moment, Timestamp};
 
 /// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
@@ -45,7 +42,11 @@ struct Attempt<'a> {
     rejection: Option<&'a SessionError>,
     number: u32,
     caller: &'a Weak<()>,
-    turn: &'a HeldTurn,
+    /// See [`Transaction::ticket`] and [`Transaction::poll_time`].
+    ticket: Option<Timestamp>,
+    poll_time: Option<Duration>,
+    /// Set by the attempt. It becomes the request's ticket.
+    start_ts: Cell<Timestamp>,
 }
 
 /// The result of an attempt before its commit.
@@ -102,83 +103,109 @@ impl Coordinator {
         options: &CallOptions,
         sender: oneshot::Sender<Result<OneShotOutcome, ServiceError>>,
     ) {
+        let mut place = None;
+        let outcome = self.retry(&request, commits, &caller, &mut place, options).await;
+        if let Some(place) = &place {
+            self.clean_up(leave(place));
+        }
+        let rejected = |error| ServiceError::from_session(error, &Causes::default());
+        // The caller may be gone.
+        let _ = sender.send(outcome.and_then(|outcome| outcome.map_err(rejected)));
+    }
+
+    /// Runs attempts until one is final. The caller must end the claims of the `place` that this leaves.
+    async fn retry(
+        self: &Arc<Self>,
+        request: &OneShot,
+        commits: Commits,
+        caller: &Weak<()>,
+        place: &mut Option<Place>,
+        options: &CallOptions,
+    ) -> Result<Outcome, ServiceError> {
         let began = self.client.now();
-        let (mut conflict, mut rejection) = (None, None);
-        let turn = HeldTurn::default();
-        for number in 1_u32.. {
+        let takes_turns =
+            place::takes_turns(&request.settings) && self.client.directory.allows(Feature::Turns);
+        if takes_turns {
+            *place = self.line_up(request, options).await?;
+        }
+        let (mut number, mut conflict, mut rejection) = (0, None, None);
+        loop {
+            if let Some(place) = place {
+                let turn = Box::pin(self.take_turn(place, (request, caller), options)).await;
+                turn.map_err(|error| conflict.take().unwrap_or(error))?;
+            }
+            number += 1;
             let attempt = Attempt {
-                request: &request,
+                request,
                 commits,
                 rejection: rejection.as_ref(),
                 number,
-                caller: &caller,
-                turn: &turn,
+                caller,
+                ticket: place.as_ref().map(|place| place.ticket),
+                poll_time: takes_turns.then(|| place::poll_time(request, place.is_some())),
+                start_ts: Cell::default(),
             };
-            let Finished { outcome, cleanup } =
-                self.with_turn_limit(&turn, pin!(self.run_attempt(attempt, options))).await;
-            match or_conflict(outcome, conflict.take()) {
+            let attempted = self.client.now();
+            let Finished { outcome, cleanup } = self.run_attempt(&attempt, options).await;
+            let error = match or_conflict(outcome, conflict.take()) {
+                Ok(outcome) => {
+                    self.clean_up(cleanup);
+                    return Ok(outcome);
+                }
+                Err(error) => error,
+            };
+            let in_line = self.record_loss(place, &attempt, &error, attempted);
+            if request.idempotency.is_some() && is_permanent(error.code) {
                 // Record the rejection before returning it. If time runs out first, the client gets
                 // the error from the attempt to record it.
-                Err(error) if request.idempotency.is_some() && is_permanent(error.code) => {
-                    rejection = Some(SessionError {
-                        code: error.code,
-                        detail: error.detail,
-                        txn: error.txn,
-                    });
-                }
-                Err(error)
-                    if self.may_retry(&error, &request, began)
-                        && self.client.now() < options.deadline
-                        && caller.strong_count() > 0 =>
-                {
-                    conflict = Some(error);
-                }
-                ended => {
-                    let rejected = |error| ServiceError::from_session(error, &Causes::default());
-                    self.clean_up(cleanup);
-                    // The caller may be gone.
-                    let _ = sender.send(ended.and_then(|outcome| outcome.map_err(rejected)));
-                    return;
-                }
+                let ServiceError { code, detail, txn, .. } = error;
+                rejection = Some(SessionError { code, detail, txn });
+            } else if in_line.unwrap_or_else(|| self.may_retry(&error, request, began))
+                && self.client.now() < options.deadline
+                && caller.strong_count() > 0
+            {
+                conflict = Some(error);
+            } else {
+                self.clean_up(cleanup);
+                return Err(error);
             }
             // This attempt's locks would block the next. Any left at the deadline are released in the
             // background, which is safe because the next attempt has a different `start_ts`.
-            if let Err(error) =
-                self.with_turn_limit(&turn, Box::pin(self.try_clean_up(&cleanup, options))).await
-            {
+            if let Err(error) = Box::pin(self.try_clean_up(&cleanup, options)).await {
                 tracing::debug!(%error, "failed to release an attempt's locks; retrying in the background");
                 self.clean_up(cleanup);
             }
-            // A request that does not wait for locks does not wait for a turn either.
-            let waits = request.settings.lock_wait_ms != Some(0);
-            let key = conflict.as_ref().and_then(conflict_key).filter(|_| waits);
-            self.wait_for_turn(key, number, &turn, options).await;
-            if conflict.is_some() && caller.strong_count() == 0 {
-                return;
+            if in_line.is_none() {
+                // Another copy of the request may need the turn in order to finish.
+                if let Some(place) = place.take() {
+                    self.clean_up(leave(&place));
+                }
+                self.client.back_off(lock_backoff(number), options.deadline).await;
+            }
+            if let Some(error) = conflict.take_if(|_| caller.strong_count() == 0) {
+                return Err(error);
             }
         }
     }
 
-    /// Waits before the next attempt: for a turn on the conflicting key, or briefly for other nodes.
-    async fn wait_for_turn(
+    /// Puts the request in line if `attempt` has lost to another transaction. If so, returns whether it
+    /// may wait any longer.
+    fn record_loss(
         &self,
-        key: Option<&Key>,
-        attempt: u32,
-        turn: &HeldTurn,
-        options: &CallOptions,
-    ) {
-        let (Some(key), Ok(_waiting)) = (key, options.wait_for_lock()) else {
-            return self.client.back_off(lock_backoff(attempt), options.deadline).await;
+        place: &mut Option<Place>,
+        attempt: &Attempt<'_>,
+        error: &ServiceError,
+        attempted: Moment,
+    ) -> Option<bool> {
+        let (key, poll_time, now) = (lost_on(error)?, attempt.poll_time?, self.client.now());
+        self.busy_keys.lock().insert(key, now);
+        let new = || Place::new(attempt.start_ts.get(), BTreeSet::new(), Duration::ZERO);
+        let (place, took) = (place.get_or_insert_with(new), now.since(attempted));
+        place.record_loss(attempt.request, key, took);
+        let has_patience = |lock: &LockInfo| {
+            !place.record_wait(attempt.request, lock.start_ts, took.min(poll_time)).is_zero()
         };
-        if turn.is_at(key) {
-            let delay = lock_backoff(attempt.min(MAX_DOUBLINGS));
-            return self.client.back_off(delay, options.deadline).await;
-        }
-        turn.release();
-        let queued = self.retry_queues.wait(key.clone());
-        if let Some(granted) = self.client.env.within(options.deadline, queued).await {
-            turn.set(granted, self.client.now());
-        }
+        Some(error.lock().is_none_or(has_patience))
     }
 
     /// Returns whether `error` is a conflict that a new snapshot may avoid, or a pending outcome.
@@ -198,22 +225,6 @@ impl Coordinator {
         }
     }
 
-    /// Runs `work`, releasing the turn if it is held for too long. Pinning `work` here would store it twice.
-    async fn with_turn_limit<T>(
-        &self,
-        turn: &HeldTurn,
-        mut work: impl Future<Output = T> + Unpin,
-    ) -> T {
-        if let Some(since) = turn.since() {
-            let left = MAX_TURN_DURATION.saturating_sub(self.client.now().since(since));
-            if let Some(done) = self.client.env.timeout(left, &mut work).await {
-                return done;
-            }
-            turn.release();
-        }
-        work.await
-    }
-
     /// Starts a transaction with a new snapshot.
     async fn new_transaction(
         &self,
@@ -223,14 +234,16 @@ impl Coordinator {
         let began = self.client.now();
         let start_ts = self.oracle.timestamp(options).await?;
         let mut txn = Transaction::new(attempt.request.settings, start_ts, began);
-        (txn.caller, txn.turn) = (Some(attempt.caller.clone()), attempt.turn.clone());
+        attempt.start_ts.set(start_ts);
+        txn.caller = Some(attempt.caller.clone());
+        (txn.ticket, txn.poll_time) = (attempt.ticket, attempt.poll_time);
         txn.request_bytes = attempt.request.approximate_bytes();
         Ok(txn)
     }
 
     async fn run_attempt(
         self: &Arc<Self>,
-        attempt: Attempt<'_>,
+        attempt: &Attempt<'_>,
         options: &CallOptions,
     ) -> Finished<Outcome> {
         let request = attempt.request;
@@ -242,9 +255,10 @@ impl Coordinator {
             repeated: by.is_none(),
             committed_by: by.unwrap_or_default(),
         };
-        let mut uses_formulas = self.should_use_formulas(request, attempt.number);
+        let may_be_contended = attempt.number > 1 && attempt.ticket.is_none();
+        let mut uses_formulas = self.should_use_formulas(request, may_be_contended);
         let mut txn = loop {
-            let txn = match self.new_transaction(&attempt, options).await {
+            let txn = match self.new_transaction(attempt, options).await {
                 Ok(txn) => txn,
                 Err(error) => return Finished { outcome: Err(error), cleanup: Cleanup::Nothing },
             };
@@ -262,7 +276,7 @@ impl Coordinator {
                 Tried::RolledBack => uses_formulas = false,
             }
         };
-        match self.run_request(&mut txn, &attempt, options).await {
+        match self.run_request(&mut txn, attempt, options).await {
             Err(error) => Finished { outcome: Err(error), cleanup: Cleanup::all_locks(&txn) },
             Ok(Execution::Replayed(stored, commit_ts)) => {
                 let outcome = Ok(stored.map(|done| response(done, commit_ts, None)));
@@ -303,7 +317,7 @@ impl Coordinator {
             txn.take_bytes = RECORD_TAKE_BYTES;
             // A take locks the primary, so the record must be locked before it is read.
             if txn.is_pessimistic() || request.takes_rows() {
-                let locked = self.lock(txn, vec![key], 0, options).await;
+                let locked = self.lock(txn, vec![key], Some(0), options).await;
                 locked.map_err(|error| match error.code {
                     Code::LockWaitTimeout => still_running(error),
                     _ => error,
@@ -384,14 +398,6 @@ fn reclassify_record_conflict(
         }
         _ => error,
     })
-}
-
-/// Returns the key of a write conflict.
-fn conflict_key(conflict: &ServiceError) -> Option<&Key> {
-    match conflict.txn.as_deref() {
-        Some(TxnError::WriteConflict { key, .. }) => Some(key),
-        _ => None,
-    }
 }
 
 /// If the deadline interrupted a retry, returns the conflict that caused the retry. The interrupted

@@ -7,7 +7,6 @@ use super::transaction::Transaction;
 use crate::routing::{Causes, CommandOutcome};
 use crate::transactions::resolver::{lock_backoff, or_locked};
 use crate::{CallOptions, ServiceError};
-use std::time::Duration;
 use troupe_types::key::is_lease_binding;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, PessimisticLock, TxnCommand, TxnError, TxnReply};
@@ -27,7 +26,7 @@ impl Coordinator {
         &self,
         txn: &mut Transaction,
         mut keys: Vec<Key>,
-        wait_ms: u64,
+        wait_ms: Option<u64>,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
         keys.sort();
@@ -50,9 +49,8 @@ impl Coordinator {
         // Lock the primary first, because the other locks point to it.
         keys.sort_by_key(|key| *key != primary);
         let for_update_ts = txn.for_update_ts;
-        let until = self.client.now().after(Duration::from_millis(wait_ms));
         let (mut budget, mut causes) =
-            (LockWaitBudget::new(until, for_update_ts), Causes::default());
+            (LockWaitBudget::new(wait_ms, self.client.now(), for_update_ts), Causes::default());
         let mut groups =
             self.client.group_keys(&keys, (0..keys.len()).collect(), options, &mut causes).await?;
         groups.make_contiguous().sort_by_key(|group| group[0]);
@@ -116,7 +114,6 @@ impl Coordinator {
         causes: &mut Causes,
     ) -> Result<bool, ServiceError> {
         let (mut waits, mut blocking_lock, mut waiting) = (0, None, None);
-        txn.release_turn();
         loop {
             self.keep_alive(txn, options).await?;
             let now = self.client.now();

@@ -16,10 +16,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use troupe_types::pd::indexes::{is_claim, is_entry};
 use troupe_types::txn::{
-    CheckTxnStatus, LockInfo, LockKind, Mutation, Prewrite, TxnCommand, TxnError, TxnReply,
-    TxnStatus,
+    CheckTxnStatus, ClientHints, LockInfo, LockKind, Mutation, Prewrite, TxnCommand, TxnError,
+    TxnReply, TxnStatus,
 };
-use troupe_types::{Code, Key, Moment, Timestamp};
+use troupe_types::{Code, Key, Moment, Timestamp, to_millis};
 
 /// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
 const MAX_UNSYNCED_REJECTIONS: u32 = 6;
@@ -287,10 +287,12 @@ impl Coordinator {
         };
         let began = self.client.now();
         let (mut waits, mut blocking_lock) = (0, None);
+        let hints = &shared.txn.ticket.map(ClientHints::with_ticket).unwrap_or_default();
         loop {
             let command = self.prewrite_command(shared, &batch.mutations, protocol);
             let anchor = batch.mutations[0].key.clone();
-            let result = self.client.send_command(&anchor, command, options, &mut causes).await;
+            let result =
+                self.client.send_hinted(&anchor, command, hints, options, &mut causes).await;
             batch.doubts.may_be_in_flight |= causes.may_have_arrived();
             let blocked = match result {
                 Ok(CommandOutcome::Answer(Ok(TxnReply::Prewritten {
@@ -345,6 +347,13 @@ impl Coordinator {
                 }
             };
             batch.doubts.may_succeed_late = true;
+            let waited = self.client.now().since(began);
+            if let Some(lock) = blocked.first()
+                && shared.txn.should_line_up(blocking_lock.as_ref(), lock, waited)
+            {
+                let error = TxnError::Locked(Box::new(lock.clone()));
+                return (batch, BatchOutcome::Failed(error.into()));
+            }
             blocking_lock = blocked.first().cloned();
             if let Err(error) =
                 self.wait_for_locks(shared, &blocked, began, waits, is_alone, options).await
@@ -376,8 +385,9 @@ impl Coordinator {
         // of a claim may be, because writers of different documents can want the same claims.
         let may_deadlock = (!is_alone || !txn.may_be_locked.is_empty())
             && (!is_entry(&alive.key) || is_claim(&alive.key));
+        let wanted_ms = txn.poll_time.map_or(txn.lock_wait_ms(), to_millis);
         let wait_limit_ms =
-            plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), may_deadlock);
+            plan::wait_limit_ms(txn.start_ts, alive.start_ts, wanted_ms, may_deadlock);
         let now = self.client.now();
         let is_late =
             now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= options.deadline;
@@ -388,7 +398,6 @@ impl Coordinator {
             let error = TxnError::Locked(Box::new(alive.clone()));
             return Err(ServiceError::from(error));
         }
-        txn.release_turn();
         self.client.back_off(lock_backoff(waits), options.deadline).await;
         Ok(())
     }

@@ -36,11 +36,11 @@ impl Coordinator {
         if pessimistic {
             let mut wanted = keys_to_lock(ops);
             wanted.extend(conditions.iter().map(|compare| compare.key.clone()));
-            let wait_ms = txn.lock_wait_ms();
+            let wait_ms = txn.settings.lock_wait_ms;
             self.lock(txn, wanted, wait_ms, options).await?;
             for op in ops {
                 if let TxnOp::Lock { keys, wait_ms: Some(wait_ms) } = op {
-                    self.lock(txn, keys.clone(), *wait_ms, options).await?;
+                    self.lock(txn, keys.clone(), Some(*wait_ms), options).await?;
                 }
             }
         }

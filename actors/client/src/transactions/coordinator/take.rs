@@ -88,7 +88,7 @@ impl Coordinator {
     ) -> Result<TxnOpResult, ServiceError> {
         let options = &options.at_leaders();
         if let Some(primary) = txn.primary.clone() {
-            self.lock(txn, vec![primary], txn.lock_wait_ms(), options).await?;
+            self.lock(txn, vec![primary], txn.settings.lock_wait_ms, options).await?;
         }
         let budget = SCAN_BYTES.min(self.client.read_bytes).min(txn.take_bytes);
         let mut taken = Taken { limit, budget, ..Taken::default() };

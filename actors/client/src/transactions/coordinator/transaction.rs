@@ -2,14 +2,14 @@
 use super::core::buffer::WriteBuffer;
 use super::core::key_set::KeySet;
 use super::core::read_set::{ReadSet, SnapshotReads};
-use super::retry_queue::HeldTurn;
 use crate::memory::MemoryShare;
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
-use troupe_types::txn::TxnRow;
+use std::time::Duration;
 use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, TxnIsolation, TxnMode, TxnSettings};
+use troupe_types::txn::{LockInfo, TxnRow};
 use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
@@ -37,8 +37,10 @@ pub(crate) struct Transaction {
     pub(crate) request_bytes: usize,
     /// For a one-shot transaction, tracks whether the client is still waiting.
     pub(crate) caller: Option<Weak<()>>,
-    /// The turn on a contended key, if any. Released before waiting for a lock.
-    pub(crate) turn: HeldTurn,
+    /// The ticket whose turn this attempt uses.
+    pub(crate) ticket: Option<Timestamp>,
+    /// Set if the request can get in line for a locked key: how long its prewrite polls the lock first.
+    pub(crate) poll_time: Option<Duration>,
     /// Reads to validate at the commit: all reads of a serializable transaction; otherwise only conditions on
     /// values with a time to live.
     pub(crate) reads: ReadSet,
@@ -81,7 +83,8 @@ impl Transaction {
             share: None,
             request_bytes: 0,
             caller: None,
-            turn: HeldTurn::default(),
+            ticket: None,
+            poll_time: None,
             reads: ReadSet::default(),
             has_expiring_condition: false,
             bytes_read: 0,
@@ -111,9 +114,19 @@ impl Transaction {
         self.caller.as_ref().is_some_and(|caller| caller.strong_count() == 0)
     }
 
-    /// Releases the turn on a contended key to the next waiter.
-    pub(super) fn release_turn(&self) {
-        self.turn.release();
+    /// Returns whether a prewrite that met the lock `before` should get in line without examining `lock`.
+    /// By the time a distant node has done that, a busy key has its next lock.
+    pub(super) fn should_line_up(
+        &self,
+        before: Option<&LockInfo>,
+        lock: &LockInfo,
+        waited: Duration,
+    ) -> bool {
+        let Some(poll_time) = self.poll_time else { return false };
+        let has_changed_hands =
+            before.is_some_and(|it| it.key == lock.key && it.start_ts != lock.start_ts);
+        let may_wait_longer = to_millis(poll_time) < self.lock_wait_ms();
+        has_changed_hands || (self.ticket.is_none() && may_wait_longer && waited >= poll_time)
     }
 
     /// Returns the lock wait timeout.

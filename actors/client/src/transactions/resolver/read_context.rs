@@ -25,6 +25,8 @@ pub(crate) struct ReadContext {
     pub(super) live: Option<Arc<Mutex<BTreeMap<Timestamp, TxnOutcome>>>>,
     /// Set if the client resolves locks itself. It has found that these transactions have committed.
     known_to_client: Option<Vec<Timestamp>>,
+    /// The read wants the latest value, and has a timestamp only to get past later locks.
+    is_latest: bool,
 }
 
 impl ReadContext {
@@ -38,12 +40,28 @@ impl ReadContext {
             max_waits: u32::MAX,
             live: None,
             known_to_client: None,
+            is_latest: false,
         }
     }
 
     /// Returns the read timestamp.
     pub(crate) fn ts(&self) -> Timestamp {
         self.view.ts
+    }
+
+    /// Passes uncommitted transactions as a read at [`Timestamp::MAX`] does, without delaying their commits.
+    pub(crate) fn of_latest(self) -> Self {
+        Self { is_latest: true, ..self }
+    }
+
+    /// Returns the timestamp above which a transaction must commit for the read to pass its lock.
+    pub(super) fn pushes_to(&self) -> Timestamp {
+        if self.is_latest { Timestamp::MAX } else { self.ts() }
+    }
+
+    /// Returns whether the read has passed a transaction that may still commit below its timestamp.
+    pub(crate) fn may_miss_commit(&self) -> bool {
+        self.is_latest && !self.view.bypass.is_empty()
     }
 
     /// Returns how often the read has waited for a lock.

@@ -83,7 +83,7 @@ impl LockResolver {
         if let Some(outcome) = known.filter(is_enough) {
             return Ok(outcome);
         }
-        let outcome = self.lock_outcome(lock, context.ts(), options).await?;
+        let outcome = self.lock_outcome(lock, context.pushes_to(), options).await?;
         if let Some(live) = &context.live
             && is_enough(&outcome)
         {
@@ -333,6 +333,7 @@ fn expect_done(reply: TxnReply) -> Result<(), ServiceError> {
         | TxnReply::Ingested { .. }
         | TxnReply::Evaluated { .. }
         | TxnReply::Declined(_)
+        | TxnReply::Turn { .. }
         | TxnReply::Status(_)
         | TxnReply::Secondaries { .. }) => Err(ServiceError::unexpected(&other)),
     }

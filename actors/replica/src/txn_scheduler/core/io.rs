@@ -74,6 +74,8 @@ pub struct Effects {
     pub locked: Vec<LockInfo>,
     /// Locks that the transaction gave up.
     pub given_up: LockRelease,
+    /// The ticket whose turn a successful prewrite has used.
+    pub used_turn: Option<Timestamp>,
 }
 
 /// Pessimistic locks that a transaction no longer needs, whether held or awaited.
@@ -130,6 +132,8 @@ pub enum Output<W> {
     Answer(W, RegionResult),
     /// Report this to the detector, which returns [`Input::Deadlock`] if it finds one.
     Report(WaitChange),
+    /// Record this wait for a claim. The detector is not told, because such a wait ends by itself.
+    Parked(WaitChange),
     /// Raise `max_ts` to a fresh timestamp from PD. Completes with [`Input::TimestampAnswered`].
     AskTimestamp,
     /// Deliver [`Input::LeadLost`] for each of these Regions that this Store no longer leads.

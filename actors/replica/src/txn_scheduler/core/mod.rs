@@ -14,12 +14,14 @@
 //! | `io.rs` | [`Input`] and [`Output`] |
 //! | `latches.rs`, `spans.rs` | ordering of commands that share keys or ranges |
 //! | `waits.rs`, `waiting.rs` | lock-wait queues; wake-ups, timeouts, deadlocks |
+//! | `claims.rs`, `turns.rs` | turns on busy keys, oldest first |
 //! | `memory_locks.rs` | pessimistic locks that are not replicated |
 //! | `max_ts.rs` | the tenures in which a commit timestamp may be chosen |
 //! | `riders.rs` | background commits that wait to share a Raft entry |
 //! | `tenures.rs` | what elections, splits and merges change |
 //!
 //! `W` is an opaque handle to the caller. It is passed to the executor along with the command.
+mod claims;
 mod io;
 pub mod latches;
 pub mod max_ts;
@@ -27,11 +29,13 @@ pub mod memory_locks;
 mod riders;
 mod spans;
 mod tenures;
+mod turns;
 pub mod waiting;
 pub mod waits;
 
 pub use io::{CommandId, Effects, Input, LockRelease, MemoryView, Output, Task, Tenure};
 
+use claims::Claims;
 use latches::{Latches, Slots, slots_of, slots_of_command};
 use max_ts::MaxTsSync;
 use memory_locks::MemoryLocks;
@@ -119,6 +123,8 @@ struct Entry<W> {
     woken_on: Option<Key>,
     /// Whether its client asks for the same exclusive locks again after a wait.
     may_return: bool,
+    /// The ticket of the claim that a woken lock request holds until it has run.
+    claim: Option<Timestamp>,
 }
 
 impl<W> Entry<W> {
@@ -142,7 +148,8 @@ pub struct SchedulerCore<W> {
     /// Deadlines of the commands waiting for latches.
     deadlines: BTreeSet<(Moment, CommandId)>,
     waits: WaitQueues<W>,
-    /// Commands that were woken from a lock wait and have not run again yet, by transaction.
+    claims: Claims<W>,
+    /// Commands that were woken from a wait and have not run again yet, by transaction.
     woken: BTreeSet<(Timestamp, CommandId)>,
     resend_at: Option<Moment>,
     memory: MemoryLocks,
@@ -170,6 +177,7 @@ impl<W> SchedulerCore<W> {
             woken: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             waits: WaitQueues::default(),
+            claims: Claims::default(),
             resend_at: None,
             memory: MemoryLocks::new(options.region_lock_bytes, options.store_lock_bytes),
             max_ts: MaxTsSync::default(),
@@ -209,7 +217,7 @@ impl<W> SchedulerCore<W> {
     pub fn next_wake(&self) -> Option<Moment> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let all = [deadline, self.waits.next_end(), self.resend_at, self.max_ts.retry_at()];
-        all.into_iter().flatten().chain(self.riders.next_due()).min()
+        all.into_iter().flatten().chain(self.riders.next_due()).chain(self.claims.next_end()).min()
     }
 
     /// Returns the number of in-flight commands, excluding lock waiters.
@@ -220,7 +228,8 @@ impl<W> SchedulerCore<W> {
     }
 
     pub(super) fn load(&self) -> Load {
-        Load { bytes: self.bytes, waits: self.waits.len(), wait_bytes: self.waits.bytes() }
+        let waits = self.waits.len() + self.claims.parked_count();
+        Load { bytes: self.bytes, waits, wait_bytes: self.waits.bytes() + self.claims.bytes() }
     }
 
     /// Counts `load` against the limits from now on. Admitted commands keep their places.
@@ -240,7 +249,7 @@ impl<W> SchedulerCore<W> {
         &self.waits
     }
 
-    fn on_submit(&mut self, task: Task<W>, out: &mut Vec<Output<W>>) {
+    fn on_submit(&mut self, mut task: Task<W>, out: &mut Vec<Output<W>>) {
         if let TxnCommand::PersistLocks { term } = *task.command {
             self.memory.close(task.target.region, term);
         }
@@ -256,6 +265,7 @@ impl<W> SchedulerCore<W> {
             out.push(Output::Answer(task.waiter, Err(busy)));
             return;
         }
+        self.claim_turn(&mut task, false, out);
         self.last_id += 1;
         self.enqueue(self.last_id, task, None);
     }
@@ -291,6 +301,7 @@ impl<W> SchedulerCore<W> {
             stage: Stage::Queued(task),
             woken_on,
             may_return,
+            claim: None,
         };
         self.entries.insert(id, entry);
     }
@@ -317,16 +328,22 @@ impl<W> SchedulerCore<W> {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             let has_its_turn = entry.woken_on.is_some();
             match std::mem::replace(&mut entry.stage, Stage::Running) {
-                Stage::Queued(task) => {
+                Stage::Queued(mut task) => {
                     assert!(entry.behind == 0, "a command cannot run without holding its latches");
                     self.dequeue(id, &task);
+                    self.claim_turn(&mut task, true, out);
+                    let ahead = self.claim_ahead(&task);
+                    // Only the first in line for a turn waits in the lock's queue.
+                    let skips_queue = has_its_turn || (ahead.is_some() && task.asks_for_turn());
                     let in_the_way =
-                        if has_its_turn { None } else { self.known_blocking_lock(&task) };
+                        if skips_queue { None } else { self.known_blocking_lock(&task) };
                     if task.deadline <= self.now {
                         out.push(Output::Answer(task.waiter, Err(RegionError::DeadlineExceeded)));
                         self.on_no_effect(id, out);
                     } else if let Some(held_by) = in_the_way {
                         self.on_blocked(id, task, held_by, out);
+                    } else if let Some(ahead) = ahead {
+                        self.park(id, task, ahead, out);
                     } else {
                         let memory = self.memory_view(&task);
                         self.pick_up_riders(&task);
@@ -368,6 +385,15 @@ impl<W> SchedulerCore<W> {
         entry
     }
 
+    /// Like [`Self::leave`], and also ends the claim of a woken lock request.
+    fn finish(&mut self, id: CommandId, out: &mut Vec<Output<W>>) -> Entry<W> {
+        let entry = self.leave(id);
+        if let Some(ticket) = entry.claim {
+            self.end_claim((entry.region, ticket), out);
+        }
+        entry
+    }
+
     fn on_done(&mut self, id: CommandId, effects: Effects, out: &mut Vec<Output<W>>) {
         let Effects {
             region,
@@ -378,14 +404,18 @@ impl<W> SchedulerCore<W> {
             released,
             locked,
             given_up,
+            used_turn,
         } = effects;
         // The range may have changed while the command was running.
         let led = self.led.get(&region);
         remembered.retain(|(key, _)| led.is_some_and(|led| led.has_held(key, tenure)));
         self.memory.remember(region, tenure.term, remembered);
         self.memory.forget(region, tenure.term, &forgotten);
-        let entry = self.leave(id);
+        let entry = self.finish(id, out);
         self.end_requests(start_ts, &given_up, out);
+        if let Some(ticket) = used_turn.or((!given_up.keys.is_empty()).then_some(start_ts)) {
+            self.end_claim((region, ticket), out);
+        }
         if self.waits.is_empty() {
             return;
         }
@@ -405,7 +435,7 @@ impl<W> SchedulerCore<W> {
 
     /// Finishes a command that changed nothing. If it was woken for a lock, wakes the next waiter.
     fn on_no_effect(&mut self, id: CommandId, out: &mut Vec<Output<W>>) {
-        let entry = self.leave(id);
+        let entry = self.finish(id, out);
         if let Some(key) = entry.woken_on {
             self.pass_turn(&key, entry.may_return, out);
         }
@@ -419,12 +449,13 @@ impl<W> SchedulerCore<W> {
         }
         self.start_due_riders();
         self.end_overdue_waits(out);
+        self.end_overdue_turns(out);
         self.resend_waits(out);
     }
 
     /// Removes a command that is waiting for latches, and replies to it.
     fn answer_queued(&mut self, id: CommandId, answer: RegionResult, out: &mut Vec<Output<W>>) {
-        let entry = self.leave(id);
+        let entry = self.finish(id, out);
         let Stage::Queued(task) = entry.stage else { unreachable!("the command has not started") };
         self.dequeue(id, &task);
         out.push(Output::Answer(task.waiter, answer));

@@ -72,7 +72,9 @@ impl<W> SchedulerCore<W> {
             && is_within(self.riders.last_out_of_order, CONCURRENCY_WINDOW)
             && stop.keys + keys.len() <= MAX_KEYS
             && task.deadline > now.after(2 * wait)
-            && keys.iter().all(|key| self.waits.oldest(key).is_none());
+            && keys
+                .iter()
+                .all(|key| self.waits.oldest(key).is_none() && !self.claims.is_claimed(key));
         if should_wait {
             stop.waiting.push(id);
             stop.keys += keys.len();

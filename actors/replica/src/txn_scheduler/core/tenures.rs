@@ -32,6 +32,7 @@ impl<W> SchedulerCore<W> {
             return;
         }
         self.close_stop(id);
+        self.end_claims_in(id, out);
         self.max_ts.on_led(id, tenure);
         self.memory.enter_term(id, term);
         if !planted!(MemoryLocksKept) {
@@ -70,6 +71,7 @@ impl<W> SchedulerCore<W> {
     ) {
         self.led.remove(&region);
         self.close_stop(region);
+        self.end_claims_in(region, out);
         self.max_ts.forget(region);
         self.memory.drop_region(region);
         // A proposal stays undecided while its Region has no quorum. Its data is in the Raft log by

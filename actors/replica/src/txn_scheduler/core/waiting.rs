@@ -66,21 +66,20 @@ impl<W> SchedulerCore<W> {
         out: &mut Vec<Output<W>>,
     ) {
         let entry = self.leave(id);
-        if let Some(key) = entry.woken_on.filter(|key| *key != held_by.lock.key) {
+        let other_key = entry.woken_on.filter(|key| *key != held_by.lock.key);
+        let keeps_claim = other_key.is_some() && self.keeps_claim(&task);
+        if let Some(ticket) = entry.claim.filter(|_| !keeps_claim) {
+            self.end_claim((entry.region, ticket), out);
+        }
+        if let Some(key) = other_key {
             self.wake_oldest(&key, out);
         }
         if let Some(error) = self.outdated_route(&task) {
             out.push(Output::Answer(task.waiter, Err(error)));
             return;
         }
-        let wait = task.command.lock_wait().unwrap_or_default();
-        let until = task.wait_until.unwrap_or_else(|| self.now.after(wait).min(task.deadline));
-        task.wait_until = Some(until);
-        let used = self.waits.bytes() + self.elsewhere.wait_bytes;
-        let room = self.options.wait_bytes.saturating_sub(used);
-        let is_full = self.waits.len() + self.elsewhere.waits >= self.options.waits
-            || entry.bytes > room / WAIT_CAPACITY_DIVISOR;
-        if until <= self.now || is_full {
+        let until = task.start_waiting(self.now);
+        if until <= self.now || !self.has_room_to_wait(entry.bytes) {
             out.push(Output::Answer(task.waiter, locked(held_by.lock)));
             return;
         }
@@ -95,6 +94,17 @@ impl<W> SchedulerCore<W> {
         self.waits.add(id, waiting, held_by);
         out.push(Output::Report(WaitChange::Waiting(edge)));
         self.resend_at.get_or_insert(self.now.after(self.options.resend_interval));
+    }
+
+    /// Returns whether one more command, of this size, may wait.
+    pub(super) fn has_room_to_wait(&self, bytes: usize) -> bool {
+        self.load().waits + self.elsewhere.waits < self.options.waits
+            && self.fits_among_waiters(bytes)
+    }
+
+    pub(super) fn fits_among_waiters(&self, bytes: usize) -> bool {
+        let used = self.load().wait_bytes + self.elsewhere.wait_bytes;
+        bytes <= self.options.wait_bytes.saturating_sub(used) / WAIT_CAPACITY_DIVISOR
     }
 
     /// Retries the first waiter for `key`.
@@ -118,7 +128,9 @@ impl<W> SchedulerCore<W> {
     fn try_again(&mut self, id: CommandId, out: &mut Vec<Output<W>>) {
         let Some(waiting) = self.waits.remove(id) else { return };
         out.push(wait_ended(&waiting));
+        let claim = self.claim_woken(&waiting.task, out);
         self.enqueue(id, waiting.task, Some(waiting.key));
+        self.entries.entry(id).and_modify(|entry| entry.claim = claim);
     }
 
     /// Makes everything in the key's queue wait for the newly acquired `lock`. Only one of these waits
@@ -171,11 +183,18 @@ impl<W> SchedulerCore<W> {
                     self.end_wait(id, rolled_back(key), out);
                 }
             }
+            let parked = self.claims.parked_of(start_ts, key).filter(|(_, task)| is_void(task));
+            for id in parked.map(|(id, _)| id).collect::<Vec<_>>() {
+                let task = self.unpark(id, out);
+                out.extend(task.map(|task| Output::Answer(task.waiter, rolled_back(key))));
+            }
         }
         let void_key = |&(_, id): &(Timestamp, CommandId)| {
             let entry = self.entries.get(&id)?;
             let Stage::Queued(task) = &entry.stage else { return None };
-            let key = entry.woken_on.as_ref().filter(|key| is_void(task) && keys.contains(key))?;
+            let was_parked_on = || task.command.keys().into_iter().find(|key| keys.contains(key));
+            let key = entry.woken_on.as_ref().or_else(was_parked_on);
+            let key = key.filter(|key| is_void(task) && keys.contains(key))?;
             Some((id, key.clone()))
         };
         let woken = self.woken.range((start_ts, 0)..=(start_ts, CommandId::MAX));

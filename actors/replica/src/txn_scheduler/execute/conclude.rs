@@ -22,7 +22,7 @@ impl Executor {
     pub(super) fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
         let Job { id, task, flight, .. } = job;
         let Attempt { leader, mut executed, publication, built } = attempt;
-        let result = match (executed.result.take(), executed.waits_for.take()) {
+        let mut result = match (executed.result.take(), executed.waits_for.take()) {
             (Some(result), _) => result,
             (None, Some(lock)) if task.command.lock_wait().is_some() => {
                 drop(publication);
@@ -34,6 +34,9 @@ impl Executor {
             }
             (None, None) => unreachable!("a command either finishes or waits"),
         };
+        if let Ok(TxnReply::Turn { waited_for, .. }) = &mut result {
+            *waited_for = task.last_wait.as_ref().map(|wait| wait.key.clone());
+        }
         let effects = effects_of(&task, leader.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         let completion = PendingCompletion {
@@ -154,6 +157,10 @@ fn effects_of(
         released: std::mem::take(&mut executed.released),
         locked: locks_taken(&task.command, result),
         given_up: given_up(&task.command, result),
+        used_turn: match result {
+            Ok(TxnReply::Prewritten { .. } | TxnReply::Evaluated { .. }) => task.hints.ticket(),
+            _ => None,
+        },
     })
 }
 

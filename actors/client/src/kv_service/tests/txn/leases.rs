@@ -227,33 +227,6 @@ fn an_unavailable_region_does_not_block_deletion_elsewhere() {
     });
 }
 
-/// Regression: the deletion queued for its turn behind clients that kept writing the key. When it
-/// timed out, the whole Region was treated as unavailable.
-#[test]
-fn a_contended_key_does_not_block_deletion_of_others() {
-    troupe_runtime::testing::run(|env| async move {
-        let world = World::new();
-        let service = world.service_in(env);
-        let lease = grant(&service).await;
-        bind(&service, lease, &["a", "b"]).await.unwrap();
-        run_until_idle().await;
-        let _turn_of_another = service.coordinator.retry_queues.wait(k("a")).await;
-        let mut is_changed = false;
-        world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
-            if command.name() == "prewrite" && command.keys().contains(&&k("a")) && !is_changed {
-                is_changed = true;
-                engine.put_alone(&[k("a")], true);
-            }
-            None
-        }));
-        let (mut expirer, changed) = (Expirer::new(&service), Some("meanwhile".to_owned()));
-        while values(&service, &["a"]).await != [changed.clone()] {
-            expirer.pass(&world, 1).await;
-        }
-        assert_eq!(values(&service, &["b"]).await, [None]);
-    });
-}
-
 /// Regression: each write copied all of the transaction's existing bindings.
 #[actix::test]
 async fn a_transaction_may_bind_many_keys() {

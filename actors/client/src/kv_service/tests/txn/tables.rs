@@ -198,20 +198,21 @@ fn repeated_and_undone_reads_use_no_memory() {
 #[test]
 fn a_lock_wait_ends_even_if_each_holder_has_just_committed() {
     let (early, end) = (Moment(1), Moment(9));
-    let mut budget = LockWaitBudget::new(end, Timestamp::ZERO);
+    let mut budget = LockWaitBudget::new(Some(0), end, Timestamp::ZERO);
     let (one, other) = (lock_of(1, 500), LockInfo { key: Key::from("q"), ..lock_of(1, 500) });
     assert!(!budget.record_lock(&one, true, early) && !budget.record_lock(&one, false, early));
     // Both keys may have been left locked by dead transactions.
     assert!(!budget.record_lock(&one, false, end) && !budget.record_lock(&other, false, end));
     assert!(budget.record_lock(&lock_of(2, 500), false, end));
-    assert!(LockWaitBudget::new(end, Timestamp::ZERO).record_lock(&one, true, end));
+    assert!(LockWaitBudget::new(Some(0), end, Timestamp::ZERO).record_lock(&one, true, end));
 }
 
 /// Regression: hundreds of waiters for a contended key each resent their request every second.
 #[test]
 fn a_waiter_in_a_moving_queue_polls_less_often() {
-    let mut budget = LockWaitBudget::new(Moment::NEVER, Timestamp(5));
-    let held_since = |ts| LockInfo { for_update_ts: Timestamp(ts), ..lock_of(1, 500) };
+    let mut budget = LockWaitBudget::new(Some(60_000), Moment(0), Timestamp(5));
+    let held_since =
+        |ts| LockInfo { start_ts: Timestamp(1), for_update_ts: Timestamp(ts), ..lock_of(1, 500) };
     let mut wait_after = |ts| {
         budget.record_lock(&held_since(ts), true, Moment(1));
         budget.max_request_wait()

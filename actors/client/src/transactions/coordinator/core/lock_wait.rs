@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::txn::LockInfo;
+use troupe_types::txn::session::DEFAULT_LOCK_WAIT_MS;
 use troupe_types::{Key, Moment, Timestamp};
 
 /// Maximum wait of one lock request. Between requests, the transaction checks for dead holders and
@@ -16,16 +17,20 @@ pub struct LockWaitBudget {
     pub until: Moment,
     /// Keys found locked after `until`. Each gets one more attempt.
     late: BTreeSet<Key>,
-    /// Newest `for_update_ts` of the locks seen. A newer one shows that the lock has changed hands.
+    /// Newest timestamp of the locks seen. A newer one shows that the lock has changed hands.
     newest: Timestamp,
     queue_moves: bool,
+    /// The client has set no limit. It then waits for as long as the queue moves.
+    is_default: bool,
 }
 
 impl LockWaitBudget {
-    /// Starts a wait that ends at `until`. Locks acquired after `now` show that the queue is moving.
+    /// Starts a wait of `wait_ms`. Locks acquired after `ts` show that the queue is moving.
     #[must_use]
-    pub const fn new(until: Moment, now: Timestamp) -> Self {
-        Self { until, late: BTreeSet::new(), newest: now, queue_moves: false }
+    pub fn new(wait_ms: Option<u64>, now: Moment, ts: Timestamp) -> Self {
+        let until = now.after(Duration::from_millis(wait_ms.unwrap_or(DEFAULT_LOCK_WAIT_MS)));
+        let is_default = wait_ms.is_none();
+        Self { until, late: BTreeSet::new(), newest: ts, queue_moves: false, is_default }
     }
 
     /// Returns how long the next lock request may wait.
@@ -38,8 +43,12 @@ impl LockWaitBudget {
     /// finished, the key may be free, so it is retried even after the deadline. Each key gets only
     /// one such retry, because a contended key is always locked again by then.
     pub fn record_lock(&mut self, lock: &LockInfo, is_alive: bool, now: Moment) -> bool {
-        self.queue_moves = lock.for_update_ts > self.newest;
-        self.newest = self.newest.max(lock.for_update_ts);
+        let acquired = lock.for_update_ts.max(lock.start_ts);
+        self.queue_moves = acquired > self.newest;
+        self.newest = self.newest.max(acquired);
+        if self.queue_moves && self.is_default {
+            self.until = now.after(Duration::from_millis(DEFAULT_LOCK_WAIT_MS));
+        }
         now >= self.until && (is_alive || !self.late.insert(lock.key.clone()))
     }
 }

@@ -8,6 +8,7 @@
 //! | [`formulas`] | which requests the leaders can evaluate |
 //! | [`key_set`] | the keys that may be locked |
 //! | [`lock_wait`] | how long a transaction waits for locks |
+//! | [`place`] | a request's place in line for busy keys |
 //! | [`plan`] | a commit's mutations, primary and protocol |
 pub mod buffer;
 pub mod claims;
@@ -15,5 +16,6 @@ pub mod entries;
 pub mod formulas;
 pub mod key_set;
 pub mod lock_wait;
+pub mod place;
 pub mod plan;
 pub mod read_set;

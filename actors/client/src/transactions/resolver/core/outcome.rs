@@ -177,6 +177,7 @@ pub fn secondaries_of(reply: &TxnReply) -> Option<(&[LockInfo], Timestamp)> {
         | TxnReply::Ingested { .. }
         | TxnReply::Evaluated { .. }
         | TxnReply::Declined(_)
+        | TxnReply::Turn { .. }
         | TxnReply::Status(_) => None,
     }
 }

@@ -1,0 +1,171 @@
+//! Waits for a one-shot transaction's [turn](troupe_types::txn::turn) on busy keys.
+//!
+//! When optimistic transactions write a key concurrently, the quickest commits and the rest retry. A
+//! distant or unlucky one would lose every time. So a request that has lost gets in line at its keys'
+//! leaders, and takes its next snapshot only when its turn has come. The attempt itself is an ordinary one.
+//!
+//! The request asks in rounds, each of which renews its claims. Those of a dead node thus expire together.
+use super::Coordinator;
+use super::cleanup::Cleanup;
+use super::core::place::{POLL_TIME, Place};
+use crate::routing::{Causes, CommandOutcome};
+use crate::transactions::resolver::lock_backoff;
+use crate::{CallOptions, ServiceError};
+use futures::future::join_all;
+use std::sync::Weak;
+use std::time::Duration;
+use troupe_types::access::{Level, Need};
+use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, OneShot};
+use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnReply};
+use troupe_types::{Code, Key, Timestamp};
+
+/// How long a leader may take to reply, beyond the wait itself.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How a round ended.
+enum Round {
+    TurnHasCome,
+    /// Older requests are still ahead, or a Region has changed.
+    NotYet,
+    Locked(Box<LockInfo>),
+}
+
+impl Coordinator {
+    /// Returns a place in line for `request` if this node has recently found any of its keys busy.
+    pub(super) async fn line_up(
+        &self,
+        request: &OneShot,
+        options: &CallOptions,
+    ) -> Result<Option<Place>, ServiceError> {
+        let began = self.client.now();
+        let keys = self.busy_keys.lock().of(request, began);
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let ticket = Box::pin(self.oracle.timestamp(options)).await?;
+        Ok(Some(Place::new(ticket, keys, self.client.now().since(began))))
+    }
+
+    /// Returns when the turn has come, or waiting is pointless. An attempt then finds the reason, such as
+    /// a lock that stays or a Region that is down.
+    ///
+    /// # Errors
+    /// `LOCK_WAIT_TIMEOUT` if the caller is gone, or an attempt would hardly end before the deadline.
+    pub(super) async fn take_turn(
+        &self,
+        place: &mut Place,
+        (request, caller): (&OneShot, &Weak<()>),
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let Ok(_waiting) = options.wait_for_lock() else {
+            // Waiters hold too much memory already.
+            self.client.back_off(POLL_TIME, options.deadline).await;
+            return Ok(());
+        };
+        if !place.keys.iter().all(|key| options.caller.allows(Need::Key(Level::Write, key))) {
+            // A user who may only read a key must not hold up its writers for long.
+            place.hold = place.hold.min(Duration::from_millis(DEFAULT_LOCK_WAIT_MS));
+        }
+        let left = options.deadline.since(self.client.now());
+        let until = self.client.now().after(left - place.hold.min(left / 4));
+        // While a lock stays on one key, the others are left to other requests.
+        let mut locked_key = None;
+        for number in 0_u32.. {
+            let began = self.client.now();
+            if began >= until {
+                break;
+            }
+            let wait =
+                place.round_time(number).min(place.patience(request)).min(until.since(began));
+            let keys = match &locked_key {
+                Some(key) => vec![Key::clone(key)],
+                None => place.keys.iter().cloned().collect(),
+            };
+            let round = self.ask_for_turn(place, &keys, wait, options).await;
+            if caller.strong_count() == 0 {
+                break;
+            }
+            let took = self.client.now().since(began);
+            match round {
+                Ok(Round::TurnHasCome) if locked_key.take().is_some() => continue,
+                Ok(Round::TurnHasCome) | Err(_) => return Ok(()),
+                Ok(Round::NotYet) => {}
+                Ok(Round::Locked(lock)) => {
+                    let locks = std::slice::from_ref(&*lock);
+                    match self.resolver.unblock_write(locks, options).await {
+                        Ok(None) => continue,
+                        Ok(Some(_))
+                            if !place.record_wait(request, lock.start_ts, took).is_zero() => {}
+                        Ok(Some(_)) | Err(_) => return Ok(()),
+                    }
+                    if keys.len() > 1 {
+                        // Claims that are left expire by themselves.
+                        let short = self.client.with_timeout(REPLY_TIMEOUT, options);
+                        let _ = self.try_clean_up(&leave(place), &short).await;
+                        locked_key = Some(lock.key);
+                    }
+                }
+            }
+            if took < wait / 2 {
+                // A leader with too many waiters replies at once.
+                self.client.back_off(lock_backoff(number), until).await;
+            }
+        }
+        let detail = "older requests for a busy key took all the time until the deadline";
+        Err(ServiceError::new(Code::LockWaitTimeout, detail))
+    }
+
+    /// Claims `keys` in all their Regions at once.
+    async fn ask_for_turn(
+        &self,
+        place: &Place,
+        keys: &[Key],
+        wait: Duration,
+        options: &CallOptions,
+    ) -> Result<Round, ServiceError> {
+        let options = &self.client.with_timeout(wait + REPLY_TIMEOUT, &options.at_leaders());
+        let all = (0..keys.len()).collect();
+        let groups = self.client.group_keys(keys, all, options, &mut Causes::default()).await?;
+        let ask = async |group: Vec<usize>| {
+            let part = group.iter().map(|i| keys[*i].clone()).collect();
+            let command = TxnCommand::Turn(place.request(part, wait));
+            self.client
+                .send_command(&keys[group[0]], command, options, &mut Causes::default())
+                .await
+        };
+        let mut round = Round::TurnHasCome;
+        for outcome in join_all(groups.into_iter().map(ask)).await {
+            let (of_region, busy_key) = match outcome? {
+                CommandOutcome::Answer(Ok(TxnReply::Turn { has_come, waited_for })) => {
+                    (if has_come { Round::TurnHasCome } else { Round::NotYet }, waited_for)
+                }
+                CommandOutcome::Answer(Ok(other)) => return Err(ServiceError::unexpected(&other)),
+                CommandOutcome::Answer(Err(TxnError::Locked(lock))) => (Round::Locked(lock), None),
+                CommandOutcome::Answer(Err(error)) => return Err(error.into()),
+                CommandOutcome::Moved => (Round::NotYet, None),
+            };
+            if let Some(key) = busy_key {
+                self.busy_keys.lock().insert(&key, self.client.now());
+            }
+            if matches!((&round, &of_region), (Round::TurnHasCome, _) | (_, Round::Locked(_))) {
+                round = of_region;
+            }
+        }
+        Ok(round)
+    }
+}
+
+/// Returns the cleanup that ends all claims of `place`.
+pub(super) fn leave(place: &Place) -> Cleanup {
+    let keys = place.keys.iter().cloned().collect();
+    Cleanup::Release { keys, start_ts: place.ticket, for_update_ts: Timestamp::ZERO }
+}
+
+/// Returns the key on which an attempt has lost to another transaction.
+pub(super) fn lost_on(error: &ServiceError) -> Option<&Key> {
+    match (error.code, error.txn.as_deref()?) {
+        (Code::WriteConflict, TxnError::WriteConflict { key, .. }) => Some(key),
+        (Code::LockWaitTimeout, TxnError::Locked(lock)) => Some(&lock.key),
+        _ => None,
+    }
+}
