@@ -228,8 +228,10 @@ const fn advice_on(code: Code) -> Advice {
             "Begin a new transaction and repeat its steps. Lock keys in the same order everywhere.",
         ),
         Code::LockWaitTimeout => advice(
-            "Another transaction held a lock for longer than this request was allowed to wait.",
-            "Retry, or allow a longer wait. GET /v1/locks shows which transaction holds the lock.",
+            "Another transaction held a lock for longer than this request was allowed to wait, or the line for \
+             a busy key was too long for its deadline.",
+            "Retry, or allow a longer wait. GET /v1/locks shows which transaction holds the lock, and \
+             GET /v1/contention the busy keys.",
         ),
         Code::AlreadyExists => advice(
             "The request tried to create a key that already exists. If `context` names an `index`, it tried to \

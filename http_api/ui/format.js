@@ -82,7 +82,7 @@ export function cause({ activity, node, place }) {
   const causes = {
     disk: `the disk of Store ${store}`,
     network: `the network to node ${node}`,
-    queue: place.endsWith("/locks") ? `a lock on Store ${store}` : `the queue of ${place}`,
+    queue: place.endsWith("/locks") ? `a busy key${store ? ` on Store ${store}` : ""}` : `the queue of ${place}`,
     work: `the work of ${place}`,
     gateway: `the gateway of node ${node}`,
     pd: "the Placement Driver",

@@ -1,5 +1,5 @@
-//! `troupe top`: the nodes, their disks, the actors with the longest waits and the hot Regions, redrawn
-//! every second.
+//! `troupe top`: the nodes, their disks, the actors with the longest waits, the hot Regions and the
+//! contended keys, redrawn every second.
 use crate::api::{ApiRequest, curl_line};
 use crate::cli::{ClientArgs, OutputFormat, TopArgs};
 use crate::error::CliError;
@@ -50,6 +50,14 @@ const REGIONS: &[Column] = &[
     column("READS/S", "/load/reads_per_second", Cell::Plain),
     column("WRITES/S", "/load/writes_per_second", Cell::Plain),
 ];
+const KEYS: &[Column] = &[
+    column("CONTENDED KEY", "/key", Cell::Plain),
+    column("KEYSPACE", "/keyspace", Cell::Plain),
+    column("STORE", "/store", Cell::Plain),
+    column("WAITING", "/waiting", Cell::Plain),
+    column("CONFLICTS/S", "/conflicts_per_second", Cell::Plain),
+    column("LAST HOLDER", "/holder", Cell::Plain),
+];
 
 /// Runs `troupe top`.
 pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
@@ -58,6 +66,7 @@ pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
     };
     let (nodes, hot) = (get("/v1/nodes", "actors"), get("/v1/regions/hot", "limit"));
     let hot = hot.with_timeout(client.timeout.is_none().then_some(PD_PATIENCE));
+    let keys = ApiRequest::get("/v1/contention").with_timeout(client.timeout);
     if client.show_curl {
         return write_line(&curl_line(client, &nodes));
     }
@@ -68,10 +77,11 @@ pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
     let mut is_refused = false;
     let mut look = async || {
         let hot = async { if is_refused { Ok(Value::Null) } else { fetch(client, &hot).await } };
-        let (nodes, hot) = tokio::join!(fetch(client, &nodes), hot);
+        let (nodes, hot, keys) = tokio::join!(fetch(client, &nodes), hot, fetch(client, &keys));
         is_refused |= hot.as_ref().is_err_and(|error| error.exit() == Exit::Denied);
         // The nodes' figures matter most when PD is unavailable.
-        nodes.map(|nodes| screen(&nodes, &hot.unwrap_or_default(), args.limit.into()))
+        let (hot, keys) = (hot.unwrap_or_default(), keys.unwrap_or_default());
+        nodes.map(|nodes| screen(&nodes, &hot, &keys, args.limit.into()))
     };
     let mut text = look().await?;
     if args.once || !std::io::stdout().is_terminal() {
@@ -88,7 +98,7 @@ fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
     value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-fn screen(nodes: &Value, hot: &Value, limit: usize) -> String {
+fn screen(nodes: &Value, hot: &Value, keys: &Value, limit: usize) -> String {
     let total = nodes["total"].as_u64().unwrap_or(0);
     let (nodes, hot) = (list(nodes, "/items"), list(hot, "/items"));
     let disks: Vec<Value> =
@@ -103,7 +113,12 @@ fn screen(nodes: &Value, hot: &Value, limit: usize) -> String {
         Reverse((is_out, row["actor"]["recent"]["wait_us"].as_u64()))
     });
     actors.truncate(limit);
-    let tables = [(NODES, nodes), (DISKS, &disks), (ACTORS, &actors), (REGIONS, hot)];
+    let mut keys: Vec<Value> = list(keys, "/items").iter().take(limit).cloned().collect();
+    for row in keys.iter_mut().filter(|row| row["key"].is_null()) {
+        row["key"] = json!("(hidden)");
+    }
+    let tables =
+        [(NODES, nodes), (DISKS, &disks), (ACTORS, &actors), (REGIONS, hot), (KEYS, &keys)];
     let filled = tables.into_iter().filter(|(_, rows)| !rows.is_empty());
     let note = (total > nodes.len() as u64)
         .then(|| format!("Showing {} of {total} nodes.\n", nodes.len()));

@@ -7,7 +7,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::client::kv_service::KvService;
+use troupe_actors::client::kv_service::{CallOptions, KvService};
+use troupe_actors::runtime::trace::path::{Activity, critical_path, longest_delay};
 use troupe_tests::sim::net::LinkFault;
 use troupe_tests::sim::node::Plan;
 use troupe_types::txn::patch::{Patch, PatchAction, PatchOp};
@@ -16,7 +17,7 @@ use troupe_types::txn::session::{
     TxnIsolation, TxnMode, TxnOp, TxnSettings,
 };
 use troupe_types::version::Feature;
-use troupe_types::{Code, Key, KeyRange, NodeId, SYSTEM_REGION};
+use troupe_types::{Code, Key, KeyRange, NodeId, SYSTEM_REGION, TraceTags};
 
 const NEAR: NodeId = NodeId(1);
 const FAR: NodeId = NodeId(3);
@@ -343,5 +344,34 @@ fn a_waiter_for_one_key_does_not_block_its_others() {
         };
         join(cluster.once(FAR, waiter, 10 * SECOND), others).await.0.unwrap();
         assert_eq!(cluster.counter().await, 3);
+    });
+}
+
+#[test]
+fn a_trace_shows_the_wait_and_the_leader_names_the_key() {
+    with_counter(8_508, |cluster| async move {
+        let traced = async {
+            sleep(SECOND / 2).await;
+            let service = cluster.service(FAR);
+            for (id, work) in [(77, Work::Add), (78, Work::Pessimistic)] {
+                let tags = TraceTags::start(id);
+                let options = CallOptions { tags, ..cluster.options(FAR, 10 * SECOND) };
+                service.txn_once(request(work, ""), &options).await.unwrap();
+                let trace = service.trace(id, options.deadline).await.unwrap();
+                let delay = longest_delay(&trace, &critical_path(&trace)).unwrap();
+                assert_eq!((delay.activity, &delay.place[..]), (Activity::Queue, "store-1/locks"));
+                assert!(delay.us > trace.spans[0].done_us / 2, "{work:?}: {delay:?}");
+                assert!(trace.spans.iter().any(|it| it.about.starts_with("held by transaction ")));
+            }
+        };
+        let until = Instant::now() + SECOND;
+        let line =
+            (0..20).map(|it| cluster.client((NEAR, Work::Add), it, || Instant::now() >= until));
+        join(join_all(line), traced).await;
+        let env = cluster.service(NEAR).env().clone();
+        let keys = env.observer.contention.report(env.now()).keys;
+        let busiest = keys.iter().max_by_key(|it| it.score()).unwrap();
+        assert!(busiest.key == key(0) && busiest.waited_us > 10_000_000, "{busiest:?}");
+        assert!(busiest.conflicts > 0);
     });
 }

@@ -1,9 +1,11 @@
 // From a start timestamp to the holder of a lock, and the names of TiDB's keys.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { once } from "node:events";
 import http2 from "node:http2";
 import { after, before, describe, test } from "node:test";
-import { columns, flaws, heading, open } from "./browser.js";
+import { promisify } from "node:util";
+import { columns, flaws, heading, open, show } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
 const TIDB_KEYSPACE = 16777000;
@@ -59,6 +61,28 @@ describe("a TiKV client", () => {
     await page.getByRole("link", { name: String(holder) }).first().click();
     await page.getByRole("heading", { name: "Held up by its locks" }).waitFor();
     assert.ok((await columns(page, "Transaction")).includes(String(waiter)));
+  });
+
+  test("a busy counter is named, and its requests' traces show their wait", async () => {
+    let isBusy = true;
+    const add = (headers) => cluster.request("POST", "/v1/txn", { then: [{ add: { key: "visits", by: 1 } }] }, headers);
+    const clients = Array.from({ length: 20 }, async () => {
+      while (isBusy) await add();
+    });
+    try {
+      const page = await open(cluster, "transactions");
+      await heading(page, "Requests are waiting in line for visits");
+      assert.equal((await columns(page, "Contended key"))[0], "visits");
+      assert.deepEqual(await flaws(page), []);
+      const top = await promisify(execFile)(process.env.TROUPE_BIN, ["--url", cluster.url, "top"]);
+      assert.match(top.stdout, /^CONTENDED KEY.*\nvisits /m);
+      const { response } = await add({ "Kv-Trace": "1" });
+      await show(page, cluster, `trace/${response.headers.get("Kv-Trace-Url").split("/").at(-1)}`);
+      await heading(page, /^This request waited .* for a busy key on Store \d+$/);
+    } finally {
+      isBusy = false;
+      await Promise.all(clients);
+    }
   });
 
   test("TiDB's keys are named, and others are left alone", async () => {

@@ -16,7 +16,7 @@ use troupe_actors::runtime::observe::requests::RequestRecord;
 use troupe_actors::runtime::observe::waits::{LockWait, kept_key};
 use troupe_actors::runtime::trace::path::{Activity, Delay, LOCKS};
 use troupe_actors::runtime::trace::traceparent::TraceParent;
-use troupe_actors::runtime::trace::{OpenSpan, Place, SpanKind, micros};
+use troupe_actors::runtime::trace::{OpenSpan, SpanKind, micros};
 use troupe_types::{Class, Key, KeyRange, Moment, Timestamp, TraceTags};
 
 /// What a call is recorded as.
@@ -211,7 +211,6 @@ impl Record {
         // Dropping the span ends it.
         let traced = self.trace.take().map(|trace| {
             let (context, open) = *trace;
-            waits.iter().for_each(|wait| self.trace_wait(&open, wait));
             Traced { request: self.id, context, root: open.span.id, at: now, is_slow }
         });
         let request = RequestRecord {
@@ -240,19 +239,6 @@ impl Record {
         }
         if let Some(traced) = traced {
             observer.to_gather.offer(traced);
-        }
-    }
-
-    /// Adds a span for `wait`. It names no key, because monitors may read traces.
-    fn trace_wait(&self, request: &OpenSpan, wait: &LockWait) {
-        let (env, place) =
-            (self.client.shared.env(), Place { kind: LOCKS.into(), name: locks_of(wait).into() });
-        if let Some(mut open) =
-            OpenSpan::begin(env, &request.tags(), SpanKind::Message, "LockWait", place)
-        {
-            open.span.about = format!("held by transaction {}", wait.holder.get()).into();
-            (open.span.sent, open.span.began) = (wait.began, wait.ended);
-            open.end_at(wait.ended);
         }
     }
 

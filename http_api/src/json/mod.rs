@@ -18,7 +18,7 @@
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
-//! | [`problems`] | the cluster's problems and its old locks |
+//! | [`problems`], [`contention`] | the cluster's problems and its old locks; contended keys |
 //! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 //! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
@@ -29,6 +29,7 @@ pub mod changes;
 pub mod check;
 pub mod clock;
 pub mod cluster;
+pub mod contention;
 mod decode_error;
 pub mod formats;
 pub mod heat;

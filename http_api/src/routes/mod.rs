@@ -22,7 +22,7 @@
 //! | [`copies`], [`jobs`] | `/v1/{backups,restores,feeds,flashbacks}`, `/v1/jobs` |
 //! | [`modules`] | `/v1/modules` |
 //! | [`leases`] | `/v1/leases` |
-//! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
+//! | [`locks`], [`contention`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/contention`, `/v1/gc` |
 //! | [`cluster`], [`settings`] | `/v1/cluster`, `/v1/stores`, `/v1/ts`, `/v1/config` |
 //! | [`schedulers`], [`placement`] | `/v1/schedulers`, `/v1/placement` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
@@ -45,6 +45,7 @@ pub mod calls;
 pub mod cas;
 pub mod check;
 pub mod cluster;
+pub mod contention;
 pub mod copies;
 pub mod debug;
 pub mod diff;
@@ -132,6 +133,7 @@ pub fn all() -> Vec<&'static Operation> {
         txns::OPERATIONS,
         leases::OPERATIONS,
         locks::OPERATIONS,
+        contention::OPERATIONS,
         gc::OPERATIONS,
         cluster::OPERATIONS,
         problems::OPERATIONS,

@@ -50,7 +50,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
         ParamType::Text,
         "Up to 24 paths below `/v1/` with their parameters, separated by commas: `nodes`, `nodes/history`, \
          `requests`, `log`, `actors/{id}`, `cluster`, `stores`, `regions`, `regions/hot`, `regions/history`, `regions/{id}`, \
-         `problems`, `old-locks`, `heatmap`, `operators`, `schedulers`, `placement/rules`, `txns` or `deadlocks`.",
+         `problems`, `old-locks`, `heatmap`, `operators`, `schedulers`, `placement/rules`, `txns`, `deadlocks` or `contention`.",
     )],
     replies: &[Reply {
         status: 200,
@@ -87,6 +87,7 @@ pub(crate) const TOPICS: &[(&str, u64, Handler)] = &[
     ("placement/rules", 5, |call, _| placement::list(call).boxed_local()),
     ("txns", 2, |call, _| txns::list(call).boxed_local()),
     ("deadlocks", 2, |call, _| locks::deadlocks(call).boxed_local()),
+    ("contention", 2, |call, _| super::contention::list(call).boxed_local()),
 ];
 
 /// A request to repeat.

@@ -52,7 +52,8 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     about: "Runs the steps in `then` if all conditions in `if` hold, and otherwise those in `else`; `succeeded` \
             says which. Later steps see the changes of earlier ones. The transaction is atomic, even if its keys \
             are in different Regions. After a write conflict or a deadlock, the server retries until the \
-            deadline. It waits up to `lock_wait` for locks.",
+            deadline. Requests for a busy key wait in line, and are served oldest first. They wait up to \
+            `lock_wait` for locks.",
     params: &[ENC, IDEMPOTENCY],
     body: BodyKind::Json,
     takes: Content::Json(schema::<TxnBody>),

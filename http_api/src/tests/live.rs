@@ -223,3 +223,26 @@ async fn the_calls_of_a_transaction_show_keys_only_to_administrators() {
     assert_eq!(all["items"][0]["lock"], json!({ "holder": "7", "after_us": 1, "waited_us": 8 }));
     assert_eq!(gateway.send("", "GET /v1/requests/txn/7x", "").await.status, 400);
 }
+
+#[actix_web::test]
+async fn a_contended_key_is_named_only_to_those_who_may_read_it() {
+    let (state, _fake) = super::fake::gateway_with_sessions(Config::default());
+    let env = state.parts.env.clone();
+    let gateway = super::access::Gateway::of(state).await;
+    let mut role = super::access::on("shop/", "read");
+    role["cluster"] = json!("monitor");
+    let monitor = gateway.user("ann", role).await;
+    let (log, at) = (&env.observer.contention, (troupe_types::StoreId(1), env.now()));
+    log.add(at, &txn_key(0, b"shop/visits"), Timestamp(5), None);
+    log.add(at, &txn_key(0, b"salary"), Timestamp(6), Some(Duration::from_secs(20)));
+    for (token, busiest) in [("", json!("salary")), (&monitor[..], Value::Null)] {
+        let items = gateway.ok(token, "GET /v1/contention", "").await["items"].clone();
+        assert_eq!([&items[0]["key"], &items[1]["key"]], [&busiest, &json!("shop/visits")]);
+        assert_eq!(
+            (items[0]["keyspace"].is_null(), &items[0]["holder"]),
+            (busiest.is_null(), &json!("6"))
+        );
+        assert!(items[0]["waiting"].as_f64() >= Some(2.0), "{items}");
+        assert!(items[1]["conflicts_per_second"].as_f64() >= Some(0.1), "{items}");
+    }
+}

@@ -9,6 +9,7 @@ import { SlowTransactions, withTxnLink } from "./calls.js";
 import { MAX_ROWS, Messages, PathBar, Waterfall } from "./diagram.js";
 import { QueryOfTrace } from "./slow-queries.js";
 import { FIRST_TRACE } from "./stage.js";
+import { ContendedKeys } from "./transactions.js";
 
 const ACTIVITIES = { work: "Working", gateway: "In the gateway", disk: "Disk", network: "Network", queue: "In queues", pd: "Asking PD", unknown: "Unexplained" };
 const DOWNLOADS = { perfetto: ["Perfetto", "perfetto.json"], otlp: ["OTLP", "otlp.json"], mermaid: ["Mermaid", "mmd"] };
@@ -32,6 +33,7 @@ export function Traces() {
   const title = !recent ? "Traces" : causes[0]?.[1].length > 1 ? `Slow requests spend their time on ${causes[0][0]}` : recent.length ? "Some requests were slow in the last minute" : "No request was slow in the last minute";
   return html`
     <${Heading} title=${title + scope} lead="A trace shows every message that a request caused, on all nodes. Nodes trace a sample of requests, and more while some are slow." />
+    <${ContendedKeys} />
     <${SlowTransactions} version=${slow.data?.items[0]?.id} />
     <div class="split halves">
       <${Card} title="Slow or failed" note=${slow.data?.silent.length > 0 && `No response from node ${slow.data.silent.join(", ")}`}>

@@ -1,6 +1,6 @@
 // Which transactions are open, what do they lock, and who waits for whom?
 import { useState } from "../vendor/hooks.js";
-import { count, duration, keyName, plural, ranked, time } from "../format.js";
+import { count, duration, keyName, plural, ranked, rate, time } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
 import { Card, Facts, Field, Heading, Pending, Table, html } from "../parts.js";
 import { query } from "../route.js";
@@ -27,6 +27,22 @@ function OldLocks({ topic, chosen, waits }) {
       ["Waiting", ({ lock }) => count(waits?.filter((wait) => wait.holder === lock.start_ts).length), "number"],
       ["Age", ({ lock }) => duration(lock.age_ms), "number"],
       ["Expires in", ({ lock }) => (lock.expired ? "expired" : duration(lock.ttl_ms)), "number"],
+    ]} />
+  <//>`;
+}
+
+/** Shows nothing unless requests wait or conflict on some key. */
+export function ContendedKeys() {
+  const topic = useTopic("contention");
+  const rows = topic.data?.items.filter((it) => it.waiting + it.conflicts_per_second > 0);
+  return rows?.length > 0 && html`<${Card} title="Contended keys" note="Means of the last 5 to 10 seconds"
+    footer="Requests for one key are served one at a time, oldest first. Spread the writes over several keys to shorten the line.">
+    <${Table} source=${topic} rows=${rows} mark=${(it) => it.waiting >= 1 && "troubled"} columns=${[
+      ["Contended key", (it) => (it.key == null ? html`<span class="soft">a key that you may not read</span>` : html`${key(it)}${it.keyspace > 0 && html` <span class="soft">in keyspace ${it.keyspace}</span>`}`)],
+      ["Store", (it) => it.store, "number"],
+      ["Requests waiting", (it) => rate(it.waiting), "number"],
+      ["Conflicts/s", (it) => rate(it.conflicts_per_second), "number"],
+      ["Last holder", (it) => txn(it.holder), "number"],
     ]} />
   <//>`;
 }
@@ -73,7 +89,9 @@ export function Transactions({ params }) {
   const waits = graph.data && ranked(graph.data.waits, (it) => it.waited_ms);
   const old = useTopic("old-locks");
   const held = old.data?.items.find(({ lock }) => lock.start_ts === params.txn)?.lock;
+  const busiest = useTopic("contention").data?.items.find((it) => it.waiting >= 1);
   const [title, lead] = held ? [`Transaction ${held.start_ts} holds a lock on ${keyName(held.key)}`, `It began ${duration(held.age_ms)} ago.`]
+    : busiest ? [`Requests are waiting in line for ${busiest.key == null ? "a key that you may not read" : keyName(busiest.key)}`, `On average, ${rate(busiest.waiting)} were waiting on Store ${busiest.store}.`]
     : waits?.length ? [`${plural(waits.length, "transaction is", "transactions are")} waiting for a lock`, `The longest wait is ${duration(waits[0].waited_ms)}, for ${keyName(waits[0].key)}.`]
     : [waits ? "No transaction is waiting for a lock" : "Transactions", "A pessimistic transaction waits for locks. If several wait in a circle, one is rolled back."];
   const others = cluster?.nodes.filter((node) => node.id !== open.data?.node).slice(0, 10) ?? [];
@@ -81,9 +99,10 @@ export function Transactions({ params }) {
     <${Heading} title=${title} lead=${lead} />
     ${params.show === "gc" && html`<${GarbageCollection} />`}
     ${(params.txn || old.data?.items.length > 0) && html`<${OldLocks} topic=${old} chosen=${params.txn} waits=${waits} />`}
+    <${ContendedKeys} />
     <div class="split halves">
       <${Card} title="Who waits for whom">
-        <${Table} source=${graph} rows=${waits} limit=${SHOWN} empty="Nobody is waiting." columns=${[
+        <${Table} source=${graph} rows=${waits} limit=${SHOWN} empty="Nobody is waiting for a lock." columns=${[
           ["Waiting", (it) => txn(it.waiter)],
           ["For", (it) => txn(it.holder)],
           ["Key", key],

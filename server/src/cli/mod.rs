@@ -120,7 +120,7 @@ pub enum Command {
     Ctl(CtlArgs),
     /// Rebuild a cluster that has lost its majority for good
     Recover(RecoverArgs),
-    /// Watch the nodes, disks, actors and hot Regions
+    /// Watch the nodes, disks, actors, hot Regions and contended keys
     Top(TopArgs),
     /// Replay an actor's last inputs, or profile a node
     #[command(subcommand)]

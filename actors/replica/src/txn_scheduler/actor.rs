@@ -10,6 +10,7 @@ use crate::deadlock::DetectorCaller;
 use crate::router::Router;
 use crate::store::TxnSafePoint;
 use crate::store::space::DiskSpace;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, Port};
 use troupe_runtime::env::{Env, Worker};
-use troupe_runtime::observe::waits::OpenWaits;
+use troupe_runtime::observe::waits::{OpenWaits, trace_wait};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::Shard;
 use troupe_runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise_at};
@@ -26,8 +27,12 @@ use troupe_storage::engine::KvEngine;
 use troupe_transport::node::PdCaller;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::RegionReply;
-use troupe_types::txn::deadlock::{DetectReply, DetectRequest, LockWait, WaitChange, WaitReport};
-use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term, to_millis};
+use troupe_types::txn::deadlock::{
+    DetectReply, DetectRequest, LockWait, WaitChange, WaitEdge, WaitReport,
+};
+use troupe_types::{
+    Generation, Key, Moment, Region, RegionId, StoreId, Term, Timestamp, TraceTags, to_millis,
+};
 
 const WAKE: u64 = 1;
 const DOUBTS: u64 = 2;
@@ -110,6 +115,8 @@ pub struct TxnScheduler {
     /// Changes to report to the deadlock detector at the end of this batch.
     wait_changes: Vec<WaitChange>,
     open_waits: OpenWaits,
+    /// The traces of those open waits that have any.
+    traced_waits: BTreeMap<(Timestamp, Key), TraceTags>,
     /// The earliest scheduled wake-up.
     wake_at: Option<Moment>,
     doubt_check_scheduled: bool,
@@ -139,12 +146,10 @@ impl TxnScheduler {
             }
             Output::Answer(waiter, answer) => waiter.reply.send(answer),
             Output::Report(change) => {
-                let (observer, at) = (&self.parts.env.observer, (self.parts.store, cx.now()));
-                let lock_on = |key: &_| self.core.waits().lock(key).map(|seen| &*seen.lock);
-                self.open_waits.follow(observer, at, &change, lock_on);
+                self.observe(&change, cx.now());
                 self.wait_changes.push(change);
             }
-            Output::Parked(_) => {}
+            Output::Parked(change) => self.observe(&change, cx.now()),
             Output::AskTimestamp => self.ask_timestamp(cx),
             Output::CheckLeads(regions) => {
                 let mut lost = regions;
@@ -153,6 +158,27 @@ impl TxnScheduler {
                     let delegate = self.parts.router.get(region).and_then(|p| p.view.delegate());
                     let leader = delegate.and_then(|delegate| delegate.leader);
                     self.step(Input::LeadLost { region, leader }, cx);
+                }
+            }
+        }
+    }
+
+    /// Times a wait, and adds it to its request's traces when it ends.
+    fn observe(&mut self, change: &WaitChange, now: Moment) {
+        let SchedulerParts { env, store, .. } = &self.parts;
+        let lock_on = |key: &_| self.core.waits().lock(key).map(|seen| &*seen.lock);
+        let ended = self.open_waits.follow(&env.observer, (*store, now), change, lock_on);
+        match change {
+            WaitChange::Waiting(WaitEdge { waiter, key, .. }) => {
+                let tags = self.core.waiter(*waiter, key).map(|waiter| &waiter.current.tags);
+                if let Some(tags) = tags.filter(|tags| !tags.is_empty()) {
+                    self.traced_waits.insert((*waiter, key.clone()), tags.clone());
+                }
+            }
+            WaitChange::Ended { waiter, key } => {
+                let tags = self.traced_waits.remove(&(*waiter, key.clone()));
+                if let Some((tags, wait)) = tags.zip(ended) {
+                    trace_wait(env, &tags, format!("store-{store}"), wait.holder, wait.began);
                 }
             }
         }
@@ -392,6 +418,7 @@ impl ChildSpec for Spec {
             jobs: Vec::new(),
             wait_changes: Vec::new(),
             open_waits: OpenWaits::default(),
+            traced_waits: BTreeMap::new(),
             wake_at: None,
             doubt_check_scheduled: false,
         })

@@ -15,11 +15,13 @@
 //! | [`gather`] | traces that wait to be kept or exported |
 //! | [`methods`] | counts the requests of TiKV's clients |
 //! | [`calls`], [`waits`] | the slow calls of their transactions, and the locks and syncs that held them up |
+//! | [`contention`] | the keys on which requests wait and conflict most |
 //! | [`recording`] | an actor's last inputs, as a file |
 //! | [`log`] | the most recent log lines |
 //! | [`audit`] | administration, sign-ins and refusals |
 pub mod audit;
 pub mod calls;
+pub mod contention;
 pub mod gather;
 pub mod health;
 pub mod histogram;
@@ -81,6 +83,8 @@ pub enum Query {
     Health,
     /// Returns [`Report::Relays`]. Needs `Feature::Relays`.
     Relays,
+    /// Returns [`Report::Contention`]. Needs `Feature::Turns`.
+    Contention,
 }
 
 /// A node's answer to a [`Query`].
@@ -107,6 +111,7 @@ pub enum Report {
     Health(BTreeMap<StoreId, health::HealthNote>),
     /// See [`Observer::relays`].
     Relays(BTreeMap<NodeId, NodeId>),
+    Contention(contention::Contention),
 }
 
 /// A recording that was saved on request.
@@ -131,6 +136,7 @@ pub struct Observer {
     pub methods: methods::Methods,
     pub calls: calls::CallLog,
     pub waits: waits::WaitLog,
+    pub contention: contention::ContentionLog,
     pub queries: QueryLog,
     pub health: health::HealthBoard,
     /// Shared by all nodes in a process.
@@ -220,6 +226,7 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         })),
         Query::History(grid) => Report::History(Box::new(observer.history.report(grid, env.now()))),
         Query::Requests(selection) => Report::Requests(observer.requests.list(selection)),
+        Query::Contention => Report::Contention(observer.contention.report(env.now())),
         Query::SlowQueries => Report::SlowQueries(observer.queries.list()),
         Query::Calls(txn) => Report::Calls(observer.calls.find(txn)),
         Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),

@@ -2,13 +2,17 @@
 //!
 //! Most slow requests have no trace. Their gateway looks here instead, as soon as they end, so the
 //! lists can be short.
+use crate::env::Env;
+use crate::trace::path::LOCKS;
+use crate::trace::{OpenSpan, Place, SpanKind};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::LockInfo;
 use troupe_types::txn::deadlock::WaitChange;
-use troupe_types::{Key, Moment, StoreId, Timestamp};
+use troupe_types::{Key, Moment, StoreId, Timestamp, TraceTags};
 
 const KEPT: usize = 1024;
 const MIN_LOCK_WAIT: Duration = Duration::from_millis(1);
@@ -22,7 +26,23 @@ pub fn kept_key(key: &[u8]) -> Key {
     Key::copy_from_slice(&key[..key.len().min(KEY_BYTES)])
 }
 
-/// A finished wait for a lock.
+/// Adds a wait for `holder` that ends now to the traces of `tags`. `owner` is the Store or service in which
+/// the request has waited. The span names no key, because monitors may read traces.
+pub fn trace_wait(
+    env: &Env,
+    tags: &TraceTags,
+    owner: impl Display,
+    holder: Timestamp,
+    began: Moment,
+) {
+    if let Some(mut open) = OpenSpan::begin(env, tags, SpanKind::Message, "LockWait", LOCKS) {
+        open.span.to = Place { kind: LOCKS.into(), name: format!("{owner}/{LOCKS}").into() };
+        open.span.about = format!("held by transaction {}", holder.get()).into();
+        open.span.sent = began;
+    }
+}
+
+/// A finished wait for a lock or a turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockWait {
     pub store: StoreId,
@@ -97,13 +117,14 @@ pub struct OpenWaits(BTreeMap<(Timestamp, Key), (Moment, Timestamp, Option<Key>)
 
 impl OpenWaits {
     /// Handles a report of `store`. `lock_on` returns the lock that a key's waiters have last seen.
+    /// Returns the wait that has ended, unless it was very short.
     pub fn follow<'a>(
         &mut self,
         observer: &super::Observer,
         (store, now): (StoreId, Moment),
         change: &WaitChange,
         lock_on: impl FnOnce(&Key) -> Option<&'a LockInfo>,
-    ) {
+    ) -> Option<LockWait> {
         match change {
             // Waits are reported again and again, and the first report counts.
             WaitChange::Waiting(edge) => {
@@ -120,9 +141,12 @@ impl OpenWaits {
                     let (waiter, key) = (*waiter, kept_key(key));
                     let primary = primary.as_deref().map(kept_key);
                     let wait = LockWait { store, waiter, holder, key, primary, began, ended: now };
-                    push(&observer.waits.locks, wait);
+                    observer.contention.add((store, now), &wait.key, holder, Some(wait.took()));
+                    push(&observer.waits.locks, wait.clone());
+                    return Some(wait);
                 }
             }
         }
+        None
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Bounds the search in a huge trace. Any time that is left counts as unknown.
 const MAX_SPANS: usize = 1000;
 
-/// The kind of place of a span that shows a wait in the queue for a lock.
+/// The kind of place of a span that shows a wait for a lock, or for a turn on a busy key.
 pub const LOCKS: &str = "locks";
 
 /// What time was spent on.
@@ -165,13 +165,20 @@ pub fn critical_path(trace: &Trace) -> Vec<Step> {
     }
     search.explain(first, Activity::Unknown, first.sent_us);
     search.steps.reverse();
-    let is_lock_wait = |it: &&TraceSpan| it.to.place.kind == LOCKS && it.parent == Some(first.id);
+    let mut is_effect = vec![false; spans.len() + 1];
+    let is_lock_wait = |it: &&TraceSpan| {
+        is_effect[it.id] = it.id == first.id || it.parent.is_some_and(|parent| is_effect[parent]);
+        is_effect[it.id] && it.to.place.kind == LOCKS
+    };
     spans.iter().filter(is_lock_wait).fold(search.steps, with_wait)
 }
 
 /// Replaces what the search has guessed about the time of a known `wait`.
 fn with_wait(steps: Vec<Step>, wait: &TraceSpan) -> Vec<Step> {
-    let (from_us, to_us) = (wait.sent_us, wait.began_us);
+    // The wait was timed by another node's clock, and may have outlasted the request.
+    let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return steps };
+    let [from_us, to_us] =
+        [wait.sent_us, wait.began_us].map(|us| us.clamp(first.from_us, last.to_us));
     let before = steps.iter().map(|it| Step { to_us: it.to_us.min(from_us), ..*it });
     let after = steps.iter().map(|it| Step { from_us: it.from_us.max(to_us), ..*it });
     let during = Step { span: wait.id, activity: Activity::Queue, from_us, to_us };

@@ -71,7 +71,8 @@ pub struct TxnBody {
     /// `auto` (default), `async` or `two_phase`.
     #[schema(pattern = "^(auto|async|two_phase)$")]
     pub commit: Option<String>,
-    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. Default: 1s.
+    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. By default, the request waits 1s for each
+    /// holder, and until its deadline while the lock keeps changing hands.
     #[schema(value_type = Option<Duration>)]
     pub lock_wait: Option<String>,
 }
@@ -89,7 +90,7 @@ pub struct BeginBody {
     /// `auto` (default), `async` or `two_phase`.
     #[schema(pattern = "^(auto|async|two_phase)$")]
     pub commit: Option<String>,
-    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. Default: 1s. An optimistic
+    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. Default: 1s for each holder. An optimistic
     /// commit may give up after 60 ms if the lock belongs to an older transaction.
     #[schema(value_type = Option<Duration>)]
     pub lock_wait: Option<String>,

@@ -7,7 +7,7 @@ use super::session_record::is_session_key;
 use super::transaction::Transaction;
 use crate::queries::indexes::CatalogCopy;
 use crate::routing::{Causes, CommandOutcome, MAX_CONCURRENT_COMMANDS};
-use crate::transactions::resolver::{lock_backoff, or_locked};
+use crate::transactions::resolver::or_locked;
 use crate::{CallOptions, ServiceError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -398,7 +398,7 @@ impl Coordinator {
             let error = TxnError::Locked(Box::new(alive.clone()));
             return Err(ServiceError::from(error));
         }
-        self.client.back_off(lock_backoff(waits), options.deadline).await;
+        self.resolver.pause_for(alive, waits, options).await;
         Ok(())
     }
 

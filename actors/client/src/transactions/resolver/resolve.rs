@@ -8,6 +8,7 @@ use crate::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_runtime::observe::waits::trace_wait;
 use troupe_types::access::{Level, Need};
 use troupe_types::key::keyspace_of;
 use troupe_types::txn::{LockInfo, LockKind, TxnCommand, TxnError, TxnReply, TxnResult};
@@ -60,12 +61,19 @@ impl LockResolver {
         if gives_up(context, lock, options) {
             return Err(locked(lock));
         }
-        self.client.back_off(lock_backoff(context.waits), options.deadline).await;
+        self.pause_for(lock, context.waits, options).await;
         context.waits += 1;
         if self.client.now() >= options.deadline {
             return Err(locked(lock));
         }
         Ok(())
+    }
+
+    /// Backs off before the next look at `lock`. Traces show the pause as a wait for its holder.
+    pub(crate) async fn pause_for(&self, lock: &LockInfo, waits: u32, options: &CallOptions) {
+        let began = self.client.now();
+        self.client.back_off(lock_backoff(waits), options.deadline).await;
+        trace_wait(&self.client.env, &options.tags, "kv_service", lock.start_ts, began);
     }
 
     /// Like [`Self::lock_outcome`], but asks about a live transaction again only to wait for it.

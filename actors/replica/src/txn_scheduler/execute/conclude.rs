@@ -37,6 +37,9 @@ impl Executor {
         if let Ok(TxnReply::Turn { waited_for, .. }) = &mut result {
             *waited_for = task.last_wait.as_ref().map(|wait| wait.key.clone());
         }
+        if let Some((key, holder)) = conflict(&result) {
+            self.env.observer.contention.add((self.store, self.env.now()), key, holder, None);
+        }
         let effects = effects_of(&task, leader.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         let completion = PendingCompletion {
@@ -139,6 +142,18 @@ impl PendingCompletion {
         if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
             query.reject(refused_by(refused, region));
         }
+    }
+}
+
+/// Returns the key on which another transaction has turned a command away, and that transaction.
+fn conflict(result: &Result<TxnReply, TxnError>) -> Option<(&Key, Timestamp)> {
+    match result {
+        Ok(TxnReply::Blocked(locks)) => locks.first().map(|lock| (&lock.key, lock.start_ts)),
+        Err(TxnError::Locked(lock)) => Some((&lock.key, lock.start_ts)),
+        Err(TxnError::WriteConflict { key, start_ts, conflict_start_ts, .. }) => {
+            (start_ts != conflict_start_ts).then_some((key, *conflict_start_ts))
+        }
+        _ => None,
     }
 }
 
