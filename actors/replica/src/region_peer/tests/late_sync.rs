@@ -75,8 +75,11 @@ fn a_leader_needs_its_own_sync_if_a_follower_is_missing() {
 #[test]
 fn the_log_is_not_truncated_beyond_the_sync() {
     let mut cluster = with_late_sync();
-    let write = cluster.write(1, put("b", "1"));
-    assert!(is_done(&mut cluster, write));
+    // The leader keeps a few entries for every slow replica, including itself.
+    for _ in 0..2 * options().log_keep_entries {
+        let write = cluster.write(1, put("b", "1"));
+        assert!(is_done(&mut cluster, write));
+    }
     assert_eq!(cut(&mut cluster, 1), synced(&mut cluster).next());
     finish_sync(&mut cluster);
     assert_eq!(cut(&mut cluster, 1), cluster.node(1).applied.0.next());
