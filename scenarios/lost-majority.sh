@@ -2,7 +2,7 @@
 # title: One survivor of three is recovered, then two of three; lost nodes are fenced, and new ones take their addresses
 # nodes: 3
 # regions: 2
-# options: --tls --fixed-regions
+# options: --tls --fixed-regions --log-level info
 # timeout: 4m
 # parallel: yes
 # shellcheck source=scenarios/lib.sh

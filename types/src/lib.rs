@@ -11,6 +11,7 @@
 //! | [`range_set`] | sets of key ranges |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
 //! | [`range_change`] | the steps of splits and merges |
+//! | [`census`] | how the followers of a Store's leaders keep up |
 //! | [`check`] | consistency checks: requests, checksums and results |
 //! | [`command`] | Raft entry payloads, read commands and their replies |
 //! | [`ingest`] | sorted rows and files, for bulk loads |
@@ -29,6 +30,7 @@
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod access;
 pub mod bulk;
+pub mod census;
 pub mod changes;
 pub mod check;
 pub mod codec;

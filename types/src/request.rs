@@ -133,6 +133,12 @@ pub enum RegionBody {
     /// the Store leads. Returns [`RegionReply::StoreLocks`], which clears no range. Needs
     /// [`crate::version::Feature::Problems`].
     OldLocks { max_ts: Timestamp },
+    /// Sums up the Store's leaders without waking any, ignoring the Region. Returns [`RegionReply::Census`].
+    /// Needs [`crate::version::Feature::StopChecks`].
+    Census {
+        /// The Stores whose Regions are listed.
+        of: Vec<StoreId>,
+    },
 }
 
 /// A change to a Raft group.
@@ -249,6 +255,7 @@ pub enum RegionReply {
     WaitTag(bytes::Bytes),
     HasRows(bool),
     Pace(crate::bulk::Pace),
+    Census(Box<crate::census::Census>),
 }
 
 /// The result of a [`RegionRequest`].

@@ -13,6 +13,7 @@
 //! | `routing` | routes requests to Regions and retries them |
 //! | [`pd_client`] | locates and calls the PD leader |
 //! | [`access`] | credentials, permissions and limits of users |
+//! | [`stop_check`] | whether the cluster can do without a node |
 //! | [`memory`] | memory limits for requests |
 //! | `types`, `error`, `offload`, `throttle` | what all of them share |
 #[macro_use(planted)]
@@ -30,6 +31,7 @@ mod offload;
 pub mod pd_client;
 mod queries;
 mod routing;
+pub mod stop_check;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod throttle;

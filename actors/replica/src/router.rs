@@ -7,7 +7,7 @@ use crate::region_peer::core::Delegate;
 use crate::region_peer::core::sleep::{Sleeper, Slot};
 use crate::region_peer::{PeerMessage, RegionPeer};
 use crate::split_check::Meter;
-use crate::support::{Backing, SharedSupport};
+use crate::support::{Backing, SharedSupport, SupportView};
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -17,12 +17,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_runtime::cell::Mailbox;
 use troupe_runtime::env::Clock;
 use troupe_storage::engine::{KvEngine, KvSnapshot};
+use troupe_types::census::Census;
 use troupe_types::pd::RegionReport;
-use troupe_types::{Generation, Moment, Peer, Region, RegionId, Term};
+use troupe_types::{Generation, Moment, Peer, Region, RegionId, StoreId, Term};
 
+mod census;
 mod open_writes;
 mod tenures;
 
+use census::{Laggards, Leaders};
 pub use open_writes::{OpenWrite, OpenWrites};
 use tenures::SleepingLeaders;
 pub use tenures::Tenures;
@@ -38,6 +41,8 @@ pub struct RegionView {
     backing: ArcSwapOption<Backing>,
     support: Option<SharedSupport>,
     slot: Mutex<Option<Slot>>,
+    /// `None` unless the replica leads.
+    laggards: Mutex<Option<Laggards>>,
     dozes_until: AtomicU64,
     /// The replica leads, and is awake only because a follower lacks entries.
     pub owes_entries: AtomicBool,
@@ -67,6 +72,11 @@ impl RegionView {
     #[must_use]
     pub fn is_asleep(&self) -> bool {
         self.slot.lock().is_some()
+    }
+
+    /// Publishes which members of a leader's Region lag, or that the replica does not lead.
+    pub fn set_laggards(&self, laggards: Option<Laggards>) {
+        *self.laggards.lock() = laggards;
     }
 
     /// Records that the replica needs no tick before `until`.
@@ -228,6 +238,8 @@ struct Index {
     all: BTreeSet<RegionId>,
     awake: BTreeSet<RegionId>,
     sleeping_leaders: SleepingLeaders,
+    /// The same leaders, by the state of their followers.
+    sleeping_groups: Leaders,
     /// The replicas that have fallen asleep since the last [`Router::take_newly_asleep`].
     newly_asleep: BTreeSet<RegionId>,
 }
@@ -286,6 +298,11 @@ impl Router {
         if matches!(slot.role, Sleeper::Leader { .. }) {
             index.sleeping_leaders.add(region, view);
         }
+        if let Some((delegate, laggards)) = view.delegate().zip(slot.laggards()) {
+            index.sleeping_groups.add(&delegate.region, &laggards);
+            // It holds from waking until the first flush.
+            view.set_laggards(Some(laggards));
+        }
         *view.slot.lock() = Some(slot);
         index.awake.remove(&region);
         index.newly_asleep.insert(region);
@@ -299,7 +316,27 @@ impl Router {
         if matches!(slot.role, Sleeper::Leader { .. }) {
             index.sleeping_leaders.remove(region, view);
         }
+        if let Some((delegate, laggards)) = view.delegate().zip(slot.laggards()) {
+            index.sleeping_groups.remove(&delegate.region, &laggards);
+        }
         Some(slot)
+    }
+
+    /// Sums up how the followers of the Store's leaders keep up, and lists those of the `wanted` Stores.
+    #[must_use]
+    pub fn census(&self, wanted: &[StoreId], support: &SupportView) -> Census {
+        let mut census = Census { is_stalled: support.is_stalled, ..Census::default() };
+        let (index, mut awake) = (self.index.lock(), Leaders::default());
+        for handle in index.awake.iter().filter_map(|id| self.peers.get(id)) {
+            let laggards = handle.view.laggards.lock();
+            if let Some((delegate, laggards)) = handle.view.delegate().zip(laggards.as_ref()) {
+                awake.add(&delegate.region, laggards);
+            }
+        }
+        index.sleeping_groups.count(&mut census, wanted, support);
+        drop(index);
+        awake.count(&mut census, wanted, support);
+        census
     }
 
     /// Takes the replicas that have fallen asleep since the last call. They may have woken since.

@@ -19,12 +19,14 @@
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
 //! | [`problems`], [`contention`] | the cluster's problems and its old locks; contended keys |
+//! | [`can_stop`] | whether a node can stop |
 //! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 //! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
 pub mod auth;
 pub mod bytes;
 pub mod calls;
+pub mod can_stop;
 pub mod changes;
 pub mod check;
 pub mod clock;

@@ -50,13 +50,14 @@ pub(super) async fn facts(parts: &HttpParts) -> Facts {
         let options = options(parts, PATIENCE_FOR_LOCKS);
         parts.service.old_locks(max_ts, &options).await.map_err(|error| error.detail)
     };
+    let lags = async { parts.service.lags(&options(parts, PATIENCE)).await.map_err(detail) };
     let mut known = parts.service.nodes();
     if let Err(at) = known.binary_search_by_key(&parts.node.id, |node| node.id) {
         known.insert(at, parts.node.clone());
     }
     let nodes = join_all(known.into_iter().map(|info| node(parts, info)));
-    let (cluster, scores, majority, gc, jobs, locks, nodes) =
-        tokio::join!(cluster, scores, majority, gc(parts), jobs(parts), locks, nodes);
+    let (cluster, scores, majority, lags, gc, jobs, locks, nodes) =
+        tokio::join!(cluster, scores, majority, lags, gc(parts), jobs(parts), locks, nodes);
     Facts {
         now: parts.service.cluster_time(),
         date: parts.env.clock.unix(),
@@ -64,6 +65,7 @@ pub(super) async fn facts(parts: &HttpParts) -> Facts {
         cluster,
         scores,
         majority,
+        lags,
         gc,
         jobs,
         locks,

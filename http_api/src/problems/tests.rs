@@ -6,6 +6,7 @@ use troupe_actors::client::kv_service::{LockHolder, OldLocks};
 use troupe_actors::runtime::observe::histogram::{Counts, Histogram};
 use troupe_actors::runtime::observe::pulse::{Crash, Pulse, Timing};
 use troupe_actors::runtime::observe::vitals::Vitals;
+use troupe_types::census::{Lag, SomeRegions};
 use troupe_types::key::txn_key;
 use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::schedule::{StoreHealth, StoreScore, StoreTuning};
@@ -90,6 +91,7 @@ fn healthy() -> Facts {
         }),
         scores: Ok((1..=3).map(score).collect()),
         majority: Ok(WithoutMajority::default()),
+        lags: Ok(Vec::new()),
         gc: Ok(GcFacts { state, round: None, life_time_ms: HOUR, interval_ms: 60_000 }),
         jobs: Ok(Vec::new()),
         locks: Ok(OldLocks::default()),
@@ -123,6 +125,11 @@ impl Facts {
     fn cut_link(&mut self) {
         self.nodes[0].relays = Ok([(NodeId(2), NodeId(3))].into());
         self.nodes[1].relays = Ok([(NodeId(1), NodeId(3))].into());
+    }
+
+    fn lag(&mut self, blocking: u64) {
+        let regions = SomeRegions { count: 3, first: RegionId(4) };
+        self.lags = Ok(vec![Lag { store: StoreId(2), regions, stuck: 0, blocking }]);
     }
 
     fn certificate(&mut self, used: u64, left: u64) {
@@ -212,6 +219,8 @@ fn each_fault_is_one_finding_with_a_next_step() {
             "warning: Store 2 is waiting for its disk",
         ),
         (|it| it.store().stats.halted = 1, "critical: Store 2 has 1 replica out of service"),
+        (|it| it.lag(0), "warning: Store 2 is behind in 3 Regions"),
+        (|it| it.lag(1), "critical: Store 2 is behind in 3 Regions"),
         (|it| it.vitals().clock_offset_ms = -5000, "warning: The clock of node 2 is wrong"),
         (
             |it| it.certificate(80 * DAY, 10 * DAY),

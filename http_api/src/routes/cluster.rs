@@ -252,6 +252,9 @@ async fn give_up(call: Call) -> HandlerResult {
 /// Corrects the routes that have replicas on Stores that are down. A leader that sleeps, or has lost
 /// its majority, does not report that.
 pub(super) async fn mark_dead(call: &Call, routes: &mut [RegionRoute]) -> Result<(), Problem> {
+    if routes.is_empty() {
+        return Ok(());
+    }
     let (view, silence) = (pd::cluster(call).await?, silence_ms(call));
     let is_alive = |store: &&StoreView| match store.silent_ms {
         Some(ms) => ms <= silence,

@@ -34,7 +34,7 @@
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`debug`] | `/v1/actors/{id}/recording`, `/v1/profile` |
 //! | [`live`], [`stream`] | `/v1/nodes`, `/v1/requests`, `/v1/log`, `/v1/heatmap`, `/v1/stream` |
-//! | [`node_history`] | `/v1/nodes/history` |
+//! | [`node_history`], [`can_stop`] | `/v1/nodes/history`, `/v1/nodes/can-stop` |
 //! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
 //! | [`auth`], [`joining`], [`audit`] | `/v1/auth`, `/v1/join-tokens`, `/v1/join`, `/v1/audit` |
 pub mod audit;
@@ -42,6 +42,7 @@ pub(crate) mod auth;
 pub mod batch;
 pub mod boundaries;
 pub mod calls;
+pub mod can_stop;
 pub mod cas;
 pub mod check;
 pub mod cluster;
@@ -154,6 +155,7 @@ pub fn all() -> Vec<&'static Operation> {
         calls::OPERATIONS,
         live::OPERATIONS,
         node_history::OPERATIONS,
+        can_stop::OPERATIONS,
         stream::OPERATIONS,
         system::OPERATIONS,
         docs::OPERATIONS,

@@ -251,6 +251,7 @@ impl Fake {
                 Ok(RegionReply::MiddleKey(self.middle_key.lock().unwrap().clone()))
             }
             RegionBody::ReportAll => Ok(RegionReply::Reporting),
+            RegionBody::Census { .. } => Ok(RegionReply::Census(Box::default())),
             RegionBody::OldLocks { max_ts } => {
                 let (range, max_ts) = (KeyRange::txn_space(), *max_ts);
                 let scan = ReadCommand::ScanLocks { range, max_ts, limit: 256 };

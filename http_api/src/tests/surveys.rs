@@ -1,4 +1,4 @@
-//! Tests for `/v1/problems`, its metrics and `/v1/old-locks`.
+//! Tests for `/v1/problems`, its metrics, `/v1/old-locks` and `/v1/nodes/can-stop`.
 use super::fake::{app, gateway, request, send};
 use std::sync::atomic::Ordering;
 use troupe_config::Config;
@@ -31,4 +31,15 @@ async fn older_nodes_are_not_asked_what_they_cannot_decode() {
         let why = unchecked.find(|it| it["what"] == what).unwrap()["why"].as_str().unwrap();
         assert!(why.ends_with("have been upgraded"), "{problems}");
     }
+}
+
+#[actix_web::test]
+async fn a_node_cannot_be_said_to_stop_safely_while_regions_have_no_leader() {
+    let (state, fake) = gateway(Config::default());
+    fake.upgrade();
+    let app = app!(state);
+    let answer = send!(app, request("GET", "/v1/nodes/can-stop")).json();
+    assert_eq!((&answer["verdict"], &answer["can_stop"]), (&"unknown".into(), &false.into()));
+    assert_eq!(send!(app, request("GET", "/v1/nodes/can-stop?node=9")).code(), "NOT_FOUND");
+    assert_eq!(send!(app, request("GET", "/v1/nodes/can-stop?wait=9h")).code(), "BAD_PARAMETER");
 }

@@ -70,6 +70,8 @@ function verdict(region, replicas) {
   const behind = replicas.find((it) => committed - it.applied > FAR_BEHIND);
   if (silent.length) return silent.length === 1 ? `the replica on Store ${silent[0].store} does not respond` : `${silent.length} replicas do not respond`;
   if (!region.leader) return "it has no known leader";
+  const pending = region.peers.find((peer) => region.pending.includes(peer.id));
+  if (pending && !behind) return `Store ${pending.store} is behind`;
   return behind ? `Store ${behind.store} is ${count(committed - behind.applied)} entries behind` : "all replicas keep up";
 }
 

@@ -186,11 +186,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);
         shutdown_signal().await;
-        tracing::info!("stopping: transferring leadership (repeat the signal to force)");
-        tokio::select! {
-            () = server.stop(STOP_TIMEOUT) => {}
-            () = shutdown_signal() => tracing::warn!("forcing shutdown"),
-        }
+        stop(server).await;
         Ok::<(), BootError>(())
     });
     match result {
@@ -217,6 +213,22 @@ pub fn run(boot: BootConfig) -> ExitCode {
                 | BootError::CrashLoop { .. } => ExitCode::FAILURE,
             }
         }
+    }
+}
+
+/// Stops gracefully. Another signal ends a wait for other nodes, and at any other time forces the exit.
+async fn stop(server: Server) {
+    let is_waiting = std::cell::Cell::new(false);
+    tokio::select! {
+        () = server.wait_while_needed(|| is_waiting.set(true)) => {}
+        () = shutdown_signal() => if !is_waiting.get() {
+            return tracing::warn!("forcing shutdown");
+        }
+    }
+    tracing::info!("stopping: transferring leadership (repeat the signal to force)");
+    tokio::select! {
+        () = server.stop(STOP_TIMEOUT) => {}
+        () = shutdown_signal() => tracing::warn!("forcing shutdown"),
     }
 }
 

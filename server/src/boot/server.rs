@@ -7,7 +7,7 @@ use super::raw_history;
 use super::strays::Guarded;
 use super::tikv_ports::TikvPorts;
 use super::{BootConfig, BootError, health, options, otlp, outage, seeds, settings, sizing, usage};
-use crate::node::{DataDirectory, Node, NodeParts, ROOT};
+use crate::node::{DataDirectory, Node, NodeParts, ROOT, leaving};
 use actix_rt::Arbiter;
 use search::Search;
 use std::cell::RefCell;
@@ -48,6 +48,7 @@ pub struct Listeners {
 
 /// A node with its HTTP and gRPC servers. Lives on the arbiter that started it.
 pub struct Server {
+    id: NodeId,
     node: Node,
     guarded: Guarded,
     progress: Arc<health::Progress>,
@@ -152,6 +153,7 @@ impl Server {
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self {
+            id: membership.node,
             guarded: guarded.patrol(&node),
             settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
             history: usage::start_history(&node.env),
@@ -165,6 +167,12 @@ impl Server {
             job_runner,
             search: actix_rt::spawn(search.run()),
         })
+    }
+
+    /// Fails `/readyz`, but keeps serving while Regions need this node; see [`leaving::wait_while_needed`].
+    pub async fn wait_while_needed(&self, on_wait: impl Fn()) {
+        self.progress.stopping.store(true, Ordering::Relaxed);
+        leaving::wait_while_needed(self.id, (&self.node.service, &self.node.stores), on_wait).await;
     }
 
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.

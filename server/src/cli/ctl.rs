@@ -21,6 +21,9 @@ pub enum CtlCommand {
     ///
     /// Exits with 1 if there is a problem, and with 6 if none was found but some checks could not be made.
     Problems,
+    /// Check whether a node can stop
+    #[command(subcommand)]
+    Node(NodeCommand),
     /// List all Stores
     Stores,
     /// Show, drain or remove a Store, or set its weights
@@ -231,6 +234,21 @@ pub enum BarrierCommand {
     Remove {
         /// Name of the service
         service: String,
+    },
+}
+
+/// Check whether a node can stop.
+#[derive(Debug, Subcommand)]
+pub enum NodeCommand {
+    /// Check that the Placement Driver and every Region keep a caught-up majority without a node
+    ///
+    /// Exits with 1 if the node is needed, and with 6 if that cannot be told. It stops and reserves nothing.
+    CanStop {
+        /// Node id [default: the node at --url]
+        id: Option<u64>,
+        /// How long to wait for a yes, e.g. 30m
+        #[arg(long, value_parser = troupe_config::units::duration::from_text)]
+        wait: Option<Duration>,
     },
 }
 

@@ -25,8 +25,8 @@ pub use auth::{
 pub use client::{ClientArgs, OutputFormat};
 pub use ctl::{
     BarrierCommand, BoundaryCommand, CtlArgs, CtlCommand, GcCommand, KeepTogetherCommand,
-    KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, OperatorsArgs, PeerTarget, RegionCommand,
-    RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
+    KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, NodeCommand, OperatorsArgs, PeerTarget,
+    RegionCommand, RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
 pub use debug::DebugCommand;
 pub use index::IndexCommand;

@@ -1,6 +1,7 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
 //! except `config check` and `config explain`, which do not contact a server, and `traces ID`,
 //! which sends a second request for the longest delay.
+mod can_stop;
 mod check;
 mod config;
 pub mod give_up;
@@ -13,8 +14,8 @@ pub use request::request;
 
 use crate::api::{ApiRequest, Client, curl_line};
 use crate::cli::{
-    ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, OutputFormat, PeerTarget,
-    RegionCommand, RuleCommand, StoreCommand,
+    ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, NodeCommand, OutputFormat,
+    PeerTarget, RegionCommand, RuleCommand, StoreCommand,
 };
 use crate::error::CliError;
 use crate::kv::{fetch, require_confirmation};
@@ -47,6 +48,14 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     }
     if let Some(question) = question(&args.command) {
         require_confirmation(client, &question)?;
+    }
+    if let CtlCommand::Node(NodeCommand::CanStop { id, wait }) = args.command {
+        if id.is_none() && client.urls.len() > 1 {
+            return Err(CliError::Usage(
+                "--url lists several nodes, so name the node by its id".to_owned(),
+            ));
+        }
+        return can_stop::run(client, &request, wait.unwrap_or_default()).await;
     }
     if is_text || matches!(args.command, CtlCommand::Traces { format: Some(_), .. }) {
         return print_trace(&Client::new(client)?, request).await;
@@ -128,6 +137,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         )
         | CtlCommand::Cluster
         | CtlCommand::Problems
+        | CtlCommand::Node(_)
         | CtlCommand::Stores
         | CtlCommand::Regions(_)
         | CtlCommand::Boundary(_)

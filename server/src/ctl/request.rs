@@ -3,8 +3,8 @@ use super::placement;
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
     BarrierCommand, BoundaryCommand, CtlCommand, GcCommand, KeepTogetherCommand, KeyRangeArgs,
-    LockListArgs, LocksArgs, LocksCommand, OperatorsArgs, PeerTarget, RangeArgs, RegionCommand,
-    RegionTarget, SpaceArgs, SpaceName, StoreCommand,
+    LockListArgs, LocksArgs, LocksCommand, NodeCommand, OperatorsArgs, PeerTarget, RangeArgs,
+    RegionCommand, RegionTarget, SpaceArgs, SpaceName, StoreCommand,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -16,6 +16,9 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
     Some(match command {
         CtlCommand::Cluster => ApiRequest::get("/v1/cluster"),
         CtlCommand::Problems => ApiRequest::get("/v1/problems"),
+        CtlCommand::Node(NodeCommand::CanStop { id, .. }) => {
+            ApiRequest::get("/v1/nodes/can-stop").with_optional("node", *id)
+        }
         CtlCommand::Stores => ApiRequest::get("/v1/stores"),
         CtlCommand::Store(command) => store(command),
         CtlCommand::Regions(args) => ApiRequest::get("/v1/regions")

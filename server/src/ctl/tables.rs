@@ -40,6 +40,7 @@ const REGIONS: &[Column] = &[
     column("READS/S", "/load/reads_per_second", Cell::Plain),
     column("WRITES/S", "/load/writes_per_second", Cell::Plain),
     column("MERGE", "/merge/state", Cell::Plain),
+    column("BEHIND", "/pending", Cell::Plain),
 ];
 
 const RANGE_HISTORY: &[Column] = &[
@@ -297,6 +298,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         }
         CtlCommand::Cluster
         | CtlCommand::Problems
+        | CtlCommand::Node(_)
         | CtlCommand::Store(_)
         | CtlCommand::Region(_)
         | CtlCommand::Boundary(BoundaryCommand::Unpin { .. })

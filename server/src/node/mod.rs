@@ -11,6 +11,7 @@ mod cloned;
 pub mod first_start;
 pub mod guard;
 mod late_pd;
+pub mod leaving;
 mod parts;
 mod removal;
 

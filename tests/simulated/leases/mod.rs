@@ -7,6 +7,7 @@ mod links;
 mod many;
 #[cfg(feature = "mutants")]
 mod planted;
+mod safe_stops;
 mod scripts;
 mod sleep;
 mod stopping;

@@ -491,6 +491,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::MiddleKey => "middle-key",
         RegionBody::StoreLocks { .. } => "store-locks",
         RegionBody::OldLocks { .. } => "old-locks",
+        RegionBody::Census { .. } => "census",
         RegionBody::Bulk(_) => "bulk",
         RegionBody::History(_) => "history",
         RegionBody::PollChanges(_) => "poll-changes",

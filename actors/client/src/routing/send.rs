@@ -318,6 +318,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::WaitTag { .. }
         | RegionBody::Bulk(_)
         | RegionBody::OldLocks { .. }
+        | RegionBody::Census { .. }
         | RegionBody::LockWaits => false,
     }
 }
@@ -353,6 +354,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::PollChanges(_)
         | RegionBody::WaitTag { .. }
         | RegionBody::OldLocks { .. }
+        | RegionBody::Census { .. }
         | RegionBody::LockWaits => true,
     }
 }

@@ -381,6 +381,7 @@ impl ActorBehavior for RegionPeer {
         }
         let owes_entries = self.core.owes_entries();
         self.view.owes_entries.store(owes_entries, Ordering::Relaxed);
+        self.view.set_laggards(self.core.laggards());
         self.reopen_lock_table();
         let may_doze = self.hand_overs.is_idle();
         self.view.doze_until(if may_doze { self.core.dozes_until() } else { Moment(0) });

@@ -8,11 +8,13 @@ use protobuf::Message as _;
 use raft::eraftpb;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use troupe_runtime::cell::ReplyTo;
 use troupe_runtime::trace;
 use troupe_transport::OutgoingSnapshot;
 use troupe_transport::node::{RaftInbox, SessionService, SupportReply};
+use troupe_types::census::Census;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::{PledgeNote, SupportRequest};
 use troupe_types::{StoreId, TraceTags};
@@ -26,6 +28,7 @@ struct Inner {
     stores: BTreeMap<StoreId, StoreHandle>,
     /// Serves interactive transactions. Weak, because the service holds these Stores in turn.
     sessions: OnceLock<Weak<dyn SessionService>>,
+    is_stopping: AtomicBool,
 }
 
 /// A weak [`LocalStores`] for components that a Store owns. Set once all Stores have started.
@@ -61,6 +64,18 @@ impl LocalStores {
     #[must_use]
     pub fn sessions(&self) -> Option<Arc<dyn SessionService>> {
         self.0.sessions.get().and_then(Weak::upgrade)
+    }
+
+    /// Records that the node will stop, so that others do not count on it. It serves as before.
+    pub fn announce_stop(&self) {
+        self.0.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn census(&self, store: &StoreHandle, of: &[StoreId]) -> Census {
+        let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
+        let support = store.support_view.load();
+        let is_sick = support.sick.contains(&store.id);
+        Census { is_stopping, is_sick, ..store.router.census(of, &support) }
     }
 
     /// Returns the Store with `id`, if it is on this node.

@@ -175,6 +175,9 @@ impl LocalStores {
             RegionBody::PollChanges(poll) => store.poll_changes(target, *poll, deadline).boxed(),
             RegionBody::LockWaits => store.lock_waits(target, deadline).boxed(),
             RegionBody::ReportAll => ready(store.report_all()).boxed(),
+            RegionBody::Census { of } => {
+                ready(Ok(RegionReply::Census(Box::new(self.census(store, &of))))).boxed()
+            }
             RegionBody::Bulk(query) => store.answer_bulk(target, *query, deadline).boxed(),
             RegionBody::MiddleKey => store.middle_key(target, deadline).boxed(),
         }

@@ -300,6 +300,7 @@ pub(crate) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
         | RegionBody::OldLocks { .. }
+        | RegionBody::Census { .. }
         | RegionBody::LockWaits => 0,
     };
     BASE + body

@@ -1,8 +1,10 @@
-//! Finds a lost majority, of PD or of some Regions, and says what still works.
-use super::Severity::Critical;
-use super::{Facts, Finding, Kind, nodes_named};
+//! Finds a lost majority, of PD or of some Regions, and says what still works. Also finds replicas
+//! that lag, which do not count towards one.
+use super::Severity::{Critical, Warning};
+use super::{Facts, Finding, Kind, Survey, nodes_named, plural};
 use std::collections::BTreeSet;
 use troupe_types::NodeId;
+use troupe_types::census::Lag;
 use troupe_types::pd::ClusterView;
 use troupe_types::pd::schedule::lost::WithoutMajority;
 
@@ -86,4 +88,38 @@ pub(super) fn no_majority(
         page: Some(regions.first.map_or("regions".to_owned(), |id| format!("region/{id}"))),
         ..Finding::new(Kind::NoMajority, Critical, title)
     })
+}
+
+pub(super) fn check_lags(facts: &Facts, survey: &mut Survey) {
+    let stores = facts.cluster.as_ref().map_or(&[][..], |it| &it.stores);
+    for lag in survey.known("replicas that lag", &facts.lags).into_iter().flatten() {
+        let node = stores.iter().find(|it| it.info.id == lag.store).map(|it| it.info.node);
+        survey.findings.push(Finding { node, store: Some(lag.store), ..behind(lag) });
+    }
+}
+
+fn behind(&Lag { store, regions, stuck, blocking }: &Lag) -> Finding {
+    let (severity, effect) = match blocking {
+        0 => (Warning, "Until then, the loss of another node can stop their writes.".to_owned()),
+        count => (Critical, format!("Writes to {} are waiting for that.", plural(count, "Region"))),
+    };
+    let next_step = match stuck {
+        0 => "Wait, and ask `troupe ctl node can-stop` before you stop another node. If the number does not \
+              fall, check the Store's disk and network, and `snapshot.rate-per-second`."
+            .to_owned(),
+        count => format!(
+            "Remove the cause for {} that cannot catch up: `troupe ctl stores` shows halted replicas and free \
+             space. Ask `troupe ctl node can-stop` before you stop another node.",
+            plural(count, "replica")
+        ),
+    };
+    let title = format!("Store {store} is behind in {}", plural(regions.count, "Region"));
+    Finding {
+        why: format!(
+            "Its replicas there count towards a majority only once they have caught up. {effect}"
+        ),
+        next_step,
+        page: Some(format!("region/{}", regions.first)),
+        ..Finding::new(Kind::ReplicasBehind, severity, title)
+    }
 }

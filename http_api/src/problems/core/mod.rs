@@ -2,7 +2,7 @@
 //!
 //! | file | finds |
 //! |---|---|
-//! | `majorities` | PD or Regions without a majority |
+//! | `majorities` | PD or Regions without a majority, and replicas that lag |
 //! | `stores` | what is wrong with Stores and their disks |
 //! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
 //! | `links` | links that nodes route around |
@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::client::kv_service::OldLocks;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
+use troupe_types::census::Lag;
 use troupe_types::pd::schedule::StoreScore;
 use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::{ClusterView, NodeInfo};
@@ -41,6 +42,7 @@ pub struct Facts {
     pub cluster: Answer<ClusterView>,
     pub scores: Answer<Vec<StoreScore>>,
     pub majority: Answer<WithoutMajority>,
+    pub lags: Answer<Vec<Lag>>,
     pub gc: Answer<GcFacts>,
     pub jobs: Answer<Vec<JobFacts>>,
     pub locks: Answer<OldLocks>,
@@ -84,6 +86,7 @@ pub enum Kind {
     DiskFull,
     DiskStalled,
     ReplicasHalted,
+    ReplicasBehind,
     SlowDisk,
     LowSpace,
     WrongClock,
@@ -98,7 +101,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds, in order.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::PdDown,
         Self::NoMajority,
         Self::StoreDown,
@@ -107,6 +110,7 @@ impl Kind {
         Self::DiskFull,
         Self::DiskStalled,
         Self::ReplicasHalted,
+        Self::ReplicasBehind,
         Self::SlowDisk,
         Self::LowSpace,
         Self::WrongClock,
@@ -131,6 +135,7 @@ impl Kind {
             Self::DiskFull => "disk_full",
             Self::DiskStalled => "disk_stalled",
             Self::ReplicasHalted => "replicas_halted",
+            Self::ReplicasBehind => "replicas_behind",
             Self::SlowDisk => "slow_disk",
             Self::LowSpace => "low_space",
             Self::WrongClock => "wrong_clock",
@@ -214,6 +219,7 @@ impl Survey {
     pub fn of(facts: &Facts) -> Self {
         let mut survey = Self { at: facts.date, findings: Vec::new(), unchecked: Vec::new() };
         stores::check(facts, &mut survey);
+        majorities::check_lags(facts, &mut survey);
         nodes::check(facts, &mut survey);
         links::check(facts, &mut survey);
         work::check(facts, &mut survey);
@@ -235,7 +241,7 @@ fn plural(count: u64, noun: &str) -> String {
 }
 
 /// Returns "node 2" or "nodes 2, 3 and 5". Of many nodes, it names the first few.
-pub(crate) fn nodes_named(nodes: &BTreeSet<NodeId>) -> String {
+fn nodes_named(nodes: &BTreeSet<NodeId>) -> String {
     const NAMED: usize = 5;
     let mut names: Vec<String> = nodes.iter().take(NAMED).map(NodeId::to_string).collect();
     names.extend((nodes.len() > NAMED).then(|| format!("{} more", nodes.len() - NAMED)));

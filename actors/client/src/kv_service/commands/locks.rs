@@ -97,7 +97,7 @@ impl KvService {
     }
 
     /// Sends `body` to every Store, and yields the replies as they arrive.
-    fn ask_every_store<'a>(
+    pub(super) fn ask_every_store<'a>(
         &'a self,
         body: RegionBody,
         options: &'a CallOptions,

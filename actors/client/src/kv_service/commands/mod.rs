@@ -23,10 +23,12 @@
 //! | `locks` | locks, versions and lock waits, for operators |
 //! | `gc` | the steps of garbage collection |
 //! | `admin` | replica status and requests to PD |
+//! | `census` | replicas that lag, and whether a node can stop |
 //! | `check` | consistency checks |
 //! | `lost` | gives up ranges that have no replica left |
 //! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
+mod census;
 mod changes;
 mod check;
 mod drop_range;

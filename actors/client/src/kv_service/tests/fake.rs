@@ -148,6 +148,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::MiddleKey => "middle_key",
         RegionBody::StoreLocks { .. } => "store_locks",
         RegionBody::OldLocks { .. } => "old_locks",
+        RegionBody::Census { .. } => "census",
         RegionBody::Bulk(_) => "bulk",
         RegionBody::Resolved(_) => "resolved",
     }
@@ -211,6 +212,7 @@ impl World {
             | RegionBody::StoreLocks { .. }
             | RegionBody::Bulk(_)
             | RegionBody::OldLocks { .. }
+            | RegionBody::Census { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }

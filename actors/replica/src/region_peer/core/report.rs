@@ -1,12 +1,13 @@
 //! Region reports for PD, and replies to status queries.
 use super::{Output, RegionCore};
 use raft::ProgressState;
+use troupe_types::census::{BEHIND_ENTRIES, Standing};
 use troupe_types::pd::RegionReport;
 use troupe_types::request::PeerStatus;
 use troupe_types::{LogIndex, Peer, PeerId, PeerRole};
 
-/// A replica that lacks more entries than this is reported as behind.
-const BEHIND_ENTRIES: u64 = 512;
+/// A replica that lacks few entries, but more bytes than this, would also hold up a write.
+const BEHIND_BYTES: u64 = 16 << 20;
 
 impl<W> RegionCore<W> {
     /// Returns the reply to a status query.
@@ -82,6 +83,35 @@ impl<W> RegionCore<W> {
         peer.role == PeerRole::Learner
             && self.snapshots.undelivered.contains(&peer.id)
             && self.is_far_behind(peer.id)
+    }
+
+    /// Returns the members that could not help to commit a write at once, if this replica leads.
+    pub fn laggards(&self) -> Option<Vec<(PeerId, Standing)>> {
+        let laggard = |peer: &Peer| Some((peer.id, self.lag_of(peer.id)?));
+        self.is_leader().then(|| self.region().peers.iter().filter_map(laggard).collect())
+    }
+
+    fn lag_of(&self, id: PeerId) -> Option<Standing> {
+        if id == self.me.id {
+            return self.halted.then_some(Standing::Stuck);
+        }
+        let (log, matched) = (self.node.store(), LogIndex(self.matched_by(id)));
+        let committed = LogIndex(self.node.raft.raft_log.committed);
+        let lacks_much = || {
+            self.is_far_behind(id)
+                || !log.knows_sizes_after(matched)
+                || log.bytes_between(matched, committed) > BEHIND_BYTES
+        };
+        if self.is_peer_halted(id) || self.withholds_entries_from(id) {
+            Some(Standing::Stuck)
+        } else if matched == LogIndex(0) && !self.has_asked_for_snapshot(id) && self.is_new_leader()
+        {
+            Some(Standing::Unconfirmed)
+        } else if matched < committed && lacks_much() {
+            Some(if self.without_room().contains(&id) { Standing::Stuck } else { Standing::Behind })
+        } else {
+            self.reported_trouble.0.contains(&id).then_some(Standing::Unconfirmed)
+        }
     }
 
     pub(super) fn pending(&self) -> Vec<PeerId> {

@@ -113,7 +113,7 @@ impl<W> RegionCore<W> {
         self.throttled.insert(id, Throttle { messages: 0, since });
     }
 
-    fn is_new_leader(&self) -> bool {
+    pub(super) fn is_new_leader(&self) -> bool {
         self.now.since(self.led_since) < self.options.election_timeout()
     }
 

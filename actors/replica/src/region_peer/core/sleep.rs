@@ -12,6 +12,7 @@ use raft::StateRole;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::census::Standing;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::support::{Pledge, PledgeNote, SupportEpoch};
@@ -145,6 +146,22 @@ impl Slot {
         }
     }
 
+    /// Like [`RegionCore::laggards`]. Any missing value counts, because the log is cut during sleep.
+    #[must_use]
+    pub fn laggards(&self) -> Option<Vec<(PeerId, Standing)>> {
+        let Sleeper::Leader { followers, last_value, .. } = &self.role else { return None };
+        let standing = |it: &Follower| {
+            if it.waits_for_room() {
+                Standing::Stuck
+            } else if it.is_pending || it.matched < last_value.get() {
+                Standing::Behind
+            } else {
+                Standing::Unconfirmed
+            }
+        };
+        Some(followers.iter().filter(|it| !it.is_current).map(|it| (it.id, standing(it))).collect())
+    }
+
     /// Returns the report that the replica on Store `me` would send to PD, if it leads or is about
     /// to resume leading.
     #[must_use]
@@ -272,7 +289,7 @@ impl<W> RegionCore<W> {
         is_too_large.then_some(Wait::SnapshotRoom { bytes: self.snapshots.bytes, retry_at })
     }
 
-    fn has_asked_for_snapshot(&self, peer: PeerId) -> bool {
+    pub(super) fn has_asked_for_snapshot(&self, peer: PeerId) -> bool {
         let truncated = self.node.store().truncated().0.get();
         self.node.raft.prs().get(peer.get()).is_some_and(|it| it.next_idx <= truncated)
     }
