@@ -59,7 +59,7 @@ SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -239,6 +239,10 @@ bench-split: ## measure a load before, while and after its Region splits into ei
 bench-tails: ## measure latency during compactions, leader changes and splits, against etcd (four minutes)
 	$(RELEASE_WITH_BENCH)
 	"$(TROUPE_BENCH)" tails --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-sick: ## measure latency while the leading node's disk is slow, against etcd (seven minutes): [ARGS="--troupe BINARY"]
+	$(RELEASE_WITH_BENCH)
+	"$(TROUPE_BENCH)" sick --dir "$(BENCH_DIR)" $(ARGS)
 
 bench-growth: ## measure how costs grow with clients, values, keys, Regions, nodes and cores: [ARGS=clients=1,64]
 	$(RELEASE_WITH_BENCH)

@@ -25,6 +25,8 @@ pub enum Command {
     Split(SplitArgs),
     /// Measure latency during compactions, leader changes and splits, and compare it with etcd's
     Tails(TailsArgs),
+    /// Measure latency while the leading node's disk is slow, and compare it with etcd's
+    Sick(SickArgs),
     /// Measure what idle Regions cost, and how fast they wake, fail over and restart
     Idle(IdleArgs),
     /// Measure an aggregate over JSON documents against scans, SQLite and DuckDB
@@ -188,6 +190,32 @@ pub struct TailsArgs {
     /// Duration of each phase; RocksDB needs about 20s of bulk writes before it compacts
     #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
     pub duration: Duration,
+    /// Measure only Troupe
+    #[arg(long)]
+    pub no_etcd: bool,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// Measure latency while the leading node's disk is slow, and compare it with etcd's.
+#[derive(Clone, Debug, Args)]
+pub struct SickArgs {
+    /// Milliseconds to add to each sync of that node, one value after another
+    #[arg(long, value_delimiter = ',', default_value = "5,20,80,300,800,3000")]
+    pub delays: Vec<u64>,
+    /// Send this many puts per second, and as many transfers
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: u32,
+    /// How long to measure before the fault, and again from 15s after it
+    #[arg(long, default_value = "6s", value_parser = humantime::parse_duration)]
+    pub duration: Duration,
+    /// The binary to measure [default: the one next to this program]
+    #[arg(long, value_name = "PROGRAM")]
+    pub troupe: Option<PathBuf>,
+    /// Set a configuration key on every Troupe node; may be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub set: Vec<String>,
     /// Measure only Troupe
     #[arg(long)]
     pub no_etcd: bool,

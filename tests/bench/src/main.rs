@@ -17,6 +17,7 @@
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
 //! | `tails.rs` | latency during compactions, leader changes and splits |
+//! | `sick.rs`, `slow_syncs.rs` | latency while the leading node's disk is slow |
 //! | `phases.rs` | prints and verifies benchmarks that have phases |
 //! | `idle.rs` | the cost of many idle Regions, and how fast they wake |
 //! | `query.rs` | an aggregate over JSON documents, against scans, SQLite and DuckDB |
@@ -57,6 +58,8 @@ mod report;
 mod result;
 mod routes;
 mod schedule;
+mod sick;
+mod slow_syncs;
 mod split;
 mod table;
 mod tails;
@@ -99,6 +102,9 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         }
         Command::Tails(args) => {
             in_runtime(until_stopped(tails::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Sick(args) => {
+            in_runtime(until_stopped(sick::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
         }
         Command::Idle(args) => {
             in_runtime(until_stopped(idle::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)

@@ -215,16 +215,37 @@ pub async fn spread_leaders(servers: &Servers, first: usize) -> Result<(), CliEr
     of_troupe(servers).await?;
     let mut stores: Vec<_> = servers_by_store(servers).await?.into_iter().collect();
     stores.sort_by_key(|&(_, server)| server);
+    place_leaders(servers, stores.into_iter().map(|(store, _)| store).cycle().skip(first)).await
+}
+
+/// Moves all leaders to the server that leads PD, and returns its index.
+///
+/// # Errors
+/// Fails as [`spread_leaders`] does.
+pub async fn gather_leaders(servers: &Servers) -> Result<usize, CliError> {
+    of_troupe(servers).await?;
+    let pd: Region = get(servers, &format!("/v1/regions/{SYSTEM_REGION}?enc=hex")).await?;
+    let by_store = servers_by_store(servers).await?;
+    let found = pd.leader.and_then(|leader| by_store.get_key_value(&leader.store));
+    let (store, server) = found.ok_or_else(|| CliError::Failed("PD has no leader".to_owned()))?;
+    place_leaders(servers, std::iter::repeat(*store)).await?;
+    Ok(usize::from(*server))
+}
+
+/// Moves the leader of each Region to the next of `stores`, if that has a replica.
+async fn place_leaders(
+    servers: &Servers,
+    stores: impl Iterator<Item = u64>,
+) -> Result<(), CliError> {
     // Moving PD's leader would interrupt the other transfers.
     let of_users =
         list(servers).await?.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
-    let misplaced =
-        of_users.zip(stores.into_iter().cycle().skip(first)).filter(|(region, (store, _))| {
-            let is_there = |peer: &Peer| peer.store == *store;
-            region.peers.iter().any(is_there) && !region.leader.as_ref().is_some_and(is_there)
-        });
+    let misplaced = of_users.zip(stores).filter(|(region, store)| {
+        let is_there = |peer: &Peer| peer.store == *store;
+        region.peers.iter().any(is_there) && !region.leader.as_ref().is_some_and(is_there)
+    });
     stream::iter(misplaced.map(Ok))
-        .try_for_each_concurrent(TRANSFERS, |(region, (store, _))| {
+        .try_for_each_concurrent(TRANSFERS, |(region, store)| {
             transfer_leader(servers, region.id, store)
         })
         .await

@@ -51,11 +51,12 @@ impl ClientLoop {
 
     fn record(&self, outcome: &Result<(), ClientError>, took: Option<u64>) {
         let recorder = &mut self.measured.borrow_mut().recorder;
-        let answered_in_window = self.window.phase() == Phase::Measuring;
-        recorder.operations += u64::from(answered_in_window);
+        // A request that was due in the window must not vanish by failing only after it.
+        let counts = self.window.phase() == Phase::Measuring || outcome.is_err() && took.is_some();
+        recorder.operations += u64::from(counts);
         match (outcome, took) {
             (Ok(()), Some(took)) => recorder.took(took),
-            (Err(error), _) if answered_in_window => recorder.failed(|| error.to_string()),
+            (Err(error), _) if counts => recorder.failed(|| error.to_string()),
             (Ok(()), None) | (Err(_), _) => {}
         }
     }
