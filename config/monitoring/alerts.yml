@@ -39,7 +39,12 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A Store's syncs are slower than usual, or take over 100 ms. See `troupe ctl problems` and the overview.
+          summary: A Store's disk is much slower than its peers', or its syncs take over 100 ms. See `troupe ctl problems` and the overview.
+      - alert: TroupeSickStore
+        expr: max by (job) (avg_over_time((troupe_problems{kind="sick_store"} > bool 0)[5m:15s])) > 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: A Store is short of CPU, answers late or keeps going away. See `troupe ctl problems`.
       - alert: TroupeActorCrashed
         expr: max by (job) (avg_over_time((troupe_problems{kind="actor_crashed"} > bool 0)[2m:15s])) > 0.5
         labels: { severity: warning }

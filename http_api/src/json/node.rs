@@ -226,6 +226,19 @@ pub struct ReadyOut {
     /// Name and state of each check; only with `verbose`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, String>,
+    /// The node's Stores that are sick, if any. It still serves, through the leaders on other nodes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sick: Vec<SickOut>,
+}
+
+/// A Store that is much slower than its peers, and hands its leaders to them.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SickOut {
+    pub node: u64,
+    pub store: u64,
+    /// `log`, `engine`, `compactions`, `reads`, `cpu`, `network` or `flapping`. More may be added.
+    pub cause: &'static str,
+    pub why: String,
 }
 
 /// Links to the main resources.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::background::gc::core::life_time;
 use troupe_actors::client::kv_service::{CallOptions, ServiceError};
+use troupe_actors::runtime::observe::health::Sickness;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
 use troupe_actors::runtime::observe::{self, Query, Report};
@@ -15,7 +16,7 @@ use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
 use troupe_types::request::Consistency;
 use troupe_types::version::Feature;
-use troupe_types::{NodeId, TraceTags, to_millis};
+use troupe_types::{NodeId, StoreId, TraceTags, to_millis};
 
 /// How long each question may take.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -152,9 +153,19 @@ async fn node(parts: &HttpParts, info: NodeInfo) -> NodeFacts {
             measured => Ok(measured),
         }
     };
-    let (pulse, vitals, relays) =
-        tokio::join!(figures, vitals(parts, info.id), relays(parts, info.id));
-    NodeFacts { info, pulse, vitals, relays }
+    let (pulse, vitals, relays, sick) =
+        tokio::join!(figures, vitals(parts, info.id), relays(parts, info.id), sick(parts, info.id));
+    NodeFacts { info, pulse, vitals, relays, sick }
+}
+
+async fn sick(parts: &HttpParts, node: NodeId) -> Answer<BTreeMap<StoreId, Sickness>> {
+    if node != parts.node.id && !parts.service.cluster_version().allows(Feature::Health) {
+        return Err("the node may run an older build".to_owned());
+    }
+    let Report::Health(notes) = ask(parts, node, Query::Health).await? else {
+        return Err(UNEXPECTED.to_owned());
+    };
+    Ok(notes.into_iter().filter_map(|(store, note)| Some((store, note.sickness?))).collect())
 }
 
 async fn pulse(parts: &HttpParts, node: NodeId) -> Answer<Pulse> {

@@ -3,6 +3,7 @@ use super::core::{Facts, GcFacts, JobFacts, Kind, NodeFacts, Survey};
 use crate::json::problems::ProblemsOut;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{LockHolder, OldLocks};
+use troupe_actors::runtime::observe::health::{Sickness, Symptom};
 use troupe_actors::runtime::observe::histogram::{Counts, Histogram};
 use troupe_actors::runtime::observe::pulse::{Crash, Pulse, Timing};
 use troupe_actors::runtime::observe::vitals::Vitals;
@@ -44,6 +45,7 @@ fn node(id: u64) -> NodeFacts {
         pulse: Ok(Pulse { syncs: vec![(format!("store-{id}"), syncs)], reads, ..Pulse::default() }),
         vitals: Ok(Vitals::default()),
         relays: Ok([].into()),
+        sick: Ok([].into()),
     }
 }
 
@@ -132,6 +134,11 @@ impl Facts {
         self.lags = Ok(vec![Lag { store: StoreId(2), regions, stuck: 0, blocking }]);
     }
 
+    fn sicken(&mut self, symptom: Symptom) {
+        let [delay, normal] = [80, 1].map(Duration::from_millis);
+        self.nodes[1].sick = Ok([(StoreId(2), Sickness { symptom, delay, normal })].into());
+    }
+
     fn certificate(&mut self, used: u64, left: u64) {
         self.vitals().certificate = Some((UnixMillis(NOW - used), UnixMillis(NOW + left)));
     }
@@ -213,10 +220,12 @@ fn each_fault_is_one_finding_with_a_next_step() {
         (|it| it.score().health.is_full = true, "critical: Store 2 has a full disk"),
         (|it| it.score().health.is_stalled = true, "critical: Store 2 cannot write"),
         (|it| it.score().is_low_on_space = true, "warning: Store 2 is low on space"),
-        (|it| it.score().is_slow = true, "warning: Store 2 is waiting for its disk"),
+        (|it| it.sicken(Symptom::Log), "warning: Store 2 is waiting for its disk"),
+        (|it| it.sicken(Symptom::Cpu), "warning: Store 2 is short of CPU"),
+        (|it| it.sicken(Symptom::Flapping), "warning: Store 2 keeps going away"),
         (
-            |it| it.pulse().syncs[0].1.recent = times(5, 40),
-            "warning: Store 2 is waiting for its disk",
+            |it| (it.nodes[1].sick, it.score().health.slow_score) = (Err("old".to_owned()), 90),
+            "warning: Store 2 is sick",
         ),
         (|it| it.store().stats.halted = 1, "critical: Store 2 has 1 replica out of service"),
         (|it| it.lag(0), "warning: Store 2 is behind in 3 Regions"),
@@ -305,7 +314,8 @@ fn normal_states_are_no_problem() {
     let cases: &[Change] = &[
         |_| {},
         |it| it.store().silent_ms = None,
-        |it| it.pulse().syncs[0].1.recent = times(5, 8),
+        |it| it.pulse().syncs[0].1.recent = times(5, 80),
+        |it| it.score().is_slow = true,
         |it| it.vitals().clock_offset_ms = 900,
         |it| it.certificate(HOUR, 2 * HOUR),
         |it| it.crash(HOUR),
@@ -343,7 +353,7 @@ fn a_monitor_sees_the_id_of_an_old_transaction_only_if_that_records_its_user() {
 #[test]
 fn critical_problems_come_first_and_monitors_get_no_errors() {
     let survey = survey(|it| {
-        it.score().is_slow = true;
+        it.sicken(Symptom::Log);
         it.job("failed", Some("secret"));
     });
     let shown = |is_admin| serde_json::to_string(&ProblemsOut::new(&survey, is_admin)).unwrap();

@@ -3,7 +3,7 @@ use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, que
 use super::{HandlerResult, accepts, ok, ui};
 use crate::error::Problem;
 use crate::gate::call::Call;
-use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, VersionOut};
+use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, SickOut, VersionOut};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::collections::BTreeMap;
@@ -132,7 +132,14 @@ async fn readyz(call: Call) -> HandlerResult {
         return Err(Problem::new(Code::NotReady, detail).with("failing", failing));
     }
     let shown = checks.into_iter().filter(|_| verbose).map(|(name, _)| (name, "ok".to_owned()));
-    ok(&ReadyOut { ready: true, checks: shown.collect() })
+    let parts = &call.state.parts;
+    let sick = parts.env.observer.health.sick().into_iter().map(|(store, sickness)| SickOut {
+        node: parts.node.id.get(),
+        store: store.get(),
+        cause: sickness.symptom.name(),
+        why: sickness.to_string(),
+    });
+    ok(&ReadyOut { ready: true, checks: shown.collect(), sick: sick.collect() })
 }
 
 async fn metrics(call: Call) -> HandlerResult {

@@ -4,6 +4,7 @@ use crate::state::HttpState;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use troupe_actors::runtime::observe::health::{HealthNote, Sickness, Symptom};
 use troupe_actors::runtime::registry::{ActorId, RestartRecord};
 use troupe_config::{ByteSize, Config};
 use troupe_types::{Generation, UnixMillis};
@@ -17,6 +18,19 @@ async fn health_is_reported() {
     assert_eq!(send!(ready, request("GET", "/readyz")).json(), json!({"ready": true}));
     let verbose = send!(ready, request("GET", "/readyz?verbose")).json();
     assert_eq!(verbose, json!({"ready": true, "checks": {"store-1": "ok"}}));
+    let [delay, normal] = [80, 1].map(std::time::Duration::from_millis);
+    let sickness = Some(Sickness { symptom: Symptom::Log, delay, normal });
+    parts
+        .env
+        .observer
+        .health
+        .post(troupe_types::StoreId(1), HealthNote { sickness, ..HealthNote::default() });
+    let sick = send!(ready, request("GET", "/readyz"));
+    assert_eq!((sick.status.as_u16(), &sick.json()["sick"][0]["cause"]), (200, &json!("log")));
+    assert_eq!(
+        sick.json()["sick"][0]["why"],
+        "a sync of its Raft log takes 80 ms, where 1.0 ms is normal"
+    );
     parts.ready = Arc::new(|| vec![("pd".to_owned(), Err("no leader".to_owned()))]);
     let not_ready = HttpState::new(parts).unwrap();
     let not_ready = app!(not_ready);

@@ -31,6 +31,7 @@ const ROLES = {
   snapshot: "Copies whole Regions to other Stores.",
   split_check: "Measures Regions and proposes splits.",
   support: "Tells the Store's sleeping leaders whether they still lead.",
+  health: "Compares the Store with its peers, and moves its leaders away if it is sick.",
   consistency: "Compares the checksums of replicas.",
 };
 

@@ -13,7 +13,7 @@ const MAX_STORES = 50;
 /** The state of a Store that has this kind of problem. */
 const STATES = {
   disk_full: "Disk full", disk_stalled: "Stalled", replicas_halted: "Replicas halted", slow_disk: "Slow disk", low_space: "Low on space",
-  store_down: "Does not respond", replicas_behind: "Behind",
+  store_down: "Does not respond", replicas_behind: "Behind", sick_store: "Sick",
 };
 
 /** Explains Regions with the cluster's own first few. */

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `majorities` | PD or Regions without a majority, and replicas that lag |
 //! | `stores` | what is wrong with Stores and their disks |
+//! | `sickness` | Stores that are much slower than their peers |
 //! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
 //! | `links` | links that nodes route around |
 //! | `work` | failing jobs, stalled garbage collection and old locks |
@@ -12,6 +13,7 @@
 mod links;
 mod majorities;
 mod nodes;
+mod sickness;
 mod stores;
 mod work;
 
@@ -20,6 +22,7 @@ pub use work::old_lock_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::client::kv_service::OldLocks;
+use troupe_actors::runtime::observe::health::Sickness;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
 use troupe_types::census::Lag;
@@ -73,6 +76,8 @@ pub struct NodeFacts {
     pub vitals: Answer<Vitals>,
     /// The relay of each node that it does not reach directly.
     pub relays: Answer<BTreeMap<NodeId, NodeId>>,
+    /// Those of its Stores that are sick.
+    pub sick: Answer<BTreeMap<StoreId, Sickness>>,
 }
 
 /// The kinds of problem. Causes come before their effects.
@@ -88,6 +93,7 @@ pub enum Kind {
     ReplicasHalted,
     ReplicasBehind,
     SlowDisk,
+    SickStore,
     LowSpace,
     WrongClock,
     CertificateExpiring,
@@ -101,7 +107,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds, in order.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::PdDown,
         Self::NoMajority,
         Self::StoreDown,
@@ -112,6 +118,7 @@ impl Kind {
         Self::ReplicasHalted,
         Self::ReplicasBehind,
         Self::SlowDisk,
+        Self::SickStore,
         Self::LowSpace,
         Self::WrongClock,
         Self::CertificateExpiring,
@@ -137,6 +144,7 @@ impl Kind {
             Self::ReplicasHalted => "replicas_halted",
             Self::ReplicasBehind => "replicas_behind",
             Self::SlowDisk => "slow_disk",
+            Self::SickStore => "sick_store",
             Self::LowSpace => "low_space",
             Self::WrongClock => "wrong_clock",
             Self::CertificateExpiring => "certificate_expiring",
@@ -219,6 +227,7 @@ impl Survey {
     pub fn of(facts: &Facts) -> Self {
         let mut survey = Self { at: facts.date, findings: Vec::new(), unchecked: Vec::new() };
         stores::check(facts, &mut survey);
+        sickness::check(facts, &mut survey);
         majorities::check_lags(facts, &mut survey);
         nodes::check(facts, &mut survey);
         links::check(facts, &mut survey);

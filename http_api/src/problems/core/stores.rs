@@ -3,14 +3,9 @@ use super::Severity::{Critical, Warning};
 use super::majorities::{no_majority, pd_down};
 use super::{Facts, Finding, Kind, Survey, duration, plural};
 use std::collections::BTreeMap;
-use troupe_actors::runtime::observe::pulse::Timing;
 use troupe_types::StoreId;
 use troupe_types::pd::StoreView;
 use troupe_types::pd::schedule::StoreScore;
-
-/// A disk is slow if its median sync takes at least this long, and several times what is normal.
-const SLOW_SYNC_US: u64 = 10_000;
-const SLOW_FACTOR: u64 = 4;
 
 pub(super) fn check(facts: &Facts, survey: &mut Survey) {
     let Some(cluster) = survey.known("Stores", &facts.cluster) else {
@@ -22,12 +17,11 @@ pub(super) fn check(facts: &Facts, survey: &mut Survey) {
     survey.findings.extend(majority.and_then(|it| no_majority(facts, cluster, it)));
     let scores = survey.known("full disks", &facts.scores).map_or(&[][..], Vec::as_slice);
     let scores: BTreeMap<StoreId, &StoreScore> = scores.iter().map(|it| (it.store, it)).collect();
-    let disks = Disks::of(facts);
     for store in &cluster.stores {
         let score = scores.get(&store.info.id).copied();
         let found = match down(facts, store, score) {
             Some(down) => vec![down],
-            None => [space(store, score), speed(store, score, &disks), halted(store)]
+            None => [space(store, score), stalled(store, score), halted(store)]
                 .into_iter()
                 .flatten()
                 .collect(),
@@ -88,40 +82,14 @@ fn space(store: &StoreView, score: Option<&StoreScore>) -> Option<Finding> {
     })
 }
 
-fn speed(store: &StoreView, score: Option<&StoreScore>, disks: &Disks<'_>) -> Option<Finding> {
+fn stalled(store: &StoreView, score: Option<&StoreScore>) -> Option<Finding> {
     let (id, node) = (store.info.id, store.info.node);
-    if score.is_some_and(|it| it.health.is_stalled) {
-        return Some(Finding {
-            why: "Its Raft log makes no progress. Other Stores take over the Regions that have a majority without it."
-                .to_owned(),
-            next_step: format!("Check the disk of node {node}."),
-            page: Some(format!("logs?node={node}")),
-            ..Finding::new(Kind::DiskStalled, Critical, format!("Store {id} cannot write"))
-        });
-    }
-    let is_evicted = score.is_some_and(|it| it.is_slow);
-    let ms = |us: u64| format!("{}.{} ms", us / 1000, us / 100 % 10);
-    let evidence = match disks.slow(id) {
-        Some((now, normal)) => format!("A sync takes {}, where {} is normal.", ms(now), ms(normal)),
-        None if is_evicted => "Its recent syncs were slow.".to_owned(),
-        None => return None,
-    };
-    let effect = match store.stats.leaders {
-        _ if is_evicted => {
-            "Its leaders are moved wherever a healthy Store can take them.".to_owned()
-        }
-        0 => {
-            "It leads no Region, so writes wait for it only if their majority needs it.".to_owned()
-        }
-        leaders => format!("It leads {}, whose writes wait for it.", plural(leaders, "Region")),
-    };
-    Some(Finding {
-        why: format!("{evidence} {effect}"),
-        next_step: format!(
-            "Check what else uses the disk of node {node}, or run `troupe ctl store set {id} --leader-weight 0`."
-        ),
-        page: Some("actors".to_owned()),
-        ..Finding::new(Kind::SlowDisk, Warning, format!("Store {id} is waiting for its disk"))
+    score?.health.is_stalled.then(|| Finding {
+        why: "Its Raft log makes no progress. Other Stores take over the Regions that have a majority without it."
+            .to_owned(),
+        next_step: format!("Check the disk of node {node}."),
+        page: Some(format!("logs?node={node}")),
+        ..Finding::new(Kind::DiskStalled, Critical, format!("Store {id} cannot write"))
     })
 }
 
@@ -136,35 +104,4 @@ fn halted(store: &StoreView) -> Option<Finding> {
         page: Some("actors".to_owned()),
         ..Finding::new(Kind::ReplicasHalted, Critical, title)
     })
-}
-
-/// The times of all Stores' syncs.
-struct Disks<'a> {
-    syncs: BTreeMap<StoreId, &'a Timing>,
-    /// The recent medians, in ascending order.
-    medians_us: Vec<u64>,
-}
-
-impl<'a> Disks<'a> {
-    fn of(facts: &'a Facts) -> Self {
-        let pulses = facts.nodes.iter().filter_map(|node| node.pulse.as_ref().ok());
-        let by_id = |(name, timing): &'a (String, Timing)| {
-            Some((StoreId(name.strip_prefix("store-")?.parse().ok()?), timing))
-        };
-        let syncs: BTreeMap<_, _> = pulses.flat_map(|it| &it.syncs).filter_map(by_id).collect();
-        let mut medians_us: Vec<u64> =
-            syncs.values().filter_map(|it| it.recent.percentile_us(50)).collect();
-        medians_us.sort_unstable();
-        Self { syncs, medians_us }
-    }
-
-    /// Returns how long a slow disk's syncs take, and how long they should: as in its own past, unless a
-    /// typical disk does better.
-    fn slow(&self, store: StoreId) -> Option<(u64, u64)> {
-        let syncs = self.syncs.get(&store)?;
-        let now = syncs.recent.percentile_us(50)?;
-        let typical = *self.medians_us.get(self.medians_us.len().saturating_sub(1) / 2)?;
-        let normal = syncs.earlier.percentile_us(50).map_or(typical, |usual| usual.min(typical));
-        (now >= SLOW_SYNC_US.max(SLOW_FACTOR * normal)).then_some((now, normal))
-    }
 }
