@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Delivery, Message, Port};
 use troupe_runtime::env::{Env, Rng};
-use troupe_runtime::observe::health::{Sickness, Symptom};
+use troupe_runtime::observe::health::Symptom;
 use troupe_runtime::observe::{Query, Report};
 use troupe_transport::Transport;
 use troupe_transport::node::SharedDirectory;
@@ -54,6 +54,8 @@ pub struct Health {
     due: Moment,
     /// What Support was last told.
     sick: Option<BTreeSet<StoreId>>,
+    /// The symptom that was last logged in the current sickness, and when. Two may take turns.
+    logged: Option<(Symptom, Moment)>,
 }
 
 impl Health {
@@ -63,7 +65,15 @@ impl Health {
         let mut rng = env.rngs.rng(&format!("store-{}/health", parts.me));
         let core = HealthCore::new(parts.me, rng.next_u64(), parts.period);
         let now = env.now();
-        Self { core, parts, rng, ticked: (now, env.spawner.cpu_time()), due: now, sick: None }
+        Self {
+            core,
+            parts,
+            rng,
+            ticked: (now, env.spawner.cpu_time()),
+            due: now,
+            sick: None,
+            logged: None,
+        }
     }
 
     fn measure(&mut self, env: &Env) -> Measured {
@@ -100,14 +110,19 @@ impl Health {
         });
     }
 
-    fn publish(&mut self, before: Option<Sickness>, env: &Env) {
+    fn is_news(&self, symptom: Symptom, now: Moment) -> bool {
+        self.logged.is_none_or(|(last, at)| last != symptom && now.since(at) >= self.parts.period)
+    }
+
+    fn publish(&mut self, env: &Env) {
         let (store, note) = (self.parts.me, self.core.note().clone());
         match note.sickness {
-            Some(sickness) if before.is_none_or(|it| it.symptom != sickness.symptom) => {
+            Some(sickness) if self.is_news(sickness.symptom, env.now()) => {
+                self.logged = Some((sickness.symptom, env.now()));
                 let (node, cause) = (self.node(), sickness.symptom.name());
-                tracing::warn!(%store, node, cause, "this Store is sick, and hands its leaders to healthy ones: {sickness}");
+                tracing::warn!(%store, node, cause, "this Store is sick: {sickness}");
             }
-            None if before.is_some() => {
+            None if self.logged.take().is_some() => {
                 tracing::info!(%store, node = self.node(), "this Store is healthy again");
             }
             Some(_) | None => {}
@@ -142,7 +157,7 @@ impl ActorBehavior for Health {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        let (measured, before) = (self.measure(cx.env()), self.core.note().sickness);
+        let measured = self.measure(cx.env());
         let (now, _) = self.ticked;
         let is_peer = |it: &StoreId| *it != self.parts.me;
         let neighbours: Vec<_> = match self.parts.directory.allows(Feature::Health) {
@@ -152,7 +167,7 @@ impl ActorBehavior for Health {
         for store in self.core.tick(&measured, &neighbours, now) {
             self.ask(store, now, cx);
         }
-        self.publish(before, cx.env());
+        self.publish(cx.env());
         // A fixed interval could fall in step with the periods in which a throttled process may run.
         let wait = INTERVAL.mul_f64(self.rng.between(80, 120) as f64 / 100.0);
         self.due = cx.now().after(wait);
