@@ -9,6 +9,7 @@ use super::{Output, RegionCore};
 use raft::ReadState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use troupe_types::support::PledgeNote;
 use troupe_types::{LogIndex, Moment, RegionError, Term};
 
 /// A pending read and its deadline.
@@ -36,6 +37,8 @@ pub(super) struct Reads<W> {
     /// Waiting for this replica to apply an index.
     applying: BTreeMap<LogIndex, Vec<Reader<W>>>,
     last_number: u64,
+    /// The last index whose commit this follower has asked its leader to announce.
+    asked_for: LogIndex,
 }
 
 impl<W> Default for Reads<W> {
@@ -45,6 +48,7 @@ impl<W> Default for Reads<W> {
             rounds: VecDeque::new(),
             applying: BTreeMap::new(),
             last_number: 0,
+            asked_for: LogIndex(0),
         }
     }
 }
@@ -91,6 +95,21 @@ impl<W> RegionCore<W> {
             out.push(Output::Permit(reader.waiter, self.applied));
         } else {
             self.reads.applying.entry(index).or_default().push(reader);
+        }
+    }
+
+    /// Asks the leader for a heartbeat if a reader waits for an entry that this follower has, but does not
+    /// know to be committed. It would otherwise learn that only with the next write or regular heartbeat.
+    pub(super) fn ask_for_commit(&mut self, out: &mut Vec<Output<W>>) {
+        let Some(index) = self.reads.applying.keys().next_back().copied() else { return };
+        let log = &self.node.raft.raft_log;
+        let known = log.committed.max(self.reads.asked_for.get());
+        if (known + 1..=log.persisted).contains(&index.get())
+            && let Some(pledge) = self.binding_pledge()
+            && pledge.term == self.term()
+        {
+            self.reads.asked_for = index;
+            out.push(Output::Note(pledge.leader, PledgeNote::Reminder(pledge.term)));
         }
     }
 
@@ -176,7 +195,7 @@ impl<W> RegionCore<W> {
 
     /// Fails every read with `error`, because this replica has stopped serving or leading.
     pub(super) fn refuse_reads(&mut self, error: &RegionError, out: &mut Vec<Output<W>>) {
-        let Reads { unsent, rounds, applying, last_number } = std::mem::take(&mut self.reads);
+        let Reads { unsent, rounds, applying, last_number, .. } = std::mem::take(&mut self.reads);
         self.reads.last_number = last_number;
         let rounds = rounds.into_iter().flat_map(|round| round.readers);
         let applying = applying.into_values().flatten();

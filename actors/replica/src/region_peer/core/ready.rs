@@ -62,6 +62,7 @@ impl<W> RegionCore<W> {
         // If the term's first commit happened in this batch, waiting readers can now proceed.
         self.submit_reads();
         self.drain_ready(out);
+        self.ask_for_commit(out);
         self.send_collected_if_due(out);
         self.maybe_generate_snapshot(out);
         self.drop_refused_snapshots(out);
