@@ -172,6 +172,16 @@ pub enum Mutant {
     NoJobBarrier,
     /// A standby applies a batch that it has already had.
     StandbyTakesRepeats,
+    /// A sick Store leaves it to PD to move its leaders.
+    SickLeaderStays,
+    /// A Store judges its delays without those of its peers.
+    PeersIgnored,
+    /// Nobody tells PD of a silent Store, and leaders hand over to it.
+    SilentStoreLeads,
+    /// Requests go to a cached leader even if its Store is known to be sick or silent.
+    AilingStoreAsked,
+    /// A node never routes around a bad link.
+    NoRelay,
 }
 
 thread_local! {

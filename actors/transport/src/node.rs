@@ -191,6 +191,11 @@ pub trait RegionService: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether a Store on this node knows `store` to be sick or silent.
+    fn is_ailing(&self, _store: StoreId) -> bool {
+        false
+    }
+
     /// Returns a timestamp that this node's replicas have resolved unless they lag, or 0 if there is none.
     fn resolved_ts(&self) -> Timestamp {
         Timestamp::ZERO

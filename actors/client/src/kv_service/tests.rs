@@ -1,5 +1,6 @@
 //! Tests of the service layer against scripted Regions and a scripted PD (`fake.rs`). Its pure
 //! parts have table-driven tests (`tables.rs`).
+mod ailing;
 mod fake;
 mod layout;
 mod offload;

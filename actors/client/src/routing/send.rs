@@ -2,6 +2,7 @@
 use super::RegionClient;
 use super::core::cache::Route;
 use super::core::causes::Causes;
+use super::core::picker::ReplicaPicker;
 use super::core::retry::{RetryAction, RetryBackoff, on_region_error, on_transport_error};
 use crate::{CallOptions, ServedBy, ServiceError};
 use std::time::Duration;
@@ -15,6 +16,8 @@ use troupe_types::{Code, Key, Peer, RegionEpoch, RegionError, RegionId, StoreId}
 
 /// How long a local Region may overrun the deadline before it is considered hung.
 const GRACE: Duration = Duration::from_millis(500);
+/// How often a waiting request checks the health of its Store.
+const AILING_CHECK: Duration = Duration::from_millis(500);
 
 /// The outcome of a request to one Region.
 pub(crate) enum RequestOutcome {
@@ -72,32 +75,6 @@ impl Failure {
     }
 }
 
-/// Selects the replica to try next.
-#[derive(Default)]
-struct ReplicaPicker {
-    /// The Region that the other fields refer to.
-    region: RegionId,
-    hint: Option<Peer>,
-    /// The replica that has just rejected the route. If PD still names it as the leader, it may have
-    /// stopped, and its followers notice that only when they get a request.
-    rejected_by: Option<Peer>,
-    /// Number of replicas tried so far.
-    tried: usize,
-}
-
-impl ReplicaPicker {
-    fn pick(&mut self, route: &Route) -> Option<Peer> {
-        if self.region != route.region.id {
-            *self = Self { region: route.region.id, ..Self::default() };
-        }
-        let peers = &route.region.peers;
-        let rotated = || peers.get(self.tried % peers.len().max(1)).copied();
-        let rejected_by = self.rejected_by.take();
-        let leader = route.leader.filter(|leader| Some(*leader) != rejected_by);
-        self.hint.take().or(leader).or_else(rotated)
-    }
-}
-
 impl RegionClient {
     /// Sends `body` to the leader of the Region that contains `anchor`. All keys of `body` must be
     /// in that Region.
@@ -111,8 +88,10 @@ impl RegionClient {
         let is_write = is_write(body);
         let mut backoff = RetryBackoff::default();
         let mut picker = ReplicaPicker::default();
+        let mut began = None;
         loop {
-            if self.now() >= options.deadline {
+            let now = self.now();
+            if now >= options.deadline {
                 return Err(ServiceError::timed_out(causes));
             }
             let route =
@@ -124,12 +103,20 @@ impl RegionClient {
             if !is_inside(body, &route) {
                 return Ok(RequestOutcome::Moved);
             }
-            let Some(peer) = picker.pick(&route) else {
+            // If the other replicas are of no help for half of the time, the ailing ones are worth a try.
+            let is_early = now.since(*began.get_or_insert(now)) < options.deadline.since(now);
+            let is_ailing = |peer: &Peer| is_early && self.local.is_ailing(peer.store);
+            let Some(peer) = picker.pick(&route, is_ailing) else {
                 self.forget_route(route.region.id, route.region.epoch);
                 self.back_off(backoff.next(&RetryAction::RefreshRoute), options.deadline).await;
                 continue;
             };
-            let failure = match self.send_to_peer(&route, peer, body.clone(), options).await {
+            let result = tokio::select! {
+                biased;
+                result = self.send_to_peer(&route, peer, body.clone(), options) => result,
+                failure = self.until_ailing(peer.store), if !is_write => Err(failure),
+            };
+            let failure = match result {
                 Ok(reply) => {
                     let region = route.region.id;
                     if route.leader != Some(peer) {
@@ -153,6 +140,18 @@ impl RegionClient {
             self.update_route(&action, &route, peer, &mut picker);
             self.back_off(backoff.next(&action), options.deadline).await;
         }
+    }
+
+    /// Completes once a remote Store that is healthy now has fallen sick or silent. Its answer may never
+    /// come, so a request that is safe to repeat should look for a new leader.
+    async fn until_ailing(&self, store: StoreId) -> Failure {
+        if self.local.has_store(store) || self.local.is_ailing(store) {
+            return std::future::pending().await;
+        }
+        while !self.local.is_ailing(store) {
+            self.env.spawner.sleep(AILING_CHECK).await;
+        }
+        Failure::Transport(TransportError::Broken { why: "the Store is sick or silent".to_owned() })
     }
 
     /// Updates the cached route and the choice of replica after an attempt on `peer` failed.

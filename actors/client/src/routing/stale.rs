@@ -80,13 +80,14 @@ impl RegionClient {
         }
     }
 
-    /// Returns the replicas in order of preference: local ones, then by distance, then followers.
+    /// Returns the replicas in order of preference: healthy ones, local ones, by distance, then followers.
     pub(super) fn replicas(&self, route: &Route) -> Vec<Peer> {
         let distances = self.distances.lock();
         let mut peers = route.region.peers.clone();
         peers.sort_by_key(|peer| {
             let distance = distances.get(&peer.store).map_or(0, |it| it.as_millis() / GRAIN_MS);
             (
+                self.local.is_ailing(peer.store),
                 !self.local.has_store(peer.store),
                 distance,
                 route.leader.is_some_and(|leader| leader.id == peer.id),

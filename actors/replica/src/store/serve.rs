@@ -72,6 +72,14 @@ impl RegionService for LocalStores {
         self.iter().find_map(|store| Some((store.id, store.router.lease_term(region, now)?)))
     }
 
+    fn is_ailing(&self, store: StoreId) -> bool {
+        !planted!(AilingStoreAsked)
+            && self.iter().any(|own| {
+                let view = own.support_view.load();
+                view.sick.contains(&store) || !view.is_usable(store)
+            })
+    }
+
     fn resolved_ts(&self) -> Timestamp {
         let reached = self.iter().map(|store| store.resolved.promises.read().reached());
         // A Store without replicas has no promises.

@@ -14,6 +14,7 @@ pub(super) struct World {
     pub(super) churn: Churn,
     /// The descriptors that the local Store reports.
     pub(super) local: Vec<Region>,
+    pub(super) ailing: Vec<StoreId>,
     /// A lock that only followers still hold.
     pub(super) left_on_followers: Option<LockInfo>,
     /// Outdated routes that PD returns first, one set per request.
@@ -50,6 +51,7 @@ impl Fake {
             regions,
             churn: Churn::default(),
             local: Vec::new(),
+            ailing: Vec::new(),
             left_on_followers: None,
             pd_lags: VecDeque::new(),
             store: MemoryStore::default(),
@@ -231,6 +233,10 @@ impl World {
 impl RegionService for Fake {
     fn has_store(&self, store: StoreId) -> bool {
         store == StoreId(1)
+    }
+
+    fn is_ailing(&self, store: StoreId) -> bool {
+        self.0.lock().unwrap().ailing.contains(&store)
     }
 
     fn region_of(&self, key: &Key) -> Option<(StoreId, Arc<Region>)> {
