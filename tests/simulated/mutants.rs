@@ -6,6 +6,7 @@ use crate::known_bugs::{
     b07_read_at_a_merged_source as b07, b08_overlapping_snapshots as b08,
     b10_step_undone_by_a_crash as b10,
 };
+use crate::sick;
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_storage::mutants::{Mutant, plant};
@@ -15,7 +16,8 @@ use troupe_tests::sim::run::{RunOptions, catch_quietly, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 20] = [
+const PROMISES: [&str; 21] = [
+    troupe_tests::sim::live::PROMISE,
     troupe_tests::sim::jobs::PROMISE,
     troupe_tests::sim::watchers::PROMISE,
     "a failed write has no effect",
@@ -506,4 +508,35 @@ fn no_job_barrier_is_caught() {
 #[test]
 fn standby_takes_repeats_is_caught() {
     is_caught(Mutant::StandbyTakesRepeats, World::Jobs, 20);
+}
+
+/// PD moves the other leaders off a sick Store, but not its own.
+#[test]
+fn sick_leader_stays_is_caught() {
+    is_caught(Mutant::SickLeaderStays, World::Script(sick::a_node_is_starved_of_cpu), 1);
+}
+
+/// Needs one of the equally slow Stores to notice its delay before the others do.
+#[test]
+fn peers_ignored_is_caught() {
+    let script = sick::no_leader_moves_when_all_disks_are_slow;
+    is_caught(Mutant::PeersIgnored, World::Script(script), 1);
+}
+
+/// Needs PD to balance the leaders before it has noticed that a Store is dead.
+#[test]
+fn silent_store_leads_is_caught() {
+    is_caught(Mutant::SilentStoreLeads, World::Script(sick::no_leader_is_sent_to_a_dead_node), 1);
+}
+
+/// Needs a route that a node has not used since the Region's leader fell silent.
+#[test]
+fn ailing_store_asked_is_caught() {
+    is_caught(Mutant::AilingStoreAsked, World::Script(sick::a_node_is_paused_for_good), 1);
+}
+
+/// Needs a client at one end of a cut link, and a leader at the other.
+#[test]
+fn no_relay_is_caught() {
+    is_caught(Mutant::NoRelay, World::Script(sick::both_ends_of_a_cut_link_serve), 1);
 }

@@ -61,7 +61,7 @@ fn stuck_compactions_stop_the_writes_of_an_engine() {
 }
 
 #[test]
-fn a_node_is_starved_of_cpu() {
+pub fn a_node_is_starved_of_cpu() {
     passes(steady(Kind::StarvedCpu, Ailment::Starved(200)));
 }
 
@@ -87,7 +87,7 @@ fn one_of_five_nodes_reaches_only_one_other() {
 }
 
 #[test]
-fn both_ends_of_a_cut_link_serve() {
+pub fn both_ends_of_a_cut_link_serve() {
     let ailment = Ailment::Links(Peers::Only(NodeId(2)), Ways::Both, LinkFault::Cut);
     passes(steady(Kind::CutLink, ailment));
 }
@@ -109,14 +109,15 @@ fn a_disk_is_slow_again_and_again() {
 }
 
 #[test]
-fn a_node_is_paused_for_good() {
+pub fn a_node_is_paused_for_good() {
     passes(steady(Kind::Paused, Ailment::Paused));
 }
 
 /// The dead node has no leaders once the others have taken over, so it looks like their best place.
 #[test]
-fn no_leader_is_sent_to_a_dead_node() {
+pub fn no_leader_is_sent_to_a_dead_node() {
     passes(Case {
+        grace_ms: 6_000,
         cooldown: Some(Duration::from_secs(1)),
         pd_leader: Lead::Elsewhere,
         data_leaders: Lead::Anywhere,
@@ -131,8 +132,14 @@ fn leaders_leave_a_slow_disk_while_another_of_five_nodes_is_dead() {
     passes(Case { nodes: 5, replicas: 5, ..Case::of(Kind::Mixed, &faults) });
 }
 
+/// They waited for their deadlines, although the Regions had new leaders after three seconds.
 #[test]
-fn no_leader_moves_when_all_disks_are_slow() {
+fn requests_that_wait_at_a_paused_node_are_sent_again() {
+    passes(Case { grace_ms: 7_000, ..steady(Kind::Paused, Ailment::Paused) });
+}
+
+#[test]
+pub fn no_leader_moves_when_all_disks_are_slow() {
     let faults = [1, 2, 3].map(|id| Fault::steady(NodeId(id), slow(Part::Everything, 300)));
     passes(Case::of(Kind::AllSlow, &faults));
 }

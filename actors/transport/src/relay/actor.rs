@@ -88,6 +88,7 @@ impl ActorBehavior for Pathfinder {
         for output in self.core.tick(cx.now(), &others, &directory.take_dialed()) {
             match output {
                 Output::Probe(probe) => self.probe(probe, cx),
+                Output::Switch { .. } if troupe_storage::planted!(NoRelay) => {}
                 Output::Switch { to, via } => self.switch(to, via),
             }
         }

@@ -26,6 +26,8 @@ impl fmt::Display for Sample {
 const SLACK_MS: u64 = 50;
 /// Added to the bound of a percentile. It is one more round trip, as through a relay.
 const TYPICAL_SLACK_MS: u64 = 10;
+/// The normal time of one step of a request: a round trip, or a disk job.
+const STEP_MS: u64 = 4;
 /// A percentile of fewer requests says too little.
 const ENOUGH: usize = 15;
 /// Number of requests that a verdict lists.
@@ -52,9 +54,14 @@ fn listed(mut lines: Vec<String>) -> Vec<String> {
 /// three times as long as the slowest normal one, and the 90th percentile may at most double.
 ///
 /// A request that began earlier may fail, because it may have reached a node as that fell sick. But it
-/// must end in time, as if it had begun at `from_ms`.
+/// must end in time, as if it had begun at `from_ms`. Each step of a request may take `tolerated_ms` longer.
 #[must_use]
-pub fn check(normal: &[Sample], samples: &[Sample], from_ms: u64) -> Vec<String> {
+pub fn check(
+    normal: &[Sample],
+    samples: &[Sample],
+    from_ms: u64,
+    tolerated_ms: u64,
+) -> Vec<String> {
     let mut wrong = failures(normal, 0);
     let kinds: BTreeSet<&str> = samples.iter().map(|sample| sample.kind).collect();
     let mut bounds = BTreeMap::new();
@@ -64,9 +71,10 @@ pub fn check(normal: &[Sample], samples: &[Sample], from_ms: u64) -> Vec<String>
             wrong.push(format!("the normal latency of a {kind} is unknown"));
             continue;
         };
-        bounds.insert(kind, 3 * worst + SLACK_MS);
         let p90 = |sorted: &[u64]| sorted[(sorted.len() - 1) * 9 / 10];
-        if after.len() >= ENOUGH && p90(&after) > 2 * p90(&before) + TYPICAL_SLACK_MS {
+        let excused = tolerated_ms * p90(&before).div_ceil(STEP_MS);
+        bounds.insert(kind, 3 * worst + SLACK_MS + excused);
+        if after.len() >= ENOUGH && p90(&after) > 2 * p90(&before) + TYPICAL_SLACK_MS + excused {
             wrong.push(format!("p90 of {kind} grew from {} to {} ms", p90(&before), p90(&after)));
         }
     }

@@ -85,6 +85,21 @@ impl Fault {
         Self { node, ailment, flaps: None }
     }
 
+    /// Returns the delay that the fault may keep adding to each step of a request. Below the least delays
+    /// of docs/internals/health.md, a fault cannot be told from noise, so no leader moves. One that is
+    /// up to half as long again may be noticed late. A slow log is never excused: leaders do not wait for it.
+    pub(super) fn tolerated_ms(self) -> u64 {
+        let (ms, least) = match self.ailment {
+            Ailment::Disk(Part::Log | Part::Flushes, _) => return 0,
+            Ailment::Disk(Part::Reads, Delay::Ms(ms)) => (ms, 100),
+            Ailment::Disk(_, Delay::Ms(ms)) | Ailment::Stall(Delay::Ms(ms)) => (ms, 20),
+            Ailment::Links(_, Ways::Both, LinkFault::Delays(ms)) => (2 * ms, 50),
+            Ailment::Starved(ms) | Ailment::Links(_, _, LinkFault::Delays(ms)) => (ms, 50),
+            _ => return 0,
+        };
+        if 2 * ms < 3 * least { ms } else { 0 }
+    }
+
     /// Keeps the fault up. Never returns.
     pub(super) async fn inflict(self, world: &Rc<World>) {
         let (bad_ms, good_ms) = self.flaps.unwrap_or((YEAR_MS, 0));

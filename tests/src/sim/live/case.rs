@@ -31,6 +31,8 @@ pub struct Case {
     pub pd_leader: Lead,
     pub data_leaders: Lead,
     pub faults: [Option<Fault>; 5],
+    /// Time from the faults until progress is demanded.
+    pub grace_ms: u64,
     /// How long progress is demanded.
     pub judged_for: Duration,
 }
@@ -69,6 +71,8 @@ impl Case {
             pd_leader: Lead::There,
             data_leaders: Lead::There,
             faults: std::array::from_fn(|index| faults.get(index).copied()),
+            // As in docs/guarantees.md.
+            grace_ms: 15_000,
             judged_for: Duration::from_secs(20),
         }
     }

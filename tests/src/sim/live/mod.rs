@@ -21,12 +21,12 @@ pub use ailments::{Ailment, Delay, Fault, Part, Peers, Ways};
 pub use case::{Case, Lead, Load};
 pub use kinds::Kind;
 
-use super::checkers::progress::{self, Elections};
+use super::checkers::progress::{self, Elections, Sample};
 use super::injector::FaultInjector;
 use super::net::millis;
 use super::world::World;
 use futures::future::join_all;
-use probes::Probes;
+use probes::{Probes, RAW_PUT};
 use std::cell::RefCell;
 use std::future::pending;
 use std::rc::Rc;
@@ -38,8 +38,6 @@ use troupe_types::{NodeId, PeerRole, SYSTEM_REGION, StoreId};
 /// The guarantee, as worded in verdicts.
 pub const PROMISE: &str = "a healthy majority serves at its normal latency";
 
-/// Time from the faults until progress is demanded, as in docs/guarantees.md.
-const GRACE_MS: u64 = 15_000;
 /// How long normal latency is measured.
 const BASELINE_MS: u64 = 6_000;
 /// Long enough for idle Regions to fall asleep.
@@ -54,7 +52,7 @@ pub(super) async fn run(world: &Rc<World>, injector: &FaultInjector, case: &Case
     let normal = probes.samples.take();
 
     let began_ms = world.log.now_ms();
-    let settled_ms = began_ms + GRACE_MS;
+    let settled_ms = began_ms + case.grace_ms;
     let end_ms = settled_ms + u64::try_from(case.judged_for.as_millis()).unwrap();
     for fault in case.faults() {
         injector.record(case.kind.name(), format!("{fault:?}"));
@@ -86,11 +84,17 @@ pub(super) async fn run(world: &Rc<World>, injector: &FaultInjector, case: &Case
     }
 
     let (elections, mut samples) = (elections.take(), probes.samples.take());
-    samples.retain(|sample| healthy.contains(&sample.node));
+    // A raw write cannot be sent twice. If it has reached a Store that hangs, it waits for its deadline.
+    let is_stuck =
+        |it: &Sample| it.kind == RAW_PUT && it.began_ms < settled_ms && it.error.is_some();
+    samples.retain(|sample| healthy.contains(&sample.node) && !is_stuck(sample));
     let mut wrong = match case.load {
         // Its disks are slow at random moments, so a short measurement gives no bound.
         Load::Crowded => progress::failures(&samples, began_ms),
-        Load::Idle | Load::Busy => progress::check(&normal, &samples, settled_ms),
+        Load::Idle | Load::Busy => {
+            let tolerated_ms = case.faults().map(Fault::tolerated_ms).sum();
+            progress::check(&normal, &samples, settled_ms, tolerated_ms)
+        }
     };
     wrong.extend(match case.kind.has_victims() {
         true => elections.more_than(SETTLED_ELECTIONS, settled_ms),
@@ -116,7 +120,8 @@ async fn prepare(world: &Rc<World>, case: &Case, probes: &Probes) {
     // PD schedules nothing in its first 20 s. The random part shifts the faults against the heartbeats.
     let warm_up = millis(world.rngs.rng("warm-up").between(15_000, 25_000));
     let is_idle = case.load == Load::Idle;
-    let idle = if is_idle { millis(BASELINE_MS + GRACE_MS + 10_000) + NAP } else { Duration::ZERO };
+    let idle =
+        if is_idle { millis(BASELINE_MS + case.grace_ms + 10_000) + NAP } else { Duration::ZERO };
     world.quiet_until.set(Instant::now() + warm_up + idle);
     tokio::time::sleep(warm_up).await;
     probes.pause_ms.set(150);

@@ -36,8 +36,10 @@ enum Request {
     Session,
 }
 
+pub(super) const RAW_PUT: &str = "raw put";
+
 const REQUESTS: [(Request, &str); 10] = [
-    (Request::RawPut, "raw put"),
+    (Request::RawPut, RAW_PUT),
     (Request::RawGet(Consistency::Leader), "raw get"),
     (Request::RawGet(Consistency::Linearizable), "linearizable get"),
     (Request::RawGet(Consistency::Follower), "follower get"),

@@ -186,7 +186,8 @@ impl TxnClients {
         start(mix.list_clients, Kind::Lists);
         start(mix.bank_clients, Kind::Bank);
         start(mix.fork_clients, Kind::Fork);
-        start(mix.slow_clients, Kind::Slow);
+        // These move leaders and merge Regions, which a liveness run would blame on the cluster.
+        start(if world.plan.live.is_some() { 0 } else { mix.slow_clients }, Kind::Slow);
         start(SEAT_CLIENTS, Kind::Seats);
         start(1, Kind::Leases);
         start(if world.plan.indexes { 2 } else { 0 }, Kind::Indexes);

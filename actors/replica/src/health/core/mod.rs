@@ -137,7 +137,8 @@ impl HealthCore {
         let own = self.samples.iter().map(|(symptom, samples)| (*symptom, samples.lasting(now)));
         let mut delays = own.chain(late.map(|delay| (Symptom::Network, delay)));
         let found = delays.find_map(|(symptom, delay)| {
-            let normal = self.normal(symptom, now);
+            let normal =
+                if planted!(PeersIgnored) { Duration::ZERO } else { self.normal(symptom, now) };
             let limit = least_delay(symptom).max(normal * FACTOR);
             // A Store that hovers around the limit must not keep changing its mind.
             let limit = if self.note.sickness.is_some() { limit / 2 } else { limit };

@@ -133,7 +133,7 @@ impl<W> RegionCore<W> {
             return Some("the target is far behind");
         }
         if self.time_since_contact(to.id) >= self.options.election_timeout()
-            || !self.support.is_usable(to.store)
+            || !self.is_on_usable_store(to.id)
         {
             return Some("the target is not responding");
         }
@@ -203,6 +203,7 @@ impl<W> RegionCore<W> {
 
     fn is_on_usable_store(&self, id: PeerId) -> bool {
         self.region().peer(id).is_none_or(|peer| self.support.is_usable(peer.store))
+            || planted!(SilentStoreLeads)
     }
 
     pub(super) fn on_step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {

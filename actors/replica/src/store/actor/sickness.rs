@@ -17,6 +17,9 @@ impl Store {
     /// Asks the leaders that are awake to step aside, and the next sleeping ones. That needs neither
     /// PD nor the disk. It is repeated for as long as the Store is sick.
     pub(super) fn shed_leaders(&mut self) {
+        if planted!(SickLeaderStays) {
+            return;
+        }
         let (router, view) = (&self.parts.router, self.parts.support_view.load());
         let can_leave = |handle: &PeerHandle| {
             shared_lead(handle).and(handle.view.delegate()).is_some_and(|delegate| {
@@ -50,7 +53,8 @@ impl Store {
         let before = std::mem::replace(&mut self.silent, silent);
         let silent: Vec<_> = self.silent.difference(&before).copied().collect();
         // A Store that misses most others is more likely to be cut off itself.
-        let is_credible = self.silent.len() * 2 <= view.supporters.len();
+        let is_credible =
+            self.silent.len() * 2 <= view.supporters.len() && !planted!(SilentStoreLeads);
         if !silent.is_empty() && is_credible && self.parts.directory.allows(Feature::Health) {
             let request = ScheduleRequest::ReportSilent { store: self.parts.ident.store, silent };
             self.ask_pd(request.into(), cx, |_, _, _| {});

@@ -12,7 +12,7 @@ fn failed(began_ms: u64, ms: u64) -> Sample {
 
 #[test]
 fn requests_must_succeed_in_time_once_progress_is_due() {
-    let complaints = |samples: &[Sample]| check(&[took(0, 10)], samples, 1_000).len();
+    let complaints = |samples: &[Sample]| check(&[took(0, 10)], samples, 1_000, 0).len();
     assert_eq!(complaints(&[took(1_000, 80), took(100, 980), failed(999, 1)]), 0);
     assert_eq!(complaints(&[took(1_000, 81)]), 1, "too slow");
     assert_eq!(complaints(&[failed(1_000, 1)]), 1, "a quick failure");
@@ -22,9 +22,15 @@ fn requests_must_succeed_in_time_once_progress_is_due() {
 }
 
 #[test]
+fn a_tolerated_delay_counts_once_for_each_step() {
+    let complaints = |ms| check(&[took(0, 10)], &[took(1_000, ms)], 1_000, 20).len();
+    assert_eq!((complaints(140), complaints(141)), (0, 1));
+}
+
+#[test]
 fn a_bad_measurement_of_normal_latency_is_no_pass() {
-    assert_eq!(check(&[], &[took(1_000, 1)], 1_000).len(), 1);
-    assert_eq!(check(&[failed(0, 10_000)], &[took(1_000, 1)], 1_000).len(), 1);
+    assert_eq!(check(&[], &[took(1_000, 1)], 1_000, 0).len(), 1);
+    assert_eq!(check(&[failed(0, 10_000)], &[took(1_000, 1)], 1_000, 0).len(), 1);
 }
 
 #[test]
