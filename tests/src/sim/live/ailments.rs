@@ -16,6 +16,7 @@ pub struct Fault {
     pub flaps: Option<(u64, u64)>,
 }
 
+/// The part of a node that is harmed, and how badly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ailment {
     Disk(Part, Delay),

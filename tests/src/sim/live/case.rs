@@ -37,6 +37,7 @@ pub struct Case {
     pub judged_for: Duration,
 }
 
+/// How much the clients ask of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
     /// A request every second or two. The faults begin while all Regions sleep.

@@ -6,6 +6,7 @@ use std::fmt;
 use troupe_actors::runtime::env::Rng;
 use troupe_types::NodeId;
 
+/// A family of faults, from which a seed draws its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     SlowLog,

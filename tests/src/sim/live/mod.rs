@@ -117,7 +117,9 @@ async fn prepare(world: &Rc<World>, case: &Case, probes: &Probes) {
     for fault in world.ids().into_iter().filter_map(|node| case.usual_disk(node)) {
         fault.set(world, true);
     }
-    // PD schedules nothing in its first 20 s. The random part shifts the faults against the heartbeats.
+    place_leaders(world, case).await;
+    // A new leader of PD schedules nothing for 20 s, so it must be in its place early.
+    // The random part shifts the faults against the heartbeats.
     let warm_up = millis(world.rngs.rng("warm-up").between(15_000, 25_000));
     let is_idle = case.load == Load::Idle;
     let idle =
@@ -126,15 +128,15 @@ async fn prepare(world: &Rc<World>, case: &Case, probes: &Probes) {
     tokio::time::sleep(warm_up).await;
     probes.pause_ms.set(150);
     probes.run(&world.ids(), world.log.now_ms() + BASELINE_MS).await;
-    if let Some(fault) = case.faults().next().filter(|_| case.kind.has_victims()) {
-        place_leaders(world, case, fault.node).await;
-    }
+    place_leaders(world, case).await;
     if is_idle {
         tokio::time::sleep(NAP).await;
     }
 }
 
-async fn place_leaders(world: &World, case: &Case, victim: NodeId) {
+async fn place_leaders(world: &World, case: &Case) {
+    let first = case.faults().next().filter(|_| case.kind.has_victims());
+    let Some(victim) = first.map(|fault| fault.node) else { return };
     for (id, region) in world.shapes() {
         let lead = if id == SYSTEM_REGION { case.pd_leader } else { case.data_leaders };
         let fits = |store: StoreId| match lead {
