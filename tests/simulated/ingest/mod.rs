@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use crate::transactions::{key, lock, prewrite};
 use bytes::Bytes;
 use futures::join;
-use troupe_actors::client::kv_service::{IngestOptions, Ingested};
+use troupe_actors::client::kv_service::{IngestOptions, Ingested, ScanOptions};
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::ingest::{IngestRow, Piece, Precedence, Terms};
@@ -94,6 +94,35 @@ fn only_the_readers_of_its_rows_wait_for_an_ingestion() {
         });
         assert_eq!((txn, raw, cluster.raw_number(1000).await), (Ok(()), Ok(()), Some(7)));
         cluster.wait_for_leader(cluster.region_of(KEY).await).await;
+    });
+}
+
+/// The pieces of one call had the same lock. A scan that had waited for one then read past the others.
+#[test]
+fn a_scan_that_has_waited_for_one_region_also_waits_for_the_next() {
+    in_cluster(patient(10), |cluster| async move {
+        let (rows, leaders) =
+            ([sevens(&[key(0)]), sevens(&[key(1)])].concat(), [NodeId(2), NodeId(3)]);
+        let holds = leaders.map(|id| cluster.world.with_node(id, |node| node.holds.clone()));
+        for (row, leader) in rows.iter().zip(leaders) {
+            cluster.lead(cluster.locate(&row.key).await.0, leader).await;
+        }
+        holds.iter().for_each(|it| it.hold("bulk"));
+        let (outcome, ()) = join!(cluster.ingest_rows(&rows), async {
+            sleep(SECOND).await;
+            let (service, options) = (cluster.service(NODE), cluster.options(NODE, 20 * SECOND));
+            let scan =
+                ScanOptions { limit: 9, max_bytes: 1 << 20, reverse: false, keys_only: true };
+            let (page, ()) =
+                join!(service.txn_scan(txn_range(0, b"", b""), scan, None, &options), async {
+                    for holds in &holds {
+                        sleep(millis(500)).await;
+                        holds.release("bulk");
+                    }
+                });
+            assert_eq!(page.unwrap().rows.len(), 2);
+        });
+        assert_eq!(outcome, Ok(()));
     });
 }
 

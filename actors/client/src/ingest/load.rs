@@ -6,7 +6,7 @@ use super::{CountedIngest, IngestOptions, Ingested, Ingester};
 use crate::routing::{Causes, CommandOutcome};
 use crate::transactions::resolver::lock_backoff;
 use crate::{CallOptions, ServiceError};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -186,7 +186,9 @@ impl Load<'_> {
         let (options, max_bytes) =
             (self.options, self.piece_bytes.load(Ordering::Relaxed).min(max_bytes));
         let groups = self.group_by_region(&share.unsent).await?;
-        let (rows, terms) = (self.rows.clone(), self.terms().await?);
+        // Each piece needs its own terms: a reader that has waited for one ignores every lock of that attempt.
+        let (rows, terms) =
+            (self.rows.clone(), try_join_all(groups.iter().map(|_| self.terms())).await?);
         let pieces =
             self.ingester.offload(options, move || pack(&rows, groups, terms, max_bytes)).await?;
         share.unsent.drain(..pieces.iter().map(|piece| piece.positions.len()).sum::<usize>());
@@ -331,11 +333,11 @@ fn divide(rows: &[IngestRow]) -> VecDeque<Range<usize>> {
 fn pack(
     rows: &[IngestRow],
     groups: Vec<Vec<usize>>,
-    terms: Terms,
+    terms: Vec<Terms>,
     max_bytes: usize,
 ) -> Vec<Packed> {
     let (mut pieces, mut total) = (Vec::new(), 0);
-    for mut positions in groups {
+    for (mut positions, terms) in groups.into_iter().zip(terms) {
         let fits = |row: &&IngestRow| {
             let is_first = total == 0;
             total += row.bytes();

@@ -1,6 +1,6 @@
 //! Ingests files while snapshots read the same keys, and a transaction changes one of them.
 use super::draw::Draw;
-use super::reads::ReadMethod;
+use super::reads::{ReadMethod, Seen};
 use super::{CallOutcome, TxnClients, fate_of, key};
 use crate::workload::txn::Fate;
 use bytes::Bytes;
@@ -43,7 +43,17 @@ impl TxnClients {
         if let Some(during) = during
             && let Some(again) = read(Some(during.read_ts)).await
         {
-            assert!(during.rows == again.rows, "an ingestion changes no snapshot");
+            let versions = |seen: &Seen| {
+                Vec::from_iter(seen.rows.iter().map(|(key, row)| (key.clone(), row.commit_ts)))
+            };
+            assert!(
+                during.rows == again.rows,
+                "an ingestion changes no snapshot, but at {} a read ({:?}) saw {:?} and then {:?}",
+                during.read_ts,
+                during.level,
+                versions(&during),
+                versions(&again)
+            );
         }
         let Some(after) = read(None).await else { return };
         match outcome {
