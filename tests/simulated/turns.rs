@@ -323,6 +323,27 @@ fn the_waiters_of_a_dead_node_hold_up_others_only_once() {
     });
 }
 
+/// Regression: only the first in line learned of the lock. The others kept their claims, and waited for ever.
+#[test]
+fn all_waiters_learn_of_a_lock_that_stays() {
+    with_counter(8_520, |cluster| async move {
+        let pessimistic = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
+        let id = cluster.begin(NEAR, pessimistic).await;
+        cluster.ops(NEAR, id, vec![add(key(1))]).await.unwrap();
+        let waiters = join_all((0..8).map(|_| cluster.work(NEAR, Work::TwoKeys, "")));
+        let other = async {
+            sleep(millis(500)).await;
+            let began = Instant::now();
+            cluster.work(NEAR, Work::Add, "").await.unwrap();
+            assert!(began.elapsed() < millis(300), "{:?}", began.elapsed());
+        };
+        let began = Instant::now();
+        let (outcomes, ()) = join(waiters, other).await;
+        assert!(outcomes.iter().all(|it| *it == Err(Code::LockWaitTimeout)), "{outcomes:?}");
+        assert!(began.elapsed() < 2 * SECOND, "{:?}", began.elapsed());
+    });
+}
+
 /// The session wants the key that the waiter has claimed, and the waiter wants the session's lock.
 #[test]
 fn a_waiter_for_one_key_does_not_block_its_others() {

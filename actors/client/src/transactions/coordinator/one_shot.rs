@@ -125,7 +125,8 @@ impl Coordinator {
         let began = self.client.now();
         let takes_turns =
             place::takes_turns(&request.settings) && self.client.directory.allows(Feature::Turns);
-        if takes_turns {
+        // A repeated request finds its record without a turn.
+        if takes_turns && request.idempotency.is_none() {
             *place = self.line_up(request, options).await?;
         }
         let (mut number, mut conflict, mut rejection) = (0, None, None);

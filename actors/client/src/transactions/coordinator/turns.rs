@@ -89,7 +89,8 @@ impl Coordinator {
             match round {
                 Ok(Round::TurnHasCome) if locked_key.take().is_some() => continue,
                 Ok(Round::TurnHasCome) | Err(_) => return Ok(()),
-                Ok(Round::NotYet) => {}
+                Ok(Round::NotYet) if place.record_line(request, took) => {}
+                Ok(Round::NotYet) => break,
                 Ok(Round::Locked(lock)) => {
                     let locks = std::slice::from_ref(&*lock);
                     match self.resolver.unblock_write(locks, options).await {
@@ -111,7 +112,7 @@ impl Coordinator {
                 self.client.back_off(lock_backoff(number), until).await;
             }
         }
-        let detail = "older requests for a busy key took all the time until the deadline";
+        let detail = "older requests for a busy key took all the time that this one may wait";
         Err(ServiceError::new(Code::LockWaitTimeout, detail))
     }
 

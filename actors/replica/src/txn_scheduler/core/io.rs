@@ -55,6 +55,8 @@ pub struct MemoryView {
     pub closed: Option<Term>,
     /// The tenure in which a commit timestamp may be chosen.
     pub synced: Option<Tenure>,
+    /// For a request for a turn: a key on which an older claim is still ahead.
+    pub behind_on: Option<Key>,
 }
 
 /// The effects of a finished command.

@@ -332,7 +332,7 @@ impl<W> SchedulerCore<W> {
                     assert!(entry.behind == 0, "a command cannot run without holding its latches");
                     self.dequeue(id, &task);
                     self.claim_turn(&mut task, true, out);
-                    let ahead = self.claim_ahead(&task);
+                    let mut ahead = self.claim_ahead(&task);
                     // Only the first in line for a turn waits in the lock's queue.
                     let skips_queue = has_its_turn || (ahead.is_some() && task.asks_for_turn());
                     let in_the_way =
@@ -342,10 +342,11 @@ impl<W> SchedulerCore<W> {
                         self.on_no_effect(id, out);
                     } else if let Some(held_by) = in_the_way {
                         self.on_blocked(id, task, held_by, out);
-                    } else if let Some(ahead) = ahead {
+                    } else if let Some(ahead) = ahead.take_if(|_| self.may_park(&task)) {
                         self.park(id, task, ahead, out);
                     } else {
-                        let memory = self.memory_view(&task);
+                        let behind_on = ahead.map(|ahead| ahead.edge.key);
+                        let memory = MemoryView { behind_on, ..self.memory_view(&task) };
                         self.pick_up_riders(&task);
                         out.push(Output::Run { id, task, memory });
                     }
@@ -366,7 +367,7 @@ impl<W> SchedulerCore<W> {
         };
         let may_remember = self.memory.has_room(region);
         let (closed, synced) = (self.memory.closed(region), self.max_ts.synced(region));
-        MemoryView { term, locks, may_remember, closed, synced }
+        MemoryView { term, locks, may_remember, closed, synced, behind_on: None }
     }
 
     /// Removes a command and releases its latches.

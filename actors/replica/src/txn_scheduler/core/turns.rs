@@ -3,7 +3,7 @@
 //!
 //! | command | is parked behind | when its time is up |
 //! |---|---|---|
-//! | a request for a turn | any older claim | is told to ask again, and keeps its claim |
+//! | a request for a turn | any older claim | learns of any lock, is told to ask again, and keeps its claim |
 //! | a lock request that may wait | any older claim | runs |
 //! | a prewrite with a ticket | any older claim on a key that it has not locked | runs |
 //! | any other prewrite | the firm ones of those | runs |
@@ -15,9 +15,8 @@
 use super::claims::{Claim, ClaimId, Parked, Rank};
 use super::{CommandId, Output, SchedulerCore, Task};
 use std::time::Duration;
-use troupe_types::request::RegionReply;
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
-use troupe_types::txn::{PessimisticAction, TxnCommand, TxnReply};
+use troupe_types::txn::{PessimisticAction, TxnCommand};
 use troupe_types::{Key, Moment, RegionId, Timestamp};
 
 /// Maximum time that a prewrite is parked. Its locks must not have expired by the time it writes them.
@@ -34,7 +33,7 @@ const KEEPS_CLAIM_AFTER: Duration = Duration::from_millis(100);
 /// The claim that holds back a command.
 pub(super) struct Ahead {
     rank: Rank,
-    edge: WaitEdge,
+    pub(super) edge: WaitEdge,
 }
 
 impl<W> Task<W> {
@@ -134,18 +133,18 @@ impl<W> SchedulerCore<W> {
         let (rank, keys) = task.rank()?;
         let ahead = |key: &Key| {
             let holder = self.claims.ahead_of(key, rank)?;
-            // The claimant may be waiting for the lock of this very transaction.
-            (self.waits.holder(key) != Some(task.start_ts())).then(|| WaitEdge {
-                waiter: rank.ticket,
-                holder,
-                key: key.clone(),
-            })
+            // The claimant may be waiting for the lock of this very transaction. A prewrite must
+            // learn of any other lock at once, because its client decides how long to wait for that.
+            let is_prewrite = matches!(*task.command, TxnCommand::Prewrite(_));
+            let passes =
+                self.waits.holder(key).is_some_and(|it| is_prewrite || it == task.start_ts());
+            (!passes).then(|| WaitEdge { waiter: rank.ticket, holder, key: key.clone() })
         };
         let edge = keys.into_iter().find_map(ahead)?;
         (task.asks_for_turn() || self.may_park(task)).then_some(Ahead { rank, edge })
     }
 
-    fn may_park(&self, task: &Task<W>) -> bool {
+    pub(super) fn may_park(&self, task: &Task<W>) -> bool {
         task.wait_until.is_none_or(|until| self.now < until)
             && self.has_room_to_wait(task.command.approximate_bytes())
     }
@@ -163,11 +162,6 @@ impl<W> SchedulerCore<W> {
         }
         let key = edge.key.clone();
         if task.asks_for_turn() {
-            if !self.may_park(&task) {
-                let reply = TxnReply::Turn { has_come: false, waited_for: Some(key) };
-                out.push(Output::Answer(task.waiter, Ok(RegionReply::Txn(Box::new(Ok(reply))))));
-                return;
-            }
             task.last_wait = Some(Box::new(edge.clone()));
         }
         let mut until = task.start_waiting(self.now);

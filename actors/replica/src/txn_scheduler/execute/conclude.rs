@@ -20,7 +20,7 @@ use troupe_types::{Key, RegionError, Timestamp, WriteCommand};
 
 impl Executor {
     pub(super) fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
-        let Job { id, task, flight, .. } = job;
+        let Job { id, task, memory, flight } = job;
         let Attempt { leader, mut executed, publication, built } = attempt;
         let mut result = match (executed.result.take(), executed.waits_for.take()) {
             (Some(result), _) => result,
@@ -34,8 +34,9 @@ impl Executor {
             }
             (None, None) => unreachable!("a command either finishes or waits"),
         };
-        if let Ok(TxnReply::Turn { waited_for, .. }) = &mut result {
-            *waited_for = task.last_wait.as_ref().map(|wait| wait.key.clone());
+        if let Ok(TxnReply::Turn { has_come, waited_for }) = &mut result {
+            *has_come = memory.behind_on.is_none();
+            *waited_for = memory.behind_on.or_else(|| Some(task.last_wait.as_ref()?.key.clone()));
         }
         if let Some((key, holder)) = conflict(&result) {
             self.env.observer.contention.add((self.store, self.env.now()), key, holder, None);

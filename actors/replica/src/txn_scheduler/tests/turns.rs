@@ -65,8 +65,9 @@ fn a_waiter_keeps_its_place_between_requests_and_loses_it_when_it_is_silent() {
     script.now = ms(100);
     script.submit("second", turn(&["k"], 20, false));
     script.wake_at(ms(600));
-    let reply = script.lines.pop().unwrap();
-    assert!(reply.starts_with("answer second: Turn { has_come: false"), "{reply}");
+    assert_eq!(script.lines.pop().unwrap(), "run second");
+    assert!(script.memory.behind_on.is_some());
+    script.done("second", effects(20));
     script.submit("third", turn(&["k"], 30, false));
     script.wake_at(ms(849));
     script.saw(&["20 is behind 10", "30 is behind 10"]);

@@ -105,6 +105,15 @@ impl Place {
         self.patience(request)
     }
 
+    /// Records a wait behind older claims, and returns whether the request may wait any longer.
+    pub fn record_line(&mut self, request: &OneShot, took: Duration) -> bool {
+        if request.settings.lock_wait_ms.is_none() {
+            return true;
+        }
+        self.waited += took;
+        !self.patience(request).is_zero()
+    }
+
     /// Returns how much longer the request may wait for locks.
     #[must_use]
     pub fn patience(&self, request: &OneShot) -> Duration {
