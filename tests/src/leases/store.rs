@@ -176,6 +176,7 @@ impl Store {
     /// Starts the Store from its disk, ending any process that it runs.
     pub fn start(&mut self) {
         self.starts += 1;
+        self.reconcile_log();
         let promises = self.promises.clone();
         let support = SupportCore::new(self.me.store, self.support_length, promises, self.now);
         let shared = SharedSupport::default();
@@ -211,6 +212,21 @@ impl Store {
             self.process = Some(Process { saving, ..Process::new(support, shared, core) });
             self.step(Input::SupportChanged);
         }
+    }
+
+    /// A leader may have applied entries that its log has lost. A real Store then restarts the log at
+    /// the applied index, and keeps its vote and pledge.
+    fn reconcile_log(&mut self) {
+        let (region, (applied, term)) = (self.engine.region.id, self.engine.applied);
+        let found = self.log.state(region).unwrap().unwrap();
+        if applied <= found.last_index && self.log.term(region, applied).unwrap() == term {
+            return;
+        }
+        self.log = self.engine.log();
+        let hard_state = HardState { commit: applied.get(), ..found.hard_state };
+        let hard_state = Some(hard_state).filter(|it| it.term >= term.get());
+        let write = RegionLogWrite { hard_state, pledge: found.pledge, ..Default::default() };
+        self.log.append(LogBatch { regions: vec![(region, write)] }).unwrap();
     }
 
     fn recover(&self, shared: &SharedSupport) -> Box<RegionCore<LogIndex>> {
