@@ -127,6 +127,8 @@ fn store(config: &Config) -> StoreOptions {
             collect: Duration::from_secs(1),
         },
         support: config.raft.support,
+        // A minute by default.
+        health_period: config.raft.support * 24,
         policy: Policy {
             restarts: config.actors.restarts,
             window: config.actors.restart_window,

@@ -50,7 +50,7 @@ fn a_leader_stuck_in_a_sync_transfers_leadership_and_serves_no_stale_read() {
     }
 }
 
-/// A stall shorter than an election timeout only affects write latency.
+/// Stalls that are shorter than an election timeout, and too rare to be a sickness, move nothing.
 #[test]
 fn a_short_stall_moves_no_leader() {
     in_cluster(plan(2_611), |cluster| async move {
@@ -66,7 +66,7 @@ fn a_short_stall_moves_no_leader() {
             sleep(millis(700)).await;
             holds.release("log");
             assert!(writing.await.unwrap().is_ok());
-            sleep(millis(300)).await;
+            sleep(6 * SECOND).await;
         }
         assert_eq!(cluster.newest_leader(region), Some(leader));
     });

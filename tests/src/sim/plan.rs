@@ -404,6 +404,8 @@ impl Plan {
             core: self.core(),
             times,
             support: SUPPORT,
+            // Scripts restart a node again and again, and then make it lead. Liveness runs have the default.
+            health_period: Duration::ZERO,
             policy: Policy {
                 restarts: self.restarts,
                 backoff_min: self.restart_after,

@@ -68,6 +68,8 @@ pub struct StoreOptions {
     pub times: ChoreTimes,
     /// How long other Stores' support lasts. Zero makes the Store act as a build without support.
     pub support: Duration,
+    /// The time within which a second outage counts as flapping; see [`crate::health`].
+    pub health_period: Duration,
     /// How often a replica may crash and be restarted.
     pub policy: Policy,
     /// The process aborts if the replica crashes within the storm window exceed both this number and
@@ -463,8 +465,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let support = support_port.expect("invariant: the Store has been built");
     let judge = HealthParts {
         me: ident.store,
-        // A minute by default.
-        period: options.support * 24,
+        period: options.health_period,
         meters: meters.clone(),
         ranges: ranges.clone(),
         transport: setup.transport.clone(),

@@ -137,6 +137,7 @@ pub fn store_options() -> StoreOptions {
     };
     StoreOptions {
         raw_history: false,
+        health_period: long,
         core: core_options(),
         times,
         policy: Policy::default(),

@@ -31,7 +31,9 @@ impl Store {
         let page = router.page_after(self.shed_through, PER_TURN);
         self.shed_through = page.get(PER_TURN - 1).map_or(RegionId(0), |last| last.region);
         let mut places = MAX_WAKING.saturating_sub(leaders.len());
-        for handle in page.into_iter().filter(|it| it.view.is_asleep() && can_leave(it)) {
+        // A Store that cannot write loses its support, and its replicas could not fall asleep again.
+        let may_wake = |it: &PeerHandle| it.view.is_asleep() && !view.is_stalled && can_leave(it);
+        for handle in page.into_iter().filter(may_wake) {
             if places == 0 {
                 self.shed_through = RegionId(handle.region.get() - 1);
                 break;
