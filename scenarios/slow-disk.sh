@@ -31,7 +31,7 @@ delay_syncs 150
 began=$(now_ms)
 wait_until 30 "Store 4 leads nothing" leads 'length == 0'
 step "its leaders have left after $(($(now_ms) - began)) ms"
-ctl problems
+get /v1/problems
 expect 'any(.items[]; .store == 4 and (.kind == "slow_disk" or .kind == "sick_store"))'
 
 step "the disk recovers"
