@@ -54,6 +54,10 @@ for host in "$far" "$pd"; do
     has_logged "$host" "through a relay" || fail "node $host has not logged the relay"
 done
 
+step "node $relay must not stop"
+get "/v1/nodes/can-stop?node=$relay"
+expect 'tostring | contains("reach each other through this one")'
+
 step "restart node $far during the cut"
 kill_on "$far"
 start_on "$far"

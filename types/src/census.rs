@@ -1,6 +1,6 @@
 //! What a Store's leaders know about their followers, summed up. Unlike PD's routes, it is never stale.
 use crate::txn::gc::Coverage;
-use crate::{KeyRange, Peer, PeerRole, RegionId, StoreId};
+use crate::{KeyRange, NodeId, Peer, PeerRole, RegionId, StoreId};
 use serde::{Deserialize, Serialize};
 
 /// A replica that lacks more entries than this is behind.
@@ -85,6 +85,10 @@ pub struct Census {
     pub is_stalled: bool,
     /// It is much slower than its peers.
     pub is_sick: bool,
+    /// It rejects new values for lack of space.
+    pub is_full: bool,
+    /// The nodes through which its node reaches others.
+    pub relays: Vec<NodeId>,
     /// The ranges of its leaders that reach a majority; see [`covers_all_keys`].
     pub led: Coverage,
     /// The Regions that it leads, and that have a voter on one of the requested Stores.

@@ -113,6 +113,8 @@ pub(crate) struct Findings {
     /// The Stores that are down, stopping or stalled.
     pub absent: BTreeMap<StoreId, Cause>,
     pub sick: BTreeSet<StoreId>,
+    /// The Stores that take no values. A leader that sleeps or is idle does not know that.
+    pub full: BTreeSet<StoreId>,
     pub groups: Vec<Group>,
     /// Why `groups` may lack some Regions.
     pub gap: Option<String>,
@@ -169,9 +171,11 @@ impl Findings {
         self.nodes.get(&store) == Some(&node)
     }
 
-    fn cause(&self, voter: &Voter) -> Option<Cause> {
+    fn cause(&self, voter: &Voter, is_pd: bool) -> Option<Cause> {
+        // A full disk still takes the rows of PD.
+        let full = (!is_pd && self.full.contains(&voter.store)).then_some(Cause::Stuck);
         let removed = (!self.nodes.contains_key(&voter.store)).then_some(Cause::Down);
-        self.absent.get(&voter.store).copied().or(removed).or(match voter.standing {
+        self.absent.get(&voter.store).copied().or(removed).or(full).or(match voter.standing {
             Standing::Current => self.sick.contains(&voter.store).then_some(Cause::Sick),
             Standing::Unconfirmed => Some(Cause::Unconfirmed),
             Standing::Behind => Some(Cause::Behind),
@@ -181,8 +185,9 @@ impl Findings {
 
     fn obstacle(&self, Group { voters, regions }: &Group, node: NodeId) -> Option<Obstacle> {
         let stays = |voter: &Voter| !self.is_on(voter.store, node);
+        let cause = |voter: &Voter| self.cause(voter, regions.first == SYSTEM_REGION);
         let suffice = |excused: &[Cause]| {
-            let counts = |it: &Voter| self.cause(it).is_none_or(|cause| excused.contains(&cause));
+            let counts = |it: &Voter| cause(it).is_none_or(|cause| excused.contains(&cause));
             have_majority(voters, |it| stays(it) && counts(it))
         };
         if voters.iter().all(stays) || suffice(&[]) {
@@ -190,7 +195,7 @@ impl Findings {
         }
         let missing = voters.iter().filter(|it| stays(it)).filter_map(|it| {
             let node = self.nodes.get(&it.store).copied();
-            Some(Missing { node, store: it.store, cause: self.cause(it)? })
+            Some(Missing { node, store: it.store, cause: cause(it)? })
         });
         let missing: Vec<Missing> = missing.collect();
         let is_behind = missing.iter().any(|it| it.cause == Cause::Behind);

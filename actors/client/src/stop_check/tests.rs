@@ -27,7 +27,17 @@ fn group(region: u64, voters: &str) -> Group {
 fn findings(groups: Vec<Group>, absent: &[(u64, Cause)]) -> Findings {
     let nodes = (1..=8).map(|id| (StoreId(id), NodeId(if id == 6 { 1 } else { id }))).collect();
     let absent = absent.iter().map(|(store, cause)| (StoreId(*store), *cause)).collect();
-    Findings { nodes, absent, sick: [StoreId(8)].into(), groups, gap: None }
+    Findings { nodes, absent, sick: [StoreId(8)].into(), groups, ..Findings::default() }
+}
+
+/// Regression test: the answer was yes, and writes then failed with `DISK_FULL`.
+#[test]
+fn a_current_voter_on_a_full_disk_counts_only_for_the_placement_driver() {
+    let is_safe = |region, full| {
+        let findings = findings(vec![group(region, "1 2 3")], &[]);
+        Findings { full: [StoreId(full)].into(), ..findings }.judge(NodeId(1)).is_safe()
+    };
+    assert_eq!([is_safe(7, 3), is_safe(7, 1), is_safe(1, 3)], [false, true, true]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use troupe_runtime::trace;
 use troupe_transport::OutgoingSnapshot;
 use troupe_transport::node::{RaftInbox, SessionService, SupportReply};
 use troupe_types::census::Census;
-use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::raft_message::{RaftEnvelope, Room};
 use troupe_types::support::{PledgeNote, SupportRequest};
 use troupe_types::{StoreId, TraceTags};
 
@@ -75,7 +75,9 @@ impl LocalStores {
         let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
         let support = store.support_view.load();
         let is_sick = support.sick.contains(&store.id);
-        Census { is_stopping, is_sick, ..store.router.census(of, &support) }
+        let is_full = store.space.room() != Room::Enough;
+        let relays = store.env.observer.relays.lock().values().copied().collect();
+        Census { is_stopping, is_sick, is_full, relays, ..store.router.census(of, &support) }
     }
 
     /// Returns the Store with `id`, if it is on this node.

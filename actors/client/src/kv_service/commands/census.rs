@@ -18,6 +18,7 @@ use troupe_types::{Code, Key, KeyRange, NodeId, Peer, StoreId};
 /// A Store that takes longer to reply counts as down.
 const PATIENCE: Duration = Duration::from_secs(2);
 const NO_LEADER: &str = "Some Regions have no leader that responds";
+const IS_RELAY: &str = "Other nodes reach each other through this one, and may find no other path";
 const ROUTES_PER_PAGE: u32 = 1000;
 /// During an upgrade, at most this many leaders are asked one by one. The question wakes them.
 const MAX_ASKED_LEADERS: usize = 1000;
@@ -59,14 +60,17 @@ impl KvService {
         let absent = nodes.keys().map(|store| (*store, Cause::Down)).collect();
         let mut findings = Findings { nodes, absent, ..Findings::default() };
         if self.cluster_version().allows(Feature::StopChecks) {
-            let mut led = Coverage::default();
+            let (mut led, mut is_relay) = (Coverage::default(), false);
             for (store, census) in self.census(own, options).await {
                 note_reply(&mut findings, store, (census.is_stopping, census.is_stalled));
                 findings.sick.extend(census.is_sick.then_some(store));
+                findings.full.extend(census.is_full.then_some(store));
+                is_relay |= census.relays.contains(&node);
                 findings.groups.extend(census.groups);
                 led += census.led;
             }
-            findings.gap = (!covers_all_keys(led)).then(|| NO_LEADER.to_owned());
+            let gap = (!covers_all_keys(led)).then_some(NO_LEADER);
+            findings.gap = gap.or(is_relay.then_some(IS_RELAY)).map(str::to_owned);
         } else if let Err(error) = self.ask_older_nodes(&mut findings, (node, &own), options).await
         {
             findings.gap = Some(format!(
@@ -110,6 +114,7 @@ impl KvService {
             self.pd(ScheduleRequest::Scores.into(), self.briefly(options).deadline).await?;
         if let PdReply::Schedule(ScheduleReply::Scores(scores)) = scores {
             for it in scores {
+                findings.full.extend(it.health.is_full.then_some(it.store));
                 if !findings.absent.contains_key(&it.store) {
                     note_reply(findings, it.store, (it.health.is_stopping, it.health.is_stalled));
                 }
