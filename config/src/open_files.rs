@@ -12,6 +12,8 @@ use crate::sections::{Config, HttpConfig};
 const MIN_LIMIT: usize = 256;
 /// The part of the limit that clients get no share of.
 const KEPT_FROM_CLIENTS: usize = 160;
+/// More workers mean more cores, and so more runtimes and links. The first two are included above.
+const KEPT_PER_WORKER: usize = 24;
 /// A scan holds all files of level 0 open.
 const MIN_TABLES: usize = 64;
 /// For each HTTP worker.
@@ -44,7 +46,8 @@ impl HttpConfig {
     /// Returns the configured numbers of connections, reduced to fit a `limit` on open files.
     #[must_use]
     pub fn sockets(&self, limit: usize) -> Sockets {
-        let all = (limit.max(MIN_LIMIT) - KEPT_FROM_CLIENTS) / 4 * 3 / 2;
+        let kept = KEPT_PER_WORKER.saturating_mul(self.workers.saturating_sub(2));
+        let all = (limit.saturating_sub(kept).max(MIN_LIMIT) - KEPT_FROM_CLIENTS) / 4 * 3 / 2;
         let eighth = (all / 8).max(8);
         let extra = eighth.min(MAX_EXTRA.saturating_mul(self.workers));
         let unverified = eighth.min(MAX_UNVERIFIED);
@@ -54,7 +57,8 @@ impl HttpConfig {
         let wanted = self.max_connections.saturating_mul(shares);
         let watches = left.saturating_sub(wanted).max(left / 6).min(self.max_watches);
         let granted = wanted.min(left - watches);
-        let tikv = (granted / shares).max(1);
+        // More workers must not leave them fewer connections.
+        let tikv = (granted / shares.min(3)).min(self.max_connections).max(1);
         Sockets { http: granted.saturating_sub(tikv), extra, watches, tikv, unverified }
     }
 }

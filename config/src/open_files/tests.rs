@@ -27,3 +27,19 @@ fn a_high_limit_grants_what_is_configured() {
     assert_eq!(config.open_tables(2, 1 << 20), 1 << 18);
     assert_eq!(config.min_open_files(2), 256);
 }
+
+/// Regression test: with 32 cores and 4,096 files, TiKV's clients got 54 connections.
+#[test]
+fn more_workers_leave_the_clients_of_tikv_their_share() {
+    let mut config = Config::default();
+    config.http.workers = 16;
+    assert_eq!([4096, 1 << 20].map(|limit| config.http.sockets(limit).tikv), [282, 1024]);
+}
+
+/// Regression test: a node with 32 cores did not start under the common limit of 1,024.
+#[test]
+fn clients_give_way_before_a_large_node_is_refused() {
+    let mut config = Config::default();
+    config.http.workers = 16;
+    assert!(config.min_open_files(32) <= 1024, "{}", config.min_open_files(32));
+}
