@@ -33,11 +33,13 @@ VALUE = b"v" * 256
 # Under valgrind, the demo's fast timers would cost more than the requests, and start elections.
 # `raft.support` also paces the identity guard's beats, and `pd.store-silent-after` the clock checks.
 # With `raft.batch-wait`, the counts would depend on the time between requests.
+# The node would also count as sick, and lose its leaders.
 SETTINGS = """
     raft.tick=1s raft.lease=9s raft.support=60s raft.sleep-after=1h raft.resolve-interval=10s
     pd.store-heartbeat=10s pd.store-silent-after=15m pd.region-heartbeat=20s gc.interval=1m gc.safe-point-trust=2m
     storage.flush-interval=1h storage.log-purge-interval=1m actors.threads=1 actors.network-threads=0
     http.workers=1 http.slow-request=1m http.keep-alive=10m limits.deadline-default=1m raft.batch-wait=0s
+    actors.health-checks=false
 """.split()
 
 

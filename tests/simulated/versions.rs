@@ -93,3 +93,20 @@ fn an_old_node_may_join_during_an_upgrade_and_counts_until_it_is_removed() {
         cluster.until("the new version", 5 * SECOND, || all_are_at(&cluster, NEW)).await;
     });
 }
+
+/// Without each other's notes, two slow Stores each took the other for healthy, and traded leaders for ever.
+#[test]
+fn slow_stores_keep_their_leaders_while_a_node_is_old() {
+    in_cluster(Plan { outdated: vec![NodeId(1)], ..plan(7_100) }, |cluster| async move {
+        let world = &cluster.world;
+        world.crash(NodeId(1), 0);
+        for id in [NodeId(2), NodeId(3)] {
+            world.with_node(id, |node| node.holds.slow("log", SECOND * 15 / 100));
+        }
+        let newest_term = || world.claims().iter().map(|claim| claim.term.get()).max().unwrap();
+        sleep(15 * SECOND).await;
+        let before = newest_term();
+        sleep(20 * SECOND).await;
+        assert!(newest_term() <= before + 2, "from term {before} to {}", newest_term());
+    });
+}

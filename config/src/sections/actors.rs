@@ -50,5 +50,8 @@ section! {
         /// Period over which crashes are counted for `storm-min`.
         #[serde(with = "crate::units::duration")]
         storm_window: Duration = Duration::from_secs(60),
+        /// Compare this node with its peers, and probe its links. Turn it off only under a profiler or
+        /// debugger: the node then keeps its leaders however slow it is, and uses no relays.
+        health_checks: bool = true,
     }
 }

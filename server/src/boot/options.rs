@@ -128,7 +128,7 @@ fn store(config: &Config) -> StoreOptions {
         },
         support: config.raft.support,
         // A minute by default.
-        health_period: config.raft.support * 24,
+        health_period: config.actors.health_checks.then_some(config.raft.support * 24),
         policy: Policy {
             restarts: config.actors.restarts,
             window: config.actors.restart_window,

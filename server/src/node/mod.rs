@@ -71,7 +71,7 @@ pub struct Node {
     indexer: ChildHandle,
     leases: ChildHandle,
     watches: ChildHandle,
-    paths: ChildHandle,
+    paths: Option<ChildHandle>,
     resolved: Option<ChildHandle>,
 }
 
@@ -133,7 +133,7 @@ impl Node {
         });
         Ok(Self {
             watches: watches::start(service.clone(), ROOT),
-            paths: start_paths(parts),
+            paths: parts.options.store.health_period.map(|_| start_paths(parts)),
             env: env.clone(),
             stores,
             service,
@@ -181,7 +181,7 @@ impl Node {
         self.resolved.iter().for_each(ChildHandle::stop);
         self.pd.stop();
         close_peers.await;
-        self.paths.stop();
+        self.paths.iter().for_each(ChildHandle::stop);
         self.snapshots.iter().for_each(ChildHandle::stop);
     }
 }

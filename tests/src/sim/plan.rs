@@ -405,7 +405,7 @@ impl Plan {
             times,
             support: SUPPORT,
             // Scripts restart a node again and again, and then make it lead. Liveness runs have the default.
-            health_period: Duration::ZERO,
+            health_period: Some(Duration::ZERO),
             policy: Policy {
                 restarts: self.restarts,
                 backoff_min: self.restart_after,

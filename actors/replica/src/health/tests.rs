@@ -220,6 +220,19 @@ fn a_store_asks_few_of_many_peers_and_still_learns_who_is_sick() {
     assert!(cluster.questions <= 30 * 40 * 10);
 }
 
+/// Regression: the Stores in the middle of a zone were next to none that they share a Region with.
+#[test]
+fn every_store_of_three_large_zones_is_watched_by_stores_that_it_watches() {
+    let watched = |me: u64| {
+        let neighbours = Vec::from_iter((0..60).filter(|it| it / 20 != me / 20).map(StoreId));
+        HealthCore::new(StoreId(me), 0, PERIOD).tick(&syncs(1), &neighbours, Moment(0))
+    };
+    for me in 0..60 {
+        let mutual = watched(me).into_iter().filter(|it| watched(it.get()).contains(&StoreId(me)));
+        assert!(mutual.count() >= 3, "Store {me}");
+    }
+}
+
 #[test]
 fn a_meter_counts_neither_queueing_nor_large_writes_but_sees_a_hung_job() {
     let (meter, at) = (Meter::default(), |time| Moment(0).after(ms(time)));
@@ -236,4 +249,18 @@ fn a_meter_counts_neither_queueing_nor_large_writes_but_sees_a_hung_job() {
     (0..99).for_each(|_| meter.begin(0, at(2100)));
     (0..100).for_each(|_| meter.end(at(2100)));
     assert_eq!(meter.take_delay(at(2500)), Some(ms(900)));
+}
+
+#[test]
+fn stores_that_wait_out_a_relapse_recover_when_the_last_one_falls_sick() {
+    let mut cluster = Cluster::new(3);
+    let only = |slow| move |store: usize| syncs(if store == slow { 300 } else { 1 });
+    for _ in 0..2 {
+        cluster.run(5, only(0));
+        cluster.run(5, only(1));
+        cluster.run(20, |_| syncs(1));
+    }
+    assert_eq!(cluster.sick(), [0, 1]);
+    cluster.run(8, only(2));
+    assert!(cluster.sick().contains(&2) && cluster.sick().len() < 3);
 }

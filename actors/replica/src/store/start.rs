@@ -68,8 +68,9 @@ pub struct StoreOptions {
     pub times: ChoreTimes,
     /// How long other Stores' support lasts. Zero makes the Store act as a build without support.
     pub support: Duration,
-    /// The time within which a second outage counts as flapping; see [`crate::health`].
-    pub health_period: Duration,
+    /// The time within which a second outage counts as flapping; see [`crate::health`]. With `None`,
+    /// the Store's health is not judged.
+    pub health_period: Option<Duration>,
     /// How often a replica may crash and be restarted.
     pub policy: Policy,
     /// The process aborts if the replica crashes within the storm window exceed both this number and
@@ -368,7 +369,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         space: space.clone(),
         safe_point: safe_point.clone(),
         execute: troupe_storage::txn::execute,
-        worker: thread("txn", options.txn_threads),
+        worker: meters.reads.attach(env, thread("txn", options.txn_threads)),
         threads: options.txn_threads,
         options: SchedulerOptions { commit_wait: options.core.batch_wait, ..Default::default() },
         policy: options.policy,
@@ -463,19 +464,21 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         Store::new(store, parts(apply, support_port.insert(support).clone()))
     });
     let support = support_port.expect("invariant: the Store has been built");
-    let judge = HealthParts {
-        me: ident.store,
-        period: options.health_period,
-        meters: meters.clone(),
-        ranges: ranges.clone(),
-        transport: setup.transport.clone(),
-        directory: setup.directory.clone(),
-        support: support.clone(),
-        store: mailbox.port(),
-    };
-    let own_env = env.clone();
-    let judge = move |_| Health::new(&own_env, judge.clone());
-    start_service(env, (id, name("health")), MailboxSlot::empty(), judge);
+    if let Some(period) = options.health_period {
+        let judge = HealthParts {
+            me: ident.store,
+            period,
+            meters: meters.clone(),
+            ranges: ranges.clone(),
+            transport: setup.transport.clone(),
+            directory: setup.directory.clone(),
+            support: support.clone(),
+            store: mailbox.port(),
+        };
+        let own_env = env.clone();
+        let judge = move |_| Health::new(&own_env, judge.clone());
+        start_service(env, (id, name("health")), MailboxSlot::empty(), judge);
+    }
     StoreHandle {
         id: ident.store,
         cluster: ident.cluster,

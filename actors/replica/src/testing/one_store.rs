@@ -137,7 +137,7 @@ pub fn store_options() -> StoreOptions {
     };
     StoreOptions {
         raw_history: false,
-        health_period: long,
+        health_period: Some(long),
         core: core_options(),
         times,
         policy: Policy::default(),

@@ -161,6 +161,9 @@ impl HealthCore {
 
     fn decide(&mut self, found: Option<Sickness>, now: Moment) {
         self.findings = if found.is_some() { self.findings.saturating_add(1) } else { 0 };
+        // A Store that only waits out a relapse is better than peers that are all sick.
+        let peers_sick = self.peers.notes(now).map(|it| it.sickness.is_some());
+        let is_needed = peers_sick.min() == Some(true);
         match (self.note.sickness, found) {
             (None, Some(_)) if self.findings < CONFIRMATIONS => {}
             (None, Some(_)) => {
@@ -171,7 +174,7 @@ impl HealthCore {
                 self.sick_until = now.after(self.period * ((1 << self.relapses) - 1));
                 self.note.sickness = found;
             }
-            (Some(_), None) if now >= self.sick_until => {
+            (Some(_), None) if now >= self.sick_until || is_needed => {
                 (self.note.sickness, self.recovered_at) = (None, Some(now));
             }
             (known, found) => self.note.sickness = found.or(known),

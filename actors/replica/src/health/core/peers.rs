@@ -6,7 +6,7 @@ use std::time::Duration;
 use troupe_runtime::observe::health::{HealthNote, Reception, Symptom};
 use troupe_types::{Moment, StoreId};
 
-/// A Store watches this many neighbours on each side in the order of ids, so they watch it too.
+/// A Store watches this many neighbours on each side in the order of [`place`], so they watch it too.
 const WATCHED_PER_SIDE: usize = 4;
 /// It asks this many of the others with each tick, only to learn whether they are sick.
 const VISITED: usize = 2;
@@ -18,6 +18,11 @@ const NOTE_LIFE: Duration = INTERVAL.saturating_mul(10);
 const OUTAGE: Duration = INTERVAL.saturating_mul(4);
 /// A delay that lasts for this long is taken for distance.
 const DISTANCE_AFTER: Duration = Duration::from_secs(12 * 3600);
+
+/// Scatters the Stores on a ring. Those with consecutive ids are often in one zone, and share no Region.
+fn place(store: StoreId) -> u64 {
+    store.get().wrapping_mul(0x9E37_79B9_7F4A_7C15)
+}
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -83,8 +88,9 @@ impl Peers {
         now: Moment,
     ) -> Vec<StoreId> {
         self.all.retain(|store, _| neighbours.binary_search(store).is_ok());
-        let (before, after) = neighbours.split_at(neighbours.partition_point(|it| *it < me));
-        let ring = after.iter().chain(before).copied();
+        let mut ring = neighbours.to_vec();
+        ring.sort_unstable_by_key(|store| place(*store).wrapping_sub(place(me)));
+        let ring = ring.into_iter();
         let sides = ring.clone().take(WATCHED_PER_SIDE).chain(ring.rev().take(WATCHED_PER_SIDE));
         self.watched = sides.collect();
         let doubted = self.doubted_by_others(me);

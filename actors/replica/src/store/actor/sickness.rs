@@ -17,6 +17,10 @@ impl Store {
     /// Asks the leaders that are awake to step aside, and the next sleeping ones. That needs neither
     /// PD nor the disk. It is repeated for as long as the Store is sick.
     pub(super) fn shed_leaders(&mut self) {
+        // Without their peers' notes, two sick Stores would pass leaders back and forth. PD moves them instead.
+        if !self.parts.directory.allows(Feature::Health) {
+            return;
+        }
         if planted!(SickLeaderStays) {
             return;
         }
