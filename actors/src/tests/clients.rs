@@ -13,6 +13,7 @@ use troupe_runtime::env::Env;
 use troupe_transport::node::{LocalPd, PdCaller, RegionService};
 use troupe_types::pd::{PdReply, PdRequest, PdResult};
 use troupe_types::request::{Consistency, RegionRequest, RegionResult};
+use troupe_types::version::ClusterVersion;
 use troupe_types::{Moment, StoreId, Timestamp, TraceTags, UnixMillis};
 
 /// Network latency of a request.
@@ -84,12 +85,14 @@ impl LocalPd for RoutingPd {
 /// Creates a gateway whose requests each occupy the Store's CPU for `work`.
 pub(super) fn service(world: &World, work: Duration) -> KvService {
     let free_at = Mutex::new(Instant::now());
+    let directory = directory();
+    directory.raise_cluster_version(ClusterVersion::LATEST);
     KvService::new(ServiceParts {
         env: world.env.clone(),
         local: Arc::new(Distant { stores: world.stores.clone(), work, free_at }),
         transport: world.transport.clone(),
         pd: Arc::new(RoutingPd::new(world)),
-        directory: directory(),
+        directory,
         read_bytes: 16 << 20,
         row_limits: troupe_client::kv_service::RowLimits::NONE,
         in_flight_bytes: 256 << 20,

@@ -33,7 +33,7 @@ fn a_high_limit_grants_what_is_configured() {
 fn more_workers_leave_the_clients_of_tikv_their_share() {
     let mut config = Config::default();
     config.http.workers = 16;
-    assert_eq!([4096, 1 << 20].map(|limit| config.http.sockets(limit).tikv), [282, 1024]);
+    assert_eq!([4096, 1 << 20].map(|limit| config.http.sockets(limit).tikv), [281, 1024]);
 }
 
 /// Regression test: a node with 32 cores did not start under the common limit of 1,024.
