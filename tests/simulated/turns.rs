@@ -240,6 +240,10 @@ fn a_long_queue_for_a_lock_is_no_timeout() {
 /// Regression: a distant request met a new lock or a newer commit each time that it tried again.
 #[test]
 fn a_distant_client_needs_a_few_round_trips() {
+    [8_504, 8_609].into_iter().for_each(a_distant_client_beside_a_near_one);
+}
+
+fn a_distant_client_beside_a_near_one(seed: u64) {
     // The near client's work, the distant client's, and the round trips that it may take.
     let cases = [
         (Work::Put, Work::Get, 3),
@@ -251,13 +255,13 @@ fn a_distant_client_needs_a_few_round_trips() {
         (Work::AddAndLog, Work::Put, 7),
         (Work::PessimisticSession, Work::Add, 7),
         (Work::OptimisticSession, Work::Add, 7),
-        (Work::TwoKeys, Work::TwoKeys, 8),
+        (Work::TwoKeys, Work::TwoKeys, 11),
         (Work::AddAndLog, Work::Idempotent, 12),
         (Work::Pessimistic, Work::Pessimistic, 6),
         (Work::AddAndLog, Work::PessimisticSession, 10),
         (Work::BatchGet, Work::TwoPhase, 12),
     ];
-    with_counter(8_504, |cluster| async move {
+    with_counter(seed, |cluster| async move {
         cluster.move_away();
         for (near, far, round_trips) in cases {
             let is_over = Cell::new(false);

@@ -133,7 +133,7 @@ impl Coordinator {
         loop {
             if let Some(place) = place {
                 let turn = Box::pin(self.take_turn(place, (request, caller), options)).await;
-                turn.map_err(|error| conflict.take().unwrap_or(error))?;
+                turn.map_err(|it| conflict.take().filter(|_| it.lock().is_none()).unwrap_or(it))?;
             }
             number += 1;
             let attempt = Attempt {

@@ -50,7 +50,8 @@ impl Coordinator {
     /// a lock that stays or a Region that is down.
     ///
     /// # Errors
-    /// `LOCK_WAIT_TIMEOUT` if the caller is gone, or an attempt would hardly end before the deadline.
+    /// `LOCK_WAIT_TIMEOUT` if the caller is gone, an attempt would hardly end before the deadline, or it
+    /// would certainly meet a lock that has stayed for too long.
     pub(super) async fn take_turn(
         &self,
         place: &mut Place,
@@ -69,7 +70,7 @@ impl Coordinator {
         let left = options.deadline.since(self.client.now());
         let until = self.client.now().after(left - place.hold.min(left / 4));
         // While a lock stays on one key, the others are left to other requests.
-        let mut locked_key = None;
+        let (mut locked_key, mut last_holder) = (None, None);
         for number in 0_u32.. {
             let began = self.client.now();
             if began >= until {
@@ -97,13 +98,18 @@ impl Coordinator {
                         Ok(None) => continue,
                         Ok(Some(_))
                             if !place.record_wait(request, lock.start_ts, took).is_zero() => {}
+                        Ok(Some(_)) if needs_all_keys(request) => {
+                            return Err(TxnError::Locked(lock).into());
+                        }
                         Ok(Some(_)) | Err(_) => return Ok(()),
                     }
                     if keys.len() > 1 {
                         // Claims that are left expire by themselves.
                         let short = self.client.with_timeout(REPLY_TIMEOUT, options);
                         let _ = self.try_clean_up(&leave(place), &short).await;
-                        locked_key = Some(lock.key);
+                        // Claiming one key alone lets a busy writer lock the others, again and again.
+                        let has_stayed = last_holder.replace(lock.start_ts) == Some(lock.start_ts);
+                        locked_key = has_stayed.then_some(lock.key);
                     }
                 }
             }
@@ -154,6 +160,11 @@ impl Coordinator {
         }
         Ok(round)
     }
+}
+
+/// Returns whether every attempt of `request` needs each key that it names.
+fn needs_all_keys(request: &OneShot) -> bool {
+    request.conditions.is_empty() && request.otherwise.is_empty() && request.idempotency.is_none()
 }
 
 /// Returns the cleanup that ends all claims of `place`.
