@@ -493,6 +493,19 @@ pub fn the_campaign_of_a_former_leader_frees_its_voters() {
     step_down_unnoticed(MsgRequestPreVote);
 }
 
+/// Regression: the voters had ended their pledges, and waited for an election timeout.
+#[test]
+fn the_voters_campaign_soon_if_a_restarted_leader_fails_to_resume() {
+    let mut group = Group::new((3, 0), SUPPORT / 2);
+    group.ids().into_iter().for_each(|id| group.start(id));
+    group.until("sleep", 60 * SUPPORT, Group::is_asleep);
+    let leader = group.leaseholder().unwrap();
+    group.lose(move |it| it.to == leader && it.kind().is_some());
+    group.start(leader);
+    group
+        .until("another leader", 4 * SUPPORT, |it| it.leaseholder().is_some_and(|id| id != leader));
+}
+
 /// Regression: after a restart of all nodes, some Regions waited for an election timeout.
 #[test]
 fn a_former_leader_repeats_vote_requests_that_were_lost() {

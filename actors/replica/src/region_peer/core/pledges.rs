@@ -23,7 +23,7 @@ pub(super) struct Pledged {
     /// The latest request for a vote that the pledge has ruled out. The pledge may be about to end.
     #[serde(with = "serde_raft")]
     refused: Option<Box<Message>>,
-    /// The Store of the leader whose support was withdrawn, until there is another leader.
+    /// The Store of the leader whose pledge has ended, until a leader is heard again.
     pub(super) lost: Option<StoreId>,
     /// When to campaign for the lost leader's place, and how often that was tried.
     campaign: Option<(Moment, u32)>,
@@ -154,6 +154,10 @@ impl<W> RegionCore<W> {
         out: &mut Vec<Output<W>>,
     ) -> Option<Message> {
         if is_vote_request(&message) {
+            if self.would_elect_in_vain(PeerId(message.from)) {
+                self.pledged.refused.get_or_insert(Box::new(message));
+                return None;
+            }
             self.give_way_to_candidate();
         }
         let Some(pledge) = self.binding_pledge() else { return Some(message) };
@@ -170,6 +174,16 @@ impl<W> RegionCore<W> {
             return None;
         }
         Some(message)
+    }
+
+    /// Returns whether `candidate` is on a sick Store without support, which could not be deposed
+    /// again. It may be the only one that can win, so it waits for one election timeout at most.
+    fn would_elect_in_vain(&self, candidate: PeerId) -> bool {
+        let is_unfit = |it: Peer| {
+            self.support.sick.contains(&it.store) && self.support.promise_to(it.store).is_missed
+        };
+        self.region().peer(candidate).is_some_and(is_unfit)
+            && self.now.since(self.leader_known) < self.options.election_timeout()
     }
 
     /// Pledges to `leader`, whose append or heartbeat in `term` was just handled, if it asks for that.
@@ -196,13 +210,30 @@ impl<W> RegionCore<W> {
     fn end_pledge(&mut self) {
         let Some(pledge) = self.pledged.current.take() else { return };
         self.pledged.has_doubts = false;
+        self.forget_leader_of(pledge);
+    }
+
+    /// Returns this term's pledge if it has ended, and a majority misses its leader. That leader is
+    /// ignored, or the few messages that get through a bad link would prevent an election for ever.
+    ///
+    /// It has no timed lease, because it asked for a pledge in this term. If the others cannot replace
+    /// it, it wins a later term and is followed again.
+    pub(super) fn deserted_pledge(&self) -> Option<Pledge> {
+        let ended = self.pledged.written.filter(|_| self.pledged.current.is_none())?;
+        let is_deserted = ended.term == self.term()
+            && self.support.is_deserted(ended.leader.store, &self.region().peers, self.me.store);
+        is_deserted.then_some(ended)
+    }
+
+    fn forget_leader_of(&mut self, pledge: Pledge) {
+        self.pledged.lost = Some(pledge.leader.store);
         if self.term() == pledge.term && self.node.raft.leader_id == pledge.leader.id.get() {
             self.node.raft.become_follower(pledge.term.get(), raft::INVALID_ID);
         }
     }
 
     /// Acts on the current view of support: ends a pledge whose epoch was withdrawn, and campaigns
-    /// if a majority misses the leader.
+    /// if nobody has taken the leader's place.
     pub(super) fn follow_support(&mut self, out: &mut Vec<Output<W>>) {
         if let Some(Pledge { leader, epoch, .. }) = self.binding_pledge() {
             let promise = self.support.promise_to(leader.store);
@@ -210,22 +241,24 @@ impl<W> RegionCore<W> {
                 return;
             }
             self.end_pledge();
-            self.pledged.lost = Some(leader.store);
+        }
+        if let Some(pledge) = self.deserted_pledge() {
+            self.forget_leader_of(pledge);
         }
         if let Some(request) = self.pledged.refused.take() {
             self.step_message(*request, out);
         }
         let Some(lost) = self.pledged.lost else { return };
         let region = self.region();
-        if !self.support.is_deserted(lost, &region.peers, self.me.store) {
-            return;
-        }
+        let is_deserted = self.support.is_deserted(lost, &region.peers, self.me.store);
         let rank = self.support.rank(&region.peers, self.me.store, region.id.get());
         let (gap, rank) = (self.support.length / 3, if planted!(NoOrder) { 0 } else { rank });
         let (due, tries) = self.pledged.campaign.unwrap_or((self.now.after(gap * rank), 0));
         self.pledged.campaign = Some((due, tries));
         // After a restart, the pledge may be older than a timed lease that this replica has renewed.
         let is_free = self.node.raft.leader_id == raft::INVALID_ID && self.may_vote();
+        // A leader that has let go usually has a successor, whose election must not be disturbed.
+        let due = if is_deserted { due } else { due.after(gap * (3 + rank)) };
         if self.now >= due && is_free && self.may_campaign() {
             // The waits grow, so that an election can finish however slow the disks are.
             let wait = gap * (rank + (2 << tries.min(8)));

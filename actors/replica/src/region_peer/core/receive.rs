@@ -23,6 +23,9 @@ impl<W> RegionCore<W> {
         let term = Term(message.term);
         let is_leader_message =
             matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        if is_leader_message && self.deserted_pledge().is_some_and(|it| it.term == term) {
+            return;
+        }
         if self.is_leader() && message.get_msg_type() == MessageType::MsgRequestPreVote {
             // The candidate may not know of this leader, which sends no heartbeats while it rests.
             self.ping();
