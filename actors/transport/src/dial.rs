@@ -65,7 +65,7 @@ pub(super) async fn dial(
     expect: Expect,
 ) -> Result<Dialed, TransportError> {
     if let Some(node) = parts.directory.node_at(address) {
-        parts.directory.note_dial(node);
+        parts.directory.doubt_link(node);
     }
     let sockets: Vec<SocketAddr> = lookup_host(address)
         .await

@@ -309,6 +309,9 @@ pub trait KvEngine: Send + Sync + 'static {
         self.make_durable()
     }
 
+    /// Reads a little from the disk, past the caches, so that the caller can time it. Ignores errors.
+    fn touch_disk(&self) {}
+
     /// Exports the [`Cf::DATA`] rows of `range` from `snapshot` to new SST files in `dir`, which
     /// must exist. A column family without rows produces no file.
     ///

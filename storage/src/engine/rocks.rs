@@ -282,6 +282,13 @@ impl KvEngine for RocksEngine {
         found.map(copied).map_err(StorageError::engine)
     }
 
+    fn touch_disk(&self) {
+        // RocksDB reads this file only when it opens the database.
+        let Ok(mut file) = std::fs::File::open(self.db.path().join("IDENTITY")) else { return };
+        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = std::io::Read::read(&mut file, &mut [0]);
+    }
+
     fn snapshot(&self) -> Arc<dyn KvSnapshot> {
         Arc::new(self.owned_snapshot())
     }

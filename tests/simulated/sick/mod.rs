@@ -55,6 +55,13 @@ fn only_reads_are_slow() {
     passes(steady(Kind::SlowReads, slow(Part::Reads, 300)));
 }
 
+/// The sleeping leaders cannot wake to hand over, and no request shows that anything is wrong.
+#[test]
+fn reads_hang_under_sleeping_regions() {
+    let case = steady(Kind::SlowReads, Ailment::Disk(Part::Reads, Delay::Forever));
+    passes(Case { load: Load::Idle, cooldown: None, ..case });
+}
+
 #[test]
 fn stuck_compactions_stop_the_writes_of_an_engine() {
     passes(steady(Kind::StuckCompactions, Ailment::Stall(Delay::Forever)));
@@ -73,6 +80,23 @@ fn a_node_loses_a_third_of_its_packets() {
 #[test]
 fn the_links_of_a_node_are_slow() {
     passes(steady(Kind::SlowLinks, Ailment::Links(Peers::All, Ways::Both, LinkFault::Delays(200))));
+}
+
+/// It loses its support, but its late heartbeats must not keep the others from electing a leader.
+#[test]
+fn the_links_of_a_node_take_seconds() {
+    let ailment = Ailment::Links(Peers::All, Ways::Both, LinkFault::Delays(1_900));
+    passes(steady(Kind::SlowLinks, ailment));
+}
+
+#[test]
+fn a_node_loses_most_of_what_it_sends() {
+    passes(steady(Kind::LossyLinks, Ailment::Links(Peers::All, Ways::Out, LinkFault::Loses(900))));
+}
+
+#[test]
+fn a_node_loses_one_packet_in_fifty() {
+    passes(steady(Kind::LossyLinks, Ailment::Links(Peers::All, Ways::In, LinkFault::Loses(20))));
 }
 
 #[test]
@@ -96,6 +120,18 @@ pub fn both_ends_of_a_cut_link_serve() {
 fn both_ends_of_a_lossy_link_serve() {
     let ailment = Ailment::Links(Peers::Only(NodeId(2)), Ways::Both, LinkFault::Loses(300));
     passes(steady(Kind::BadLink, ailment));
+}
+
+#[test]
+fn both_ends_of_a_link_that_loses_one_packet_in_fifty_serve() {
+    let ailment = Ailment::Links(Peers::Only(NodeId(2)), Ways::Out, LinkFault::Loses(20));
+    passes(steady(Kind::BadLink, ailment));
+}
+
+#[test]
+fn a_node_is_cut_off_for_a_moment_again_and_again() {
+    let ailment = Ailment::Links(Peers::All, Ways::In, LinkFault::Cut);
+    passes(Case::of(Kind::Flapping, &[Fault { node: SICK, ailment, flaps: Some((600, 3_400)) }]));
 }
 
 #[test]

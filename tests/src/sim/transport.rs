@@ -133,7 +133,7 @@ impl SimTransport {
             let result = transport.exchange(to, what, serve).await;
             if result.is_err() {
                 // A real node would have to connect again.
-                transport.directory.note_dial(to.link.1);
+                transport.directory.doubt_link(to.link.1);
             }
             let _ = told.send(result);
         });

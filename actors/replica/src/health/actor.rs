@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Delivery, Message, Port};
-use troupe_runtime::env::{Env, Rng};
+use troupe_runtime::env::{Env, Rng, Worker};
 use troupe_runtime::observe::health::Symptom;
 use troupe_runtime::observe::{Query, Report};
+use troupe_storage::engine::KvEngine;
 use troupe_transport::Transport;
 use troupe_transport::node::SharedDirectory;
 use troupe_types::version::Feature;
@@ -19,6 +20,8 @@ use troupe_types::{Moment, StoreId};
 
 /// How long an answer is waited for. A late one still carries a note.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// A quicker test read is no sample. It would make the Store forget how slow its real reads were.
+const SLOW_TEST_READ: Duration = Duration::from_millis(25);
 
 /// The actor has only its timer, and the answers to its own calls.
 #[derive(Debug)]
@@ -37,6 +40,9 @@ pub struct HealthParts {
     /// See [`HealthCore::new`].
     pub period: Duration,
     pub meters: Arc<Meters>,
+    pub engine: Arc<dyn KvEngine>,
+    /// Threads for reads, timed by [`Meters::test_reads`].
+    pub reader: Arc<dyn Worker>,
     pub ranges: Ranges,
     pub transport: Arc<dyn Transport>,
     pub directory: SharedDirectory,
@@ -52,8 +58,8 @@ pub struct Health {
     /// The time of the last tick, and the CPU time that this thread had used by then.
     ticked: (Moment, Duration),
     due: Moment,
-    /// What Support was last told.
-    sick: Option<BTreeSet<StoreId>>,
+    /// The sick and the helpless Stores, as Support was last told.
+    told: Option<[BTreeSet<StoreId>; 2]>,
     /// The symptom that was last logged in the current sickness, and when. Two may take turns.
     logged: Option<(Symptom, Moment)>,
 }
@@ -71,7 +77,7 @@ impl Health {
             rng,
             ticked: (now, env.spawner.cpu_time()),
             due: now,
-            sick: None,
+            told: None,
             logged: None,
         }
     }
@@ -80,19 +86,25 @@ impl Health {
         let (now, used, meters) = (env.now(), env.spawner.cpu_time(), &self.parts.meters);
         let (before, used_before) = std::mem::replace(&mut self.ticked, (now, used));
         let passed = now.since(before).max(Duration::from_millis(1));
+        let test_read = meters.test_reads.take_delay(now).filter(|it| *it >= SLOW_TEST_READ);
         let all = [
-            (Symptom::Log, &meters.log),
-            (Symptom::Engine, &meters.engine),
-            (Symptom::Reads, &meters.reads),
+            (Symptom::Log, meters.log.take_delay(now)),
+            (Symptom::Engine, meters.engine.take_delay(now)),
+            (Symptom::Reads, meters.reads.take_delay(now).max(test_read)),
         ];
         Measured {
-            delays: all
-                .iter()
-                .filter_map(|(kind, it)| Some((*kind, it.take_delay(now)?)))
-                .collect(),
+            delays: all.into_iter().filter_map(|(kind, delay)| Some((kind, delay?))).collect(),
             lateness: now.since(self.due),
             idle_share: (1.0 - used.saturating_sub(used_before).div_duration_f64(passed)).max(0.0),
             is_in_debt: meters.debt_percent.load(Relaxed) >= 100,
+        }
+    }
+
+    /// A Store without leaders reads little, and would look healthy however slow its disk is.
+    fn test_read(&self) {
+        if self.parts.meters.test_reads.is_idle() {
+            let engine = self.parts.engine.clone();
+            self.parts.reader.run(Box::new(move || engine.touch_disk()));
         }
     }
 
@@ -100,14 +112,21 @@ impl Health {
         let Some(node) = self.parts.directory.load().stores.get(&store).copied() else { return };
         let asked = self.parts.transport.inspect(node, Query::Health, sent.after(PATIENCE));
         cx.spawn(asked, move |health, answer, cx| {
-            let now = cx.now();
-            if let Ok(Report::Health(mut notes)) = answer
-                && let Some(note) = notes.remove(&store)
-                && health.core.hear(store, note, sent, now)
-            {
-                health.ask(store, now, cx);
+            let (now, Ok(Report::Health(mut notes))) = (cx.now(), answer) else { return };
+            let Some(note) = notes.remove(&store) else { return health.core.excuse(store) };
+            match health.core.hear(store, note, sent, now) {
+                true => health.ask(store, now, cx),
+                false => health.tell_support(),
             }
         });
+    }
+
+    fn tell_support(&mut self) {
+        let stores = [self.core.sick_stores(), self.core.helpless_stores()];
+        if self.told.as_ref() != Some(&stores) {
+            let [sick, helpless] = self.told.insert(stores).clone();
+            self.parts.support.cast(SupportMessage::SickStores { sick, helpless });
+        }
     }
 
     fn is_news(&self, symptom: Symptom, now: Moment) -> bool {
@@ -127,10 +146,10 @@ impl Health {
             }
             Some(_) | None => {}
         }
-        let sick = self.core.sick_stores();
-        if self.sick.as_ref() != Some(&sick) {
-            self.sick = Some(sick.clone());
-            self.parts.support.cast(SupportMessage::SickStores(sick));
+        self.tell_support();
+        let directory = self.parts.directory.load();
+        for node in self.core.doubted_stores().iter().filter_map(|it| directory.stores.get(it)) {
+            self.parts.directory.doubt_link(*node);
         }
         env.observer.set_slow_score(store, 100 * u8::from(note.sickness.is_some()));
         if note.sickness.is_some() {
@@ -168,6 +187,7 @@ impl ActorBehavior for Health {
             self.ask(store, now, cx);
         }
         self.publish(cx.env());
+        self.test_read();
         // A fixed interval could fall in step with the periods in which a throttled process may run.
         let wait = INTERVAL.mul_f64(self.rng.between(80, 120) as f64 / 100.0);
         self.due = cx.now().after(wait);

@@ -21,6 +21,8 @@ pub struct Meters {
     pub log: Arc<Meter>,
     pub engine: Arc<Meter>,
     pub reads: Arc<Meter>,
+    /// The reads that the judge makes itself.
+    pub test_reads: Arc<Meter>,
     /// The engine's latest [debt](troupe_storage::engine::KvEngine::debt_percent).
     pub debt_percent: AtomicU64,
 }
@@ -30,6 +32,8 @@ struct Jobs {
     /// When each open job was queued, and how long it may take.
     open: VecDeque<(Moment, Duration)>,
     last_end: Moment,
+    /// When the jobs that are running began. In a pool, others overtake a slow one.
+    running: Vec<Moment>,
     /// The delays of the jobs that have ended since the last sample.
     count: u32,
     sum: Duration,
@@ -57,22 +61,38 @@ impl Meter {
 
     /// Records the end of the oldest job.
     pub fn end(&self, now: Moment) {
-        self.end_after(Duration::ZERO, now);
+        self.end_run(None, now);
     }
 
-    fn end_after(&self, cpu_time: Duration, now: Moment) {
+    /// Records that a thread has taken a job from the queue.
+    pub(super) fn begin_run(&self, now: Moment) {
+        self.0.lock().running.push(now);
+    }
+
+    /// Records the end of a job. If it has run, `run` says when it began and how much CPU time it took.
+    pub(super) fn end_run(&self, run: Option<(Moment, Duration)>, now: Moment) {
         let mut jobs = self.0.lock();
-        let Some(delay) = jobs.delay_of_oldest(now) else { return };
-        let delay = delay.saturating_sub(cpu_time * CPU_ALLOWANCE);
+        let Some(mut delay) = jobs.delay_of_oldest(now) else { return };
+        if let Some((began, cpu_time)) = run {
+            if let Some(index) = jobs.running.iter().position(|it| *it == began) {
+                jobs.running.swap_remove(index);
+            }
+            delay = delay.max(now.since(began)).saturating_sub(cpu_time * CPU_ALLOWANCE);
+        }
         jobs.open.pop_front();
         (jobs.last_end, jobs.count) = (now, jobs.count.saturating_add(1));
         (jobs.sum, jobs.longest) = (jobs.sum + delay, jobs.longest.max(delay));
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.0.lock().open.is_empty()
+    }
+
     /// Returns the delay of the jobs since the last call, or `None` if there was nothing to do.
     pub fn take_delay(&self, now: Moment) -> Option<Duration> {
         let mut jobs = self.0.lock();
-        let stuck = jobs.delay_of_oldest(now).filter(|it| *it >= INTERVAL);
+        let longest_run = jobs.running.iter().map(|began| now.since(*began)).max();
+        let stuck = jobs.delay_of_oldest(now).max(longest_run).filter(|it| *it >= INTERVAL);
         let stall = Some(jobs.longest).filter(|it| *it >= STALL);
         let mean = jobs.sum.checked_div(jobs.count);
         (jobs.count, jobs.sum, jobs.longest) = Default::default();
@@ -101,19 +121,23 @@ struct Metered {
 struct OpenJob {
     meter: Arc<Meter>,
     env: Env,
-    cpu_before: Option<Duration>,
+    /// When it began to run, and the CPU time that its thread had used by then.
+    run: Option<(Moment, Duration)>,
 }
 
 impl Drop for OpenJob {
     fn drop(&mut self) {
-        let used = self.cpu_before.map(|it| self.env.spawner.cpu_time().saturating_sub(it));
-        self.meter.end_after(used.unwrap_or_default(), self.env.now());
+        let used_since = |before| self.env.spawner.cpu_time().saturating_sub(before);
+        let run = self.run.map(|(began, before)| (began, used_since(before)));
+        self.meter.end_run(run, self.env.now());
     }
 }
 
 impl OpenJob {
     fn run(mut self, job: Job) {
-        self.cpu_before = Some(self.env.spawner.cpu_time());
+        let now = self.env.now();
+        self.meter.begin_run(now);
+        self.run = Some((now, self.env.spawner.cpu_time()));
         job();
     }
 }
@@ -121,7 +145,7 @@ impl OpenJob {
 impl Worker for Metered {
     fn run(&self, job: Job) {
         self.meter.begin(0, self.env.now());
-        let open = OpenJob { meter: self.meter.clone(), env: self.env.clone(), cpu_before: None };
+        let open = OpenJob { meter: self.meter.clone(), env: self.env.clone(), run: None };
         self.worker.run(Box::new(move || open.run(job)));
     }
 }

@@ -183,6 +183,34 @@ fn a_store_whose_links_are_all_lossy_or_slow_is_sick() {
 }
 
 #[test]
+fn a_peer_that_loses_most_answers_is_helpless_until_it_answers_reliably() {
+    let (mut cluster, mut rng) = (Cluster::new(3), SeededRngs::new(1).rng("losses"));
+    cluster.round_trip =
+        Box::new(move |from, to| (from != 0 && to != 0 || rng.between(0, 5) == 0).then_some(1));
+    let helpless =
+        |cluster: &Cluster, me: usize| Vec::from_iter(cluster.cores[me].helpless_stores());
+    cluster.run(4, |_| syncs(1));
+    for _ in 0..30 {
+        cluster.run(1, |_| syncs(1));
+        assert_eq!([1, 2].map(|me| helpless(&cluster, me)), [[StoreId(0)]; 2]);
+        assert_eq!(helpless(&cluster, 0), [], "it does not blame all the others");
+    }
+    cluster.round_trip = Box::new(|_, _| Some(1));
+    cluster.run(1, |_| syncs(1));
+    assert_eq!(helpless(&cluster, 1), []);
+}
+
+#[test]
+fn a_peer_that_does_not_check_its_health_is_not_helpless() {
+    let mut core = HealthCore::new(StoreId(0), 0, PERIOD);
+    for tick in 0..20 {
+        core.tick(&syncs(1), &[StoreId(1), StoreId(2)], Moment(0).after(INTERVAL * tick));
+        core.excuse(StoreId(1));
+    }
+    assert_eq!(core.helpless_stores(), [StoreId(2)].into(), "only the silent one is");
+}
+
+#[test]
 fn distance_one_cut_link_and_a_dead_peer_are_no_sickness() {
     let mut cluster = Cluster::new(3);
     cluster.round_trip = Box::new(|from, to| Some(if from == 0 || to == 0 { 200 } else { 1 }));
@@ -252,12 +280,30 @@ fn a_meter_counts_neither_queueing_nor_large_writes_but_sees_a_hung_job() {
 }
 
 #[test]
+fn a_meter_sees_the_whole_delay_of_a_pool_and_one_hung_job_among_quick_ones() {
+    let (meter, at) = (Meter::default(), |time| Moment(0).after(ms(time)));
+    let run = |began| {
+        meter.begin(0, at(began));
+        meter.begin_run(at(began));
+    };
+    let end = |began, ended| meter.end_run(Some((at(began), ms(0))), at(ended));
+    [0, 10, 20, 30].into_iter().for_each(run);
+    [0, 10, 20, 30].into_iter().for_each(|began| end(began, began + 150));
+    assert_eq!(meter.take_delay(at(500)), Some(ms(150)));
+    run(500);
+    for began in (500..1500).step_by(10) {
+        run(began);
+        end(began, began + 1);
+    }
+    assert_eq!(meter.take_delay(at(1500)), Some(ms(1000)));
+}
+
+#[test]
 fn stores_that_wait_out_a_relapse_recover_when_the_last_one_falls_sick() {
     let mut cluster = Cluster::new(3);
     let only = |slow| move |store: usize| syncs(if store == slow { 300 } else { 1 });
-    for _ in 0..2 {
-        cluster.run(5, only(0));
-        cluster.run(5, only(1));
+    for slow in [0, 1, 0, 1] {
+        cluster.run(5, only(slow));
         cluster.run(20, |_| syncs(1));
     }
     assert_eq!(cluster.sick(), [0, 1]);

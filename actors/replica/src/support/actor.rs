@@ -30,8 +30,9 @@ pub enum SupportMessage {
     /// RegionPeer → Support: withdraw the expired support of a Store, so that the replica can vote.
     /// Best effort; repeated by the sender.
     WithdrawSupport(StoreId),
-    /// Health → Support: these Stores are sick now, which the replicas learn from the view.
-    SickStores(BTreeSet<StoreId>),
+    /// Health → Support: these Stores are sick now, which the replicas learn from the view. The
+    /// `helpless` ones among them lose their support.
+    SickStores { sick: BTreeSet<StoreId>, helpless: BTreeSet<StoreId> },
 }
 
 impl Message for SupportMessage {
@@ -39,7 +40,7 @@ impl Message for SupportMessage {
         match self {
             Self::SupportRequested { .. } => ("SupportRequested", Ask),
             Self::WithdrawSupport(_) => ("WithdrawSupport", Droppable),
-            Self::SickStores(_) => ("SickStores", Must),
+            Self::SickStores { .. } => ("SickStores", Must),
         }
     }
 
@@ -47,7 +48,7 @@ impl Message for SupportMessage {
         match self {
             Self::SupportRequested { request, .. } => [request.from.get(), 0],
             Self::WithdrawSupport(store) => [store.get(), 0],
-            Self::SickStores(stores) => [stores.len() as u64, 0],
+            Self::SickStores { sick, helpless } => [sick.len() as u64, helpless.len() as u64],
         }
     }
 }
@@ -141,7 +142,9 @@ impl ActorBehavior for Support {
                 self.step(Input::Asked { request, room, waiter }, cx);
             }
             SupportMessage::WithdrawSupport(store) => self.step(Input::Withdraw(store), cx),
-            SupportMessage::SickStores(stores) => self.step(Input::Sick(stores), cx),
+            SupportMessage::SickStores { sick, helpless } => {
+                self.step(Input::Sick { sick, helpless }, cx);
+            }
         }
     }
 

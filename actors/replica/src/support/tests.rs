@@ -145,6 +145,25 @@ fn a_store_that_is_deaf_or_stuck_gets_no_support() {
 }
 
 #[test]
+fn a_store_whose_own_disk_is_nearly_as_slow_supports_a_stalled_one() {
+    let mut rig = Rig::supporting();
+    rig.is_disk_stuck = true;
+    rig.tick(TICKS - 1);
+    rig.step(Input::Saved(true));
+    assert!(!rig.core.view().is_stalled);
+    assert!(rig.ask(SupportRequest { is_stalled: true, ..request() }).is_granted);
+}
+
+#[test]
+fn a_helpless_store_gets_no_support_until_it_has_recovered() {
+    let mut rig = Rig::supporting();
+    rig.step(Input::Sick { sick: [OTHER].into(), helpless: [OTHER].into() });
+    assert!(!rig.ask(request()).is_granted);
+    rig.step(Input::Sick { sick: [OTHER].into(), helpless: [].into() });
+    assert!(rig.ask(request()).is_granted);
+}
+
+#[test]
 fn support_counts_from_the_request_and_leaves_a_margin_for_the_clocks() {
     let mut rig = Rig::new();
     let (sent, epoch) = (rig.now, SupportEpoch(4));

@@ -10,7 +10,7 @@ use troupe_types::NodeId;
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     chosen: ArcSwap<BTreeMap<NodeId, NodeId>>,
-    dialed: Mutex<BTreeSet<NodeId>>,
+    doubted: Mutex<BTreeSet<NodeId>>,
 }
 
 impl SharedDirectory {
@@ -45,13 +45,13 @@ impl SharedDirectory {
         self.0.relays.chosen.store(Arc::new(relays));
     }
 
-    /// Notes that this node connects to `node`, for the first time or after a failure.
-    pub fn note_dial(&self, node: NodeId) {
-        self.0.relays.dialed.lock().insert(node);
+    /// Asks for a closer look at the link to `node`: it is new, has broken, or may be losing packets.
+    pub fn doubt_link(&self, node: NodeId) {
+        self.0.relays.doubted.lock().insert(node);
     }
 
-    pub(crate) fn take_dialed(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut *self.0.relays.dialed.lock())
+    pub(crate) fn take_doubted(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut *self.0.relays.doubted.lock())
     }
 
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {

@@ -6,6 +6,7 @@ use crate::node::SharedDirectory;
 use crate::{Transport, TransportError};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Cx};
 use troupe_runtime::env::Env;
@@ -39,14 +40,20 @@ pub struct Pathfinder {
 }
 
 impl Pathfinder {
-    fn probe(&self, probe: Probe, cx: &mut Cx<'_, Self>) {
-        let deadline = probe.sent.after(PROBE_TIMEOUT);
+    /// Makes the next of the `left` round trips of `probe`. They stop early, so that the next tick does not
+    /// take them for one slow trip.
+    fn send_trip(&self, probe: Probe, left: usize, slowest: Duration, cx: &mut Cx<'_, Self>) {
+        let (began, deadline) = (cx.now(), probe.sent.after(PROBE_TIMEOUT));
         let answer = self.parts.transport.probe(probe.to, probe.via, deadline);
         cx.spawn(answer, move |this, result, cx| {
             // A node that refuses this one is reachable, and would refuse it on any path.
             let is_refused = matches!(result, Err(TransportError::Refused { .. }));
             let is_answered = result.is_ok() || (is_refused && probe.via.is_none());
-            this.core.on_result(cx.now(), probe, is_answered);
+            let slowest = slowest.max(cx.now().since(began));
+            if result.is_ok() && left > 1 && cx.now().since(probe.sent) < TICK / 4 {
+                return this.send_trip(probe, left - 1, slowest, cx);
+            }
+            this.core.on_result(probe.sent.after(slowest), probe, is_answered);
         });
     }
 
@@ -85,9 +92,9 @@ impl ActorBehavior for Pathfinder {
             return;
         }
         let others = directory.load().nodes.keys().copied().filter(|id| id != node).collect();
-        for output in self.core.tick(cx.now(), &others, &directory.take_dialed()) {
+        for output in self.core.tick(cx.now(), &others, &directory.take_doubted()) {
             match output {
-                Output::Probe(probe) => self.probe(probe, cx),
+                Output::Probe(probe) => self.send_trip(probe, probe.trips, Duration::ZERO, cx),
                 Output::Switch { .. } if troupe_storage::planted!(NoRelay) => {}
                 Output::Switch { to, via } => self.switch(to, via),
             }

@@ -1,5 +1,6 @@
 //! Judges a Store's health from its own delays and its peers' notes. Pure.
 mod peers;
+mod probation;
 mod samples;
 
 use peers::Peers;
@@ -99,7 +100,22 @@ impl HealthCore {
     /// Returns the Stores that are known to be sick, including this one.
     #[must_use]
     pub fn sick_stores(&self) -> BTreeSet<StoreId> {
-        self.peers.sick().chain(self.note.sickness.map(|_| self.me)).collect()
+        let own = self.note.sickness.map(|_| self.me);
+        self.peers.sick(self.period).chain(self.peers.unreliable()).chain(own).collect()
+    }
+
+    /// Returns the sick Stores that must lose their support, because they cannot hand their leaders
+    /// over. That includes this one if its reads are slow, because waking a leader takes reads.
+    #[must_use]
+    pub fn helpless_stores(&self) -> BTreeSet<StoreId> {
+        let own = self.note.sickness.filter(|it| it.symptom == Symptom::Reads).map(|_| self.me);
+        self.peers.unreliable().into_iter().chain(own).collect()
+    }
+
+    /// Returns the Stores whose links may be losing packets.
+    #[must_use]
+    pub fn doubted_stores(&self) -> &BTreeSet<StoreId> {
+        self.peers.doubted()
     }
 
     /// Updates the verdict, and returns those of the sorted `neighbours` to ask for their notes.
@@ -128,6 +144,11 @@ impl HealthCore {
     /// Records the note of `store`, which was asked for at `sent`. Returns whether to ask again at once.
     pub fn hear(&mut self, store: StoreId, note: HealthNote, sent: Moment, now: Moment) -> bool {
         self.peers.hear(store, note, (sent, now))
+    }
+
+    /// Records that `store` has answered without a note.
+    pub fn excuse(&mut self, store: StoreId) {
+        self.peers.excuse(store);
     }
 
     /// Returns the first symptom. A node that lacks CPU has all the others too, so that comes first.

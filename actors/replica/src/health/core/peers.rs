@@ -1,17 +1,22 @@
 //! Fetches the notes of other Stores, and records how their answers arrive.
+use super::probation::Probation;
 use super::samples::Samples;
-use super::{INTERVAL, least_delay, lower_median};
+use super::{INTERVAL, lower_median};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use troupe_runtime::observe::health::{HealthNote, Reception, Symptom};
+use troupe_runtime::observe::health::{HealthNote, Reception};
 use troupe_types::{Moment, StoreId};
 
 /// A Store watches this many neighbours on each side in the order of [`place`], so they watch it too.
 const WATCHED_PER_SIDE: usize = 4;
 /// It asks this many of the others with each tick, only to learn whether they are sick.
 const VISITED: usize = 2;
-/// After a late answer, a peer is asked this often with each tick. One question would miss most losses.
-const QUESTIONS_IN_DOUBT: u8 = 12;
+/// One question would miss most losses, so a tick asks a watched peer several times in a row. These are
+/// the most questions for one peer, and for all together.
+const QUESTIONS: (usize, usize) = (8, 32);
+const QUESTIONS_IN_DOUBT: (usize, usize) = (64, 128);
+/// An answer that is this late raises doubts. TCP takes at least 200 ms to repair a loss.
+const DOUBTFUL: Duration = Duration::from_millis(150);
 /// An older note is not used for comparisons.
 const NOTE_LIFE: Duration = INTERVAL.saturating_mul(10);
 /// A silence of this length is an outage, as is a restart.
@@ -30,28 +35,44 @@ struct Peer {
     heard_at: Moment,
     /// Since when it has answered without an outage.
     steady_since: Moment,
+    /// It is back from an outage, whose delays are forgotten if it now proves reliable.
+    is_returning: bool,
+    /// Its latest outage was a restart.
+    has_restarted: bool,
     /// When its latest outages ended, newest first.
     outages: VecDeque<Moment>,
     /// The shortest round trip, and when one like it was last seen.
     usual: Option<(Duration, Moment)>,
     /// When the latest question was sent, until it is answered.
     asked_at: Option<Moment>,
-    questions_left: u8,
-    slowest: Duration,
+    questions_left: usize,
+    /// The slowest answer since the last tick, if there was any.
+    slowest: Option<Duration>,
     delays: Samples,
+    probation: Probation,
 }
 
 impl Peer {
     fn take_sample(&mut self, now: Moment) {
-        let waited = self.asked_at.map(|at| now.since(at)).unwrap_or_default();
-        let took = std::mem::take(&mut self.slowest).max(waited);
-        if let Some((usual, _)) = self.usual {
-            self.delays.add(took.saturating_sub(usual + usual / 4), now);
+        let (waited, slowest) = (self.asked_at.take().map(|at| now.since(at)), self.slowest.take());
+        let Some(took) = slowest.max(waited) else { return };
+        let delay = self.delay_of(took);
+        let usual = self.usual.map_or(Duration::ZERO, |(usual, _)| usual);
+        self.is_returning &= now.since(self.steady_since) < Probation::shortest(usual);
+        self.probation.tick(slowest.is_some(), delay);
+        // The onset of trouble counts twice, so that short lapses add up sooner than one long one.
+        if delay >= DOUBTFUL && self.delays.latest() < DOUBTFUL {
+            self.delays.add(delay, now);
         }
+        self.delays.add(delay, now);
+    }
+
+    fn delay_of(&self, round_trip: Duration) -> Duration {
+        self.usual.map_or(Duration::ZERO, |(usual, _)| round_trip.saturating_sub(usual + usual / 4))
     }
 
     fn is_in_doubt(&self) -> bool {
-        self.delays.longest() >= least_delay(Symptom::Network)
+        self.delays.longest() >= DOUBTFUL || self.probation.is_on()
     }
 
     fn time_answer(&mut self, sent: Moment, now: Moment) {
@@ -61,6 +82,8 @@ impl Peer {
             Some((_, at)) if now.since(at) < DISTANCE_AFTER => self.usual,
             _ => Some((took, now)),
         };
+        self.slowest = self.slowest.max(Some(took));
+        self.probation.answer(self.delay_of(took));
     }
 
     /// Two outages within `period` are flapping, and so are four within ten periods.
@@ -75,7 +98,10 @@ impl Peer {
 pub(super) struct Peers {
     all: BTreeMap<StoreId, Peer>,
     watched: BTreeSet<StoreId>,
+    /// The Stores whose links may be losing packets.
+    doubted: BTreeSet<StoreId>,
     visited: usize,
+    count: usize,
 }
 
 impl Peers {
@@ -93,18 +119,30 @@ impl Peers {
         let ring = ring.into_iter();
         let sides = ring.clone().take(WATCHED_PER_SIDE).chain(ring.rev().take(WATCHED_PER_SIDE));
         self.watched = sides.collect();
-        let doubted = self.doubted_by_others(me);
-        for store in &self.watched {
-            let peer = self.all.entry(*store).or_default();
-            peer.take_sample(now);
-            let is_in_doubt = peer.is_in_doubt() || doubted.contains(store);
-            peer.questions_left = if is_in_doubt { QUESTIONS_IN_DOUBT - 1 } else { 0 };
-            peer.asked_at = Some(now);
-        }
-        self.visited = (self.visited + VISITED).checked_rem(neighbours.len()).unwrap_or(0);
-        let mut asked = self.watched.clone();
+        self.all.values_mut().for_each(|peer| peer.take_sample(now));
+        self.find_doubted(me);
+        self.count = neighbours.len();
+        self.visited = (self.visited + VISITED).checked_rem(self.count).unwrap_or(0);
+        let mut asked = &self.watched | &self.doubted;
         asked.extend(neighbours.iter().skip(self.visited).take(VISITED));
+        let share = |(each, all): (usize, usize), among: usize| each.min(all / among);
+        for store in &asked {
+            let questions = match (self.doubted.contains(store), self.watched.contains(store)) {
+                (true, _) => share(QUESTIONS_IN_DOUBT, self.doubted.len()),
+                (false, true) => share(QUESTIONS, self.watched.len()),
+                (false, false) => 1,
+            };
+            let peer = self.all.entry(*store).or_default();
+            (peer.asked_at, peer.questions_left) = (Some(now), questions.saturating_sub(1));
+        }
         asked.into_iter().collect()
+    }
+
+    /// Records an answer without a note, from a Store that is starting or does not check its health.
+    pub(super) fn excuse(&mut self, store: StoreId) {
+        if let Some(peer) = self.all.get_mut(&store) {
+            (peer.asked_at, peer.probation) = (None, Probation::default());
+        }
     }
 
     /// Records the answer to a question that left at `sent`. Returns whether to ask again at once.
@@ -127,13 +165,17 @@ impl Peers {
                 peer.outages.truncate(3);
                 peer.outages.push_front(now);
             }
-            (peer.steady_since, peer.delays) = (now, Samples::default());
+            peer.has_restarted = peer.note.as_ref().is_some_and(|old| old.life != note.life);
+            (peer.steady_since, peer.is_returning) = (now, true);
         }
         (peer.note, peer.heard_at) = (Some(note), now);
         peer.time_answer(sent, now);
+        if peer.is_returning && !peer.probation.is_on() {
+            (peer.is_returning, peer.slowest) = (false, Some(Duration::ZERO));
+            peer.delays = Samples::default();
+        }
         let mut asks_again = false;
         if peer.asked_at == Some(sent) {
-            peer.slowest = peer.slowest.max(now.since(sent));
             asks_again = peer.questions_left > 0;
             peer.questions_left = peer.questions_left.saturating_sub(1);
             peer.asked_at = asks_again.then_some(now);
@@ -142,14 +184,28 @@ impl Peers {
         asks_again
     }
 
-    /// Returns the Stores at either end of a link that a peer has doubts about. Sharing doubts finds a
-    /// rare loss sooner.
-    fn doubted_by_others(&self, me: StoreId) -> BTreeSet<StoreId> {
+    /// Adds to this Store's own doubts the far end of each link that a peer has doubts about. Sharing
+    /// doubts finds a rare loss sooner.
+    fn find_doubted(&mut self, me: StoreId) {
         let notes =
             self.watched.iter().filter_map(|it| Some((*it, self.all.get(it)?.note.as_ref()?)));
         let links = notes.flat_map(|(from, note)| note.watched.iter().map(move |it| (from, it)));
         let doubted = links.filter(|(_, (_, reception))| reception.is_in_doubt);
-        doubted.map(|(from, (to, _))| if *to == me { from } else { *to }).collect()
+        let ends = doubted.map(|(from, (to, _))| if *to == me { from } else { *to });
+        let own = self.all.iter().filter(|(_, peer)| peer.is_in_doubt()).map(|(store, _)| *store);
+        self.doubted = ends.filter(|it| self.watched.contains(it)).chain(own).collect();
+    }
+
+    pub(super) fn doubted(&self) -> &BTreeSet<StoreId> {
+        &self.doubted
+    }
+
+    /// Returns the Stores that have failed their probation, unless most have. In that case, this
+    /// Store's own links are more likely to be bad.
+    pub(super) fn unreliable(&self) -> BTreeSet<StoreId> {
+        let failed = self.all.iter().filter(|(_, peer)| peer.probation.has_failed());
+        let failed: BTreeSet<_> = failed.map(|(store, _)| *store).collect();
+        if failed.len() * 2 <= self.count { failed } else { BTreeSet::new() }
     }
 
     fn watched(&self) -> impl Iterator<Item = &Peer> {
@@ -162,19 +218,23 @@ impl Peers {
         recent.filter_map(|it| it.note.as_ref())
     }
 
-    /// Returns the Stores that last said that they were sick.
-    pub(super) fn sick(&self) -> impl Iterator<Item = StoreId> {
-        let is_sick = |peer: &Peer| peer.note.as_ref().is_some_and(|it| it.sickness.is_some());
+    /// Returns the Stores that last said that they were sick, or restart too often to find out.
+    pub(super) fn sick(&self, period: Duration) -> impl Iterator<Item = StoreId> {
+        let is_sick = move |peer: &Peer| {
+            peer.note.as_ref().is_some_and(|it| it.sickness.is_some())
+                || peer.has_restarted && peer.is_flapping(period, peer.heard_at)
+        };
         self.all.iter().filter(move |(_, peer)| is_sick(peer)).map(|(store, _)| *store)
     }
 
     /// Returns how the answers of each watched Store arrive.
     pub(super) fn receptions(&self, period: Duration, now: Moment) -> BTreeMap<StoreId, Reception> {
         let reception = |store: &StoreId| {
-            // A Store that returns would take the delays of its absence for a symptom.
             let peer = self.all.get(store).filter(|it| now.since(it.heard_at) < OUTAGE)?;
+            // A Store that returns would take the delays of its absence for a symptom.
+            let delay = if peer.is_returning { Duration::ZERO } else { peer.delays.lasting(now) };
             let (is_in_doubt, is_flapping) = (peer.is_in_doubt(), peer.is_flapping(period, now));
-            Some((*store, Reception { delay: peer.delays.lasting(now), is_in_doubt, is_flapping }))
+            Some((*store, Reception { delay, is_in_doubt, is_flapping }))
         };
         self.watched.iter().filter_map(reception).collect()
     }

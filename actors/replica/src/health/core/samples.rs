@@ -43,6 +43,10 @@ impl Samples {
         nth_longest(FAMILIAR, self.0.iter().map(|(_, delay)| *delay))
     }
 
+    pub(super) fn latest(&self) -> Duration {
+        self.0.back().map_or(Duration::ZERO, |(_, delay)| *delay)
+    }
+
     pub(super) fn longest(&self) -> Duration {
         nth_longest(1, self.0.iter().map(|(_, delay)| *delay))
     }

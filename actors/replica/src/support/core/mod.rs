@@ -42,8 +42,8 @@ pub enum Input<W> {
     Saved(bool),
     /// A replica is bound to a leader on this Store and wants to vote.
     Withdraw(StoreId),
-    /// These Stores are known to be sick.
-    Sick(BTreeSet<StoreId>),
+    /// These Stores are known to be sick, and the `helpless` ones cannot hand their leaders over.
+    Sick { sick: BTreeSet<StoreId>, helpless: BTreeSet<StoreId> },
     /// End of a batch.
     Flush,
 }
@@ -79,10 +79,13 @@ pub struct SupportCore {
     supporters: BTreeMap<StoreId, Supporter>,
     promises: BTreeMap<StoreId, Promise>,
     sick: BTreeSet<StoreId>,
+    helpless: BTreeSet<StoreId>,
     durable: Promises,
     saving: Option<Promises>,
     /// When the oldest save that has not succeeded yet was first tried.
     unsaved_since: Option<Moment>,
+    /// How long the last successful save took.
+    save_time: Duration,
     must_save: bool,
     is_round_due: bool,
     ticks: u64,
@@ -108,9 +111,11 @@ impl SupportCore {
             supporters: BTreeMap::new(),
             promises: durable.iter().map(|(store, terms)| (*store, promise(*terms))).collect(),
             sick: BTreeSet::new(),
+            helpless: BTreeSet::new(),
             durable,
             saving: None,
             unsaved_since: None,
+            save_time: Duration::ZERO,
             must_save: false,
             is_round_due: false,
             ticks: 0,
@@ -142,7 +147,7 @@ impl SupportCore {
             Input::Answered { store, sent, answer } => self.on_answered(store, sent, answer),
             Input::Saved(is_durable) => self.on_saved(is_durable),
             Input::Withdraw(store) => self.withdraw(store),
-            Input::Sick(stores) => self.sick = stores,
+            Input::Sick { sick, helpless } => (self.sick, self.helpless) = (sick, helpless),
             Input::Flush => self.on_flush(out),
         }
     }
@@ -198,7 +203,9 @@ impl SupportCore {
     fn on_asked(&mut self, request: &SupportRequest, room: DiskRoom) -> SupportAnswer {
         // A leader that cannot hear the answers has no lease, and one with a stuck disk commits
         // nothing. Neither may keep others from leading, unless they would do no better.
-        let is_worse_off = request.is_stalled && !self.is_stalled() && !planted!(HungDiskLeads);
+        let is_slow = self.save_time.max(self.unsaved_for()) > self.length / 2;
+        let is_stuck = request.is_stalled && !is_slow && !planted!(HungDiskLeads);
+        let is_worse_off = is_stuck || self.helpless.contains(&request.from);
         // Raft messages need a connection in each direction, whereas an answer uses the request's.
         // The margin covers a Store that has just restarted, and has not been asked again yet.
         let is_recent =
@@ -277,6 +284,7 @@ impl SupportCore {
     fn on_saved(&mut self, is_durable: bool) {
         let saved = self.saving.take().expect("invariant: a save ends once");
         if is_durable {
+            self.save_time = self.unsaved_for();
             (self.durable, self.unsaved_since) = (saved, None);
         }
     }
@@ -307,7 +315,8 @@ impl SupportCore {
     }
 
     fn ask_all<W>(&self, out: &mut Vec<Output<W>>) {
-        let (from, length, is_stalled) = (self.me, self.length, self.is_stalled());
+        let (from, length) = (self.me, self.length);
+        let is_stalled = self.is_stalled() || self.helpless.contains(&from);
         let misses: Vec<_> = self.misses().collect();
         for (store, supporter) in &self.supporters {
             let (hears_you, misses) =
@@ -323,9 +332,12 @@ impl SupportCore {
         self.supporters.keys().copied().filter(is_missed)
     }
 
+    fn unsaved_for(&self) -> Duration {
+        self.unsaved_since.map_or(Duration::ZERO, |since| self.now.since(since.max(self.resumed)))
+    }
+
     fn is_stalled(&self) -> bool {
-        self.unsaved_since
-            .is_some_and(|since| self.now.since(since.max(self.resumed)) > self.length)
+        self.unsaved_for() > self.length
     }
 
     fn current_view(&self) -> SupportView {

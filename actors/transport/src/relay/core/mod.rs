@@ -25,6 +25,9 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUTINE_INTERVAL: Duration = Duration::from_millis(500);
 /// The most trials at a time. A tick probes at most as many relayed nodes, and as many others.
 const BUDGET: usize = 16;
+/// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
+/// most for one probe, and for all of a tick.
+const TRIPS: (usize, usize) = (24, 96);
 /// A node watches those that it connects to, but at least this many, so that it knows some relays.
 const MIN_WATCHED: usize = 16;
 
@@ -35,6 +38,8 @@ pub struct Probe {
     /// `None` for the direct path.
     pub via: Option<NodeId>,
     pub sent: Moment,
+    /// How many round trips to make in a row. The slowest one counts.
+    pub trips: usize,
 }
 
 /// An action requested by [`PathCore`].
@@ -53,16 +58,16 @@ pub struct PathCore {
 }
 
 impl PathCore {
-    /// Advances time. `others` are the cluster's other nodes, and `dialed` those that this node has
-    /// begun to connect to since the last tick.
+    /// Advances time. `others` are the cluster's other nodes, and `doubted` those that this node has
+    /// begun to connect to, or had doubts about, since the last tick.
     pub fn tick(
         &mut self,
         now: Moment,
         others: &BTreeSet<NodeId>,
-        dialed: &BTreeSet<NodeId>,
+        doubted: &BTreeSet<NodeId>,
     ) -> Vec<Output> {
         let mut out = Vec::new();
-        self.watch(now, others, dialed, &mut out);
+        self.watch(now, others, doubted, &mut out);
         for (to, peer) in &mut self.peers {
             let before = peer.via();
             peer.decide(now);
@@ -72,6 +77,7 @@ impl PathCore {
         }
         let relays = self.relays();
         self.begin_trials(now, relays.first().map(|(distance, _)| *distance));
+        let mut probes = Vec::new();
         for to in self.due(now) {
             let Some(peer) = self.peers.get_mut(&to) else { continue };
             peer.recruit(2 * relays.len(), |turn| {
@@ -82,11 +88,16 @@ impl PathCore {
             });
             let is_routine = peer.via().is_none() && !peer.is_on_trial();
             peer.next_probe = if is_routine { now.after(ROUTINE_INTERVAL) } else { now };
+            let trips = if is_routine && !doubted.contains(&to) { 1 } else { TRIPS.0 };
             for way in peer.ways() {
                 way.on_sent(now);
-                out.push(Output::Probe(Probe { to, via: way.via, sent: now }));
+                probes.push(Probe { to, via: way.via, sent: now, trips });
             }
         }
+        let share = TRIPS.1 / probes.iter().filter(|it| it.trips > 1).count().clamp(1, TRIPS.1);
+        out.extend(
+            probes.iter().map(|it| Output::Probe(Probe { trips: it.trips.min(share), ..*it })),
+        );
         out
     }
 
@@ -102,13 +113,13 @@ impl PathCore {
         &mut self,
         now: Moment,
         others: &BTreeSet<NodeId>,
-        dialed: &BTreeSet<NodeId>,
+        doubted: &BTreeSet<NodeId>,
         out: &mut Vec<Output>,
     ) {
         let removed = self.peers.extract_if(.., |id, _| !others.contains(id));
         let relayed = removed.filter(|(_, peer)| peer.via().is_some());
         out.extend(relayed.map(|(to, _)| Output::Switch { to, via: None }));
-        for id in dialed.intersection(others) {
+        for id in doubted.intersection(others) {
             let peer = self.peers.entry(*id).or_default();
             // Its last connection may have broken, and in a large cluster its turn may be far off.
             if !peer.is_in_trouble(now) {

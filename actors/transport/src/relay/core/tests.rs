@@ -20,7 +20,7 @@ use Link::{Lossy, Refused, Silent, Up};
 struct Model {
     core: PathCore,
     others: BTreeSet<NodeId>,
-    dialed: BTreeSet<NodeId>,
+    doubted: BTreeSet<NodeId>,
     ms: u64,
     rng: Box<dyn Rng>,
     results: Vec<(u64, Probe, bool)>,
@@ -39,7 +39,7 @@ impl Model {
         let others: BTreeSet<_> = (2..=nodes).map(NodeId).collect();
         Self {
             core: PathCore::default(),
-            dialed: others.clone(),
+            doubted: others.clone(),
             others,
             ms: 0,
             rng: SeededRngs::new(seed).rng("network"),
@@ -57,8 +57,8 @@ impl Model {
             for (ms, probe, is_answered) in self.results.extract_if(.., |it| it.0 <= self.ms) {
                 self.core.on_result(at(ms), probe, is_answered);
             }
-            let (dialed, before) = (std::mem::take(&mut self.dialed), self.probes);
-            for output in self.core.tick(at(self.ms), &self.others, &dialed) {
+            let (doubted, before) = (std::mem::take(&mut self.doubted), self.probes);
+            for output in self.core.tick(at(self.ms), &self.others, &doubted) {
                 match output {
                     Output::Probe(probe) => self.send(probe, &link),
                     Output::Switch { to, via } => {
@@ -217,7 +217,7 @@ fn a_thousand_nodes_cost_a_bounded_number_of_probes() {
     let tenth_is_dead =
         |direct| move |a, b| if a > 900 || b > 900 { Silent } else { lan(direct)(a, b) };
     assert_eq!(model.run(50, tenth_is_dead(Up(1))), []);
-    model.dialed.insert(NodeId(TARGET));
+    model.doubted.insert(NodeId(TARGET));
     assert!(matches!(model.run(8, tenth_is_dead(Silent))[..], [(TARGET, Some(_))]));
     assert!(model.peak <= 8 * BUDGET, "{}", model.peak);
 }
@@ -225,7 +225,7 @@ fn a_thousand_nodes_cost_a_bounded_number_of_probes() {
 #[test]
 fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
     let mut model = Model::new(1_000, 0);
-    model.dialed.clear();
+    model.doubted.clear();
     model.run(10, lan(Up(1)));
     assert_eq!(model.probes, 20 * MIN_WATCHED);
 }
