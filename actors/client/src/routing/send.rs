@@ -18,8 +18,8 @@ use troupe_types::{Code, Key, Peer, RegionEpoch, RegionError, RegionId, StoreId}
 const GRACE: Duration = Duration::from_millis(500);
 /// How often a waiting request checks the health of its Store.
 const AILING_CHECK: Duration = Duration::from_millis(500);
-/// The least time that an attempt waits for a Store that was ailing when it was sent.
-const AILING_PATIENCE: Duration = Duration::from_secs(1);
+/// The time within which a leader that has lost its support is replaced, with the default timers.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(4);
 
 /// The outcome of a request to one Region.
 pub(crate) enum RequestOutcome {
@@ -90,7 +90,7 @@ impl RegionClient {
         let is_write = is_write(body);
         let mut backoff = RetryBackoff::default();
         let mut picker = ReplicaPicker::default();
-        let mut began = None;
+        let (mut began, mut has_waited) = (None, false);
         loop {
             let now = self.now();
             if now >= options.deadline {
@@ -106,20 +106,17 @@ impl RegionClient {
                 return Ok(RequestOutcome::Moved);
             }
             // If the other replicas are of no help for half of the time, the ailing ones are worth a try.
-            let spent = now.since(*began.get_or_insert(now));
-            let is_early = spent < options.deadline.since(now);
+            let is_early = now.since(*began.get_or_insert(now)) < options.deadline.since(now);
             let is_ailing = |peer: &Peer| is_early && self.local.is_ailing(peer.store);
             let Some(peer) = picker.pick(&route, is_ailing) else {
                 self.forget_route(route.region.id, route.region.epoch);
                 self.back_off(backoff.next(&RetryAction::RefreshRoute), options.deadline).await;
                 continue;
             };
-            let patience = Some(spent.max(AILING_PATIENCE))
-                .filter(|it| spent + *it * 2 < options.deadline.since(now));
             let result = tokio::select! {
                 biased;
                 result = self.send_to_peer(&route, peer, body.clone(), options) => result,
-                failure = self.until_ailing(peer.store, patience), if !is_write => Err(failure),
+                failure = self.until_ailing(peer.store, &mut has_waited), if !is_write => Err(failure),
             };
             let failure = match result {
                 Ok(reply) => {
@@ -150,12 +147,15 @@ impl RegionClient {
     /// Completes once a remote Store that is healthy now has fallen sick or silent. Its answer may never
     /// come, so a request that is safe to repeat should look for a new leader.
     ///
-    /// A Store that is ailing already may be about to lose the Region, and gets only `patience`, if given.
-    async fn until_ailing(&self, store: StoreId, patience: Option<Duration>) -> Failure {
-        match (self.local.has_store(store), self.local.is_ailing(store), patience) {
-            (true, ..) | (false, true, None) => return std::future::pending().await,
-            (false, true, Some(patience)) => self.env.spawner.sleep(patience).await,
-            (false, false, _) => {}
+    /// A Store that is ailing already may be about to lose the Region. If the request `has_waited` for that
+    /// once, the Region has no better leader.
+    async fn until_ailing(&self, store: StoreId, has_waited: &mut bool) -> Failure {
+        if self.local.has_store(store) || *has_waited && self.local.is_ailing(store) {
+            return std::future::pending().await;
+        }
+        if self.local.is_ailing(store) {
+            self.env.spawner.sleep(REPLACEMENT_TIME).await;
+            *has_waited = true;
         }
         while !self.local.is_ailing(store) {
             self.env.spawner.sleep(AILING_CHECK).await;
