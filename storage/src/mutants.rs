@@ -182,6 +182,16 @@ pub enum Mutant {
     AilingStoreAsked,
     /// A node never routes around a bad link.
     NoRelay,
+    /// A peer is trusted as soon as any of its answers arrives.
+    NoProbation,
+    /// A Store times only the reads that its clients cause.
+    NoTestRead,
+    /// Followers listen to a leader that a majority has stopped supporting.
+    DesertedLeaderHeard,
+    /// Voters whose leader has let go wait for an election timeout.
+    SuccessorAwaited,
+    /// They campaign although the successor's election is under way.
+    SuccessorDisturbed,
 }
 
 thread_local! {

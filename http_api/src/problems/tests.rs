@@ -136,7 +136,8 @@ impl Facts {
 
     fn sicken(&mut self, symptom: Symptom) {
         let [delay, normal] = [80, 1].map(Duration::from_millis);
-        self.nodes[1].sick = Ok([(StoreId(2), Sickness { symptom, delay, normal })].into());
+        self.nodes[1].sick =
+            Ok([(StoreId(2), Sickness { symptom, delay, normal, is_past: false })].into());
     }
 
     fn certificate(&mut self, used: u64, left: u64) {
@@ -348,6 +349,15 @@ fn a_monitor_sees_the_id_of_an_old_transaction_only_if_that_records_its_user() {
         };
         assert_eq!((shows(true), shows(false)), (true, is_public));
     }
+}
+
+#[test]
+fn a_node_with_a_bad_network_explains_its_relays() {
+    let survey = survey(|it| {
+        it.cut_link();
+        it.sicken(Symptom::Network);
+    });
+    assert_eq!(Vec::from_iter(survey.findings.iter().map(|it| it.kind)), [Kind::SickStore]);
 }
 
 #[test]

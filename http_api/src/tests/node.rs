@@ -19,7 +19,7 @@ async fn health_is_reported() {
     let verbose = send!(ready, request("GET", "/readyz?verbose")).json();
     assert_eq!(verbose, json!({"ready": true, "checks": {"store-1": "ok"}}));
     let [delay, normal] = [80, 1].map(std::time::Duration::from_millis);
-    let sickness = Some(Sickness { symptom: Symptom::Log, delay, normal });
+    let sickness = Some(Sickness { symptom: Symptom::Log, delay, normal, is_past: false });
     parts
         .env
         .observer

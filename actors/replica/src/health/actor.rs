@@ -4,7 +4,7 @@ use super::core::{HealthCore, INTERVAL, Measured};
 use crate::ranges::Ranges;
 use crate::store::StoreMessage;
 use crate::support::SupportMessage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use troupe_storage::engine::KvEngine;
 use troupe_transport::Transport;
 use troupe_transport::node::SharedDirectory;
 use troupe_types::version::Feature;
-use troupe_types::{Moment, StoreId};
+use troupe_types::{Moment, NodeId, StoreId};
 
 /// How long an answer is waited for. A late one still carries a note.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -41,7 +41,7 @@ pub struct HealthParts {
     pub period: Duration,
     pub meters: Arc<Meters>,
     pub engine: Arc<dyn KvEngine>,
-    /// Threads for reads, timed by [`Meters::test_reads`].
+    /// A thread that is timed by [`Meters::test_reads`]. In a shared pool, the queue would count as delay.
     pub reader: Arc<dyn Worker>,
     pub ranges: Ranges,
     pub transport: Arc<dyn Transport>,
@@ -60,6 +60,8 @@ pub struct Health {
     due: Moment,
     /// The sick and the helpless Stores, as Support was last told.
     told: Option<[BTreeSet<StoreId>; 2]>,
+    /// The relays that were in use at the last tick.
+    relays: Arc<BTreeMap<NodeId, NodeId>>,
     /// The symptom that was last logged in the current sickness, and when. Two may take turns.
     logged: Option<(Symptom, Moment)>,
 }
@@ -78,6 +80,7 @@ impl Health {
             ticked: (now, env.spawner.cpu_time()),
             due: now,
             told: None,
+            relays: Arc::default(),
             logged: None,
         }
     }
@@ -102,9 +105,20 @@ impl Health {
 
     /// A Store without leaders reads little, and would look healthy however slow its disk is.
     fn test_read(&self) {
-        if self.parts.meters.test_reads.is_idle() {
+        if self.parts.meters.test_reads.is_idle() && !planted!(NoTestRead) {
             let engine = self.parts.engine.clone();
             self.parts.reader.run(Box::new(move || engine.touch_disk()));
+        }
+    }
+
+    fn follow_relays(&mut self) {
+        let before = std::mem::replace(&mut self.relays, self.parts.directory.relays());
+        if before != self.relays {
+            let directory = self.parts.directory.load();
+            let has_changed = |node: &NodeId| before.get(node) != self.relays.get(node);
+            for (store, _) in directory.stores.iter().filter(|(_, node)| has_changed(node)) {
+                self.core.reroute(*store);
+            }
         }
     }
 
@@ -176,6 +190,7 @@ impl ActorBehavior for Health {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        self.follow_relays();
         let measured = self.measure(cx.env());
         let (now, _) = self.ticked;
         let is_peer = |it: &StoreId| *it != self.parts.me;

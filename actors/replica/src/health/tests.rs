@@ -201,6 +201,27 @@ fn a_peer_that_loses_most_answers_is_helpless_until_it_answers_reliably() {
 }
 
 #[test]
+fn probation_ends_over_a_relay_that_is_farther_than_the_cut_link_was() {
+    let mut cluster = Cluster::new(3);
+    cluster.round_trip = Box::new(|from, to| (from + to != 1).then_some(1_u64));
+    cluster.run(4, |_| syncs(1));
+    assert_eq!(cluster.cores[0].helpless_stores(), [StoreId(1)].into());
+    cluster.round_trip = Box::new(|from, to| Some(if from + to == 1 { 350 } else { 1 }));
+    cluster.cores[0].reroute(StoreId(1));
+    cluster.run(8, |_| syncs(1));
+    assert_eq!(cluster.cores[0].helpless_stores(), [].into());
+}
+
+#[test]
+fn a_store_with_slow_reads_gives_up_its_support_only_if_it_knows_a_healthy_peer() {
+    let (mut cluster, mut alone) = (Cluster::new(3), Cluster::new(1));
+    cluster.run(5, first(delayed(Reads, 300)));
+    assert_eq!(cluster.cores[0].helpless_stores(), [StoreId(0)].into());
+    assert_eq!(alone.run(5, first(delayed(Reads, 300))), [(0, Reads)]);
+    assert_eq!(alone.cores[0].helpless_stores(), [].into());
+}
+
+#[test]
 fn a_peer_that_does_not_check_its_health_is_not_helpless() {
     let mut core = HealthCore::new(StoreId(0), 0, PERIOD);
     for tick in 0..20 {
@@ -307,6 +328,7 @@ fn stores_that_wait_out_a_relapse_recover_when_the_last_one_falls_sick() {
         cluster.run(20, |_| syncs(1));
     }
     assert_eq!(cluster.sick(), [0, 1]);
+    assert!(cluster.cores[0].note().sickness.is_some_and(|it| it.is_past));
     cluster.run(8, only(2));
     assert!(cluster.sick().contains(&2) && cluster.sick().len() < 3);
 }

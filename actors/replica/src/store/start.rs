@@ -464,14 +464,13 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         Store::new(store, parts(apply, support_port.insert(support).clone()))
     });
     let support = support_port.expect("invariant: the Store has been built");
-    let point_reads = thread("get", options.read_threads);
     if let Some(period) = options.health_period {
         let judge = HealthParts {
             me: ident.store,
             period,
             meters: meters.clone(),
             engine: disks.engine.clone(),
-            reader: meters.test_reads.attach(env, point_reads.clone()),
+            reader: meters.test_reads.attach(env, thread("test-read", 1)),
             ranges: ranges.clone(),
             transport: setup.transport.clone(),
             directory: setup.directory.clone(),
@@ -496,7 +495,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         range_list_turn: Arc::new(Semaphore::new(1)),
         other_scan_turn: Arc::new(Semaphore::new(1)),
         queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
-        point_reads: meters.reads.attach(env, point_reads),
+        point_reads: meters.reads.attach(env, thread("get", options.read_threads)),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         lengths: Arc::default(),

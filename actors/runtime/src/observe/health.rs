@@ -49,10 +49,19 @@ pub struct Sickness {
     /// The delay that it has had for some seconds, and that of its peers. Zero for a flapping Store.
     pub delay: Duration,
     pub normal: Duration,
+    /// The symptom is gone, but it has come back before, so the Store is not trusted yet.
+    pub is_past: bool,
 }
 
 impl fmt::Display for Sickness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_past {
+            let cause = self.symptom.name();
+            return write!(
+                f,
+                "it seems well again, but waits in case of another relapse ({cause})"
+            );
+        }
         let what = match self.symptom {
             Symptom::Cpu => "its threads wait for a processor for",
             Symptom::Log => "a sync of its Raft log takes",

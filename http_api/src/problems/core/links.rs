@@ -2,6 +2,7 @@
 use super::Severity::Warning;
 use super::{Facts, Finding, Kind, Survey, nodes_named};
 use std::collections::{BTreeMap, BTreeSet};
+use troupe_actors::runtime::observe::health::Symptom;
 use troupe_types::NodeId;
 
 /// The bad links from one node to those with higher ids.
@@ -12,11 +13,18 @@ struct Links {
 }
 
 pub(super) fn check(facts: &Facts, survey: &mut Survey) {
+    // All links of such a node are bad, and its own problem says so. No relay helps it.
+    let has_bad_network = |id: NodeId| {
+        let nodes = facts.nodes.iter().filter(|node| node.info.id == id);
+        let mut verdicts = nodes.flat_map(|node| node.sick.iter().flat_map(BTreeMap::values));
+        verdicts.any(|it| it.symptom == Symptom::Network && !it.is_past)
+    };
     let mut bad: BTreeMap<NodeId, Links> = BTreeMap::new();
     for node in facts.nodes.iter().filter(|node| node.pulse.is_ok()) {
         let from = node.info.id;
         let relays = survey.known(&format!("the links of node {from}"), &node.relays);
-        for (to, relay) in relays.into_iter().flatten() {
+        let is_alone = |(to, _): &(&NodeId, _)| ![from, **to].into_iter().any(has_bad_network);
+        for (to, relay) in relays.into_iter().flatten().filter(is_alone) {
             let links = bad.entry(from.min(*to)).or_default();
             links.ends.insert(from.max(*to));
             links.relays.insert(*relay);

@@ -35,15 +35,20 @@ fn reported_to_pd(facts: &Facts, node: NodeId) -> impl Iterator<Item = StoreId> 
 
 fn describe(node: NodeId, store: StoreId, sickness: Option<Sickness>) -> Finding {
     let (kind, title, next_step) = match sickness.map(|it| it.symptom) {
+        _ if sickness.is_some_and(|it| it.is_past) => {
+            (Kind::SickStore, "has been sick repeatedly", "Wait, if you have already repaired")
+        }
         Some(Symptom::Log | Symptom::Engine | Symptom::Reads) => {
             (Kind::SlowDisk, "is waiting for its disk", "Check the disk of")
         }
         Some(Symptom::Compactions) => {
             (Kind::SlowDisk, "is waiting for its compactions", "Check the disk and the CPU of")
         }
-        Some(Symptom::Cpu) => {
-            (Kind::SickStore, "is short of CPU", "Check the CPU limit and the other processes of")
-        }
+        Some(Symptom::Cpu) => (
+            Kind::SickStore,
+            "is short of CPU",
+            "Look for a CPU limit, busy processes or pauses on",
+        ),
         Some(Symptom::Network) => (Kind::SickStore, "answers late", "Check the network of"),
         Some(Symptom::Flapping) => {
             (Kind::SickStore, "keeps going away", "Check the log and the network of")

@@ -108,7 +108,9 @@ impl HealthCore {
     /// over. That includes this one if its reads are slow, because waking a leader takes reads.
     #[must_use]
     pub fn helpless_stores(&self) -> BTreeSet<StoreId> {
-        let own = self.note.sickness.filter(|it| it.symptom == Symptom::Reads).map(|_| self.me);
+        let cannot_read = |it: Sickness| it.symptom == Symptom::Reads && !it.is_past;
+        let gives_up = self.note.sickness.is_some_and(cannot_read) && self.peers.has_healthy();
+        let own = gives_up.then_some(self.me);
         self.peers.unreliable().into_iter().chain(own).collect()
     }
 
@@ -151,6 +153,11 @@ impl HealthCore {
         self.peers.excuse(store);
     }
 
+    /// Records that the traffic to `store` takes another path, which may be longer.
+    pub fn reroute(&mut self, store: StoreId) {
+        self.peers.reroute(store);
+    }
+
     /// Returns the first symptom. A node that lacks CPU has all the others too, so that comes first.
     fn examine(&self, measured: &Measured, now: Moment) -> Option<Sickness> {
         let receptions = || self.peers.notes(now).filter_map(|it| it.watched.get(&self.me));
@@ -165,11 +172,11 @@ impl HealthCore {
             let limit = if self.note.sickness.is_some() { limit / 2 } else { limit };
             let is_debt = symptom == Symptom::Engine && measured.is_in_debt;
             let symptom = if is_debt { Symptom::Compactions } else { symptom };
-            (delay >= limit).then_some(Sickness { symptom, delay, normal })
+            (delay >= limit).then_some(Sickness { symptom, delay, normal, is_past: false })
         });
         let is_flapping = lower_median(receptions().map(|it| it.is_flapping)) == Some(true);
         let (symptom, delay, normal) = (Symptom::Flapping, Duration::ZERO, Duration::ZERO);
-        found.or(is_flapping.then_some(Sickness { symptom, delay, normal }))
+        found.or(is_flapping.then_some(Sickness { symptom, delay, normal, is_past: false }))
     }
 
     /// Returns the delay that most healthy peers stay within.
@@ -198,7 +205,9 @@ impl HealthCore {
             (Some(_), None) if now >= self.sick_until || is_needed => {
                 (self.note.sickness, self.recovered_at) = (None, Some(now));
             }
-            (known, found) => self.note.sickness = found.or(known),
+            (known, found) => {
+                self.note.sickness = found.or(known.map(|it| Sickness { is_past: true, ..it }));
+            }
         }
     }
 }

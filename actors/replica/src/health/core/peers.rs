@@ -145,6 +145,12 @@ impl Peers {
         }
     }
 
+    pub(super) fn reroute(&mut self, store: StoreId) {
+        if let Some(peer) = self.all.get_mut(&store) {
+            peer.usual = None;
+        }
+    }
+
     /// Records the answer to a question that left at `sent`. Returns whether to ask again at once.
     pub(super) fn hear(
         &mut self,
@@ -216,6 +222,12 @@ impl Peers {
     pub(super) fn notes(&self, now: Moment) -> impl Iterator<Item = &HealthNote> {
         let recent = self.watched().filter(move |it| now.since(it.heard_at) < NOTE_LIFE);
         recent.filter_map(|it| it.note.as_ref())
+    }
+
+    /// Returns whether any peer answers, and says that it is healthy.
+    pub(super) fn has_healthy(&self) -> bool {
+        let answering = self.watched().filter(|it| !it.probation.has_failed());
+        answering.filter_map(|it| it.note.as_ref()).any(|it| it.sickness.is_none())
     }
 
     /// Returns the Stores that last said that they were sick, or restart too often to find out.

@@ -46,6 +46,6 @@ impl Probation {
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.ticks >= Some(GRACE_TICKS)
+        self.ticks >= Some(GRACE_TICKS) && !planted!(NoProbation) && !planted!(SilentStoreLeads)
     }
 }
