@@ -11,13 +11,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
+use troupe_tests::sim::live;
 use troupe_tests::sim::reshape::{Blow, Move, Reshaping};
 use troupe_tests::sim::run::{RunOptions, catch_quietly, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
 const PROMISES: [&str; 21] = [
-    troupe_tests::sim::live::PROMISE,
+    live::PROMISE,
     troupe_tests::sim::jobs::PROMISE,
     troupe_tests::sim::watchers::PROMISE,
     "a failed write has no effect",
@@ -55,6 +56,8 @@ enum World {
     Jobs,
     /// Random faults, with the history of raw keys and deletions of their ranges.
     RangeDeletions,
+    /// A liveness run with this kind of fault.
+    Live(live::Kind),
     /// One fixed interleaving, for a bug that nearly all others hide.
     Script(fn()),
 }
@@ -98,6 +101,7 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
             World::Watched => watched,
             World::Jobs => RunOptions { watchers: 1, ..RunOptions::watched(2 * seed) },
             World::RangeDeletions => RunOptions { watchers: 1, deletes_ranges: true, ..watched },
+            World::Live(kind) => RunOptions::live(seed, live::Case::draw(seed, kind)),
             World::Script(script) => return catch_quietly(script).err(),
         };
         try_run(options).err().map(|violation| violation.verdict)
@@ -539,4 +543,22 @@ fn ailing_store_asked_is_caught() {
 #[test]
 fn no_relay_is_caught() {
     is_caught(Mutant::NoRelay, World::Script(sick::both_ends_of_a_cut_link_serve), 1);
+}
+
+/// Needs links that are too bad for a node to fetch its peers' notes.
+#[test]
+fn no_probation_is_caught() {
+    is_caught(Mutant::NoProbation, World::Live(live::Kind::LossyLinks), 100);
+}
+
+/// Needs a Store that nobody reads from when its disk fails.
+#[test]
+fn no_test_read_is_caught() {
+    is_caught(Mutant::NoTestRead, World::Live(live::Kind::SlowReads), 100);
+}
+
+/// Needs heartbeats that arrive although support does not.
+#[test]
+fn deserted_leader_heard_is_caught() {
+    is_caught(Mutant::DesertedLeaderHeard, World::Live(live::Kind::SlowLinks), 100);
 }

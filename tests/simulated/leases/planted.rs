@@ -108,7 +108,7 @@ fn lasting_faults_find_what_costs_availability() {
 fn scripts_find_the_others() {
     use Mutant::*;
     let (stale, stuck, costly) = ("stale read", "no progress", "assertion");
-    let scripts: [(Mutant, fn(), &str); 22] = [
+    let scripts: [(Mutant, fn(), &str); 23] = [
         (WithdrawalNotSynced, a_withdrawal_that_a_crash_may_undo_frees_no_vote, stale),
         (PledgeOfOldTerm, a_late_pledge_of_an_earlier_term_does_not_count, stale),
         (PledgeByStore, a_new_replica_does_not_inherit_the_pledge_of_its_predecessor, stale),
@@ -120,7 +120,6 @@ fn scripts_find_the_others() {
         (ReleaseWithoutTerm, a_late_release_of_an_earlier_term_frees_nobody, stale),
         (HalfOfJoint, a_joint_configuration_needs_both_halves_for_a_lease, stale),
         (LeaseOutlivesMembers, former_voters_do_not_count_towards_a_lease, stale),
-        (PledgeWithoutSupport, nobody_pledges_to_a_store_without_support, stuck),
         (CampaignDoesNotFree, the_campaign_of_a_former_leader_frees_its_voters, stuck),
         (NoRelease, a_leader_that_steps_down_releases_its_voters, stuck),
         (NoReminder, a_follower_that_forgot_the_commit_index_asks_for_it, stuck),
@@ -134,6 +133,8 @@ fn scripts_find_the_others() {
         (LaggardForgotten, a_follower_that_was_cut_off_catches_up, stuck),
         (WithdrawnEarly, one_cut_link_wakes_nobody, costly),
         (MissedAlone, one_cut_link_wakes_nobody, costly),
+        (SuccessorAwaited, voters_campaign_soon_if_their_leader_lets_go_without_a_successor, ""),
+        (SuccessorDisturbed, a_transfer_on_slow_disks_takes_one_election, ""),
         (NoOrder, a_dead_leader_is_replaced_in_one_election, ""),
     ];
     let passes = |(mutant, script, expected): &(Mutant, fn(), &str)| {

@@ -11,7 +11,7 @@ use troupe_tests::leases::group::{Group, Packet, SUPPORT};
 use troupe_tests::leases::store::{Job, Load, Store};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::support::PledgeNote;
-use troupe_types::{Moment, Peer, Term, UnixMillis};
+use troupe_types::{Moment, Peer, PeerId, StoreId, Term, UnixMillis};
 
 /// An election timeout is then a fifth of the length of support, so only pledges protect a lease.
 const TICK: u64 = 20;
@@ -441,7 +441,7 @@ fn a_leader_that_hears_nothing_is_replaced() {
 }
 
 #[test]
-pub fn nobody_pledges_to_a_store_without_support() {
+fn nobody_pledges_to_a_store_without_support() {
     let mut group = asleep((3, 0));
     group.lose(|it| it.from == 1 && it.kind().is_none() || is_election(it.kind()));
     for _ in 0..3 * SUPPORT / TICK {
@@ -493,17 +493,39 @@ pub fn the_campaign_of_a_former_leader_frees_its_voters() {
     step_down_unnoticed(MsgRequestPreVote);
 }
 
-/// Regression: the voters had ended their pledges, and waited for an election timeout.
-#[test]
-fn the_voters_campaign_soon_if_a_restarted_leader_fails_to_resume() {
+/// Returns a sleeping group and its leader. An election timeout is several lengths of support, as by default.
+fn asleep_with_long_timeouts() -> (Group, u64) {
     let mut group = Group::new((3, 0), SUPPORT / 2);
     group.ids().into_iter().for_each(|id| group.start(id));
     group.until("sleep", 60 * SUPPORT, Group::is_asleep);
     let leader = group.leaseholder().unwrap();
-    group.lose(move |it| it.to == leader && it.kind().is_some());
-    group.start(leader);
-    group
-        .until("another leader", 4 * SUPPORT, |it| it.leaseholder().is_some_and(|id| id != leader));
+    (group, leader)
+}
+
+#[test]
+pub fn voters_campaign_soon_if_their_leader_lets_go_without_a_successor() {
+    let (mut group, leader) = asleep_with_long_timeouts();
+    group.lose(move |it| it.touches(leader) && it.kind().is_some_and(|kind| kind != MsgHup));
+    group.write(leader);
+    let is_release =
+        |it: &Packet| it.from == leader && matches!(it.note(), PledgeNote::Released(_));
+    group.sent.clear();
+    group.until("a release", 30 * SUPPORT, |it| it.sent.iter().any(is_release));
+    let has_other = |it: &Group| it.leaseholder().is_some_and(|id| id != leader);
+    group.until("another leader", 4 * SUPPORT, has_other);
+}
+
+#[test]
+pub fn a_transfer_on_slow_disks_takes_one_election() {
+    let (mut group, leader) = asleep_with_long_timeouts();
+    let (before, next) = (term(&group, leader), leader % 3 + 1);
+    group.disks = Box::new(|_, _| SUPPORT * 9 / 10);
+    group.write(leader);
+    group.run(3 * SUPPORT);
+    let to = Peer::voter(PeerId(100 + next), StoreId(next));
+    group.admin(leader, AdminCommand::TransferLeader { to });
+    group.until("the successor", 10 * SUPPORT, |it| it.leaseholder() == Some(next));
+    assert_eq!(term(&group, next), before.next());
 }
 
 /// Regression: after a restart of all nodes, some Regions waited for an election timeout.

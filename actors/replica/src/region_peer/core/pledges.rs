@@ -222,7 +222,7 @@ impl<W> RegionCore<W> {
         let ended = self.pledged.written.filter(|_| self.pledged.current.is_none())?;
         let is_deserted = ended.term == self.term()
             && self.support.is_deserted(ended.leader.store, &self.region().peers, self.me.store);
-        is_deserted.then_some(ended)
+        (is_deserted && !planted!(DesertedLeaderHeard)).then_some(ended)
     }
 
     fn forget_leader_of(&mut self, pledge: Pledge) {
@@ -257,9 +257,10 @@ impl<W> RegionCore<W> {
         self.pledged.campaign = Some((due, tries));
         // After a restart, the pledge may be older than a timed lease that this replica has renewed.
         let is_free = self.node.raft.leader_id == raft::INVALID_ID && self.may_vote();
-        // A leader that has let go usually has a successor, whose election must not be disturbed.
+        // A leader that has let go usually has a successor, who is given time to ask for votes.
         let due = if is_deserted { due } else { due.after(gap * (3 + rank)) };
-        if self.now >= due && is_free && self.may_campaign() {
+        let is_vacant = is_deserted || !self.awaits_successor();
+        if self.now >= due && is_free && is_vacant && self.may_campaign() {
             // The waits grow, so that an election can finish however slow the disks are.
             let wait = gap * (rank + (2 << tries.min(8)));
             self.pledged.campaign = Some((self.now.after(wait), tries + 1));
@@ -267,6 +268,19 @@ impl<W> RegionCore<W> {
             // This fails only if a campaign is already in progress.
             let _ = self.node.campaign();
         }
+    }
+
+    /// Returns whether this replica has voted for a sound candidate since its last pledge. On slow disks
+    /// that election may take long, and another would only delay it.
+    fn awaits_successor(&self) -> bool {
+        let is_sound = |it: Peer| {
+            self.support.is_usable(it.store)
+                && !self.support.sick.contains(&it.store)
+                && !self.support.promise_to(it.store).is_missed
+        };
+        let has_voted = self.pledged.written.is_some_and(|it| it.term < self.term())
+            && self.region().peer(PeerId(self.node.raft.vote)).is_some_and(is_sound);
+        has_voted && !planted!(SuccessorDisturbed) || planted!(SuccessorAwaited)
     }
 
     /// Postpones this replica's own campaign, which would split the vote.
