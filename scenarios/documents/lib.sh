@@ -102,5 +102,7 @@ make() {
     local ARGS=
     (($# == 1)) || local "${@:2}"
     stop_all
+    # The nodes of a killed demo outlive it for a moment, and the next would avoid their ports.
+    while ss -Hltn 'sport >= 20000 and sport < 21000' | grep -q .; do sleep 0.1; done
     TMPDIR=$LOGS/work keeps_running "troupe demo $ARGS" 'curl '
 }
