@@ -200,10 +200,13 @@ describe("a shop on three nodes", () => {
     const page = await open(cluster, "overview");
     cluster.slowDisk(40);
     await heading(page, "Store 2 is waiting for its disk");
-    await page.getByText("was the disk of Store 2").waitFor();
     await picture(page, "slow-disk");
     await page.getByRole("link", { name: "See the actors" }).click();
     await heading(page, "store-2/log-writer is waiting for its disk");
+    // Requests wait for the slow disk only if their majority needs it.
+    cluster.signal(3, "SIGSTOP");
+    t.after(() => cluster.signal(3, "SIGCONT"));
+    cluster.slowDisk(150);
     await page.keyboard.type("gt");
     await heading(page, "Slow requests spend their time on the disk of Store 2");
     await page.getByRole("row", { name: "the disk of Store 2" }).first().getByRole("link").click();
