@@ -212,6 +212,7 @@ describe("a shop on three nodes", () => {
     await page.getByRole("row", { name: "the disk of Store 2" }).first().getByRole("link").click();
     await heading(page, /^This request waited .* for the disk of Store 2$/);
     await picture(page, "slow-trace");
+    await (await open(cluster, "overview")).getByText("was the disk of Store 2").waitFor();
   });
 
   test("a crash and a quarantine are shown", async () => {
