@@ -192,6 +192,10 @@ pub enum Mutant {
     SuccessorAwaited,
     /// They campaign although the successor's election is under way.
     SuccessorDisturbed,
+    /// A gateway runs a transaction itself after the far node's reply was lost.
+    WholeRequestRepeated,
+    /// A replica without a lease gives its own index to a follower read.
+    FollowerIndexWithoutLease,
 }
 
 thread_local! {

@@ -23,7 +23,7 @@ pub enum Consistency {
     Leader,
     /// Reads at the leader, always using ReadIndex. Linearizable without relying on clocks.
     Linearizable,
-    /// Reads at any replica, using an index confirmed by the leader. Linearizable.
+    /// Reads at any replica, once it has applied an index from the leader. Linearizable like [`Self::Leader`].
     Follower,
     /// Reads at the nearest replica that has everything committed up to `at`, without asking the leader.
     Stale {

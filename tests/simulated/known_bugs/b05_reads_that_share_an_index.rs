@@ -11,15 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use troupe_tests::sim::filters::{Held, Verdict};
-use troupe_types::LogIndex;
-use troupe_types::request::{RegionBody, RegionReply, RegionResult};
-
-fn index(answer: RegionResult) -> LogIndex {
-    match answer {
-        Ok(RegionReply::ReadIndex(index)) => index,
-        other => panic!("{other:?}"),
-    }
-}
+use troupe_types::request::Consistency;
 
 #[test]
 fn a_read_issued_after_a_write_does_not_join_an_older_round() {
@@ -53,21 +45,21 @@ fn a_read_issued_after_a_write_does_not_join_an_older_round() {
                 Verdict::Hold(park.clone())
             });
             let ask = || {
-                actix_rt::spawn(cluster.serve(leader, (region, RegionBody::ReadIndex), 9 * SECOND))
+                let (cluster, how) = (cluster.clone(), (Consistency::Linearizable, 9 * SECOND));
+                actix_rt::spawn(async move { cluster.get(leader, KEY, how).await })
             };
             let early = ask();
             cluster.until("the first round", SECOND, || !first.is_empty()).await;
             assert!(cluster.write_at(leader, region, (KEY, 2)).await.is_ok());
-            let written = cluster.status(leader, region).await.applied;
             is_second.store(true, Ordering::SeqCst);
             let later = ask();
             cluster.until("the second round", SECOND, || !second.is_empty()).await;
             net.let_go(&first);
-            assert!(index(early.await.unwrap()) <= written);
+            assert!(early.await.unwrap().is_ok());
             sleep(millis(100)).await;
             assert!(!later.is_finished(), "the first round must not confirm the second read");
             net.let_go(&second);
-            assert!(index(later.await.unwrap()) >= written, "the second read misses the write");
+            assert_eq!(later.await.unwrap(), Ok(2), "the second read misses the write");
         });
     }
 }

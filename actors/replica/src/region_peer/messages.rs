@@ -27,6 +27,7 @@ impl Message for PeerMessage {
             Self::ProposeWrite { .. } => ("ProposeWrite", Ask),
             Self::ReadIndexQuery { .. } => ("ReadIndexQuery", Ask),
             Self::AppliedQuery { .. } => ("AppliedQuery", Ask),
+            Self::CommitQuery { .. } => ("CommitQuery", Ask),
             Self::AdminRequest { .. } => ("AdminRequest", Ask),
             Self::StatusQuery { .. } => ("StatusQuery", Ask),
             Self::RaftReceived { .. } => ("RaftReceived", Droppable),

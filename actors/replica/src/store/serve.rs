@@ -41,6 +41,7 @@ mod lend;
 mod locks;
 mod middle;
 mod query;
+mod read_index;
 mod remains;
 mod stale;
 mod txn;
@@ -151,7 +152,8 @@ impl LocalStores {
                 store.ask(&store.peer(target)?, deadline, Outcome::NoEffect, query).await
             }),
             RegionBody::ReadIndex => Box::pin(async move {
-                store.read_index(&store.peer(target)?, deadline).await.map(RegionReply::ReadIndex)
+                let index = store.index_for_follower(&store.peer(target)?, deadline).await?;
+                Ok(RegionReply::ReadIndex(index))
             }),
             RegionBody::ReadAt { command, index } => {
                 store.read_at(target, command, index, deadline).boxed()

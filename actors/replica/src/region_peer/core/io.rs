@@ -162,6 +162,9 @@ pub enum Input<W> {
     PlaceGranted { until: Moment },
     /// End of a batch.
     Flush,
+    /// Gateway → RegionPeer: reply once everything that is known to be committed is applied locally. A
+    /// leader also tells its followers, one of which is about to read. Idempotent.
+    CommitQuery { deadline: Moment, waiter: W },
 }
 
 impl<W> Input<W> {
@@ -171,6 +174,7 @@ impl<W> Input<W> {
             Self::ProposeWrite { waiter, .. }
             | Self::ReadIndexQuery { waiter, .. }
             | Self::AppliedQuery { waiter, .. }
+            | Self::CommitQuery { waiter, .. }
             | Self::AdminRequest { waiter, .. }
             | Self::StatusQuery { waiter } => Some(waiter),
             Self::PeerTick

@@ -282,6 +282,9 @@ impl<W> RegionCore<W> {
             Input::AppliedQuery { index, deadline, waiter } => {
                 self.on_await_applied(index, Reader { deadline, waiter }, out);
             }
+            Input::CommitQuery { deadline, waiter } => {
+                self.on_await_committed(Reader { deadline, waiter }, out);
+            }
             Input::AdminRequest { command, planned_for, waiter } => {
                 self.on_admin(command, planned_for, waiter, out)
             }

@@ -37,7 +37,7 @@ pub(super) struct Reads<W> {
     /// Waiting for this replica to apply an index.
     applying: BTreeMap<LogIndex, Vec<Reader<W>>>,
     last_number: u64,
-    /// The last index whose commit this follower has asked its leader to announce.
+    /// The last index whose commit this replica has announced for a reader, or asked its leader to.
     asked_for: LogIndex,
 }
 
@@ -96,6 +96,16 @@ impl<W> RegionCore<W> {
         } else {
             self.reads.applying.entry(index).or_default().push(reader);
         }
+    }
+
+    /// Announces the commit index without waiting for the followers, which saves a far one from asking for it.
+    pub(super) fn on_await_committed(&mut self, reader: Reader<W>, out: &mut Vec<Output<W>>) {
+        let index = LogIndex(self.node.raft.raft_log.committed);
+        if self.is_leader() && index > self.reads.asked_for {
+            self.reads.asked_for = index;
+            self.ping();
+        }
+        self.on_await_applied(index, reader, out);
     }
 
     /// Asks the leader for a heartbeat if a reader waits for an entry that this follower has, but does not

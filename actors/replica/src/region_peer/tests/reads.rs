@@ -110,6 +110,18 @@ fn a_read_sees_an_acknowledged_write() {
     assert_eq!(node.permits[&late], written_at);
 }
 
+#[test]
+fn the_index_for_a_follower_read_is_announced_unasked() {
+    let mut cluster = Cluster::led();
+    cluster.write(1, put("a", "1"));
+    let (written, waiter) = (cluster.node(1).applied.0, cluster.waiter());
+    assert!(cluster.node(2).applied.0 < written);
+    cluster.give(1, Input::CommitQuery { deadline: FOREVER, waiter });
+    cluster.settle();
+    assert_eq!(cluster.node(1).permits[&waiter], written);
+    assert_eq!(cluster.node(2).applied.0, written);
+}
+
 /// Regression: a lagging replica retained every reader that had ever waited for it.
 #[test]
 fn readers_that_gave_up_are_dropped_while_a_replica_lags() {

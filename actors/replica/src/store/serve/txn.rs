@@ -193,7 +193,7 @@ impl StoreHandle {
         let blocking =
             ranges.iter().find_map(|range| self.concurrency.first_blocking(range, false, &view));
         // Only the leader's view of the locks is valid, and this confirms leadership.
-        let index = self.read_index(&handle, deadline).await?;
+        let index = self.index_for_follower(&handle, deadline).await?;
         Ok(match blocking {
             Some(lock) => RegionReply::ReadBlocked(Box::new(lock)),
             None => RegionReply::ReadIndex(index),
