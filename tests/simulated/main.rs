@@ -12,6 +12,7 @@ mod changes;
 mod consistency;
 mod containment;
 mod drops;
+mod far;
 mod follower_reads;
 mod formulas;
 mod indexes;

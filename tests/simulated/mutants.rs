@@ -6,7 +6,7 @@ use crate::known_bugs::{
     b07_read_at_a_merged_source as b07, b08_overlapping_snapshots as b08,
     b10_step_undone_by_a_crash as b10,
 };
-use crate::sick;
+use crate::{far, sick};
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_storage::mutants::{Mutant, plant};
@@ -561,4 +561,16 @@ fn no_test_read_is_caught() {
 #[test]
 fn deserted_leader_heard_is_caught() {
     is_caught(Mutant::DesertedLeaderHeard, World::Live(live::Kind::SlowLinks), 100);
+}
+
+#[test]
+fn whole_request_repeated_is_caught() {
+    let script = far::a_lost_reply_is_an_unknown_outcome_and_only_a_read_is_repeated;
+    is_caught(Mutant::WholeRequestRepeated, World::Script(script), 1);
+}
+
+#[test]
+fn follower_index_without_lease_is_caught() {
+    let script = far::a_leader_that_is_cut_off_gives_no_index_to_a_follower_read;
+    is_caught(Mutant::FollowerIndexWithoutLease, World::Script(script), 1);
 }

@@ -46,6 +46,7 @@ pub mod patch;
 pub mod session;
 pub mod turn;
 mod user;
+pub mod whole;
 
 pub use command::{
     CheckTxnStatus, HeartBeat, PessimisticLock, Prewrite, TxnCommand, TxnReply, TxnStatus,

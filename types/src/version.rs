@@ -50,6 +50,12 @@ pub enum Feature {
     Turns,
     /// A node can be asked whether the cluster can do without it.
     StopChecks,
+    /// The frames to a far node are compressed.
+    Compression,
+    /// A far gateway hands whole requests to the node that leads their data.
+    WholeRequests,
+    /// An operator changes a node's labels while it runs.
+    Labels,
 }
 
 impl Feature {
@@ -64,6 +70,7 @@ impl Feature {
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
             Self::TxnUsers | Self::DropTimes => ClusterVersion(4),
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
+            Self::Compression | Self::WholeRequests | Self::Labels => ClusterVersion(4),
         }
     }
 }

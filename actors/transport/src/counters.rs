@@ -46,6 +46,8 @@ counters! {
     snapshots_refused,
     /// Bytes of snapshots sent.
     snapshot_bytes_sent,
+    /// Bytes that were not sent to far nodes because their frames were compressed.
+    bytes_saved_by_compression,
     /// Frames and requests from another cluster.
     wrong_cluster,
     /// Frames, messages and requests for a Store that is not on this node.

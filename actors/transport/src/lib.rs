@@ -24,6 +24,7 @@
 //! | [`tls`], `sender` | certificates, and whom a connection may speak for |
 //! | [`runtime`] | network threads, node identity |
 //! | [`wire`] | frames of `proto/node.proto` |
+//! | `compression` | smaller frames for a far node |
 //! | [`options`], [`counters`] | limits, statistics |
 //!
 //! The receiver checks every frame's cluster id, and that any Store it addresses is local.
@@ -32,6 +33,7 @@ mod admission;
 mod bodies;
 mod channels;
 pub mod clients;
+mod compression;
 mod connection;
 pub mod counters;
 mod dial;

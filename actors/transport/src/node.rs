@@ -5,6 +5,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 use troupe_types::access::Access;
 use troupe_types::codec::{self, encode};
 use troupe_types::moment::Moment;
@@ -18,6 +19,7 @@ use troupe_types::{
     Key, NodeId, ReadCommand, ReadReply, Region, RegionError, RegionId, StoreId, Term, Timestamp,
 };
 
+mod distances;
 mod presence;
 mod relays;
 mod snapshot;
@@ -83,6 +85,8 @@ struct Shared {
     cluster_version: AtomicU8,
     present: parking_lot::Mutex<presence::Present>,
     relays: relays::Relays,
+    /// The round trip to each far node.
+    distances: ArcSwap<BTreeMap<NodeId, Duration>>,
 }
 
 impl SharedDirectory {
@@ -156,6 +160,11 @@ pub trait LocalPd: Send + Sync + 'static {
 pub trait PdCaller: Send + Sync + 'static {
     /// Sends `request` to the PD leader, retrying until `deadline`.
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult>;
+
+    /// Returns the round trip to the PD leader, if that is known and [far](SharedDirectory::distance_to).
+    fn distance(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// Takes as many of `items` as fit in one call to PD. They contain keys, which may be long.

@@ -1,4 +1,5 @@
 //! The gRPC service: checks each frame's recipient and dispatches it.
+use super::compression::{Frame, compress, expand};
 use super::counters::{add, count};
 use super::greeting;
 use super::reads::Reads;
@@ -12,6 +13,7 @@ use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
@@ -117,7 +119,8 @@ impl proto::node_server::Node for NodeService {
         let (sender, frames) = open(request);
         let mut frames = frames.take_until(self.reached(Phase::Draining));
         while let Some(frame) = frames.next().await {
-            self.on_raft(&sender, frame?);
+            let frame = frame?;
+            self.on_raft(&sender, self.expand(frame.cluster, frame).await?);
         }
         Ok(Response::new(proto::Ack {}))
     }
@@ -150,12 +153,15 @@ impl proto::node_server::Node for NodeService {
     ) -> Result<Response<Self::RegionsStream>, Status> {
         let (small, small_answers) = lane(MAX_UNREAD_SMALL);
         let (large, large_answers) = lane(MAX_UNREAD_LARGE);
-        tokio::spawn(self.clone().take_calls(request.into_inner(), Lanes { small, large }));
+        let (lanes, is_far) = (Lanes { small, large }, Arc::new(AtomicBool::new(false)));
+        tokio::spawn(self.clone().take_calls(request.into_inner(), lanes, is_far.clone()));
         let queues = (small_answers, large_answers);
         let frames = futures::stream::unfold(queues, |mut queues| async move {
             let frame = next_answers(&mut queues).await?;
-            Some((Ok(frame), queues))
+            Some((frame, queues))
         });
+        let counters = self.parts.counters.clone();
+        let frames = compress(frames, counters, move || is_far.load(Ordering::Relaxed)).map(Ok);
         Ok(Response::new(Box::pin(frames.take_until(self.reached(Phase::Ended)))))
     }
 
@@ -248,6 +254,14 @@ impl NodeService {
         ))
     }
 
+    /// A small frame can expand to a large one, so only a member's frames are expanded.
+    async fn expand<F: Frame>(&self, cluster: u64, frame: F) -> Result<F, Status> {
+        if !self.parts.identity.is_ours(cluster) {
+            return Ok(frame);
+        }
+        expand(frame).await.inspect_err(|_| count(&self.parts.counters.malformed))
+    }
+
     fn deadline(&self, timeout_us: u64) -> Moment {
         let left = Duration::from_micros(timeout_us).min(self.parts.options.max_call_timeout);
         self.parts.env.now().after(left)
@@ -284,7 +298,12 @@ impl NodeService {
     }
 
     /// Serves one stream's requests concurrently.
-    async fn take_calls(self, frames: Streaming<proto::RegionCalls>, lanes: Lanes) {
+    async fn take_calls(
+        self,
+        frames: Streaming<proto::RegionCalls>,
+        lanes: Lanes,
+        is_far: Arc<AtomicBool>,
+    ) {
         let max_in_flight = self.parts.options.calls_in_flight;
         let in_flight = Arc::new(Semaphore::new(max_in_flight));
         let sessions = Arc::new(Semaphore::new(max_in_flight / SESSIONS_SHARE));
@@ -293,6 +312,8 @@ impl NodeService {
         let mut frames = frames.take_until(self.reached(Phase::Ended));
         let mut foreign_calls = 0;
         while let Some(Ok(frame)) = frames.next().await {
+            let Ok(frame) = self.expand(frame.cluster, frame).await else { return };
+            is_far.store(frame.is_far, Ordering::Relaxed);
             add(&self.parts.counters.calls_received, frame.calls.len());
             let is_ours = self.parts.identity.is_ours(frame.cluster);
             if !is_ours {
@@ -448,7 +469,7 @@ fn open<T>(mut request: Request<T>) -> (Sender, T) {
     (sender.expect("invariant: admission adds the sender"), request.into_inner())
 }
 
-/// Returns whether this is an interactive transaction request that may block on a lock.
+/// Returns whether this is a transaction's request that may block on a lock.
 fn may_wait_for_locks(request: &RegionRequest) -> bool {
     let RegionBody::Session(session) = &request.body else { return false };
     matches!(
@@ -456,6 +477,7 @@ fn may_wait_for_locks(request: &RegionRequest) -> bool {
         SessionRequest::Ops { .. }
             | SessionRequest::OpsWithin { .. }
             | SessionRequest::Commit { .. }
+            | SessionRequest::Whole { .. }
     )
 }
 
@@ -515,5 +537,5 @@ async fn next_answers((small, large): &mut (Answers, Answers)) -> Option<proto::
         bytes += next.answer.len();
         answers.push(next);
     }
-    Some(proto::RegionAnswers { answers })
+    Some(proto::RegionAnswers { answers, compressed: Bytes::new() })
 }

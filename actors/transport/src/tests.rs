@@ -38,6 +38,7 @@ use troupe_types::{
 
 mod abandoned;
 mod certificates;
+mod compression;
 mod connections;
 mod fuzz;
 mod greetings;

@@ -70,6 +70,7 @@ pub fn raft_frame(
         to_store: to.get(),
         items: messages.into_iter().map(pack).collect(),
         trace: trace_header_to_wire(trace_header),
+        compressed: Bytes::new(),
     }
 }
 

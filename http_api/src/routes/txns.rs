@@ -212,7 +212,10 @@ fn other() -> Problem {
 async fn ask(call: &Call, request: SessionRequest) -> Result<SessionState, Problem> {
     match call.service().session(request, &call.options()).await? {
         SessionReply::State(state) => Ok(state),
-        SessionReply::Results(_) | SessionReply::Open(_) | SessionReply::Waits(_) => Err(other()),
+        SessionReply::Results(_)
+        | SessionReply::Open(_)
+        | SessionReply::Waits(_)
+        | SessionReply::Whole(_) => Err(other()),
     }
 }
 
@@ -248,7 +251,10 @@ pub(super) async fn list(call: Call) -> HandlerResult {
             node: call.state.parts.node.id.get(),
             items: open.iter().map(SessionOut::from).collect(),
         }),
-        SessionReply::State(_) | SessionReply::Results(_) | SessionReply::Waits(_) => Err(other()),
+        SessionReply::State(_)
+        | SessionReply::Results(_)
+        | SessionReply::Waits(_)
+        | SessionReply::Whole(_) => Err(other()),
     }
 }
 
@@ -278,7 +284,10 @@ async fn ops(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
             let show = move |results| OpsOut { results: steps_out(&steps.asked, results, style) };
             json_rows(&call, HttpResponse::Ok(), results, show).await
         }
-        SessionReply::State(_) | SessionReply::Open(_) | SessionReply::Waits(_) => Err(other()),
+        SessionReply::State(_)
+        | SessionReply::Open(_)
+        | SessionReply::Waits(_)
+        | SessionReply::Whole(_) => Err(other()),
     }
 }
 

@@ -161,6 +161,8 @@ impl Node {
         close_clients: impl Future<Output = ()>,
         close_peers: impl Future<Output = ()>,
     ) {
+        // A request that is cut off later would have an unknown outcome.
+        self.env.timeout(timeout / 2, self.service.stop_serving_far_gateways()).await;
         let stop_store = |store: &StoreHandle| {
             let (reply, stopped) = ReplyTo::channel();
             store.mailbox.tell(StoreMessage::StopStore { within: timeout / 2, reply }).ok()?;

@@ -3,6 +3,7 @@ use super::TxnRow;
 use super::deadlock::LockWait;
 use super::error::TxnError;
 use super::patch::{FieldTest, Patch};
+use super::whole::{WholeReply, WholeRequest};
 use crate::error::Code;
 use crate::ids::{StoreId, Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
@@ -386,6 +387,9 @@ pub enum SessionRequest {
     OpsWithin { id: TxnId, ops: Vec<TxnOp>, max_bytes: u64 },
     /// Like [`Self::Begin`], for the user with this id instead of 0. It never leaves its node.
     BeginAs { settings: TxnSettings, idle_ms: u64, user: u64 },
+    /// Runs a request that needs no session, and gives up after `within_ms`. Returns
+    /// [`SessionReply::Whole`]. Needs [`crate::version::Feature::WholeRequests`].
+    Whole { request: WholeRequest, within_ms: u64 },
 }
 
 impl SessionRequest {
@@ -399,7 +403,7 @@ impl SessionRequest {
             | Self::Rollback { id }
             | Self::KeepAlive { id }
             | Self::Status { id } => Some(*id),
-            Self::Begin { .. } | Self::BeginAs { .. } | Self::List => None,
+            Self::Begin { .. } | Self::BeginAs { .. } | Self::List | Self::Whole { .. } => None,
         }
     }
 
@@ -412,7 +416,7 @@ impl SessionRequest {
             | Self::Rollback { id }
             | Self::KeepAlive { id }
             | Self::Status { id } => Some(id),
-            Self::Begin { .. } | Self::BeginAs { .. } | Self::List => None,
+            Self::Begin { .. } | Self::BeginAs { .. } | Self::List | Self::Whole { .. } => None,
         }
     }
 
@@ -424,6 +428,7 @@ impl SessionRequest {
             Self::Ops { ops, .. } | Self::OpsWithin { ops, .. } => {
                 ops.iter().map(|op| op.approximate_bytes() + STEP_OVERHEAD).sum()
             }
+            Self::Whole { request, .. } => request.approximate_bytes(),
             Self::Begin { .. }
             | Self::BeginAs { .. }
             | Self::Commit { .. }
@@ -443,6 +448,7 @@ impl SessionRequest {
             | Self::KeepAlive { .. }
             | Self::Status { .. }
             | Self::List => true,
+            Self::Whole { request, .. } => request.is_read_only(),
             Self::Begin { .. }
             | Self::BeginAs { .. }
             | Self::Ops { .. }
@@ -460,6 +466,7 @@ pub enum SessionReply {
     Open(Vec<SessionState>),
     /// The commands waiting for locks on the queried Store.
     Waits(Vec<LockWait>),
+    Whole(WholeReply),
 }
 
 /// The state of an interactive transaction.

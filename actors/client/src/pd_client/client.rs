@@ -1,6 +1,6 @@
 //! Sends requests to the PD leader, retrying until the deadline.
 use super::core::{Search, Step, Target};
-use super::merge::Merger;
+use super::merge::{Merger, Pipeline};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -53,9 +53,10 @@ impl PdClient {
         let spawner = parts.env.spawner.clone();
         let jitter = Mutex::new(parts.env.rngs.rng("pd_client"));
         let inner = Arc::new(Inner { parts, leader: Mutex::default(), jitter });
-        let asker = inner.clone();
+        let (asker, gauge) = (inner.clone(), inner.clone());
+        let pipeline = Pipeline { spawner, distance: Box::new(move || gauge.distance()) };
         let ask = move |request, deadline| asker.clone().search(request, deadline).boxed();
-        Self { inner, merger: Merger::start_beside_main(&*spawner, ask) }
+        Self { inner, merger: Merger::start_beside_main(pipeline, ask) }
     }
 
     /// Returns the deadline that is `timeout` from now on the node's clock.
@@ -77,9 +78,20 @@ impl PdCaller for PdClient {
             None => inner.merged(self.merger.ask(deadline), deadline).boxed(),
         }
     }
+
+    fn distance(&self) -> Option<Duration> {
+        self.inner.distance()
+    }
 }
 
 impl Inner {
+    fn distance(&self) -> Option<Duration> {
+        match &*self.leader.lock() {
+            Some(Target::Remote(address)) => self.parts.directory.distance_to_address(address),
+            Some(Target::Local) | None => None,
+        }
+    }
+
     async fn merged(
         self: Arc<Self>,
         answer: oneshot::Receiver<PdResult>,

@@ -104,6 +104,11 @@ impl RegionClient {
         self.env.now()
     }
 
+    /// Returns the round trip to PD's leader if that is far.
+    pub(crate) fn distance_to_pd(&self) -> Option<Duration> {
+        self.pd.distance()
+    }
+
     pub(crate) fn random(&self) -> u64 {
         self.jitter.lock().next_u64()
     }

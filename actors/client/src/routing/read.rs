@@ -153,7 +153,7 @@ impl RegionClient {
         }
     }
 
-    /// Returns the leader's applied index at the time a majority confirmed its leadership. An
+    /// Returns the leader's applied index at a time when it was sure to lead. An
     /// index from any Region but that of `route` counts in another log, and is reported as `Moved`.
     pub(super) async fn read_index(
         &self,

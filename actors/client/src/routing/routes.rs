@@ -231,7 +231,7 @@ impl RegionClient {
         self.cache.write().set_leader(region, leader);
     }
 
-    pub(super) fn forget_route(&self, region: RegionId, epoch: RegionEpoch) {
+    pub(crate) fn forget_route(&self, region: RegionId, epoch: RegionEpoch) {
         self.cache.write().invalidate(region, epoch);
     }
 }

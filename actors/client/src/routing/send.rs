@@ -149,7 +149,7 @@ impl RegionClient {
     ///
     /// A Store that is ailing already may be about to lose the Region. If the request `has_waited` for that
     /// once, the Region has no better leader.
-    async fn until_ailing(&self, store: StoreId, has_waited: &mut bool) -> Failure {
+    pub(crate) async fn until_ailing(&self, store: StoreId, has_waited: &mut bool) -> Failure {
         if self.local.has_store(store) || *has_waited && self.local.is_ailing(store) {
             return std::future::pending().await;
         }

@@ -3,6 +3,7 @@
 //! | type | module | duty |
 //! |---|---|---|
 //! | `SessionGateway` | `session_gateway` | forwards to the owner of an interactive transaction |
+//! | `Remote` | `remote` | hands a request to the far node that leads its data |
 //! | `Coordinator` | `coordinator` | runs a transaction's steps and commits it |
 //! | `SnapshotReader` | `reader` | reads at a timestamp |
 //! | `LockResolver` | `resolver` | resolves the locks of other transactions |
@@ -10,5 +11,6 @@
 pub(crate) mod coordinator;
 pub(crate) mod oracle;
 pub(crate) mod reader;
+pub(crate) mod remote;
 pub(crate) mod resolver;
 pub(crate) mod session_gateway;

@@ -31,6 +31,7 @@ impl Ended {
                 | SessionRequest::KeepAlive { .. }
                 | SessionRequest::Begin { .. }
                 | SessionRequest::BeginAs { .. }
+                | SessionRequest::Whole { .. }
                 | SessionRequest::List => Err(self.over()),
             };
         };
@@ -42,6 +43,7 @@ impl Ended {
             | SessionRequest::KeepAlive { .. }
             | SessionRequest::Begin { .. }
             | SessionRequest::BeginAs { .. }
+            | SessionRequest::Whole { .. }
             | SessionRequest::List => {
                 let error = already_committed(&self.state.id, commit_ts);
                 let (code, detail) = (error.code(), error.to_string());

@@ -7,7 +7,7 @@ use super::core::SessionCore;
 use super::ended::EndedLog;
 use super::open::{Open, OpenTxns, Place};
 use super::{SessionCall, SessionsMessage, TxnMessage};
-use crate::kv_service::{KvService, ServiceError};
+use crate::kv_service::{CallOptions, KvService, ServiceError};
 use crate::memory::MemoryLimit;
 use crate::transactions::coordinator::{Transaction, session_key};
 use futures::FutureExt;
@@ -296,6 +296,21 @@ impl TxnSessions {
         cx.spawn(work, |_, (), _| {});
     }
 
+    /// Runs a request that a far gateway has handed over.
+    fn run_whole(&self, call: SessionCall, cx: &mut Cx<'_, Self>) {
+        let SessionCall { request, deadline, reply, memory, .. } = call;
+        let SessionRequest::Whole { request, within_ms } = *request else { return };
+        let service = self.parts.service.clone();
+        let deadline = deadline.min(cx.now().after(Duration::from_millis(within_ms)));
+        let options = service.client.internal_options(deadline, trace::current().tags);
+        let options = CallOptions { memory, ..options };
+        let work = async move {
+            let answer = service.remote.serve(request, &options).await;
+            reply.send(answer.map(SessionReply::Whole).map_err(session_error));
+        };
+        cx.spawn(work, |_, (), _| {});
+    }
+
     /// Queries the state of every open transaction and replies once all have responded.
     fn list(&self, deadline: Moment, reply: ReplyTo<SessionResult>, cx: &mut Cx<'_, Self>) {
         let asked: Vec<_> = self
@@ -353,6 +368,7 @@ impl ActorBehavior for TxnSessions {
                 (None, &SessionRequest::BeginAs { settings, idle_ms, user }) => {
                     self.begin(Wanted { settings, idle_ms, user }, (call.reply, call.deadline), cx);
                 }
+                (None, SessionRequest::Whole { .. }) => self.run_whole(call, cx),
                 (None, _) => self.list(call.deadline, call.reply, cx),
             },
             SessionsMessage::Over { id, ended } => {

@@ -3,6 +3,7 @@ use super::calls::Calls;
 use super::core::{Attempt, Input, LinkCore, Output, QueuedBytes, QueuedCall};
 use super::messages::{LinkEvent, LinkMessage};
 use super::stream::{Connection, Plan};
+use crate::compression::wants_compression;
 use crate::counters::{NetCounters, add, count};
 use crate::node::{RaftInbox, SharedDirectory};
 use crate::options::TransportOptions;
@@ -217,6 +218,8 @@ impl PeerLink {
             from_node: self.parts.identity.node().get(),
             calls: frame,
             abandoned,
+            compressed: Default::default(),
+            is_far: wants_compression(&self.parts.directory, self.node),
         };
         if let Err(frame) = connection.send_calls(frame) {
             // The stream closed before accepting the frame, so nothing was sent.

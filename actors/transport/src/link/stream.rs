@@ -3,6 +3,7 @@ use super::actor::LinkParts;
 use super::calls::Calls;
 use super::core::Attempt;
 use super::messages::LinkEvent;
+use crate::compression::{compress, expand, wants_compression};
 use crate::counters::count;
 use crate::dial::{Dialed, Expect, dial, dial_through};
 use crate::runtime::NetRuntime;
@@ -191,6 +192,10 @@ async fn run(
     if let Some(other) = greeted.map(|it| it.node.id).filter(|id| *id != plan.node) {
         return format!("node {other} runs at {} now", plan.address);
     }
+    let (directory, node) = (parts.directory.clone(), plan.node);
+    let is_far = move || wants_compression(&directory, node);
+    let calls = compress(calls, parts.counters.clone(), is_far.clone());
+    let raft = compress(raft, parts.counters.clone(), is_far);
     let mut raft_client = client.clone();
     let answers = match client.regions(plan.parts.identity.request(calls)).await {
         Ok(answers) => answers.into_inner(),
@@ -218,7 +223,11 @@ async fn run(
 async fn take_answers(mut answers: tonic::Streaming<proto::RegionAnswers>, plan: &Plan) -> String {
     let mut decoding = JoinSet::new();
     let why = loop {
-        match answers.next().await {
+        let frame = match answers.next().await {
+            Some(Ok(frame)) => Some(expand(frame).await),
+            other => other,
+        };
+        match frame {
             Some(Ok(frame)) => {
                 for answer in frame.answers {
                     let trace_header = wire::trace_header_from_wire(&answer.trace);

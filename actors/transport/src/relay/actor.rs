@@ -1,4 +1,4 @@
-//! The pathfinder: probes other nodes, and publishes in the directory which of them need a relay.
+//! The pathfinder: probes other nodes, and publishes in the directory which of them are far or need a relay.
 //!
 //! Place: node → paths, one per node. Always restarted after a crash: it starts with direct paths.
 use super::core::{Output, PROBE_TIMEOUT, PathCore, Probe, TICK};
@@ -99,5 +99,6 @@ impl ActorBehavior for Pathfinder {
                 Output::Switch { to, via } => self.switch(to, via),
             }
         }
+        self.parts.directory.set_round_trips(self.core.round_trips());
     }
 }

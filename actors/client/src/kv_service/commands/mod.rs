@@ -72,6 +72,7 @@ use crate::routing::RegionClient;
 use crate::transactions::coordinator::Coordinator;
 use crate::transactions::oracle::Oracle;
 use crate::transactions::reader::SnapshotReader;
+use crate::transactions::remote::Remote;
 use crate::transactions::resolver::LockResolver;
 use crate::transactions::session_gateway::SessionGateway;
 use crate::txn_session::Payers;
@@ -99,6 +100,7 @@ pub struct KvService {
     pub(crate) history: Arc<History>,
     pub(crate) hub: Arc<Hub>,
     gateway: Arc<SessionGateway>,
+    pub(crate) remote: Arc<Remote>,
     pub(crate) payers: Payers,
     /// Limits concurrent trace fetches.
     pub(super) trace_permits: Arc<Semaphore>,
@@ -123,6 +125,7 @@ impl KvService {
         let history = History::new(&client, &resolver);
         let hub = Hub::new(&history, &oracle);
         let gateway = SessionGateway::new(&client, &coordinator);
+        let remote = Remote::new(&client, &oracle, &reader, &coordinator);
         let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
         Self {
             client,
@@ -137,6 +140,7 @@ impl KvService {
             ingester,
             leases,
             gateway,
+            remote,
             history,
             hub,
             payers: Payers::default(),

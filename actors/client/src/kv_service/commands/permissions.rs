@@ -30,7 +30,9 @@ impl KvService {
     ) -> Result<(), ServiceError> {
         let caller = &options.caller;
         match request {
-            SessionRequest::List => return caller.check(Need::Cluster(ClusterLevel::Admin)),
+            SessionRequest::List | SessionRequest::Whole { .. } => {
+                return caller.check(Need::Cluster(ClusterLevel::Admin));
+            }
             SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. } => {
                 return self.authorize_steps([ops, &[]], Missing::Refused, options).await;
             }

@@ -47,7 +47,7 @@ impl KvService {
                 begun.id = show(begun.id);
             }
             (SessionReply::Open(all), _) => all.iter_mut().for_each(|it| it.id = show(it.id)),
-            (SessionReply::Results(_) | SessionReply::Waits(_), _) => {}
+            (SessionReply::Results(_) | SessionReply::Waits(_) | SessionReply::Whole(_), _) => {}
         }
         Ok(reply)
     }
@@ -92,7 +92,7 @@ impl KvService {
         matches!(reply, Ok(SessionReply::State(state)) if state.settings.is_some())
     }
 
-    /// The owner may be an older node. A one-shot transaction needs no such check: its steps stay here.
+    /// The owner may be an older node. A one-shot transaction needs no such check: it is handed over only once all nodes know its steps.
     fn check_owner_understands(&self, request: &SessionRequest) -> Result<(), ServiceError> {
         let (SessionRequest::Ops { ops, .. } | SessionRequest::OpsWithin { ops, .. }) = request
         else {

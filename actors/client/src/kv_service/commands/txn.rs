@@ -67,7 +67,7 @@ impl KvService {
     ) -> Result<(Vec<Option<TxnRow>>, Timestamp), ServiceError> {
         self.admit_keys(Level::Read, &keys, options)?;
         let options = &self.traced("txn_batch_get", options);
-        self.reader.batch_get(keys, at, options).await.map_err(|error| options.caller.censor(error))
+        self.remote.batch_get(keys, at, options).await.map_err(|error| options.caller.censor(error))
     }
 
     /// Returns one page of a snapshot scan, which may span Regions. To continue, pass the page's
@@ -84,7 +84,7 @@ impl KvService {
     ) -> Result<TxnScanPage, ServiceError> {
         options.caller.check(Need::Range(Level::Read, &range))?;
         let options = &self.traced("txn_scan", options);
-        self.reader
+        self.remote
             .scan(range, scan, at, options)
             .await
             .map_err(|error| options.caller.censor(error))
@@ -158,10 +158,15 @@ impl KvService {
     ) -> Result<OneShotOutcome, ServiceError> {
         let options = &self.traced("txn_once", options);
         self.authorize_one_shot(&mut request, options).await?;
-        self.coordinator
+        self.remote
             .run_one_shot(request, options)
             .await
             .map_err(|error| options.caller.censor(error))
+    }
+
+    /// Sends the requests that far gateways hand to this node back to them, and returns once none is running.
+    pub async fn stop_serving_far_gateways(&self) {
+        self.remote.stop_serving().await;
     }
 
     /// Deletes every row in `range`, in transactions of bounded size. Not atomic: rows written

@@ -17,6 +17,7 @@ use crate::transactions::resolver::lock_backoff;
 use crate::{CallOptions, ServiceError};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -65,15 +66,18 @@ impl Coordinator {
         request: OneShot,
         options: &CallOptions,
     ) -> Result<OneShotOutcome, ServiceError> {
-        self.run_one_shot_if(request, |_| true, options).await
+        self.run_one_shot_if(request, |_| true, pending(), options).await
     }
 
-    /// Like [`Self::run_one_shot`], but rolls back unless `commits` accepts the results. This is for
-    /// takes: a request that only adds, puts and deletes may commit before its results are known.
-    pub(super) async fn run_one_shot_if(
+    /// Like [`Self::run_one_shot`], but rolls back unless `commits` accepts the results. A request
+    /// that only adds, puts and deletes may commit before its results are known.
+    ///
+    /// Once `impatient` is ready, the request ends as soon as after a disconnect, but still reports how.
+    pub(crate) async fn run_one_shot_if(
         self: &Arc<Self>,
         mut request: OneShot,
         commits: Commits,
+        impatient: impl Future<Output = ()>,
         options: &CallOptions,
     ) -> Result<OneShotOutcome, ServiceError> {
         check_keys(&request.conditions, request.then.iter().chain(&request.otherwise))?;
@@ -81,7 +85,7 @@ impl Coordinator {
             // A read-only request is safe to repeat, so its response need not be stored.
             request.idempotency = None;
         }
-        let (sender, receiver) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         // Dropped with this future, which tells the transaction that its client is gone.
         let caller_guard = Arc::new(());
         let caller = Arc::downgrade(&caller_guard);
@@ -89,7 +93,15 @@ impl Coordinator {
         let attempts =
             async move { this.run_attempts(request, commits, caller, &options, sender).await };
         self.client.spawn(attempts);
-        receiver.await.unwrap_or_else(|_| {
+        let received = tokio::select! {
+            biased;
+            received = &mut receiver => received,
+            () = impatient => {
+                drop(caller_guard);
+                receiver.await
+            }
+        };
+        received.unwrap_or_else(|_| {
             let detail = "the task running the transaction crashed";
             Err(outcome_unknown(ServiceError::new(Code::Internal, detail)))
         })

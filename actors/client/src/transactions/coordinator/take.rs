@@ -75,7 +75,7 @@ impl Coordinator {
                 .iter()
                 .any(|it| matches!(it, TxnOpResult::Taken { rows, .. } if !rows.is_empty()))
         };
-        self.run_one_shot_if(request, has_taken, options).await
+        self.run_one_shot_if(request, has_taken, std::future::pending(), options).await
     }
 
     /// See [`troupe_types::txn::session::TxnOp::Take`].

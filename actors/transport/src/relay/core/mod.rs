@@ -109,6 +109,11 @@ impl PathCore {
         }
     }
 
+    /// Returns the round trip without load to each node that has been measured, on the path in use.
+    pub fn round_trips(&self) -> impl Iterator<Item = (NodeId, Duration)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trip()?)))
+    }
+
     fn watch(
         &mut self,
         now: Moment,

@@ -54,6 +54,10 @@ impl Peer {
         self.current().via
     }
 
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.current().length()
+    }
+
     pub(super) fn is_on_trial(&self) -> bool {
         self.trial.is_some()
     }

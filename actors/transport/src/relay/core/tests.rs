@@ -229,3 +229,14 @@ fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
     model.run(10, lan(Up(1)));
     assert_eq!(model.probes, 20 * MIN_WATCHED);
 }
+
+#[test]
+fn a_round_trip_falls_at_once_but_rises_only_after_minutes() {
+    let mut model = Model::new(2, 0);
+    let mut after = |seconds, ms| {
+        model.run(seconds, lan(Up(ms)));
+        model.core.round_trips().next().map(|(_, round_trip)| round_trip.as_millis())
+    };
+    assert_eq!([after(1, 30), after(5, 30), after(2, 1)], [None, Some(30), Some(1)]);
+    assert_eq!([after(100, 40), after(50, 40)], [Some(1), Some(40)]);
+}

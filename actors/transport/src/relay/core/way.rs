@@ -17,6 +17,10 @@ const WINS: usize = 3;
 const MIN_SPAN: usize = 6;
 /// A path is down once this many probes in a row are lost.
 const LOSSES: usize = 5;
+/// How long the shortest round trip stands for the length of a path. Load rarely hides it for so long.
+const LENGTH_MEMORY: Duration = Duration::from_secs(120);
+/// The first probes also open the connection, on nodes that are busy starting.
+const MIN_ANSWERS: usize = 4;
 /// Smaller differences do not justify a relay. TCP takes at least 200 ms to repair a loss.
 const MARGIN: Duration = Duration::from_millis(50);
 
@@ -60,11 +64,13 @@ pub(super) struct Way {
     pub(super) via: Option<NodeId>,
     /// Oldest first.
     samples: VecDeque<Sample>,
+    /// The shortest round trip for some time, and when it was last seen.
+    shortest: Option<(Duration, Moment)>,
 }
 
 impl Way {
     pub(super) fn through(relay: NodeId) -> Self {
-        Self { via: Some(relay), samples: VecDeque::new() }
+        Self { via: Some(relay), ..Self::default() }
     }
 
     pub(super) fn on_sent(&mut self, now: Moment) {
@@ -80,6 +86,19 @@ impl Way {
             sample.outcome =
                 if is_answered { Outcome::Answered(now.since(sent)) } else { Outcome::Lost };
         }
+        let answers = self.samples.iter().filter_map(Sample::round_trip);
+        let is_news = |latest: &Duration| match self.shortest {
+            Some((known, at)) => *latest <= known || now.since(at) >= LENGTH_MEMORY,
+            None => answers.count() >= MIN_ANSWERS,
+        };
+        if let Some(latest) = self.distance().filter(is_news) {
+            self.shortest = Some((latest, now));
+        }
+    }
+
+    /// Returns the round trip that the path has without load. It rises far more slowly than [`Self::distance`].
+    pub(super) fn length(&self) -> Option<Duration> {
+        self.shortest.map(|(round_trip, _)| round_trip)
     }
 
     /// Returns the shortest round trip, or `None` if no probe was answered.
