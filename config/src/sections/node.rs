@@ -25,7 +25,8 @@ section! {
         /// Data directories; at least one. Each is a separate Store, so use one per disk.
         data: Vec<PathBuf> = vec![PathBuf::from("data")],
         /// Location labels, such as `{ zone = "a", rack = "7" }`. Replicas are spread by the labels in
-        /// `schedule.location-labels`, and placement rules can refer to any label.
+        /// `schedule.location-labels`, and placement rules can refer to any label. If empty, the node keeps
+        /// the labels that it has.
         labels: BTreeMap<String, String> = BTreeMap::new(),
         /// Directory with `ca.crt`, `node.crt` and `node.key`. If set, both ports use TLS, and clients
         /// must sign in. If empty, `certs` in the first data directory is used if it holds a certificate.

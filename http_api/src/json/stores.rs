@@ -98,7 +98,7 @@ pub struct StoreChanged {
     pub state: Option<&'static str>,
 }
 
-/// A change to a Store: either its state, or any of the other fields.
+/// A change to a Store: its state, its labels, or any of the other fields.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StorePatch {
@@ -115,6 +115,8 @@ pub struct StorePatch {
     /// `schedule.snapshots-per-store`.
     #[schema(maximum = 64)]
     pub snapshot_limit: Option<u32>,
+    /// Labels to set on its node, such as `{"zone":"b"}`. Null removes one, and the others stay.
+    pub labels: Option<BTreeMap<String, Option<String>>>,
 }
 
 /// Converts the weight in field `name` to hundredths.

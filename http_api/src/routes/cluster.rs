@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use troupe_actors::replica::support::core::is_quorum;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest, RegionRoute, StoreView};
+use troupe_types::version::Feature;
 use troupe_types::{Code, Peer, StoreId, to_millis};
 
 const STORE: Param = path("id", ParamType::Number, "Id of the Store.");
@@ -67,15 +68,21 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/stores/{id}",
         name: "store_drain",
         tag: "cluster",
-        summary: "Drain a Store, or change its weights",
+        summary: "Drain a Store, or change its weights or labels",
         about: "`{\"state\":\"leaving\"}` moves all its replicas to other Stores; GET shows how many are left. \
                 Unless the Store is down, that is rejected if too few nodes would remain for a Region's replicas. `{\"state\":\"up\"}` \
-                lets the Store accept replicas again. Weights and the snapshot limit need a separate request.",
+                lets the Store accept replicas again. Weights and the snapshot limit need a separate request, and so do labels.",
         params: &[STORE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<StorePatch>),
         replies: &[Reply::json::<StoreChanged>(202, "The change has started.")],
-        errors: &[Code::PdUnavailable, Code::StoreNotFound, Code::OperatorConflict, Code::BadJson],
+        errors: &[
+            Code::PdUnavailable,
+            Code::StoreNotFound,
+            Code::OperatorConflict,
+            Code::BadJson,
+            Code::NotSupported,
+        ],
         curl: "curl -X PATCH localhost:20180/v1/stores/4 -d '{\"state\":\"leaving\"}'",
         writes: true,
         route: || web::to(patch),
@@ -195,14 +202,15 @@ fn store_id(request: &HttpRequest) -> Result<StoreId, Problem> {
 
 async fn patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = store_id(&request)?;
-    let StorePatch { state, region_weight, leader_weight, snapshot_limit: snapshots } =
+    let StorePatch { state, region_weight, leader_weight, snapshot_limit: snapshots, labels } =
         call.json(body).await?;
     let region_weight =
         region_weight.map(|it| weight_in("region_weight", it, false)).transpose()?;
     let leader_weight = leader_weight.map(|it| weight_in("leader_weight", it, true)).transpose()?;
+    let is_tuned = region_weight.or(leader_weight).or(snapshots).is_some();
     // PD could refuse one of two requests, so a body may ask for only one.
-    if state.is_some() == region_weight.or(leader_weight).or(snapshots).is_some() {
-        let detail = "specify either `state`, or any of `region_weight`, `leader_weight` and `snapshot_limit`";
+    if [state.is_some(), labels.is_some(), is_tuned].into_iter().filter(|it| *it).count() != 1 {
+        let detail = "specify either `state`, or `labels`, or any of `region_weight`, `leader_weight` and `snapshot_limit`";
         return Err(Problem::bad_parameter("state", detail));
     }
     let state = match state.as_deref() {
@@ -213,10 +221,21 @@ async fn patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
             pd::command(&call, PdRequest::UndrainStore { store }).await.map(|()| Some("up"))
         }
         Some(other) => Err(not_one_of("state", other, &["leaving", "up"])),
+        None if labels.is_some() && !call.service().cluster_version().allows(Feature::Labels) => {
+            let detail = "labels can be changed once every node has been upgraded";
+            Err(Problem::new(Code::NotSupported, detail))
+        }
         None => {
-            let tune =
-                ScheduleRequest::TuneStore { store, region_weight, leader_weight, snapshots };
-            pd::schedule(&call, tune).await.map(|_| None)
+            let change = match labels {
+                Some(changes) => {
+                    call.note_for_audit(&format!("labels: {}", serde_json::json!(changes)));
+                    ScheduleRequest::LabelNode { store, changes }
+                }
+                None => {
+                    ScheduleRequest::TuneStore { store, region_weight, leader_weight, snapshots }
+                }
+            };
+            pd::schedule(&call, change).await.map(|_| None)
         }
     }?;
     json(StatusCode::ACCEPTED, &StoreChanged { id: store.get(), state })

@@ -68,6 +68,7 @@ async fn bad_requests_change_nothing() {
         ("DELETE", rule, json!({}), "NOT_FOUND"),
         ("PATCH", "/v1/stores/1", json!({}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"state": "up", "leader_weight": 2}), "BAD_PARAMETER"),
+        ("PATCH", "/v1/stores/1", json!({"labels": {}, "leader_weight": 2}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"leader_weight": -1}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"leader_weight": 0.001}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"region_weight": 1e300}), "BAD_PARAMETER"),

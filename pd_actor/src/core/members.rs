@@ -163,12 +163,13 @@ impl Serving {
             return known.id;
         }
         let next = self.state.stores.last_key_value().map_or(StoreId(1), |(last, _)| last.next());
+        let labels = self.inherit_labels(node, next);
         self.put_store(StoreInfo {
             id: next,
             node,
             identity,
             state: StoreState::Up,
-            labels: Vec::new(),
+            labels,
             bootstrapped: false,
         });
         next
@@ -240,9 +241,7 @@ impl Serving {
         }
         for (id, _, labels) in stores {
             self.store_reports.restart(id, turn.now);
-            if let Some(store) = self.state.stores.get(&id).filter(|s| s.labels != labels) {
-                self.put_store(StoreInfo { labels, ..store.clone() });
-            }
+            self.on_configured_labels(id, labels);
         }
         self.renew_copy(node.id);
         self.put_node(node);

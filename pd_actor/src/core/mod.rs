@@ -7,6 +7,7 @@
 //! | [`writer`] | in-flight writes and the replies waiting for them |
 //! | [`serving`] | leader state and request dispatch |
 //! | [`members`] | nodes and Stores: join, register, drain, remove |
+//! | `labels` | a node's labels, from its configuration or an operator |
 //! | [`bootstrap`] | the initial rows and data Regions |
 //! | [`ids`], [`tso`] | unique ids and timestamps |
 //! | [`gc`] | safe points of the transactional space, and barriers |
@@ -46,6 +47,7 @@ pub mod heartbeats;
 pub mod heat;
 pub mod history;
 pub mod ids;
+mod labels;
 pub(super) mod lag;
 pub mod leadership;
 pub mod members;

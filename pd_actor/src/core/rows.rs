@@ -18,6 +18,7 @@
 //! s/rule/<name>       PlacementRule
 //! s/restrict/<owner>  Restrictions
 //! s/tuning/<id>       a Store's id and StoreTuning
+//! s/labels/<id>       a Store's id and its configured labels, while an operator's are in force
 //! s/switch/<name>     a Scheduler and its Switch
 //! s/scatter/<key>     the end of a range that is being scattered, by its start
 //! s/operator/<id>     OperatorRecord
@@ -85,6 +86,7 @@ const RULE: &[u8] = b"s/rule/";
 const RESTRICT: &[u8] = b"s/restrict/";
 const DROP: &[u8] = b"s/drop/";
 const TUNING: &[u8] = b"s/tuning/";
+const LABELS: &[u8] = b"s/labels/";
 const SWITCH: &[u8] = b"s/switch/";
 const SCATTER: &[u8] = b"s/scatter/";
 const OPERATOR: &[u8] = b"s/operator/";
@@ -216,6 +218,10 @@ pub fn change_key(number: u64) -> Key {
     id_key(CHANGE, number)
 }
 
+pub(super) fn labels_key(id: StoreId) -> Key {
+    id_key(LABELS, id.get())
+}
+
 pub(super) fn drop_key(id: Timestamp) -> Key {
     id_key(DROP, id.get())
 }
@@ -277,6 +283,8 @@ pub struct State {
     /// By owner.
     pub restrictions: BTreeMap<u32, Restrictions>,
     pub tunings: BTreeMap<StoreId, StoreTuning>,
+    /// The labels that Stores have started with, where an operator has changed them since.
+    pub configured_labels: BTreeMap<StoreId, Vec<(String, String)>>,
     pub switches: BTreeMap<Scheduler, Switch>,
     /// The ends of the ranges that are being scattered, by start.
     pub scatters: BTreeMap<Key, Key>,
@@ -379,6 +387,8 @@ impl State {
             self.restrictions.insert(restrictions.owner, restrictions);
         } else if key.starts_with(TUNING) {
             self.tunings.extend([codec::decode::<(StoreId, StoreTuning)>(value)?]);
+        } else if key.starts_with(LABELS) {
+            self.configured_labels.extend([codec::decode::<(StoreId, Vec<_>)>(value)?]);
         } else if key.starts_with(SCATTER) {
             self.scatters.insert(key.slice(SCATTER.len()..), codec::decode(value)?);
         } else if key.starts_with(SWITCH) {

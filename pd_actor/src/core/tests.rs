@@ -7,6 +7,7 @@ mod catalog;
 mod disks;
 mod drops;
 mod gc;
+mod labels;
 mod leadership;
 mod lost;
 mod members;

@@ -26,7 +26,7 @@ pub enum CtlCommand {
     Node(NodeCommand),
     /// List all Stores
     Stores,
-    /// Show, drain or remove a Store, or set its weights
+    /// Show, drain or remove a Store, or set its weights or labels
     #[command(subcommand)]
     Store(StoreCommand),
     /// List Regions in key order
@@ -252,7 +252,7 @@ pub enum NodeCommand {
     },
 }
 
-/// Show, drain or remove a Store, or set its weights.
+/// Show, drain or remove a Store, or set its weights or labels.
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Show a Store
@@ -285,11 +285,28 @@ pub enum StoreCommand {
         #[arg(long, group = "changes", value_name = "COUNT")]
         snapshot_limit: Option<u32>,
     },
+    /// Change the labels of a Store's node; they last until it is started with other labels than before
+    #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+    Label {
+        /// Store id
+        id: u64,
+        /// Labels to set, e.g. zone=b
+        #[arg(group = "changes", value_name = "NAME=VALUE", value_delimiter = ',', value_parser = label)]
+        set: Vec<(String, String)>,
+        /// Label to remove; may be repeated
+        #[arg(long, group = "changes", value_name = "NAME", value_delimiter = ',')]
+        remove: Vec<String>,
+    },
     /// Remove a drained, empty Store from the cluster
     Remove {
         /// Store id
         id: u64,
     },
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// Which Regions to list.

@@ -121,7 +121,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             .into(),
         ),
         CtlCommand::Store(
-            StoreCommand::Show { .. } | StoreCommand::Drain { .. } | StoreCommand::Undrain { .. } | StoreCommand::Set { .. },
+            StoreCommand::Show { .. } | StoreCommand::Drain { .. } | StoreCommand::Undrain { .. } | StoreCommand::Set { .. } | StoreCommand::Label { .. },
         )
         | CtlCommand::Region(
             RegionCommand::Show { .. }
@@ -209,7 +209,7 @@ fn safe_point_note(answer: &Value) -> Option<&'static str> {
 /// Says where to see the effect of a command whose response does not show it.
 fn next_step(command: &CtlCommand) -> Option<&'static str> {
     match command {
-        CtlCommand::Store(StoreCommand::Set { .. }) => {
+        CtlCommand::Store(StoreCommand::Set { .. } | StoreCommand::Label { .. }) => {
             Some("see the result with `troupe ctl stores`")
         }
         CtlCommand::Scatter { .. } => {

@@ -159,6 +159,11 @@ fn store(command: &StoreCommand) -> ApiRequest {
             ];
             patch(id, given(fields))
         }
+        StoreCommand::Label { id, set, remove } => {
+            let removed = remove.iter().map(|name| (name.as_str(), Value::Null));
+            let set = set.iter().map(|(name, value)| (name.as_str(), value.as_str().into()));
+            patch(id, json!({ "labels": removed.chain(set).collect::<Value>() }))
+        }
         StoreCommand::Remove { id } => ApiRequest::new(Method::DELETE, path(id)),
     }
 }

@@ -389,6 +389,12 @@ pub enum ScheduleRequest {
         store: StoreId,
         silent: Vec<StoreId>,
     },
+    /// Sets labels of the node of `store`, or removes those without a value. Returns
+    /// [`ScheduleReply::Done`]. Needs [`crate::version::Feature::Labels`].
+    LabelNode {
+        store: StoreId,
+        changes: BTreeMap<String, Option<String>>,
+    },
 }
 
 impl ScheduleRequest {
@@ -397,6 +403,7 @@ impl ScheduleRequest {
     pub fn is_change(&self) -> bool {
         match self {
             Self::TuneStore { .. }
+            | Self::LabelNode { .. }
             | Self::SwitchScheduler { .. }
             | Self::PauseScheduler { .. }
             | Self::CancelOperator { .. }

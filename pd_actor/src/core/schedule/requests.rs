@@ -28,6 +28,7 @@ impl Serving {
                 };
                 self.on_tune_store(store, change, turn).map(done)
             }
+            Request::LabelNode { store, changes } => self.on_label_node(store, &changes).map(done),
             Request::Schedulers => Ok(Reply::Schedulers(self.schedulers(turn))),
             Request::SwitchScheduler { scheduler, is_on } => {
                 self.set_switch(scheduler, if is_on { Switch::On } else { Switch::Off });
