@@ -51,7 +51,7 @@ wait_until 30 "the leader has moved" region_of eu/anna '.leader.store != 4'
 
 step "a node's labels change while it runs, and the rule's replica follows"
 ctl store label 1 zone=eu
-ctl store label 4 'rack= 7,ssd=yes' --remove zone
+ctl store label 4 'rack= 7,ssd=yes' --remove 'disk, zone'
 get /v1/stores/4
 expect '.labels == {rack: "7", ssd: "yes"}'
 wait_until 60 "Store 1 leads" region_of eu/anna '.leader.store == 1'

@@ -160,7 +160,7 @@ fn store(command: &StoreCommand) -> ApiRequest {
             patch(id, given(fields))
         }
         StoreCommand::Label { id, set, remove } => {
-            let removed = remove.iter().map(|name| (name.as_str(), Value::Null));
+            let removed = remove.iter().map(|name| (name.trim(), Value::Null));
             let set = set.iter().map(|(name, value)| (name.as_str(), value.as_str().into()));
             patch(id, json!({ "labels": removed.chain(set).collect::<Value>() }))
         }
