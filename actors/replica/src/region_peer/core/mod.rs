@@ -314,6 +314,7 @@ impl<W> RegionCore<W> {
             Input::PlaceGranted { until } => self.take_place(until),
             Input::Flush => self.on_flush(out),
         }
+        self.note_if_overtaken();
         self.spread_elections();
     }
 

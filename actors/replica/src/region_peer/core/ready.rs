@@ -20,7 +20,6 @@ use super::{
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use troupe_storage::raft_log::RegionLogWrite;
 use troupe_types::error::UnknownReason;
 use troupe_types::support::Pledge;
@@ -36,8 +35,8 @@ pub(super) struct Unpersisted {
     pledge: Option<Pledge>,
     #[serde(with = "serde_raft")]
     messages: Vec<Message>,
-    /// When the write was issued.
-    since: Moment,
+    /// Since when the others have committed entries that this replica lacks, with this write next in line.
+    overtaken_at: Option<Moment>,
 }
 
 impl<W> RegionCore<W> {
@@ -124,9 +123,9 @@ impl<W> RegionCore<W> {
         let reads = ready.take_read_states();
         let committed = ready.take_committed_entries();
         self.node.advance_append_async(ready);
-        let (term, since) = (self.term(), self.now);
+        let (term, overtaken_at) = (self.term(), None);
         let unpersisted =
-            Unpersisted { number, term, needs_sync, pledge, messages: answers, since };
+            Unpersisted { number, term, needs_sync, pledge, messages: answers, overtaken_at };
         self.persist(unpersisted, write, out);
         self.release(committed, is_unread, out);
         self.on_read_states(reads, out);
@@ -182,14 +181,21 @@ impl<W> RegionCore<W> {
         log.last_index() > log.persisted
     }
 
-    /// Returns whether only this leader's disk is stalled: its oldest write has been in flight for
-    /// an election timeout, and the others have committed entries that it has not persisted. If all
-    /// disks are stuck, or the quorum needs this replica, another leader would do no better.
+    /// Returns whether only this leader's disk is stalled: for an election timeout, the others have had
+    /// entries committed that it has not persisted, and it has finished no write. If all disks are slow,
+    /// or the quorum needs this replica, another leader would do no better.
     pub(super) fn is_stalled_alone(&self) -> bool {
-        let oldest = self.unpersisted.front();
-        let waits = oldest.map_or(Duration::ZERO, |first| self.now.since(first.since));
+        let overtaken_at = self.unpersisted.front().and_then(|first| first.overtaken_at);
+        overtaken_at.is_some_and(|at| self.now.since(at) >= self.options.election_timeout())
+    }
+
+    pub(super) fn note_if_overtaken(&mut self) {
         let log = &self.node.raft.raft_log;
-        waits >= self.options.election_timeout() && log.committed > log.persisted
+        if let Some(first) = self.unpersisted.front_mut()
+            && log.committed > log.persisted
+        {
+            first.overtaken_at.get_or_insert(self.now);
+        }
     }
 
     /// Advances raft-rs's applied index, which must not pass the persisted index. Snapshots and

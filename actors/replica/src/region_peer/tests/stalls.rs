@@ -23,6 +23,18 @@ fn the_lease_is_withdrawn_before_timeout_now_is_sent() {
     assert!(at("lease").is_some() && at("lease") < at("send"), "{kinds:?}");
 }
 
+#[test]
+fn a_leader_stays_if_the_others_are_only_slightly_faster() {
+    let mut cluster = Cluster::led();
+    (1..=3).for_each(|store| cluster.node(store).hold_disk = true);
+    cluster.write(1, put("b", "1"));
+    cluster.tick(&[1], 8);
+    (2..=3).for_each(|store| cluster.node(store).hold_disk = false);
+    cluster.settle();
+    cluster.tick(&[1, 2, 3], 4);
+    assert!(cluster.node(1).leads());
+}
+
 /// The other replica cannot commit without this one, so stepping down would not help.
 #[test]
 fn a_stalled_leader_stays_if_the_quorum_needs_it() {
