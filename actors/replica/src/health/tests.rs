@@ -114,6 +114,15 @@ fn two_sick_stores_of_five_do_not_hide_each_other() {
 }
 
 #[test]
+fn a_peer_that_has_just_restarted_does_not_outvote_those_that_have_seen_a_fault() {
+    let mut cluster = Cluster::new(5);
+    cluster.round_trip = Box::new(|from, to| Some(if to == 0 && from <= 2 { 300 } else { 1 }));
+    assert_eq!(cluster.run(10, |_| syncs(1)), []);
+    cluster.restart(4);
+    assert_eq!(cluster.run(5, |_| syncs(1)), [(0, Network)]);
+}
+
+#[test]
 fn nobody_is_sick_while_all_become_slow_and_fast_again_a_second_apart() {
     let mut cluster = Cluster::new(3);
     assert_eq!(cluster.run(1, first(syncs(800))), []);

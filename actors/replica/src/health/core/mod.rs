@@ -160,7 +160,8 @@ impl HealthCore {
 
     /// Returns the first symptom. A node that lacks CPU has all the others too, so that comes first.
     fn examine(&self, measured: &Measured, now: Moment) -> Option<Sickness> {
-        let receptions = || self.peers.notes(now).filter_map(|it| it.watched.get(&self.me));
+        let testimonies = self.peers.testimonies(self.me, now);
+        let receptions = || testimonies.iter();
         let late = lower_median(receptions().map(|it| it.delay.mul_f64(measured.idle_share)));
         let own = self.samples.iter().map(|(symptom, samples)| (*symptom, samples.lasting(now)));
         let mut delays = own.chain(late.map(|delay| (Symptom::Network, delay)));

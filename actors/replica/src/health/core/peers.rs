@@ -1,6 +1,6 @@
 //! Fetches the notes of other Stores, and records how their answers arrive.
 use super::probation::Probation;
-use super::samples::Samples;
+use super::samples::{Samples, WINDOW};
 use super::{INTERVAL, lower_median};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -222,6 +222,17 @@ impl Peers {
     pub(super) fn notes(&self, now: Moment) -> impl Iterator<Item = &HealthNote> {
         let recent = self.watched().filter(move |it| now.since(it.heard_at) < NOTE_LIFE);
         recent.filter_map(|it| it.note.as_ref())
+    }
+
+    /// Returns what the watched Stores say of `me`. One that has just restarted has seen too little to
+    /// vouch for it, so it counts only if it is needed for a second opinion.
+    pub(super) fn testimonies(&self, me: StoreId, now: Moment) -> Vec<&Reception> {
+        let recent = self.watched().filter(|it| now.since(it.heard_at) < NOTE_LIFE);
+        let all = recent.filter_map(|it| Some((it, it.note.as_ref()?.watched.get(&me)?)));
+        let (new, old): (Vec<_>, Vec<_>) =
+            all.partition(|(it, _)| it.has_restarted && now.since(it.steady_since) < WINDOW);
+        let extra = if old.len() < 2 { new } else { Vec::new() };
+        old.into_iter().chain(extra).map(|(_, reception)| reception).collect()
     }
 
     /// Returns whether any peer answers, and says that it is healthy.

@@ -7,7 +7,7 @@ use troupe_types::Moment;
 /// A delay has lasted if this many samples of the last `WINDOW` had it. They need not be in a row,
 /// so a fault that comes and goes is noticed too.
 const LASTING: usize = 6;
-const WINDOW: Duration = INTERVAL.saturating_mul(24);
+pub(super) const WINDOW: Duration = INTERVAL.saturating_mul(24);
 /// A delay is familiar sooner and for longer than it lasts. If all Stores become slow or fast at
 /// once, none is then found to be slower than the others.
 const FAMILIAR: usize = 3;
