@@ -228,6 +228,20 @@ fn a_request_stays_at_its_gateway_if_pd_is_in_a_third_place_or_near() {
 }
 
 #[test]
+fn a_gateway_that_needs_a_relay_hands_nothing_over() {
+    with_a_far_node(8_614, |cluster| async move {
+        cluster.world.net.cut((FAR, LEADER));
+        cluster.world.net.cut((LEADER, FAR));
+        sleep(15 * SECOND).await;
+        let handed_over = cluster.watch_whole_requests(CallVerdict::Deliver);
+        for _ in 0..3 {
+            cluster.once(FAR, steps(vec![add()]), 5 * SECOND).await.unwrap();
+        }
+        assert_eq!(handed_over(), 0);
+    });
+}
+
+#[test]
 fn a_timestamp_does_not_wait_for_the_batch_before_it() {
     with_a_far_node(8_607, |cluster| async move {
         let (service, options) = (cluster.service(FAR), cluster.options(FAR, 5 * SECOND));

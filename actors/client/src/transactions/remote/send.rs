@@ -106,6 +106,10 @@ impl Remote {
     /// It uses only cached routes, because asking PD would cost the trip that is to be saved.
     fn destination(&self, request: &WholeRequest) -> Option<Destination> {
         let to_pd = self.client.distance_to_pd()?;
+        // A relay's delay says nothing about places, and a node behind one may not reach the others at all.
+        if !self.client.directory.relays().is_empty() {
+            return None;
+        }
         let locate = |key: &Key| {
             let route = self.client.cache.read().lookup(key)?;
             let store = route.leader?.store;
