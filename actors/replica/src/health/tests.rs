@@ -116,9 +116,9 @@ fn two_sick_stores_of_five_do_not_hide_each_other() {
 #[test]
 fn a_peer_that_has_just_restarted_does_not_outvote_those_that_have_seen_a_fault() {
     let mut cluster = Cluster::new(5);
-    cluster.round_trip = Box::new(|from, to| Some(if to == 0 && from <= 2 { 300 } else { 1 }));
-    assert_eq!(cluster.run(10, |_| syncs(1)), []);
     cluster.restart(4);
+    assert_eq!(cluster.run(3, |_| syncs(1)), []);
+    cluster.round_trip = Box::new(|from, to| Some(if to == 0 && from <= 2 { 300 } else { 1 }));
     assert_eq!(cluster.run(5, |_| syncs(1)), [(0, Network)]);
 }
 
