@@ -20,6 +20,9 @@ pub enum Level {
     Serializable,
     /// Reads come from one snapshot at a timestamp chosen by the client.
     Past,
+    /// The latest value of one key, read without a timestamp. It is ordered in real time only with
+    /// the transactions on that key.
+    Latest,
 }
 
 /// A transaction's outcome, as known to its client.

@@ -79,7 +79,7 @@ impl TxnClients {
     async fn read_newest(&self, draw: &mut Draw, client: u32) {
         let list = draw.some(1, self.mix.lists)[0];
         let node = self.node(draw);
-        let id = self.list_txn(client, Level::Snapshot, Vec::new());
+        let id = self.list_txn(client, Level::Latest, Vec::new());
         match self.newest(node, draw, list_key(list)).await {
             CallOutcome::Answer(row) => {
                 let steps = Some(vec![ListStep::Read(list, list_of(row.as_ref()))]);

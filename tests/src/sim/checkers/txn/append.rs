@@ -37,6 +37,7 @@ pub fn check(history: &[ListTxn]) -> Found {
     checker.found.counted = counted.len();
     // Dependency edges are meaningless without a consistent version order.
     if checker.found.wrong.is_empty() {
+        checker.check_latest(&counted);
         checker.check_cycles(&counted);
     }
     checker.found
@@ -252,6 +253,25 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Checks that a read of the latest value has all that was read from its key or appended to it
+    /// before the read began.
+    fn check_latest(&mut self, counted: &BTreeSet<usize>) {
+        let history = self.history;
+        for reader in counted.iter().filter(|number| history[**number].level == Level::Latest) {
+            let Some((key, list)) = history[*reader].reads().next() else { continue };
+            let is_missed = |number: &&usize| {
+                let txn = &history[**number];
+                txn.fate == Fate::Committed
+                    && txn.returned.is_some_and(|returned| returned < history[*reader].invoked)
+                    && (txn.reads().any(|(read, seen)| read == key && seen.len() > list.len())
+                        || txn.appends().any(|(to, value)| to == key && !list.contains(&value)))
+            };
+            if let Some(missed) = counted.iter().find(is_missed) {
+                self.wrong(&format!("stale read of key {key}"), &[*missed, *reader]);
+            }
+        }
+    }
+
     fn check_cycles(&mut self, counted: &BTreeSet<usize>) {
         let (graph, places) = self.graph(counted);
         let base = Follow { wr: false, rw: false, realtime: false, rw_in_a_row: false };
@@ -320,7 +340,9 @@ impl<'a> Checker<'a> {
         for pair in points.windows(2) {
             graph.link(pair[0].1, edge(pair[1].1));
         }
-        for node in (0..places.len()).filter(|node| txn(node).level != Level::Past) {
+        let has_fresh_snapshot =
+            |node: &Node| matches!(txn(node).level, Level::Snapshot | Level::Serializable);
+        for node in (0..places.len()).filter(has_fresh_snapshot) {
             let before = points.partition_point(|(returned, _)| *returned < txn(&node).invoked);
             if let Some((_, point)) = before.checked_sub(1).map(|last| points[last]) {
                 graph.link(point, edge(node));

@@ -126,6 +126,30 @@ fn each_anomaly_is_classified() {
 }
 
 #[test]
+fn a_read_of_the_latest_value_is_ordered_with_its_own_key_alone() {
+    let read_as = |level, list| ListTxn { level, ..at(5, 6, vec![r(1, list)]) };
+    let with = |history: &[ListTxn], read| verdict(&[history, &[read]].concat());
+    // A slow commit to key 1 gets a lower timestamp than the acknowledged one to key 2.
+    let slow_commit = [
+        at(1, 7, vec![a(1, 1)]),
+        at(2, 3, vec![a(2, 1)]),
+        ListTxn { level: Level::Past, ..at(8, 9, vec![r(1, &[1]), r(2, &[])]) },
+        at(10, 11, vec![r(2, &[1])]),
+    ];
+    assert_eq!(with(&slow_commit, read_as(Level::Latest, &[])), "");
+    assert_eq!(with(&slow_commit, read_as(Level::Snapshot, &[])), "G-nonadjacent-realtime");
+
+    let acknowledged = [at(1, 2, vec![a(1, 1)]), at(7, 8, vec![r(1, &[1])])];
+    let already_read = [at(1, 9, vec![a(1, 1)]), at(2, 3, vec![r(1, &[1])])];
+    for history in [acknowledged, already_read] {
+        assert_eq!(with(&history, read_as(Level::Latest, &[])), "stale read of key 1");
+        assert_eq!(with(&history, read_as(Level::Latest, &[1])), "");
+    }
+    let goes_back = [at(1, 9, vec![a(1, 1)]), at(7, 8, vec![r(1, &[])])];
+    assert_eq!(with(&goes_back, read_as(Level::Latest, &[1])), "G-single-realtime");
+}
+
+#[test]
 fn write_skew_is_counted_under_snapshot_isolation_and_forbidden_when_serializable() {
     let skew = |make: fn(Vec<ListStep>) -> ListTxn| {
         vec![
