@@ -8,6 +8,9 @@
 source "$(dirname "$0")/lib.sh"
 cd "$(dirname "$0")/../http_api/python/tests"
 
+step "choose among near and far nodes"
+python3 -m unittest test_choice test_nearest
+
 step "use every call, and lose chosen requests and replies in a proxy"
 python3 -m unittest test_calls test_lost_messages
 

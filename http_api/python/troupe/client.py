@@ -39,6 +39,7 @@ class Client:
     `urls`, `token` and `certs` default to TROUPE_URL, TROUPE_TOKEN and TROUPE_CERTS, as on the command line.
     Without TLS, a token is sent only to loopback addresses; any other raises `ValueError`.
     A request is retried for `timeout`. A node gets `attempt_timeout` to answer before the next is tried.
+    Among several `urls`, the client prefers the nearest healthy node, which it finds in the background.
     """
 
     def __init__(
@@ -63,7 +64,7 @@ class Client:
         self._sender = Sender(nodes, timeout, attempt_timeout)
 
     def close(self) -> None:
-        """Closes the idle connections."""
+        """Closes the idle connections, and ends the measurements of round trips that are under way."""
         self._sender.nodes.close()
 
     def get(self, key: Data, *, at: int | None = None) -> Row | None:

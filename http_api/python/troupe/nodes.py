@@ -1,4 +1,4 @@
-"""Sends one attempt at a request to one node, and moves to the next node when that one fails."""
+"""Sends one attempt at a request to one node, and moves to another node when that one fails."""
 
 import http.client
 import ipaddress
@@ -11,8 +11,10 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from .choice import Choice
 from .encoding import Json, loads
 from .errors import Refused
+from .probe import Probe
 
 DEFAULT_PORT = 20180
 CONNECT_TIMEOUT = 3.0
@@ -28,6 +30,10 @@ class NoReply(Exception):
     def __init__(self, message: str, was_sent: bool) -> None:
         super().__init__(message)
         self.was_sent = was_sent
+
+
+class _NearerNode(Exception):
+    """Leaves a stream in such a way that its connection is closed, and its node is not blamed."""
 
 
 def tls_context(certs: Path | None) -> ssl.SSLContext:
@@ -91,6 +97,9 @@ class Node:
         connection.sock.settimeout(timeout)
         return connection
 
+    def new_probe(self) -> Probe:
+        return Probe(self._host, self._port, self.base, self._tls)
+
     def keep(self, connection: http.client.HTTPConnection) -> None:
         with self._mutex:
             self._idle.append((connection, time.monotonic(), os.getpid()))
@@ -102,13 +111,14 @@ class Node:
 
 
 class Nodes:
-    """The nodes of a cluster. All requests go to one of them until it fails."""
+    """The nodes of a cluster. All requests go to one of them until it fails, or a nearer one is healthy."""
 
     def __init__(self, urls: Sequence[str], token: str | None, certs: Path | None) -> None:
         if not urls:
             raise ValueError("give the address of at least one node")
         self._nodes = [Node(url.strip(), certs, bool(token)) for url in urls]
-        self._current = 0
+        self._choice = Choice([node.new_probe for node in self._nodes])
+        self._last_used = 0
         self._headers = {"Content-Type": "application/json"}
         if token:
             # The error of `http.client` would quote the token.
@@ -118,29 +128,42 @@ class Nodes:
 
     def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Json:
         """Returns the reply. Raises `NoReply`, or `Refused` for any problem, whatever its outcome."""
-        with self._exchange(method, path, body, headers, timeout) as response:
+        with self._exchange(self._pick(), method, path, body, headers, timeout) as response:
             # A reply that breaks off within its headers also reads as empty, but has no length.
             return {} if response.length == 0 else _parse(response.read())
 
     def stream(self, path: str, timeout: float) -> Generator[Json, None, None]:
-        """Yields the lines of an endless reply, and `{}` for an empty line. Ends by raising, like `send`."""
-        with self._exchange("GET", path, None, {}, timeout) as response:
+        """Yields the lines of an endless reply, and `{}` for an empty line.
+
+        Ends by raising, like `send`. Returns only if the stream should be opened again on a nearer node.
+        """
+        index = self._pick()
+        with suppress(_NearerNode), self._exchange(index, "GET", path, None, {}, timeout) as response:
             while (line := response.readline()).endswith(b"\n"):
                 event = _parse(line.strip() or b"{}")
                 if "error" in event:
                     raise Refused(event["error"])
                 yield event
+                if self._choice.is_far(index):
+                    raise _NearerNode
             raise ConnectionError("the stream ended")
 
     def close(self) -> None:
+        self._choice.close()
         for node in self._nodes:
             node.close()
 
+    def _pick(self) -> int:
+        index, previous = self._choice.pick(), self._last_used
+        if index != previous:
+            self._last_used = index
+            self._nodes[previous].close()
+        return index
+
     @contextmanager
     def _exchange(
-        self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float
+        self, index: int, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float
     ) -> Iterator[http.client.HTTPResponse]:
-        index = self._current
         node, connection = self._nodes[index], None
         headers = {**self._headers, **headers, "Kv-Timeout": f"{max(1, round(timeout * 1000))}ms"}
         try:
@@ -170,9 +193,7 @@ class Nodes:
 
     def _leave(self, index: int) -> None:
         self._nodes[index].close()
-        # Threads that fail together must not skip the next node.
-        if self._current == index:
-            self._current = (index + 1) % len(self._nodes)
+        self._choice.leave(index)
 
 
 def _parse(text: bytes) -> Json:

@@ -70,6 +70,9 @@ class Watch(Iterator[Event]):
         path = "/v1/watch?" + urlencode(self._query | {"from": self._after})
         # A stream that has raised anything is finished, so only a success puts it back.
         lines, self._lines = self._lines or self._sender.nodes.stream(path, self._sender.attempt_timeout), None
-        line: Json = with_bytes(next(lines))
+        if (received := next(lines, None)) is None:
+            # The next call resumes on a nearer node.
+            return {}
+        line: Json = with_bytes(received)
         self._lines = lines
         return line
