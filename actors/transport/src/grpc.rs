@@ -3,6 +3,7 @@ use super::channels::{Channels, Way};
 use super::dial::{Expect, dial};
 use super::greeting::Greeted;
 use super::link::actor::{LinkParts, LinkSpec, PeerLink, Reported};
+use super::link::bulk::{BULK_BYTES, BulkRegions};
 use super::link::calls::{Calls, PendingCall};
 use super::link::core::{Input, QueuedBytes, QueuedCall};
 use super::link::messages::LinkMessage;
@@ -15,8 +16,9 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use troupe_runtime::cell::slot::MailboxSlot;
@@ -42,6 +44,18 @@ struct LinkHandle {
     slot: MailboxSlot<PeerLink>,
 }
 
+/// The links to one node.
+struct Links {
+    node: NodeId,
+    /// A Region's id selects one.
+    usual: Vec<LinkHandle>,
+    /// Started once the node is far. It connects when it is first used.
+    bulk: OnceLock<LinkHandle>,
+    bulk_regions: Mutex<BulkRegions>,
+    reported: Reported,
+    queued: QueuedBytes,
+}
+
 /// A forwarded request. Notifies the remote node if the caller drops it while it is in flight.
 struct Forwarded<'a> {
     link: &'a LinkHandle,
@@ -62,8 +76,7 @@ impl Drop for Forwarded<'_> {
 /// Sends messages, requests and snapshots to other nodes. Created by [`GrpcTransport::start`].
 pub struct GrpcTransport {
     parts: LinkParts,
-    /// The links to each node. A Region's id selects one.
-    links: DashMap<NodeId, Arc<[LinkHandle]>>,
+    links: DashMap<NodeId, Arc<Links>>,
     /// Queue of the task that starts links from the main thread.
     opener: mpsc::UnboundedSender<LinkSpec>,
     channels: Arc<Channels>,
@@ -160,30 +173,43 @@ impl GrpcTransport {
         self.timestamps.close_old_tunnels(|way| self.way_to(&way.address) == *way);
     }
 
-    fn links_to(&self, store: StoreId) -> Option<Arc<[LinkHandle]>> {
+    fn links_to(&self, store: StoreId) -> Option<Arc<Links>> {
         let node = *self.parts.directory.load().stores.get(&store)?;
         if let Some(links) = self.links.get(&node) {
             return Some(links.clone());
         }
-        let (reported, queued) = (Reported::default(), QueuedBytes::default());
-        let open = |shard| {
-            let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
-            let spec = LinkSpec {
-                node,
-                shard,
-                parts: self.parts.clone(),
-                calls: link.calls.clone(),
-                reported: reported.clone(),
-                queued: queued.clone(),
-                slot: link.slot.clone(),
-            };
-            // Fails only if the arbiter, and therefore the node, has stopped.
-            let _ = self.opener.send(spec);
-            link
+        let open = || {
+            let (bulk, bulk_regions, reported, queued) = Default::default();
+            let links = Links { node, usual: Vec::new(), bulk, bulk_regions, reported, queued };
+            let count = self.parts.env.spawner.actor_threads().min(MAX_LINKS);
+            let usual = Shard::all(count).map(|shard| self.open_link(&links, shard)).collect();
+            Arc::new(Links { usual, ..links })
         };
-        let count = self.parts.env.spawner.actor_threads().min(MAX_LINKS);
-        let entry = self.links.entry(node).or_insert_with(|| Shard::all(count).map(open).collect());
-        Some(entry.clone())
+        Some(self.links.entry(node).or_insert_with(open).clone())
+    }
+
+    fn open_link(&self, links: &Links, shard: Shard) -> LinkHandle {
+        let link = LinkHandle { calls: Arc::default(), slot: MailboxSlot::empty() };
+        let spec = LinkSpec {
+            node: links.node,
+            shard,
+            parts: self.parts.clone(),
+            calls: link.calls.clone(),
+            reported: links.reported.clone(),
+            queued: links.queued.clone(),
+            slot: link.slot.clone(),
+        };
+        // Fails only if the arbiter, and therefore the node, has stopped.
+        let _ = self.opener.send(spec);
+        link
+    }
+
+    /// Returns the link for bulk if the node is far and that link has started. Until then, the others serve.
+    fn bulk_link<'a>(&self, links: &'a Links) -> Option<&'a LinkHandle> {
+        self.parts.directory.distance_to(links.node)?;
+        let shard = Shard { index: links.usual.len(), count: links.usual.len() + 1 };
+        Some(links.bulk.get_or_init(|| self.open_link(links, shard)))
+            .filter(|it| it.slot.get().is_some())
     }
 
     fn send_on(
@@ -231,6 +257,16 @@ impl Transport for GrpcTransport {
             super::counters::add(&self.parts.counters.raft_messages_dropped, messages.len());
             return;
         };
+        if let Some(link) = self.bulk_link(&links) {
+            let (mut regions, now) = (links.bulk_regions.lock(), self.parts.env.now());
+            let is_bulk = |it: &mut RaftEnvelope| regions.is_bulk(it.region, it.message.len(), now);
+            let bulk: Vec<_> = messages.extract_if(.., is_bulk).collect();
+            drop(regions);
+            if !bulk.is_empty() {
+                self.send_on(link, to, bulk, tags.clone());
+            }
+        }
+        let links = &links.usual;
         let link_of = |message: &RaftEnvelope| spread(message.region.get(), links.len());
         // A replica's messages all take the same link. Only a Store sends those of several Regions.
         while let Some(link) = messages.first().map(link_of) {
@@ -265,14 +301,17 @@ impl Transport for GrpcTransport {
         };
         let env = self.parts.env.clone();
         let tags = trace::current().tags;
+        let bytes = request_bytes(&request);
+        let is_bulk = bytes >= BULK_BYTES && self.bulk_link(&links).is_some();
         async move {
-            let link = &links[spread(request.target.region.get(), links.len())];
+            let usual = &links.usual[spread(request.target.region.get(), links.usual.len())];
+            let link = links.bulk.get().filter(|_| is_bulk).unwrap_or(usual);
             let unreachable = |why: &str| TransportError::Unreachable { why: why.to_owned() };
             let Some(mailbox) = link.slot.wait(&env).await else {
                 return Err(unreachable("the link to the node is down"));
             };
             let mut forwarded = Forwarded { link, call: link.calls.open() };
-            let (id, bytes) = (forwarded.call.id, request_bytes(&request));
+            let id = forwarded.call.id;
             let call = QueuedCall { id, deadline, bytes, request, tags: TraceTags::NONE };
             let forward = LinkMessage::Core(Input::Call(call));
             let tell = || mailbox.tell_by(forward, deadline).map_err(|(refused, _)| refused);

@@ -12,7 +12,7 @@
 //!
 //! With several actor threads, a node has several links to each other node, each with its own
 //! connection. A Region always uses the same one, so its messages stay in order. Their outboxes
-//! share one budget.
+//! share one budget. A far node gets one more link, for large requests and the Regions that send large entries.
 //!
 //! When the [path](crate::relay) changes, the link opens a new connection for what is still queued. The
 //! old one stays until its requests are answered, or it breaks.
@@ -20,6 +20,7 @@
 //! A request that never reached a stream fails as `Unreachable`. One that did fails as `Broken`,
 //! meaning that a write may have taken effect.
 pub mod actor;
+pub(super) mod bulk;
 pub mod calls;
 pub mod core;
 pub mod messages;
