@@ -5,12 +5,14 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use troupe_types::pd::access::{AccessReply, AccessRequest};
+use troupe_types::pd::homes::{GeoReply, GeoRequest};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{
     ClusterView, KeepTogether, OperatorRequest, OperatorView, PdReply, PdRequest, RangeEvent,
     RegionRoute,
 };
 use troupe_types::txn::gc::{GcRound, GcState};
+use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Code, KeyRange, Moment, RegionId, Timestamp};
 
 /// Number of Regions requested at a time.
@@ -135,6 +137,20 @@ pub async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleR
     };
     let PdReply::Schedule(reply) = reply else { return Err(other()) };
     Ok(reply)
+}
+
+/// Sends a request about homes and regions.
+pub async fn geo(call: &Call, request: GeoRequest) -> Result<GeoReply, Problem> {
+    // A node of a new cluster accepts requests before it has learnt the cluster version.
+    if !call.service().cluster_version().allows(Feature::Homes)
+        && !ClusterVersion::of(&cluster(call).await?.nodes).allows(Feature::Homes)
+    {
+        return Err(Problem::new(Code::NotSupported, "this needs all nodes to be upgraded first"));
+    }
+    let PdReply::Geo(reply) = list(call, request.into(), call.deadline()).await? else {
+        return Err(other());
+    };
+    Ok(*reply)
 }
 
 /// Sends a request about users or nodes' certificates.

@@ -67,6 +67,7 @@ impl Jobs {
         let mut with_definitions = new.range.is_none() && !takeover.is_data_only;
         let planned = async {
             if !new.task.reads_backup() {
+                self.check_inside(&job, options).await?;
                 return self.plan_read(&mut job, new.range.is_some(), options).await;
             }
             let archive = self.archive_of(&job)?;
@@ -90,6 +91,7 @@ impl Jobs {
             }
             // Encryption also proves who has written the backup.
             takeover.with_users |= archive.key.is_some();
+            self.check_inside(&job, options).await?;
             self.check_no_keys(&job, options).await
         };
         let timed_out = fail(

@@ -36,6 +36,7 @@ mod definitions;
 mod fence;
 mod folder;
 mod format;
+mod homes;
 mod http;
 mod inherited;
 mod job;

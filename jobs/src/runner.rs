@@ -47,6 +47,7 @@ impl Jobs {
 
     /// Moves `job` to this node, if its run is still silent.
     pub(crate) async fn take_over(&self, job: &Job) -> Result<Job> {
+        self.check_inside(job, &self.options()).await?;
         let take = |row: &mut Job| {
             row.check_run(job)?;
             if !self.is_silent(row) {

@@ -237,7 +237,7 @@ impl Jobs {
                 return Ok(job);
             }
             job.updated_at = self.service().cluster_time();
-            let steps = steps.iter().cloned().chain([put(&job)]).collect();
+            let steps = steps.iter().cloned().chain(self.rows_of(&job, &before)).collect();
             if self.if_unchanged(job_key(name), version, steps, options).await? {
                 return Ok(job);
             }
@@ -247,6 +247,9 @@ impl Jobs {
     /// Pauses, resumes or finishes a job. Pausing returns once the job has stopped writing.
     pub async fn control(&self, name: &str, action: Action, options: &CallOptions) -> Result<Job> {
         check_not_part(name)?;
+        if action == (Action::Resume { here: true }) {
+            self.check_inside(&self.get(name, options).await?, options).await?;
+        }
         let now = self.service().timestamp(options).await?;
         let change = |job: &mut Job| {
             match action {
@@ -289,7 +292,9 @@ impl Jobs {
             }
             self.until_quiet(&job, options).await?;
             let mut rows = vec![job_key(name), plan_key(&job), shares_key(&job), sharers_key(&job)];
-            rows.extend(self.parts_of(&job, options).await?.iter().map(|it| job_key(&it.name)));
+            let parts = self.parts_of(&job, options).await?;
+            rows.extend(parts.iter().map(|it| job_key(&it.name)));
+            rows.extend(parts.iter().chain([&job]).filter_map(Job::checkpoint_row));
             let deletes = rows.into_iter().map(|key| TxnOp::Delete { key }).collect();
             if self.if_unchanged(job_key(name), version, deletes, options).await? {
                 self.remove_barrier(&job, options).await;

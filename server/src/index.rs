@@ -43,6 +43,12 @@ pub async fn run(client: &ClientArgs, command: &IndexCommand) -> Result<(), CliE
 
 fn build_failed(name: &str, duplicate: &Value) -> CliError {
     let (keys, value) = (&duplicate["keys"], duplicate["value"].as_str().unwrap_or_default());
+    if keys[0] == keys[1] {
+        return CliError::ComparisonFailed(format!(
+            "index {name} was not built: two documents have the same value. They are in a strict home, so they \
+             are not named here; find them with `troupe query --group-by`"
+        ));
+    }
     CliError::ComparisonFailed(format!(
         "index {name} was not built: keys {} and {} both have the value {}; change one, then create the index again",
         keys[0],

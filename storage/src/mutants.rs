@@ -196,6 +196,8 @@ pub enum Mutant {
     WholeRequestRepeated,
     /// A replica without a lease gives its own index to a follower read.
     FollowerIndexWithoutLease,
+    /// A new home does not point to the idempotency records from before.
+    RecordsNotAdopted,
 }
 
 thread_local! {

@@ -15,6 +15,7 @@ mod drops;
 mod far;
 mod follower_reads;
 mod formulas;
+mod homes;
 mod indexes;
 mod ingest;
 mod joining;

@@ -574,3 +574,9 @@ fn follower_index_without_lease_is_caught() {
     let script = far::a_leader_that_is_cut_off_gives_no_index_to_a_follower_read;
     is_caught(Mutant::FollowerIndexWithoutLease, World::Script(script), 1);
 }
+
+#[test]
+fn records_not_adopted_is_caught() {
+    let script = crate::homes::a_record_outlasts_the_homes_that_come_and_go;
+    is_caught(Mutant::RecordsNotAdopted, World::Script(script), 1);
+}

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub mod access;
 pub mod clock;
 pub mod drops;
+pub mod homes;
 pub mod indexes;
 mod ranges;
 pub mod rules;
@@ -396,14 +397,16 @@ pub enum PdRequest {
     CopyRoutes { regions: Vec<Region> },
     /// Returns [`PdReply::Access`].
     Access(Box<access::AccessRequest>),
-    /// Returns [`PdReply::Catalog`].
+    /// Returns [`PdReply::Catalog`], or [`PdReply::CatalogAndHomes`] if there are homes.
     Catalog,
-    /// Returns [`PdReply::Catalog`], as it is after the change.
+    /// Returns the catalog in the same way, as it is after the change.
     ChangeCatalog(Box<indexes::CatalogChange>),
     /// Returns [`PdReply::Clock`]. Every node answers for itself, whether or not it leads PD.
     Clock,
     /// Returns [`PdReply::Drops`]. Needs [`crate::version::Feature::BulkData`].
     Drops(Box<drops::DropRequest>),
+    /// Returns [`PdReply::Geo`]. Needs [`crate::version::Feature::Homes`].
+    Geo(Box<homes::GeoRequest>),
 }
 
 impl PdRequest {
@@ -413,6 +416,7 @@ impl PdRequest {
         match self {
             Self::Schedule(request) => request.is_change(),
             Self::Access(request) => request.is_change(),
+            Self::Geo(request) => request.is_change(),
             Self::Drops(request) => matches!(**request, drops::DropRequest::Begin { .. }),
             Self::AddOperator { .. }
             | Self::DrainStore { .. }
@@ -535,6 +539,8 @@ pub enum PdReply {
     Catalog(indexes::Catalog),
     Clock(clock::ClockReading),
     Drops(drops::DropReply),
+    Geo(Box<homes::GeoReply>),
+    CatalogAndHomes(Box<(indexes::Catalog, homes::Homes)>),
 }
 
 /// An error from PD.

@@ -56,6 +56,8 @@ pub enum Feature {
     WholeRequests,
     /// An operator changes a node's labels while it runs.
     Labels,
+    /// Prefixes have homes, and PD knows the round trips between regions.
+    Homes,
 }
 
 impl Feature {
@@ -70,7 +72,9 @@ impl Feature {
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
             Self::TxnUsers | Self::DropTimes => ClusterVersion(4),
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
-            Self::Compression | Self::WholeRequests | Self::Labels => ClusterVersion(4),
+            Self::Compression | Self::WholeRequests | Self::Labels | Self::Homes => {
+                ClusterVersion(4)
+            }
         }
     }
 }

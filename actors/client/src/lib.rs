@@ -23,6 +23,7 @@ pub mod access;
 pub mod background;
 mod changes;
 mod error;
+mod homes;
 mod ingest;
 pub mod kv_service;
 mod leases;

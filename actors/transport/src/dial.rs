@@ -67,7 +67,7 @@ pub(super) async fn dial(
     if let Some(node) = parts.directory.node_at(address) {
         parts.directory.doubt_link(node);
     }
-    let sockets: Vec<SocketAddr> = lookup_host(address)
+    let sockets: Vec<SocketAddr> = lookup_host(parts.directory.way_to(address))
         .await
         .map_err(|error| unreachable(address, &error.to_string()))?
         .collect();

@@ -87,6 +87,10 @@ struct Shared {
     relays: relays::Relays,
     /// The round trip to each far node.
     distances: ArcSwap<BTreeMap<NodeId, Duration>>,
+    /// The round trip to each measured node, if any is far.
+    round_trips: parking_lot::Mutex<BTreeMap<NodeId, Duration>>,
+    /// See [`SharedDirectory::set_detours`].
+    detours: std::sync::OnceLock<BTreeMap<String, String>>,
 }
 
 impl SharedDirectory {

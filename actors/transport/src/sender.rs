@@ -4,6 +4,7 @@ use super::tls::Certificate;
 use crate::node::Directory;
 use std::sync::Arc;
 use troupe_types::pd::access::AccessRequest;
+use troupe_types::pd::homes::GeoRequest;
 use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{NodeInfo, PdRequest};
 use troupe_types::{NodeId, StoreId};
@@ -98,6 +99,10 @@ impl Sender {
             (_, PdRequest::Schedule(request)) => match **request {
                 ScheduleRequest::ReportHealth { store, .. }
                 | ScheduleRequest::ReportSilent { store, .. } => self.runs(store),
+                _ => true,
+            },
+            (_, PdRequest::Geo(request)) => match **request {
+                GeoRequest::ReportRoundTrips { store, .. } => self.runs(store),
                 _ => true,
             },
             (Self::Member { node: own, .. }, PdRequest::Access(request)) => match **request {

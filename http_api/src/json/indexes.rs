@@ -62,7 +62,9 @@ impl IndexOut {
     #[must_use]
     pub fn new(index: Index, enc: Enc) -> Self {
         let (state, rows) = match index.state {
-            IndexState::DeleteOnly | IndexState::WriteOnly => (IndexStateOut::Building, Some(0)),
+            IndexState::Placing | IndexState::DeleteOnly | IndexState::WriteOnly => {
+                (IndexStateOut::Building, Some(0))
+            }
             IndexState::Filling { rows, .. } => (IndexStateOut::Building, Some(rows)),
             IndexState::Ready { .. } => (IndexStateOut::Ready, None),
             IndexState::Retiring | IndexState::Abandoned | IndexState::Clearing { .. } => {

@@ -10,6 +10,7 @@ use troupe_jobs::{
     Task,
 };
 use troupe_types::key::keyspace_of;
+use troupe_types::pd::homes::Area;
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
 use utoipa::ToSchema;
 
@@ -324,7 +325,11 @@ impl JobOut {
             rows: job.checkpoint.rows,
             bytes: job.checkpoint.bytes,
             total_bytes: job.total_bytes,
-            next_key: if let Position::Rows(key) = position { shown_key(key) } else { None },
+            next_key: match position {
+                // A key of a strict home is not in the job's row.
+                Position::Rows(key) if Area::split(key).is_none() => shown_key(key),
+                Position::Rows(_) | Position::Changes(_) => None,
+            },
             resolved: position.resolved().map(PointInTime::from),
             lag_ms: position
                 .resolved()

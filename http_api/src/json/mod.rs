@@ -17,6 +17,7 @@
 //! | [`modules`] | WebAssembly modules |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
+//! | [`geo`] | homes, regions, and the loss of some nodes |
 //! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
 //! | [`problems`], [`contention`] | the cluster's problems and its old locks; contended keys |
 //! | [`can_stop`] | whether a node can stop |
@@ -34,6 +35,7 @@ pub mod cluster;
 pub mod contention;
 mod decode_error;
 pub mod formats;
+pub mod geo;
 pub mod heat;
 pub mod indexes;
 pub mod jobs;

@@ -14,7 +14,8 @@ use utoipa::ToSchema;
 pub struct FindingOut {
     /// `pd_down`, `no_majority`, `store_down`, `node_silent`, `link_cut`, `disk_full`, `disk_stalled`, `replicas_halted`,
     /// `replicas_behind`, `slow_disk`, `sick_store`, `low_space`, `wrong_clock`, `certificate_expiring`,
-    /// `actor_crashed`, `job_failing`, `old_locks`, `gc_stalled`, `mixed_versions` or `requests_failing`. More may be added.
+    /// `actor_crashed`, `job_failing`, `old_locks`, `gc_stalled`, `mixed_versions`, `requests_failing`,
+    /// `home_breached` or `two_regions`. More may be added.
     pub kind: &'static str,
     /// `critical` or `warning`.
     pub severity: &'static str,

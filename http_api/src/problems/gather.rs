@@ -12,6 +12,7 @@ use troupe_actors::runtime::observe::health::Sickness;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
 use troupe_actors::runtime::observe::{self, Query, Report};
+use troupe_types::pd::homes::{GeoReply, GeoRequest, GeoView};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
 use troupe_types::request::Consistency;
@@ -57,8 +58,17 @@ pub(super) async fn facts(parts: &HttpParts) -> Facts {
         known.insert(at, parts.node.clone());
     }
     let nodes = join_all(known.into_iter().map(|info| node(parts, info)));
-    let (cluster, scores, majority, lags, gc, jobs, locks, nodes) =
-        tokio::join!(cluster, scores, majority, lags, gc(parts), jobs(parts), locks, nodes);
+    let (cluster, scores, majority, lags, geo, gc, jobs, locks, nodes) = tokio::join!(
+        cluster,
+        scores,
+        majority,
+        lags,
+        geo(parts),
+        gc(parts),
+        jobs(parts),
+        locks,
+        nodes
+    );
     Facts {
         now: parts.service.cluster_time(),
         date: parts.env.clock.unix(),
@@ -67,6 +77,7 @@ pub(super) async fn facts(parts: &HttpParts) -> Facts {
         scores,
         majority,
         lags,
+        geo,
         gc,
         jobs,
         locks,
@@ -112,6 +123,17 @@ async fn schedule(parts: &HttpParts, request: ScheduleRequest) -> Answer<Schedul
         return Err(UNEXPECTED.to_owned());
     };
     Ok(reply)
+}
+
+async fn geo(parts: &HttpParts) -> Answer<GeoView> {
+    if !parts.service.cluster_version().allows(Feature::Homes) {
+        return Ok(GeoView::default());
+    }
+    let PdReply::Geo(reply) = pd(parts, GeoRequest::View.into()).await? else {
+        return Err(UNEXPECTED.to_owned());
+    };
+    let GeoReply::View(view) = *reply else { return Err(UNEXPECTED.to_owned()) };
+    Ok(view)
 }
 
 async fn gc(parts: &HttpParts) -> Answer<GcFacts> {

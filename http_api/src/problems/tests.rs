@@ -9,6 +9,9 @@ use troupe_actors::runtime::observe::pulse::{Crash, Pulse, Timing};
 use troupe_actors::runtime::observe::vitals::Vitals;
 use troupe_types::census::{Lag, SomeRegions};
 use troupe_types::key::txn_key;
+use troupe_types::pd::homes::{
+    Area, GeoView, Home, HomeGoal, HomeState, HomeStatus, Site, Survive,
+};
 use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::schedule::{StoreHealth, StoreScore, StoreTuning};
 use troupe_types::pd::{ClusterView, NodeInfo, StoreInfo, StoreState, StoreStats, StoreView};
@@ -94,6 +97,7 @@ fn healthy() -> Facts {
         scores: Ok((1..=3).map(score).collect()),
         majority: Ok(WithoutMajority::default()),
         lags: Ok(Vec::new()),
+        geo: Ok(GeoView { has_default_placement: true, ..GeoView::default() }),
         gc: Ok(GcFacts { state, round: None, life_time_ms: HOUR, interval_ms: 60_000 }),
         jobs: Ok(Vec::new()),
         locks: Ok(OldLocks::default()),
@@ -103,6 +107,25 @@ fn healthy() -> Facts {
 
 /// Changes to the second node and its Store, and to the cluster's work.
 impl Facts {
+    fn sites(&mut self, names: &[&str]) {
+        let site = |name: &&str| Site { name: (*name).to_owned(), ..Site::default() };
+        self.geo.as_mut().unwrap().sites = names.iter().map(site).collect();
+    }
+
+    fn breach(&mut self) {
+        let goal =
+            HomeGoal { regions: vec!["eu".to_owned()], survive: Survive::Zone, is_strict: true };
+        let home = Home {
+            area: Area(7),
+            prefix: "secret".into(),
+            goal,
+            state: HomeState::Announced,
+            dropped_indexes: vec![],
+        };
+        self.geo.as_mut().unwrap().homes =
+            vec![HomeStatus { home, misplaced: 2, outside: 2, is_checked: true }];
+    }
+
     fn store(&mut self) -> &mut StoreView {
         &mut self.cluster.as_mut().unwrap().stores[1]
     }
@@ -241,6 +264,11 @@ fn each_fault_is_one_finding_with_a_next_step() {
         (
             |it| it.nodes[1].info.version = "0.9.0+2".to_owned(),
             "warning: The nodes run different versions",
+        ),
+        (|it| it.breach(), "warning: Data of the strict home 7 is stored outside of eu"),
+        (
+            |it| it.sites(&["eu", "us"]),
+            "warning: The loss of eu or of us can stop part of the data",
         ),
         (|it| it.pulse().failures = 6, "critical: Requests are failing"),
         (|it| it.job("running", Some("refused")), "warning: The feed “orders” is failing"),

@@ -24,6 +24,7 @@
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`contention`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/contention`, `/v1/gc` |
 //! | [`cluster`], [`settings`] | `/v1/cluster`, `/v1/stores`, `/v1/ts`, `/v1/config` |
+//! | [`geo`] | `/v1/homes`, `/v1/geo`, `/v1/what-if` |
 //! | [`schedulers`], [`placement`] | `/v1/schedulers`, `/v1/placement` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
 //! | [`ranges`] | `/v1/regions/{id}/{split,merge}`, `/v1/regions/history` |
@@ -52,6 +53,7 @@ pub mod debug;
 pub mod diff;
 pub mod docs;
 pub mod gc;
+pub mod geo;
 pub mod history;
 pub mod import;
 pub mod indexes;
@@ -148,6 +150,7 @@ pub fn all() -> Vec<&'static Operation> {
         operators::OPERATIONS,
         schedulers::OPERATIONS,
         placement::OPERATIONS,
+        geo::OPERATIONS,
         check::OPERATIONS,
         node::OPERATIONS,
         debug::OPERATIONS,

@@ -50,7 +50,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
         ParamType::Text,
         "Up to 24 paths below `/v1/` with their parameters, separated by commas: `nodes`, `nodes/history`, \
          `requests`, `log`, `actors/{id}`, `cluster`, `stores`, `regions`, `regions/hot`, `regions/history`, `regions/{id}`, \
-         `problems`, `old-locks`, `heatmap`, `operators`, `schedulers`, `placement/rules`, `txns`, `deadlocks` or `contention`.",
+         `problems`, `old-locks`, `heatmap`, `operators`, `schedulers`, `placement/rules`, `geo`, `homes`, `txns`, `deadlocks` or `contention`.",
     )],
     replies: &[Reply {
         status: 200,
@@ -85,6 +85,8 @@ pub(crate) const TOPICS: &[(&str, u64, Handler)] = &[
     ("operators", 2, |call, _| operators::list(call).boxed_local()),
     ("schedulers", 2, |call, _| schedulers::list(call).boxed_local()),
     ("placement/rules", 5, |call, _| placement::list(call).boxed_local()),
+    ("geo", 3, |call, _| super::geo::geo(call).boxed_local()),
+    ("homes", 3, |call, _| super::geo::homes(call).boxed_local()),
     ("txns", 2, |call, _| txns::list(call).boxed_local()),
     ("deadlocks", 2, |call, _| locks::deadlocks(call).boxed_local()),
     ("contention", 2, |call, _| super::contention::list(call).boxed_local()),

@@ -47,6 +47,7 @@ pub(super) const JOIN: &str = r#"{"secret":"s","http":"a:1","grpc":"a:2","versio
 fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
     let placement = ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#);
+    let home = ("PUT", "/v1/homes", r#"{"prefix":"eu/","in":["eu"]}"#);
     let rule = ("PUT", "/v1/keep-together", r#"{"prefix":"user/","delimiter":"/"}"#);
     let index = ("PUT", "/v1/indexes/a", r#"{"prefix":"user/","fields":["json.age"]}"#);
     let (role, user) = (("PUT", "/v1/auth/roles/app", "{}"), ("PUT", "/v1/auth/users/ann", "{}"));
@@ -140,6 +141,8 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "scheduler_pause" => (vec![], ("POST", "/v1/schedulers/learners/pause?for=1m", "")),
         "placement_rule_put" => (vec![], placement),
         "placement_rule_delete" => (vec![placement], ("DELETE", "/v1/placement/rules/a/b", "")),
+        "home_put" => (vec![], home),
+        "home_delete" => (vec![home], ("DELETE", "/v1/homes?prefix=eu/", "")),
         "placement_scatter" => (vec![], ("POST", "/v1/placement/scatter", "{}")),
         "auth_role_put" => (vec![], role),
         "auth_role_delete" => (vec![role], ("DELETE", "/v1/auth/roles/app", "")),
@@ -206,6 +209,7 @@ macro_rules! state_of {
             "barriers": barriers,
             "pins": $fake.pins.lock().unwrap().len(),
             "scheduled": $fake.scheduled.lock().unwrap().len(),
+            "homes": $fake.homes.lock().unwrap().len(),
             "modules": modules["items"],
             "rules": rules["items"],
             "indexes": format!("{:?}", $fake.catalog.lock().unwrap().indexes),

@@ -83,6 +83,7 @@ pub struct Fake {
     pub catalog: Mutex<Catalog>,
     pub pins: Mutex<Vec<Key>>,
     rules: Mutex<Vec<KeepTogether>>,
+    pub homes: Mutex<Vec<troupe_types::pd::homes::Home>>,
     pub scheduled: Mutex<Vec<troupe_types::pd::schedule::ScheduleRequest>>,
     settings: Mutex<troupe_types::pd::settings::Settings>,
     pub access: Mutex<Arc<troupe_types::access::Access>>,

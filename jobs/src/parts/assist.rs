@@ -13,7 +13,10 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Assists the current run of `job` for as long as this node may be of use.
 pub(crate) async fn assist(jobs: Jobs, job: Job) {
-    if job.node != jobs.parts.node && !jobs.until_reachable(&job).await {
+    let may_help = async || {
+        jobs.check_inside(&job, &jobs.options()).await.is_ok() && jobs.until_reachable(&job).await
+    };
+    if job.node != jobs.parts.node && !may_help().await {
         return;
     }
     let is_full_speed = matches!(job.task, Task::Restore { .. }) && job.bytes_per_second.is_none();

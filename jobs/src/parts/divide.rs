@@ -127,6 +127,8 @@ impl Jobs {
         for file in (1..count).map(|i| first - 1 + files * i / count) {
             if let Position::Rows(key) = archive.batch(info.manifest.job, file).await?.end.position
                 && starts.last().is_some_and(|previous| previous.0 < key)
+                // The rows of parts are stored anywhere.
+                && self.confining_area(job, &key).is_none()
             {
                 starts.push((key, file));
             }

@@ -18,6 +18,8 @@ const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(10);
 impl Run {
     /// Does all that remains of the job.
     pub(super) async fn work(&self, fence: Fence) -> Result<()> {
+        let checkpoint = self.retry(async || self.jobs.true_checkpoint(&self.job()).await).await?;
+        self.job.borrow_mut().checkpoint = checkpoint;
         let (jobs, job) = (&self.jobs, &self.job());
         let plan = self.retry(async || jobs.plan_of(job, &jobs.options()).await).await?;
         let shares = match &plan {

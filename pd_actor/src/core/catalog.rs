@@ -1,23 +1,32 @@
 //! Stores the catalog of secondary indexes. The index builder decides when they change state.
+use super::Turn;
 use super::rows::{CATALOG, put};
 use super::serving::{Serving, refuse};
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexDefinition, IndexState, MAX_INDEXES};
-use troupe_types::pd::{PdError, PdReply, PdResult};
+use troupe_types::pd::{PdError, PdResult};
 use troupe_types::{Code, KeyRange, UnixMillis};
 
 impl Serving {
-    pub(super) fn on_change_catalog(&mut self, change: CatalogChange, now: UnixMillis) -> PdResult {
+    pub(super) fn on_change_catalog(&mut self, change: CatalogChange, turn: &Turn<'_>) -> PdResult {
         self.cluster()?;
+        if let CatalogChange::Advance { id, from: IndexState::Placing, .. } = &change
+            && let Some(index) = self.state.catalog.indexes.iter().find(|it| it.id == *id)
+            && self.view(turn.now).would_leak(index)
+        {
+            return refuse(Code::WriteConflict, "the range of the index is not in its home yet");
+        }
+        let ids = |this: &Self| Vec::from_iter(this.state.catalog.indexes.iter().map(|it| it.id));
+        let before = ids(self);
         let catalog = &mut self.state.catalog;
         match change {
-            CatalogChange::Create(definition) => self.create_index(definition, now)?,
+            CatalogChange::Create(definition) => self.create_index(definition, turn.unix)?,
             CatalogChange::Drop { id } => {
                 catalog
                     .indexes
                     .retain(|it| it.id != id || !matches!(it.state, IndexState::Failed(_)));
                 let index = catalog.indexes.iter_mut().find(|it| it.id == id);
                 if let Some(index) = index.filter(|it| !it.state.is_dropped()) {
-                    index.state = IndexState::Retiring;
+                    index.state = index.state.when_dropped();
                 }
             }
             CatalogChange::Advance { id, from, to, at } => {
@@ -30,12 +39,19 @@ impl Serving {
                 match to {
                     Some(state @ IndexState::Failed(_)) => self.fail_index(position, state),
                     Some(state) => catalog.indexes[position].state = state,
-                    None => drop(catalog.indexes.remove(position)),
+                    None => {
+                        let index = catalog.indexes.remove(position);
+                        self.on_index_gone(&index);
+                    }
                 }
             }
         }
         self.writer.stage(put(CATALOG, &self.state.catalog));
-        Ok(PdReply::Catalog(self.state.catalog.clone()))
+        // The entries of a home's indexes have rules of their own.
+        if ids(self) != before && !self.state.homes.is_empty() {
+            self.resolve_rules();
+        }
+        Ok(self.catalog_reply())
     }
 
     /// Drops the index at `position` like any other, and keeps a record of why.
@@ -70,9 +86,11 @@ impl Serving {
                 refuse(Code::ServerBusy, "keys with this prefix are being dropped; try again later")
             }
             None => {
-                self.state.catalog.indexes.retain(|it| !it.is_failure_of(name));
                 let index =
-                    Index { id: self.take_ids(1), definition, state: IndexState::DeleteOnly };
+                    Index { id: 0, definition: definition.clone(), state: IndexState::Placing };
+                let state = self.first_state_of(&index)?;
+                self.state.catalog.indexes.retain(|it| !it.is_failure_of(name));
+                let index = Index { id: self.take_ids(1), state, ..index };
                 self.state.catalog.indexes.push(index);
                 Ok(())
             }

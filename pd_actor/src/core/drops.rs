@@ -4,7 +4,7 @@ use super::rows::{drop_key, put};
 use super::serving::Serving;
 use troupe_types::key::prefix_end;
 use troupe_types::pd::drops::{DropMark, DropReply, DropRequest, droppable};
-use troupe_types::pd::indexes::Upkeep;
+use troupe_types::pd::indexes::{IndexState, Upkeep};
 use troupe_types::version::Feature;
 use troupe_types::{KeyRange, Timestamp, UnixMillis};
 
@@ -73,7 +73,8 @@ impl Serving {
     fn is_indexed(&self, range: &KeyRange) -> bool {
         let mut indexes = self.state.catalog.indexes.iter();
         indexes.any(|it| {
-            it.state.upkeep() != Upkeep::None && it.documents().intersect(range).is_some()
+            (it.state.upkeep() != Upkeep::None || it.state == IndexState::Placing)
+                && it.documents().intersect(range).is_some()
         })
     }
 

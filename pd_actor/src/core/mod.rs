@@ -19,6 +19,7 @@
 //! | [`troubles`] | since when replicas have been down or left over |
 //! | `timeouts` | Regions whose repairs time out |
 //! | [`rules`] | placement rules, and how well a Region meets its own |
+//! | `geo` | homes, the distances between regions, and what the loss of one would do |
 //! | [`view`] | all of the above, read-only |
 //! | [`schedule`] | schedulers and checkers, and the admission of their operators |
 //! | `patrol` | finds the Regions that need a checker or a report |
@@ -43,6 +44,7 @@ mod catalog;
 mod clone;
 mod drops;
 pub mod gc;
+mod geo;
 pub mod heartbeats;
 pub mod heat;
 pub mod history;

@@ -128,6 +128,11 @@ impl Serving {
         self.patrol.urgent = self.routes.len() + URGENT_ROUTES_PER_TICK;
     }
 
+    /// Returns whether the patrol has yet to look at all Regions since it was last hurried.
+    pub(super) fn is_hurrying(&self) -> bool {
+        self.patrol.urgent > 0
+    }
+
     /// Visits a page that was meant to have `size` Regions, until `requests` for reports are used up.
     /// Returns the new cursor, if it has moved.
     fn visit(

@@ -157,7 +157,7 @@ pub struct LeaderCost {
     pub is_full: bool,
     /// There is no space to create a snapshot of the Region.
     pub lacks_room: bool,
-    /// The Region's rule wants its leader elsewhere.
+    /// The Region's rule, or distance, wants its leader elsewhere.
     pub is_second_choice: bool,
     /// A transfer to the Store has just failed, or balancing has just taken the leader from it.
     pub is_cooling_down: bool,

@@ -25,6 +25,7 @@
 //! s/settings          Settings
 //! s/change/<number>   SettingChange
 //! s/catalog           Catalog: the secondary indexes
+//! s/homes/<id>        Home
 //! s/drop/<id>         DropMark
 //! s/access            Access: users, roles, tokens and revoked keys
 //! s/authority         Authority, with its private key
@@ -43,6 +44,7 @@ use troupe_types::codec::{self, CodecError};
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::clock::TimestampShift;
 use troupe_types::pd::drops::DropMark;
+use troupe_types::pd::homes::{Area, Home};
 use troupe_types::pd::indexes::Catalog;
 use troupe_types::pd::rules::{PlacementRule, Restrictions, RuleName};
 use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
@@ -85,6 +87,7 @@ const EVENT: &[u8] = b"s/event/";
 const RULE: &[u8] = b"s/rule/";
 const RESTRICT: &[u8] = b"s/restrict/";
 const DROP: &[u8] = b"s/drop/";
+const HOME: &[u8] = b"s/homes/";
 const TUNING: &[u8] = b"s/tuning/";
 const LABELS: &[u8] = b"s/labels/";
 const SWITCH: &[u8] = b"s/switch/";
@@ -222,6 +225,10 @@ pub(super) fn labels_key(id: StoreId) -> Key {
     id_key(LABELS, id.get())
 }
 
+pub(super) fn home_key(area: Area) -> Key {
+    id_key(HOME, area.0)
+}
+
 pub(super) fn drop_key(id: Timestamp) -> Key {
     id_key(DROP, id.get())
 }
@@ -294,6 +301,7 @@ pub struct State {
     /// By number.
     pub setting_changes: BTreeMap<u64, SettingChange>,
     pub catalog: Catalog,
+    pub homes: BTreeMap<Area, Home>,
     /// By id.
     pub drops: BTreeMap<Timestamp, DropMark>,
     pub access: Arc<Access>,
@@ -382,6 +390,9 @@ impl State {
         } else if key.starts_with(RULE) {
             let rule: PlacementRule = codec::decode(value)?;
             self.placement.insert(rule.name.clone(), rule);
+        } else if key.starts_with(HOME) {
+            let home: Home = codec::decode(value)?;
+            self.homes.insert(home.area, home);
         } else if key.starts_with(RESTRICT) {
             let restrictions: Restrictions = codec::decode(value)?;
             self.restrictions.insert(restrictions.owner, restrictions);

@@ -1,5 +1,6 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
+use super::geo::{Distances, HomeRanges, Strays, home_rules};
 use super::heartbeats::Orphans;
 use super::heat::Heat;
 use super::ids::{Ids, MAX_IDS};
@@ -44,6 +45,9 @@ pub struct Serving {
     pub(super) orphans: Orphans,
     pub(super) routes: Routes,
     pub(super) rules: Rules,
+    pub(super) home_ranges: HomeRanges,
+    pub(super) strays: Strays,
+    pub(super) distances: Distances,
     pub(super) denials: Denials,
     pub(super) layout: Layout,
     pub(super) troubles: Troubles,
@@ -95,7 +99,13 @@ impl Serving {
             operators: Operators::default(),
             sent_initial_regions: BTreeSet::new(),
             orphans: Orphans::new(),
-            rules: Rules::new(state.cluster.as_ref(), state.placement.values()),
+            rules: Rules::new(
+                state.cluster.as_ref(),
+                state.placement.values().chain(&home_rules(&state)),
+            ),
+            home_ranges: HomeRanges::new(&state),
+            strays: Strays::new(),
+            distances: Distances::default(),
             denials: Denials::default(),
             troubles: Troubles::default(),
             history: History::default(),
@@ -242,8 +252,11 @@ impl Serving {
             PdRequest::Access(request) => {
                 self.on_access_request(*request, turn).map(PdReply::Access)
             }
-            PdRequest::Catalog => Ok(PdReply::Catalog(self.state.catalog.clone())),
-            PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change, turn.unix),
+            PdRequest::Catalog => Ok(self.catalog_reply()),
+            PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change, turn),
+            PdRequest::Geo(request) => {
+                self.on_geo_request(*request, turn.now).map(|reply| PdReply::Geo(reply.into()))
+            }
             PdRequest::Drops(request) => {
                 Ok(PdReply::Drops(self.on_drop_request(*request, turn.unix)))
             }

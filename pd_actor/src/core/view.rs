@@ -1,5 +1,6 @@
 //! The read-only view of the cluster that schedulers and checkers work on.
 use super::PdOptions;
+use super::geo::{Distances, HomeRanges};
 use super::heartbeats::Orphans;
 use super::operators::Operators;
 use super::plan::LeaderCost;
@@ -30,6 +31,8 @@ pub struct View<'a> {
     pub(super) options: &'a PdOptions,
     pub(super) state: &'a State,
     pub(super) rules: &'a Rules,
+    pub(super) home_ranges: &'a HomeRanges,
+    pub(super) distances: &'a Distances,
     pub(super) denials: &'a Denials,
     pub(super) layout: &'a Layout,
     pub(super) store_reports: &'a StoreReports,
@@ -48,6 +51,8 @@ impl Serving {
             options,
             state,
             rules,
+            home_ranges,
+            distances,
             denials,
             layout,
             store_reports,
@@ -65,6 +70,8 @@ impl Serving {
             options,
             state,
             rules,
+            home_ranges,
+            distances,
             denials,
             layout,
             store_reports,
@@ -136,7 +143,7 @@ impl<'a> View<'a> {
             is_shunned: is_unavailable || health.is_stopping || self.eviction(store).is_some(),
             is_full: health.is_full || !self.store_reports.has_room(store, 0),
             lacks_room: !self.store_reports.has_room(store, report.approximate_bytes),
-            is_second_choice: !self.is_preferred(&report.region, store),
+            is_second_choice: !self.is_first_choice(&report.region, store),
             is_cooling_down: self
                 .controller
                 .cooldowns
@@ -192,7 +199,7 @@ impl<'a> View<'a> {
     /// Returns whether some of the Region's keys have another rule. Until it has split, it must not
     /// lose replicas or move for the sake of its first key.
     pub(super) fn spans_rules(self, region: &Region) -> bool {
-        self.rules.boundaries_in(&region.range).next().is_some()
+        self.rules.has_boundary_in(&region.range)
     }
 
     /// Returns whether the Region has more voters than it needs, and could do without the one on `store`.
@@ -214,6 +221,7 @@ impl<'a> View<'a> {
                 || region.is_joint()
                 || region.peers.iter().any(|peer| self.is_leaving(peer.store))
                 || self.breaks_rule(region, leader.store)
+                || self.nearer_leader(region, leader.store).is_some()
                 || ROLES.into_iter().any(is_crowded)
         })
     }

@@ -1,4 +1,5 @@
 //! Arguments of `troupe ctl`.
+use super::geo::HomeCommand;
 use super::kv::{RangeArgs, SpaceName};
 use super::placement::{ConfigCommand, RuleCommand, SchedulerCommand};
 use clap::{Args, Subcommand};
@@ -54,6 +55,17 @@ pub enum CtlCommand {
     /// Manage the rules that say where replicas and leaders belong
     #[command(subcommand)]
     Rule(RuleCommand),
+    /// Say in which regions data belongs, and what it must survive
+    #[command(subcommand)]
+    Home(HomeCommand),
+    /// Show the regions of the world that the nodes are in, and the round trips between them
+    Geo,
+    /// Show what would stop, and what could be lost, without some nodes
+    WhatIf {
+        /// The labels of those nodes, e.g. region=eu, 'region=eu|us' or region=eu,zone=a
+        #[arg(long, value_name = "CONSTRAINTS")]
+        lose: String,
+    },
     /// Spread the Regions of a range evenly over all Stores
     Scatter {
         /// The keys to scatter.

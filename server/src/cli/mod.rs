@@ -4,6 +4,7 @@ mod auth;
 mod client;
 mod ctl;
 mod debug;
+mod geo;
 mod index;
 mod job;
 mod kv;
@@ -29,6 +30,7 @@ pub use ctl::{
     RegionCommand, RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
 pub use debug::DebugCommand;
+pub use geo::{HomeCommand, HomeKeys};
 pub use index::IndexCommand;
 pub use job::{ArchiveArgs, BackupCommand, JobCommand, JobName, JobsCommand, NewJobArgs};
 pub use kv::{

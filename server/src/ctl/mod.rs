@@ -1,9 +1,10 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
-//! except `config check` and `config explain`, which do not contact a server, and `traces ID`,
-//! which sends a second request for the longest delay.
+//! except `config check` and `config explain`, which do not contact a server, `traces ID`,
+//! which sends a second request for the longest delay, and those that wait by asking again.
 mod can_stop;
 mod check;
 mod config;
+mod geo;
 pub mod give_up;
 mod placement;
 mod problems;
@@ -14,8 +15,8 @@ pub use request::request;
 
 use crate::api::{ApiRequest, Client, curl_line};
 use crate::cli::{
-    ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, NodeCommand, OutputFormat,
-    PeerTarget, RegionCommand, RuleCommand, StoreCommand,
+    ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, HomeCommand, NodeCommand,
+    OutputFormat, PeerTarget, RegionCommand, RuleCommand, StoreCommand,
 };
 use crate::error::CliError;
 use crate::kv::{fetch, require_confirmation};
@@ -56,6 +57,9 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
             ));
         }
         return can_stop::run(client, &request, wait.unwrap_or_default()).await;
+    }
+    if let CtlCommand::Home(HomeCommand::Set { wait, .. }) = args.command {
+        return geo::set(client, &request, wait).await;
     }
     if is_text || matches!(args.command, CtlCommand::Traces { format: Some(_), .. }) {
         return print_trace(&Client::new(client)?, request).await;
@@ -113,6 +117,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         CtlCommand::Config(ConfigCommand::Set { settings }) if settings.iter().any(|(key, _)| key == TikvApi::KEY) => {
             Some("set the API version? TiKV clients that use another one will fail.".into())
         }
+        CtlCommand::Home(HomeCommand::Remove { .. }) => Some("remove this home? Its data may then move to any region.".into()),
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
                 "move the safe point to {safe_point}? Versions superseded before it may be deleted, and older \
@@ -153,6 +158,9 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Schedulers
         | CtlCommand::Scheduler(_)
         | CtlCommand::Rule(_)
+        | CtlCommand::Home(_)
+        | CtlCommand::Geo
+        | CtlCommand::WhatIf { .. }
         | CtlCommand::Scatter { .. }
         | CtlCommand::Locks(_)
         | CtlCommand::Deadlocks
@@ -177,6 +185,10 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
         }
         (CtlCommand::Calls { .. }, OutputFormat::Table) => {
             write_stdout(tables::txn_calls(answer).as_bytes())
+        }
+        (CtlCommand::Geo, OutputFormat::Table) => write_stdout(geo::regions(answer).as_bytes()),
+        (CtlCommand::WhatIf { .. }, OutputFormat::Table) => {
+            write_stdout(geo::loss(answer).as_bytes())
         }
         (CtlCommand::Problems, OutputFormat::Table) => {
             write_stdout(problems::render(answer).as_bytes())

@@ -53,6 +53,9 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
         }
         CtlCommand::Schedulers => ApiRequest::get("/v1/schedulers"),
         CtlCommand::Scheduler(command) => placement::scheduler(command),
+        CtlCommand::Home(command) => super::geo::home(command),
+        CtlCommand::Geo => ApiRequest::get("/v1/geo"),
+        CtlCommand::WhatIf { lose } => ApiRequest::get("/v1/what-if").with_query("lose", lose),
         CtlCommand::Rule(command) => placement::rule(command),
         CtlCommand::Scatter { range, keys } => {
             let space = ("space", Some(json!(keys.space.as_str())));
@@ -101,7 +104,7 @@ fn locks(list: &LockListArgs) -> ApiRequest {
         .with_optional("cursor", list.cursor.as_deref())
 }
 
-fn key_json(text: &str, hex: bool) -> Value {
+pub(super) fn key_json(text: &str, hex: bool) -> Value {
     if hex { json!({ "hex": text }) } else { json!(text) }
 }
 

@@ -283,6 +283,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         CtlCommand::Regions(_) | CtlCommand::Hot { .. } => Some(REGIONS),
         CtlCommand::Region(RegionCommand::History { .. }) => Some(RANGE_HISTORY),
         CtlCommand::Boundary(BoundaryCommand::List { .. }) => Some(BOUNDARIES),
+        CtlCommand::Home(_) => Some(super::geo::HOMES),
         CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
@@ -308,6 +309,8 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         | CtlCommand::Operators(_)
         | CtlCommand::Scheduler(_)
         | CtlCommand::Rule(_)
+        | CtlCommand::Geo
+        | CtlCommand::WhatIf { .. }
         | CtlCommand::Scatter { .. }
         | CtlCommand::Locks(LocksArgs { command: Some(LocksCommand::Resolve { .. }), .. })
         | CtlCommand::Deadlocks

@@ -25,6 +25,14 @@ pub fn is_claim(key: &[u8]) -> bool {
         && key[PREFIX_LEN + "index/".len()..].iter().find(|it| !it.is_ascii_digit()) == Some(&b'.')
 }
 
+/// Returns the range of the claims and entries of the index `id`.
+#[must_use]
+pub fn rows_of(id: u64) -> KeyRange {
+    let [start, end] =
+        ['.', '0'].map(|it| txn_key(COORDINATOR_KEYSPACE, format!("index/{id}{it}").as_bytes()));
+    KeyRange::new(start, end)
+}
+
 /// The member names that lead to a field: `json.user.age` is `["user", "age"]`.
 pub type FieldPath = Vec<String>;
 
@@ -85,6 +93,8 @@ pub enum IndexState {
     Clearing { next: Key },
     /// Only the record of a failed build. It has no entries, and stays until its name is dropped or reused.
     Failed(Box<Duplicate>),
+    /// Before `DeleteOnly`, for an index in a strict home: its range is moving inside the border.
+    Placing,
 }
 
 /// What a commit does to the entries of an index.
@@ -104,8 +114,16 @@ impl IndexState {
             Self::WriteOnly | Self::Filling { .. } | Self::Ready { .. } | Self::Retiring => {
                 Upkeep::DeleteAndPut
             }
-            Self::Abandoned | Self::Clearing { .. } | Self::Failed(_) => Upkeep::None,
+            Self::Placing | Self::Abandoned | Self::Clearing { .. } | Self::Failed(_) => {
+                Upkeep::None
+            }
         }
+    }
+
+    /// Returns the state that a drop leads to. Commits must not begin to write an index that is not placed.
+    #[must_use]
+    pub fn when_dropped(&self) -> Self {
+        if *self == Self::Placing { Self::Abandoned } else { Self::Retiring }
     }
 
     /// Returns whether the index has been dropped or has failed, which frees its name.

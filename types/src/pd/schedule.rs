@@ -85,7 +85,7 @@ impl Scheduler {
                 ("rule-boundaries", "Splits Regions where a rule begins or ends.")
             }
             Self::LeaderPreference => {
-                ("leader-preference", "Moves leaders to where rules want them.")
+                ("leader-preference", "Moves leaders to where rules and distances want them.")
             }
             Self::ScatterRange => ("scatter-range", "Spreads a range over all Stores on request."),
             Self::HotReads => ("hot-reads", "Spreads Regions that get many reads."),

@@ -160,6 +160,19 @@ impl TxnOp {
         }
     }
 
+    /// Returns the keys that the step names. A range counts with its start.
+    #[must_use]
+    pub fn keys(&self) -> &[Key] {
+        match self.without_lease() {
+            Self::Lock { keys, .. } => keys,
+            Self::Get { key, .. } => std::slice::from_ref(key),
+            Self::Scan { range, .. } | Self::Take { range, .. } => {
+                std::slice::from_ref(&range.start)
+            }
+            write => write.written_key().map_or(&[], std::slice::from_ref),
+        }
+    }
+
     /// Estimates the size of the step's keys and values.
     #[must_use]
     pub fn approximate_bytes(&self) -> usize {

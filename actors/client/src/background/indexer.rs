@@ -1,8 +1,9 @@
-//! The indexer: renews its node's copy of the catalog, and builds and drops secondary indexes.
+//! The indexer: renews its node's copy of the catalog, builds and drops secondary indexes, and sets up homes.
 //!
 //! Place: node → indexer, one per node. Always restarted after a crash: its progress is in PD.
 //!
-//! Only the indexer on the node that leads PD builds, although two running concurrently would be safe.
+//! One node works on each, usually the one that leads PD, although two running concurrently would be safe.
+use crate::homes::HomeKeeper;
 use crate::kv_service::{IndexBuilder, KvService};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub fn start(service: KvService, pd: Arc<dyn LocalPd>, parent: ActorId) -> Child
     let env = service.env().clone();
     let build = move |_| Indexer {
         idle: Some(service.index_builder()),
+        keeper: Some(service.home_keeper()),
         service: service.clone(),
         pd: pd.clone(),
     };
@@ -35,17 +37,38 @@ pub struct Indexer {
     pd: Arc<dyn LocalPd>,
     /// The builder, unless it is running.
     idle: Option<IndexBuilder>,
+    /// Likewise.
+    keeper: Option<HomeKeeper>,
 }
 
 impl Indexer {
-    fn maybe_build(&mut self, cx: &mut Cx<'_, Self>) {
-        // Only the node that leads PD can take a timestamp locally.
-        let is_due =
-            |builder: &mut IndexBuilder| builder.has_work() && self.pd.take_timestamp().is_some();
-        let Some(mut builder) = self.idle.take_if(is_due) else { return };
+    /// Only the node that leads PD can take a timestamp locally.
+    fn leads_pd(&self) -> bool {
+        self.pd.take_timestamp().is_some()
+    }
+
+    fn maybe_keep_homes(&mut self, cx: &mut Cx<'_, Self>) {
+        let is_due = self.keeper.as_ref().is_some_and(HomeKeeper::has_work) && self.leads_pd();
+        let Some(mut keeper) = self.keeper.take_if(|_| is_due) else { return };
         let spawner = self.service.env().spawner.clone();
         let round = async move {
-            builder.run_round().await;
+            keeper.run_round().await;
+            spawner.sleep(ROUND_PAUSE).await;
+            keeper
+        };
+        cx.spawn(round, |indexer, keeper, cx| {
+            indexer.keeper = Some(keeper);
+            indexer.maybe_keep_homes(cx);
+        });
+    }
+
+    fn maybe_build(&mut self, cx: &mut Cx<'_, Self>) {
+        let is_due = self.idle.as_ref().is_some_and(|it| it.has_work(|| self.leads_pd()));
+        let Some(mut builder) = self.idle.take_if(|_| is_due) else { return };
+        let leads_pd = self.leads_pd();
+        let spawner = self.service.env().spawner.clone();
+        let round = async move {
+            builder.run_round(leads_pd).await;
             spawner.sleep(ROUND_PAUSE).await;
             builder
         };
@@ -72,7 +95,10 @@ impl ActorBehavior for Indexer {
         let service = self.service.clone();
         cx.spawn(async move { service.renew_catalog().await }, |indexer, renewed, cx| {
             match renewed {
-                Ok(()) => indexer.maybe_build(cx),
+                Ok(()) => {
+                    indexer.maybe_build(cx);
+                    indexer.maybe_keep_homes(cx);
+                }
                 Err(error) => {
                     tracing::debug!(%error, "cannot fetch the list of indexes; will retry")
                 }

@@ -1,17 +1,19 @@
 //! Deletes the keys of ended leases and sweeps stale bindings of live ones. The parent module gives
 //! the rules.
 use super::Leases;
-use super::lifecycle::{Revoked, split_bindings};
+use super::bindings::Binding;
+use super::lifecycle::Revoked;
 use crate::routing::Causes;
-use crate::transactions::coordinator::{Cleanup, Finished, Transaction, binding, bindings_of};
+use crate::transactions::coordinator::{Cleanup, Finished, Transaction, bindings_of};
 use crate::{CallOptions, ServiceError};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_types::key::successor;
+use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{
     Comparison, Condition, OneShot, TxnCompare, TxnMode, TxnOp, TxnSettings,
 };
@@ -31,9 +33,6 @@ const LOCK_WAIT_MS: u64 = 2_000;
 const DELETE_TIMEOUT: Duration = Duration::from_millis(2 * LOCK_WAIT_MS);
 /// Maximum number of locked keys that a node waits for concurrently. Half may be repeated waits.
 const MAX_WAITS: usize = 256;
-
-/// A key, and the version that it had when it was bound.
-type Binding = (Key, Timestamp);
 
 type Bindings = Vec<Binding>;
 
@@ -109,19 +108,41 @@ impl Leases {
         options: &CallOptions,
     ) -> Result<(Revoked, Option<KeyRange>), ServiceError> {
         let short = &self.client.with_timeout(REGION_TIMEOUT, options);
-        let (page, _) = self.first_rows(range, true, short).await?;
-        let bindings = split_bindings(job.lease(), &page.rows);
-        let keys: Vec<Key> = bindings.iter().map(|(key, _)| key.clone()).collect();
+        let (page, at) = self.first_rows(range, true, short).await?;
+        // Of a home that is lost, not even the routes or the names of the keys may be known.
+        let (homes, prefix) =
+            (self.coordinator.homes_at(at, short).await?, bindings_of(job.lease()).start.len());
+        let mut by_home = BTreeMap::<_, Vec<TxnRow>>::new();
+        for row in page.rows {
+            let home = homes.as_ref().and_then(|it| it.of(&row.key[prefix..]));
+            by_home.entry(home.map(|it| it.area)).or_default().push(row);
+        }
+        let parts =
+            by_home.values().map(|rows| self.process_home(job, (rows, at), until, failed, options));
+        let or_skipped =
+            |part: Result<_, _>| part.unwrap_or(Revoked { deleted: 0, is_done: false });
+        let parts = Vec::from_iter(join_all(parts).await.into_iter().map(or_skipped));
+        Ok((sum(&parts), page.rest))
+    }
+
+    async fn process_home(
+        self: &Arc<Self>,
+        job: BindingJob,
+        rows: (&[TxnRow], Timestamp),
+        until: Moment,
+        failed: &FailedRegions,
+        options: &CallOptions,
+    ) -> Result<Revoked, ServiceError> {
+        let short = &self.client.with_timeout(REGION_TIMEOUT, options);
+        let bindings = self.bindings_in(job.lease(), rows, short).await?;
+        let keys: Vec<Key> = bindings.iter().map(|it| it.key.clone()).collect();
         let all = (0..keys.len()).collect();
         let groups = self.client.group_keys(&keys, all, short, &mut Causes::default()).await?;
         let parts = groups.iter().map(|group| {
             let part = group.iter().map(|i| bindings[*i].clone()).collect();
             self.process_region(job, part, until, failed, options)
         });
-        let parts = join_all(parts).await;
-        let deleted = parts.iter().map(|part| part.deleted).sum();
-        let is_done = parts.iter().all(|part| part.is_done);
-        Ok((Revoked { deleted, is_done }, page.rest))
+        Ok(sum(&join_all(parts).await))
     }
 
     async fn process_region(
@@ -134,18 +155,18 @@ impl Leases {
     ) -> Revoked {
         let mut done = Revoked { deleted: 0, is_done: false };
         let route =
-            self.client.route_or_wait(&bindings[0].0, options, &mut Causes::default()).await;
+            self.client.route_or_wait(&bindings[0].key, options, &mut Causes::default()).await;
         let Ok(region) = route.map(|route| route.region.id) else { return done };
         if failed.has(region) {
             return done;
         }
         let result = match job {
-            BindingJob::Delete { id, waits } => {
-                self.delete_bindings(id, &bindings, waits, until, &mut done, options).await
+            BindingJob::Delete { waits, .. } => {
+                self.delete_bindings(&bindings, waits, until, &mut done, options).await
             }
-            BindingJob::Sweep(id) => {
+            BindingJob::Sweep(_) => {
                 let short = self.client.with_timeout(REGION_TIMEOUT, options);
-                self.remove_stale(id, &bindings, &short).await
+                self.remove_stale(&bindings, &short).await
             }
         };
         match result {
@@ -159,7 +180,6 @@ impl Leases {
     /// in `done` and returns whether all are gone.
     async fn delete_bindings(
         self: &Arc<Self>,
-        id: Timestamp,
         bindings: &[Binding],
         waits: bool,
         until: Moment,
@@ -175,7 +195,7 @@ impl Leases {
         while !parts.is_empty() && self.client.now() < until {
             let chunk = parts.split_off(parts.len().saturating_sub(concurrency));
             let short = &self.client.with_timeout(REGION_TIMEOUT, options);
-            let tries = chunk.iter().map(|part| self.delete_if_bound(id, part, short));
+            let tries = chunk.iter().map(|part| self.delete_if_bound(part, short));
             let mut refused = None;
             for (part, deleted) in chunk.iter().zip(join_all(tries).await) {
                 match deleted {
@@ -191,13 +211,13 @@ impl Leases {
             }
         }
         let is_done = parts.is_empty();
-        if waits && self.delete_locked(id, &locked, until, done).await {
+        if waits && self.delete_locked(&locked, until, done).await {
             return Ok(is_done);
         }
         // Wait in the background for keys that are still locked.
         for bound in &locked {
-            if self.claim_wait(&binding(id, &bound.0), MAX_WAITS) {
-                self.delete_when_free(id, bound.clone());
+            if self.claim_wait(&bound.row, MAX_WAITS) {
+                self.delete_when_free(bound.clone());
             }
         }
         Ok(is_done && locked.is_empty())
@@ -210,8 +230,7 @@ impl Leases {
     ) -> Result<bool, ServiceError> {
         let is_indexed =
             |key: &Key| self.coordinator.is_indexed(&KeyRange::new(key.clone(), successor(key)));
-        let keys: Vec<Key> =
-            bindings.iter().map(|(key, _)| key.clone()).filter(is_indexed).collect();
+        let keys: Vec<Key> = bindings.iter().map(|it| it.key.clone()).filter(is_indexed).collect();
         if keys.len() <= INDEXED_PART_KEYS {
             return Ok(false);
         }
@@ -236,7 +255,6 @@ impl Leases {
     /// Deletes bound keys that are locked by other transactions, a few at a time.
     async fn delete_locked(
         self: &Arc<Self>,
-        id: Timestamp,
         bindings: &[Binding],
         until: Moment,
         done: &mut Revoked,
@@ -246,7 +264,7 @@ impl Leases {
             if self.client.now() >= until {
                 return false;
             }
-            let tries = chunk.iter().map(|bound| self.spawn_delete(id, bound.clone(), until));
+            let tries = chunk.iter().map(|bound| self.spawn_delete(bound.clone(), until));
             for deleted in join_all(tries).await {
                 match deleted {
                     Ok(Ok(deleted)) => done.deleted += u64::from(deleted),
@@ -260,7 +278,6 @@ impl Leases {
     /// Deletes `bindings` and the keys still bound by them in one transaction. Never waits for locks.
     async fn delete_if_bound(
         &self,
-        id: Timestamp,
         bindings: &[Binding],
         options: &CallOptions,
     ) -> Result<u64, ServiceError> {
@@ -268,10 +285,11 @@ impl Leases {
         loop {
             let now = self.oracle.timestamp(options).await?;
             let bound = self.still_bound(bindings, now, options).await?;
-            let keys = bound.iter().map(|(key, _)| key.clone());
-            let rows = bindings.iter().map(|(key, _)| binding(id, key));
+            let keys = bound.iter().map(|it| it.key.clone());
+            let rows = bindings.iter().flat_map(Binding::rows);
             let then = keys.chain(rows).map(|key| TxnOp::Delete { key }).collect();
-            let conditions = bound.iter().map(has_version).collect();
+            let conditions =
+                bound.iter().map(|it| has_version(&(it.key.clone(), it.version))).collect();
             let request = OneShot { conditions, then, settings, ..OneShot::default() };
             // If the conditions fail, one of the keys was written concurrently. Retry.
             if self.coordinator.run_one_shot(request, options).await?.succeeded {
@@ -282,11 +300,11 @@ impl Leases {
 
     /// Deletes a bound key in the background as soon as its lock is released. Waits indefinitely
     /// unless too many other keys are being waited for.
-    fn delete_when_free(self: &Arc<Self>, id: Timestamp, bound: Binding) {
-        let (this, row) = (self.clone(), binding(id, &bound.0));
+    fn delete_when_free(self: &Arc<Self>, bound: Binding) {
+        let (this, row) = (self.clone(), bound.row.clone());
         self.client.spawn(async move {
             loop {
-                let deleted = this.spawn_delete(id, bound.clone(), Moment::NEVER).await;
+                let deleted = this.spawn_delete(bound.clone(), Moment::NEVER).await;
                 this.awaited_keys.forget(&row);
                 let is_locked = matches!(&deleted, Ok(Err(e)) if e.code == Code::LockWaitTimeout);
                 if !is_locked || !this.claim_wait(&row, MAX_WAITS / 2) {
@@ -300,7 +318,6 @@ impl Leases {
     /// whether the key was still bound; dropping it does not cancel the deletion.
     fn spawn_delete(
         self: &Arc<Self>,
-        id: Timestamp,
         bound: Binding,
         until: Moment,
     ) -> oneshot::Receiver<Result<bool, ServiceError>> {
@@ -309,25 +326,23 @@ impl Leases {
         self.client.spawn(async move {
             let options = CallOptions { deadline: until, ..this.client.background_options() };
             let options = this.client.with_timeout(DELETE_TIMEOUT, &options);
-            let _receiver_may_be_gone =
-                sender.send(this.lock_and_delete(id, &bound, &options).await);
+            let _receiver_may_be_gone = sender.send(this.lock_and_delete(&bound, &options).await);
         });
         receiver
     }
 
     async fn lock_and_delete(
         &self,
-        id: Timestamp,
         bound: &Binding,
         options: &CallOptions,
     ) -> Result<bool, ServiceError> {
         let began = self.client.now();
         let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
         let mut txn = Transaction::new(settings, self.oracle.timestamp(options).await?, began);
-        let (key, row) = (&bound.0, binding(id, &bound.0));
+        let (key, row) = (&bound.key, &bound.row);
         // This primary puts the transaction at the front of the queue: see `TxnCommand::ends_lease`.
         txn.primary = Some(row.clone());
-        let keys = vec![key.clone(), row.clone()];
+        let keys = bound.rows().chain([key.clone()]).collect();
         let is_bound = async {
             self.coordinator.lock(&mut txn, keys, Some(LOCK_WAIT_MS), options).await?;
             let bound =
@@ -347,7 +362,7 @@ impl Leases {
         } else {
             txn.buffer.guard(key.clone());
         }
-        txn.buffer.delete(row);
+        bound.rows().for_each(|row| txn.buffer.delete(row));
         let Finished { outcome, cleanup } =
             self.coordinator.commit(&txn, Timestamp::ZERO, options).await;
         self.coordinator.clean_up(cleanup);
@@ -357,15 +372,14 @@ impl Leases {
     /// Removes the bindings whose keys are no longer bound. Returns whether it succeeded.
     async fn remove_stale(
         &self,
-        id: Timestamp,
-        bindings: &[(Key, Timestamp)],
+        bindings: &[Binding],
         options: &CallOptions,
     ) -> Result<bool, ServiceError> {
         let now = self.oracle.timestamp(options).await?;
         let bound: BTreeSet<_> =
             self.still_bound(bindings, now, options).await?.into_iter().collect();
         let stale = bindings.iter().filter(|binding| !bound.contains(*binding));
-        let rows: Bindings = stale.map(|(key, version)| (binding(id, key), *version)).collect();
+        let rows = Vec::from_iter(stale.flat_map(|it| it.rows().map(|row| (row, it.version))));
         if rows.is_empty() {
             return Ok(true);
         }
@@ -373,6 +387,13 @@ impl Leases {
         let conditions = rows.iter().map(has_version).collect();
         let then = rows.into_iter().map(|(key, _)| TxnOp::Delete { key }).collect();
         self.write_if(conditions, then, options).await.map(|outcome| outcome.succeeded)
+    }
+}
+
+fn sum(parts: &[Revoked]) -> Revoked {
+    Revoked {
+        deleted: parts.iter().map(|it| it.deleted).sum(),
+        is_done: parts.iter().all(|it| it.is_done),
     }
 }
 

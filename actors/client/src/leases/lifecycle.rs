@@ -4,7 +4,7 @@ use super::deletion::{BindingJob, FailedRegions};
 use super::expiry::{LISTED_WITHIN, LeaseList};
 use crate::access::Caller;
 use crate::transactions::coordinator::{
-    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
+    DIGITS, LEASES, bindings_of, lease_key, lease_not_found, lease_owner,
 };
 use crate::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
@@ -184,14 +184,14 @@ impl Leases {
         if leases.is_empty() {
             return Ok(None);
         }
-        let bindings = leases.iter().map(|lease| binding(lease.id, key));
-        let keys = bindings.chain([key.clone()]).collect();
+        let bindings = self.possible_rows(leases.iter().map(|it| it.id), key, options).await?;
+        let keys = bindings.iter().map(|(_, row)| row.clone()).chain([key.clone()]).collect();
         let (mut rows, _) = self.reader.batch_get(keys, None, options).await?;
         let Some(current) = rows.pop().flatten() else { return Ok(None) };
         let is_current = |row: &TxnRow| row.commit_ts == current.commit_ts;
         let found =
-            leases.into_iter().zip(rows).find(|(_, row)| row.as_ref().is_some_and(is_current));
-        Ok(found.map(|(lease, _)| lease))
+            bindings.into_iter().zip(rows).find(|(_, row)| row.as_ref().is_some_and(is_current));
+        Ok(found.and_then(|((id, _), _)| leases.into_iter().find(|lease| lease.id == id)))
     }
 
     /// Returns a page of the keys bound to lease `id`, and the remaining range of its bindings.
@@ -205,11 +205,11 @@ impl Leases {
         self.get(id, options).await?;
         let range = range.unwrap_or_else(|| bindings_of(id));
         let page = self.reader.scan(range, key_scan(limit), None, options).await?;
-        let bindings = split_bindings(id, &page.rows);
+        let bindings = self.bindings_in(id, (&page.rows, page.read_ts), options).await?;
         // An administrator may have bound other keys. The cursor would reveal one that was left out.
-        options.caller.check_keys(Level::Read, bindings.iter().map(|(key, _)| key))?;
+        options.caller.check_keys(Level::Read, bindings.iter().map(|it| &it.key))?;
         let bound = self.still_bound(&bindings, page.read_ts, options).await?;
-        Ok((bound.into_iter().map(|(key, _)| key).collect(), page.rest))
+        Ok((bound.into_iter().map(|it| it.key).collect(), page.rest))
     }
 
     /// Runs `then` in one transaction if all `conditions` hold.
@@ -221,24 +221,6 @@ impl Leases {
     ) -> Result<OneShotOutcome, ServiceError> {
         let request = OneShot { conditions, then, ..OneShot::default() };
         self.coordinator.run_one_shot(request, options).await
-    }
-
-    /// Returns the bindings whose keys are still at the version that was bound.
-    pub(super) async fn still_bound(
-        &self,
-        bindings: &[(Key, Timestamp)],
-        at: Timestamp,
-        options: &CallOptions,
-    ) -> Result<Vec<(Key, Timestamp)>, ServiceError> {
-        let keys: Vec<Key> = bindings.iter().map(|(key, _)| key.clone()).collect();
-        let mut context = self.reader.context(at);
-        context.keys_only = true;
-        let rows = self.reader.read_rows(&keys, &context, options).await?;
-        let is_bound = |((_, version), row): &(&(Key, Timestamp), Option<TxnRow>)| {
-            row.as_ref().is_some_and(|row| row.commit_ts == *version)
-        };
-        let bound = bindings.iter().zip(rows).filter(is_bound);
-        Ok(bound.map(|(binding, _)| binding.clone()).collect())
     }
 
     /// Returns a lower bound on the remainder of a TTL that was requested at `requested_at`.
@@ -278,10 +260,4 @@ fn lease_of(row: &TxnRow, now: Timestamp) -> Result<Lease, ServiceError> {
 /// Decodes the time to live, in milliseconds, from a lease record.
 pub(super) fn ttl_of(row: &TxnRow) -> Option<u64> {
     codec::decode(&row.value).ok()
-}
-
-/// Decodes binding rows into keys and the versions at which they were bound.
-pub(super) fn split_bindings(id: Timestamp, rows: &[TxnRow]) -> Vec<(Key, Timestamp)> {
-    let prefix = bindings_of(id).start.len();
-    rows.iter().map(|row| (row.key.slice(prefix..), row.commit_ts)).collect()
 }

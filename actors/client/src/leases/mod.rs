@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `lease/id/ID` | the record of a live lease. Holds its TTL, which restarts with each version, and its owner |
 //! | `leased/ID/KEY` | a write has bound the key to the lease |
+//! | `home/AREA/bound/HASH` | holds a key of a strict home. The binding names this *stand-in* instead of the key |
 //! | `lease/due/TIME/ID` | check at `TIME` whether the lease has expired |
 //! | `lease/ended/TIME/ID` | the lease has ended: delete its keys |
 //! | `lease/later/TIME/ID` | retry a failed deletion, or sweep the bindings of a live lease |
@@ -39,6 +40,7 @@
 //!   dead leader may keep its key locked constantly. A background transaction therefore waits at the
 //!   front of the lock queue. If too many keys are being waited for, the key is instead retried with
 //!   backoff.
+mod bindings;
 mod deletion;
 mod expiry;
 mod lifecycle;

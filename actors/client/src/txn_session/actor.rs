@@ -5,7 +5,7 @@ use super::payers::Payer;
 use super::{SessionCall, SessionsMessage, TxnMessage};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
 use crate::memory::{MemoryShare, Waiting};
-use crate::transactions::coordinator::{Cleanup, Committed, Finished, Transaction};
+use crate::transactions::coordinator::{Cleanup, Committed, Finished, Transaction, session_key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,7 +181,8 @@ impl TxnActor {
                 service.coordinator.clean_up(cleanup);
                 return;
             }
-            let commit_ts = service.coordinator.settle_session(&id, cleanup).await;
+            let record = txn.primary.clone().unwrap_or_else(|| session_key(&id));
+            let commit_ts = service.coordinator.settle_session(&record, id.start_ts, cleanup).await;
             service.coordinator.clean_up(Cleanup::unused_locks(&txn));
             if let Some(commit_ts) = commit_ts {
                 let _ = last.send(commit_ts);

@@ -35,9 +35,29 @@ impl SharedDirectory {
         self.has_far_nodes().then(|| self.distance_to(self.node_at(address)?))?
     }
 
+    /// Returns the round trips on the direct links, or none if all nodes are near.
+    #[must_use]
+    pub fn direct_round_trips(&self) -> Vec<(NodeId, Duration)> {
+        let all = self.0.round_trips.lock().clone();
+        all.into_iter().filter(|(node, _)| self.relay_to(*node).is_none()).collect()
+    }
+
+    /// Makes connections for each advertised address in `detours` go to the address beside it. Only the
+    /// first call counts.
+    pub fn set_detours(&self, detours: BTreeMap<String, String>) {
+        self.0.detours.get_or_init(|| detours);
+    }
+
+    pub(crate) fn way_to<'a>(&'a self, address: &'a str) -> &'a str {
+        self.0.detours.get().and_then(|it| it.get(address)).map_or(address, String::as_str)
+    }
+
     /// Replaces the measurements.
     pub fn set_round_trips(&self, round_trips: impl IntoIterator<Item = (NodeId, Duration)>) {
-        let far: BTreeMap<_, _> = round_trips.into_iter().filter(|(_, it)| *it >= FAR).collect();
+        let all = BTreeMap::from_iter(round_trips);
+        let far: BTreeMap<_, _> =
+            all.iter().filter(|(_, it)| **it >= FAR).map(|(a, b)| (*a, *b)).collect();
+        *self.0.round_trips.lock() = if far.is_empty() { BTreeMap::new() } else { all };
         if **self.0.distances.load() != far {
             self.0.distances.store(Arc::new(far));
         }

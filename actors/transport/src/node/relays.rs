@@ -11,6 +11,7 @@ use troupe_types::NodeId;
 pub(super) struct Relays {
     chosen: ArcSwap<BTreeMap<NodeId, NodeId>>,
     doubted: Mutex<BTreeSet<NodeId>>,
+    borders: Mutex<BTreeSet<BTreeSet<NodeId>>>,
 }
 
 impl SharedDirectory {
@@ -48,6 +49,15 @@ impl SharedDirectory {
     /// Asks for a closer look at the link to `node`: it is new, has broken, or may be losing packets.
     pub fn doubt_link(&self, node: NodeId) {
         self.0.relays.doubted.lock().insert(node);
+    }
+
+    /// Sets the groups of nodes whose traffic among each other must not be relayed by an outsider.
+    pub fn set_borders(&self, borders: BTreeSet<BTreeSet<NodeId>>) {
+        *self.0.relays.borders.lock() = borders;
+    }
+
+    pub(crate) fn borders_around(&self, node: NodeId) -> Vec<BTreeSet<NodeId>> {
+        self.0.relays.borders.lock().iter().filter(|it| it.contains(&node)).cloned().collect()
     }
 
     pub(crate) fn take_doubted(&self) -> BTreeSet<NodeId> {

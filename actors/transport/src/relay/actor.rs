@@ -92,6 +92,7 @@ impl ActorBehavior for Pathfinder {
             return;
         }
         let others = directory.load().nodes.keys().copied().filter(|id| id != node).collect();
+        self.core.set_borders(directory.borders_around(*node));
         for output in self.core.tick(cx.now(), &others, &directory.take_doubted()) {
             match output {
                 Output::Probe(probe) => self.send_trip(probe, probe.trips, Duration::ZERO, cx),

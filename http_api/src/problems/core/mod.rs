@@ -7,9 +7,11 @@
 //! | `sickness` | Stores that are much slower than their peers |
 //! | `nodes` | silent nodes, clocks, certificates, versions, crashes and failing requests |
 //! | `links` | links that nodes route around |
+//! | `geo` | breaches of strict homes, and two regions that need each other |
 //! | `work` | failing jobs, stalled garbage collection and old locks |
 //!
 //! Monitors see the findings, so only [`Finding::error`] may contain keys or values.
+mod geo;
 mod links;
 mod majorities;
 mod nodes;
@@ -26,6 +28,7 @@ use troupe_actors::runtime::observe::health::Sickness;
 use troupe_actors::runtime::observe::pulse::Pulse;
 use troupe_actors::runtime::observe::vitals::Vitals;
 use troupe_types::census::Lag;
+use troupe_types::pd::homes::GeoView;
 use troupe_types::pd::schedule::StoreScore;
 use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::{ClusterView, NodeInfo};
@@ -46,6 +49,7 @@ pub struct Facts {
     pub scores: Answer<Vec<StoreScore>>,
     pub majority: Answer<WithoutMajority>,
     pub lags: Answer<Vec<Lag>>,
+    pub geo: Answer<GeoView>,
     pub gc: Answer<GcFacts>,
     pub jobs: Answer<Vec<JobFacts>>,
     pub locks: Answer<OldLocks>,
@@ -103,11 +107,13 @@ pub enum Kind {
     GcStalled,
     MixedVersions,
     RequestsFailing,
+    HomeBreached,
+    TwoRegions,
 }
 
 impl Kind {
     /// All kinds, in order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::PdDown,
         Self::NoMajority,
         Self::StoreDown,
@@ -128,6 +134,8 @@ impl Kind {
         Self::GcStalled,
         Self::MixedVersions,
         Self::RequestsFailing,
+        Self::HomeBreached,
+        Self::TwoRegions,
     ];
 
     /// Returns the name in the API and in metrics.
@@ -154,6 +162,8 @@ impl Kind {
             Self::GcStalled => "gc_stalled",
             Self::MixedVersions => "mixed_versions",
             Self::RequestsFailing => "requests_failing",
+            Self::HomeBreached => "home_breached",
+            Self::TwoRegions => "two_regions",
         }
     }
 }
@@ -231,6 +241,7 @@ impl Survey {
         majorities::check_lags(facts, &mut survey);
         nodes::check(facts, &mut survey);
         links::check(facts, &mut survey);
+        geo::check(facts, &mut survey);
         work::check(facts, &mut survey);
         survey.findings.sort_by_key(|it| (it.severity, it.kind));
         survey

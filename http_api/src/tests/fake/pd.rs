@@ -2,6 +2,9 @@
 use super::*;
 use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::pd::drops::DropReply;
+use troupe_types::pd::homes::{
+    Area, GeoReply, GeoRequest, GeoView, Home, HomeState, HomeStatus, Loss,
+};
 use troupe_types::pd::indexes::{CatalogChange, Index, IndexState};
 use troupe_types::pd::schedule::{
     OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
@@ -71,6 +74,7 @@ impl Fake {
                 store_is_known(store)?;
                 Err(refused(Code::StoreNotEmpty))
             }
+            PdRequest::Geo(request) => Ok(PdReply::Geo(self.geo(*request).into())),
             PdRequest::Drops(_) => Ok(PdReply::Drops(DropReply::Ranges(Vec::new()))),
             PdRequest::Join { .. }
             | PdRequest::Operators
@@ -149,6 +153,30 @@ impl Fake {
             CatalogChange::Advance { .. } => panic!("a gateway never builds an index"),
         }
         Ok(PdReply::Catalog(catalog.clone()))
+    }
+
+    /// Only keeps the list of homes. The scenario `homes` asks a real PD.
+    fn geo(&self, request: GeoRequest) -> GeoReply {
+        let mut homes = self.homes.lock().unwrap();
+        match request {
+            GeoRequest::SetHome { prefix, goal } => {
+                *homes = vec![Home {
+                    area: Area(1),
+                    prefix,
+                    goal,
+                    state: HomeState::Announced,
+                    dropped_indexes: vec![],
+                }];
+            }
+            GeoRequest::RemoveHome { prefix } => homes.retain(|it| it.prefix != prefix),
+            GeoRequest::WhatIf { .. } => return GeoReply::Loss(Loss::default()),
+            _ => {}
+        }
+        let status = |home| HomeStatus { home, misplaced: 0, outside: 0, is_checked: true };
+        GeoReply::View(GeoView {
+            homes: homes.iter().cloned().map(status).collect(),
+            ..GeoView::default()
+        })
     }
 
     /// Only records most changes. The scenario `placement` sends them to a real PD.

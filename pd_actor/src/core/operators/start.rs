@@ -5,6 +5,7 @@ use crate::core::serving::{Serving, refuse};
 use crate::core::view::View;
 use crate::core::{Output, Turn};
 use std::time::Duration;
+use troupe_types::pd::rules::Constraint;
 use troupe_types::pd::schedule::{OperatorRecord, Origin};
 use troupe_types::pd::{
     OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult, RegionReport,
@@ -256,6 +257,11 @@ impl View<'_> {
         }
         if target.state != StoreState::Up {
             let detail = format!("Store {to} is being drained");
+            return refuse(Code::OperatorConflict, detail);
+        }
+        if !Constraint::all_hold(&self.border(&region.range), &target.labels) {
+            let detail =
+                format!("Store {to} is outside of the strict home of Region {}", region.id);
             return refuse(Code::OperatorConflict, detail);
         }
         if let Some(other) = self.other_on_node(region, target, from) {

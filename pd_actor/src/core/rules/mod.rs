@@ -12,6 +12,7 @@ pub mod restrictions;
 mod what_if;
 
 use super::boundaries::is_data_key;
+use super::geo::{HomeRanges, home_rules};
 use super::rows::{ClusterRow, placement_key, put};
 use super::serving::{Serving, refuse};
 use layout::SharedPairs;
@@ -26,8 +27,8 @@ use troupe_types::pd::rules::{
 use troupe_types::pd::{PdError, StoreInfo, StoreState};
 use troupe_types::{Code, Key, KeyRange, PeerRole, StoreId, codec};
 
-/// The group of the rules that `cluster.replicas` and `cluster.pd-replicas` stand for.
-const DEFAULT_GROUP: &str = "default";
+/// The group of the rules that `cluster.replicas`, `cluster.pd-replicas` and homes stand for.
+pub(super) const DEFAULT_GROUP: &str = "default";
 /// The number of voters that survives a failure. A rule that cannot be met does not take them away.
 pub(super) const SAFE_VOTERS: usize = 3;
 
@@ -115,6 +116,16 @@ impl Rules {
             _ if self.system.range.contains(key) => &self.system,
             _ => &self.data,
         }
+    }
+
+    /// Returns whether no rule but the default one covers `key`.
+    pub(super) fn is_default_at(&self, key: &Key) -> bool {
+        self.at(key).name == self.data.name
+    }
+
+    /// Returns whether another rule takes over inside `range`.
+    pub(super) fn has_boundary_in(&self, range: &KeyRange) -> bool {
+        self.boundaries_in(range).next().is_some()
     }
 
     /// Returns whether another rule takes over at `key`.
@@ -245,9 +256,11 @@ impl Serving {
         Ok(())
     }
 
-    /// Applies a change to the rules or to the default numbers of replicas.
+    /// Applies a change to the rules, the homes or the default numbers of replicas.
     pub(super) fn resolve_rules(&mut self) {
-        self.rules = Rules::new(self.state.cluster.as_ref(), self.state.placement.values());
+        let (state, for_homes) = (&self.state, home_rules(&self.state));
+        self.rules = Rules::new(state.cluster.as_ref(), state.placement.values().chain(&for_homes));
+        self.home_ranges = HomeRanges::new(state);
         self.hurry_patrol();
     }
 }

@@ -1,5 +1,6 @@
 //! Shows which Regions break a set of rules, by running the checkers on copies of their routes.
 use super::Rules;
+use crate::core::geo::home_rules;
 use crate::core::operators::as_report;
 use crate::core::schedule::{Draft, Finding, first_finding};
 use crate::core::serving::{Serving, refuse};
@@ -40,7 +41,7 @@ impl Serving {
         };
         let proposed = (set.is_some() || remove.is_some()).then(|| {
             let kept = self.state.placement.values().filter(is_kept);
-            Rules::new(self.state.cluster.as_ref(), kept.chain(set))
+            Rules::new(self.state.cluster.as_ref(), kept.chain(set).chain(&home_rules(&self.state)))
         });
         let view = View { rules: proposed.as_ref().unwrap_or(&self.rules), ..self.view(now) };
         let (mut draft, mut check) = (Draft::hypothetical(view), RuleCheck::default());

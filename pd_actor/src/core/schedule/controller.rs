@@ -207,6 +207,9 @@ impl Controller {
 impl Serving {
     /// Queues `region` for the checkers that may have something to say about it.
     pub(in crate::core) fn examine(&mut self, region: RegionId, now: Moment) {
+        if !self.state.homes.is_empty() {
+            self.note_stray(region, now);
+        }
         let (view, Some(route)) = (self.view(now), self.routes.get(region)) else { return };
         let (is_suspect, may_merge) = (view.is_suspect(route), view.may_merge(route));
         if is_suspect {

@@ -13,6 +13,8 @@ pub(super) struct Vacancy<'a> {
     others: Members<'a>,
     /// The new replica must count towards one of these, unless there are none.
     sets: Vec<&'a ReplicaSet>,
+    /// The border of a strict home. A repair waits rather than cross it.
+    border: Vec<Constraint>,
     /// The Stores and nodes of all other replicas.
     occupied: Vec<(StoreId, NodeId)>,
     from: Option<StoreId>,
@@ -29,6 +31,7 @@ impl Vacancy<'_> {
             |(other, node): &(StoreId, NodeId)| *node == place.node && *other != store.id;
         let is_allowed = Some(store.id) != self.from
             && !self.occupied.iter().any(is_beside)
+            && Constraint::all_hold(&self.border, place.labels)
             && (self.sets.is_empty()
                 || self
                     .sets
@@ -60,7 +63,8 @@ impl<'a> Draft<'a> {
         let stores = report.region.peers.iter().filter(|peer| Some(peer.store) != from);
         let stores = stores.filter_map(|peer| self.view.state.stores.get(&peer.store));
         let occupied = stores.map(|it| (it.id, it.node)).collect();
-        Vacancy { others, sets, occupied, from, limit: BREACH }
+        let border = self.view.border(&report.region.range);
+        Vacancy { others, sets, border, occupied, from, limit: BREACH }
     }
 
     /// Returns the best Store for a replica with `role`, assuming that the one on `from` is removed.

@@ -24,7 +24,7 @@ pub(in crate::recover) fn pd_rows(plan: &Plan, mut state: State) -> Vec<RowChang
     }
     let mut next_id = plan.next_id;
     if plan.may_lose(&KeyRange::system()) || plan.may_lose(&KeyRange::txn_space()) {
-        next_id += rebuild_indexes(&mut state.catalog.indexes, next_id);
+        next_id += rebuild_indexes(&mut state.catalog.indexes, next_id, !state.homes.is_empty());
         changes.push(put(rows::CATALOG, &state.catalog));
     }
     changes.extend([put(rows::IDS, &next_id), put(rows::TSO, &plan.tso_ms)]);
@@ -110,11 +110,12 @@ fn access(plan: &Plan, state: &State) -> Vec<RowChange> {
 
 /// Entries may no longer match their documents, so this drops each index and creates it again.
 /// Returns the number of ids used.
-fn rebuild_indexes(indexes: &mut Vec<Index>, first_id: u64) -> u64 {
+fn rebuild_indexes(indexes: &mut Vec<Index>, first_id: u64, has_homes: bool) -> u64 {
+    let state = if has_homes { IndexState::Placing } else { IndexState::DeleteOnly };
     let mut new = Vec::new();
     for (old, id) in indexes.iter_mut().filter(|it| !it.state.is_dropped()).zip(first_id..) {
-        old.state = IndexState::Retiring;
-        new.push(Index { id, definition: old.definition.clone(), state: IndexState::DeleteOnly });
+        old.state = old.state.when_dropped();
+        new.push(Index { id, definition: old.definition.clone(), state: state.clone() });
     }
     indexes.extend_from_slice(&new);
     new.len() as u64

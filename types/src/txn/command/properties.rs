@@ -1,9 +1,8 @@
 //! The keys, timestamps and sizes of transaction commands.
 use super::{CheckTxnStatus, HeartBeat, PessimisticLock, Prewrite, TxnCommand};
 use crate::ids::Timestamp;
-use crate::key::{
-    COORDINATOR_KEYSPACE, ETCD_ROWS, JOB_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding, txn_key,
-};
+use crate::key::{ETCD_ROWS, JOB_ROWS, Key, KeyRange, LEASE_ROWS, is_lease_binding};
+use crate::pd::homes::Area;
 use crate::txn::formula::Effect;
 use crate::txn::{Mutation, MutationOp};
 use std::time::Duration;
@@ -251,9 +250,11 @@ impl TxnCommand {
             {
                 false
             }
-            MutationOp::Put { .. } | MutationOp::Formula(_) => ![LEASE_ROWS, ETCD_ROWS, JOB_ROWS]
-                .iter()
-                .any(|rows| key.starts_with(&txn_key(COORDINATOR_KEYSPACE, rows))),
+            MutationOp::Put { .. } | MutationOp::Formula(_) => {
+                Area::split(key).is_none_or(|(_, name)| {
+                    ![LEASE_ROWS, ETCD_ROWS, JOB_ROWS].iter().any(|rows| name.starts_with(rows))
+                })
+            }
             MutationOp::Delete
             | MutationOp::Lock
             | MutationOp::SharedLock

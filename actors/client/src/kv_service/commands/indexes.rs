@@ -1,10 +1,13 @@
 //! Commands for secondary indexes. They change only the catalog; the index builder does the rest.
 use super::KvService;
+use crate::homes::HomeKeeper;
 use crate::kv_service::{CallOptions, IndexBuilder, ServiceError};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use troupe_coprocessor::index::parse_field;
 use troupe_types::access::{ClusterLevel, Level, Need};
 use troupe_types::key::txn_key;
+use troupe_types::pd::homes::Homes;
 use troupe_types::pd::indexes::{
     Catalog, CatalogChange, Index, IndexDefinition, IndexState, MAX_DEFINITION_BYTES,
 };
@@ -112,7 +115,28 @@ impl KvService {
             seen: BTreeMap::new(),
             retry_at: BTreeMap::new(),
             ingest_at: BTreeMap::new(),
+            private: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn home_keeper(&self) -> HomeKeeper {
+        let Self { client, oracle, reader, catalog, coordinator, .. } = self.clone();
+        let (seen, retry_at) = Default::default();
+        HomeKeeper { client, oracle, reader, catalog, coordinator, seen, retry_at }
+    }
+
+    /// Returns the cluster's homes as of at most two seconds ago, or `None` if there are none.
+    ///
+    /// # Errors
+    /// `PD_UNAVAILABLE`.
+    pub async fn homes(&self, options: &CallOptions) -> Result<Option<Arc<Homes>>, ServiceError> {
+        self.coordinator.homes_at(self.oracle.timestamp(options).await?, options).await
+    }
+
+    /// Like [`Self::homes`], but returns what this node has last heard, however long ago.
+    #[must_use]
+    pub fn known_homes(&self) -> Option<Arc<Homes>> {
+        self.catalog.latest().homes.clone()
     }
 
     /// Renews this node's copy of the catalog, so that commits need not.

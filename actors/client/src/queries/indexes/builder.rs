@@ -14,6 +14,7 @@ use std::time::Duration;
 use troupe_coprocessor::index::{claim_key, claimed_value, entry_key};
 use troupe_types::ingest::IngestRow;
 use troupe_types::pd::PdRequest;
+use troupe_types::pd::homes::Home;
 use troupe_types::pd::indexes::{CatalogChange, Duplicate, Index, IndexState};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::txn::{LockKind, ReadView, TxnError, TxnRow};
@@ -57,21 +58,42 @@ pub(crate) struct IndexBuilder {
     pub(crate) retry_at: BTreeMap<u64, Moment>,
     /// When each index whose step has failed may be ingested again.
     pub(crate) ingest_at: BTreeMap<u64, Moment>,
+    /// For each index in a strict home, the state that PD has and the exact one, which names a key.
+    pub(crate) private: BTreeMap<u64, (IndexState, IndexState)>,
 }
 
 impl IndexBuilder {
-    pub(crate) fn has_work(&self) -> bool {
-        self.catalog.latest().catalog.indexes.iter().any(needs_work)
+    pub(crate) fn has_work(&self, leads_pd: impl Fn() -> bool) -> bool {
+        !self.due(leads_pd).is_empty()
     }
 
-    /// Takes one step for each index that is being built or dropped.
-    pub(crate) async fn run_round(&mut self) {
-        let indexes = &self.catalog.latest().catalog.indexes;
+    /// Returns the indexes that this node should work on. Those of a strict home are left to the node that
+    /// leads their first documents, so that these stay in the home.
+    fn due(&self, leads_pd: impl Fn() -> bool) -> Vec<Index> {
+        let (copy, local) = (self.catalog.latest(), &self.client.local);
+        let is_mine = |index: &&Index| match self.is_confined(index) {
+            true => local.region_of(&index.definition.prefix).is_some_and(|(_, region)| {
+                local.leaseholder(region.id, self.client.now()).is_some()
+            }),
+            false => leads_pd(),
+        };
+        copy.catalog.indexes.iter().filter(|it| needs_work(it)).filter(is_mine).cloned().collect()
+    }
+
+    fn is_confined(&self, index: &Index) -> bool {
+        self.catalog.latest().home_of(&index.definition.prefix).is_some_and(Home::is_strict)
+    }
+
+    /// Takes one step for each index that this node is building or dropping.
+    pub(crate) async fn run_round(&mut self, leads_pd: bool) {
+        let indexes = &self.due(|| leads_pd);
+        self.private
+            .retain(|id, (state, _)| indexes.iter().any(|it| it.id == *id && it.state == *state));
         self.seen
             .retain(|id, (state, _)| indexes.iter().any(|it| it.id == *id && it.state == *state));
         self.retry_at.retain(|_, until| self.client.now() < *until);
         self.ingest_at.retain(|_, until| self.client.now() < *until);
-        for index in indexes.iter().filter(|index| needs_work(index)) {
+        for index in indexes {
             if self.retry_at.contains_key(&index.id) && !matches!(index.state, IndexState::Retiring)
             {
                 continue;
@@ -90,16 +112,57 @@ impl IndexBuilder {
     }
 
     async fn step(&mut self, index: &Index) -> Result<(), ServiceError> {
-        let to = match self.next_state(index).await {
-            Ok(to) if to.as_ref() == Some(&index.state) => return Ok(()),
+        let state = self.private.get(&index.id).map_or(&index.state, |(_, exact)| exact).clone();
+        let mut to = match self.next_state(&Index { state, ..index.clone() }).await {
             Ok(to) => to,
             Err(Stop::Duplicate(duplicate)) => Some(IndexState::Failed(duplicate)),
             Err(Stop::Error(error)) => return Err(error),
         };
+        if let Some(exact) = to.take_if(|_| self.is_confined(index)) {
+            let public = self.without_keys(index, &exact).await?;
+            if matches!(exact, IndexState::Filling { .. } | IndexState::Clearing { .. }) {
+                self.private.insert(index.id, (public.clone(), exact));
+            }
+            to = Some(public);
+        }
+        if to.as_ref() == Some(&index.state) {
+            return Ok(());
+        }
         let at = self.timestamp().await?;
         let change = CatalogChange::Advance { id: index.id, from: index.state.clone(), to, at };
         let request = PdRequest::ChangeCatalog(Box::new(change));
         self.catalog.fetch(request, at, &self.client.background_options()).await.map(drop)
+    }
+
+    /// Returns a state that PD may store for an index in a strict home. Another builder resumes at the start
+    /// of the Region, so it may count some rows again.
+    async fn without_keys(
+        &self,
+        index: &Index,
+        state: &IndexState,
+    ) -> Result<IndexState, ServiceError> {
+        let boundary = async |next: &Key, least: Key| {
+            let options = &self.client.background_options();
+            let route = self.client.route_or_wait(next, options, &mut Default::default()).await?;
+            Ok::<_, ServiceError>(route.region.range.start.clone().max(least))
+        };
+        Ok(match state {
+            IndexState::Filling { next, rows } => IndexState::Filling {
+                next: boundary(next, index.documents().start).await?,
+                rows: *rows,
+            },
+            IndexState::Clearing { next } => {
+                IndexState::Clearing { next: boundary(next, index.claims().start).await? }
+            }
+            IndexState::Failed(_) => {
+                let (value, prefix) = ("(kept in its home)".to_owned(), &index.definition.prefix);
+                IndexState::Failed(Box::new(Duplicate {
+                    value,
+                    keys: [prefix.clone(), prefix.clone()],
+                }))
+            }
+            other => other.clone(),
+        })
     }
 
     /// Does a part of the work that the state of `index` calls for. Returns `None` if the index is gone.
@@ -117,6 +180,8 @@ impl IndexBuilder {
                     self.walk(index, KeyRange::new(next.clone(), index.entries().end)).await?;
                 next.map(|next| IndexState::Clearing { next })
             }
+            // PD refuses this step until the range is in its home.
+            IndexState::Placing => Some(IndexState::DeleteOnly),
             _ if !self.older_copies_have_expired(index).await? => Some(index.state.clone()),
             IndexState::DeleteOnly => Some(IndexState::WriteOnly),
             IndexState::WriteOnly => {

@@ -3,8 +3,10 @@ use super::Coordinator;
 use super::transaction::Transaction;
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use std::collections::BTreeSet;
 use troupe_types::key::{COORDINATOR_KEYSPACE, LEASE_BINDINGS, txn_key};
+use troupe_types::pd::homes::Area;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::TxnOp;
 use troupe_types::{Code, Key, KeyRange, Timestamp, codec};
@@ -26,10 +28,10 @@ pub(crate) fn binding(id: Timestamp, key: &Key) -> Key {
     [&bindings_of(id).start[..], &key[..]].concat().into()
 }
 
-/// Returns the key of the row that binds the key of `op` to its lease.
-pub(super) fn binding_of(op: &TxnOp) -> Option<Key> {
-    let TxnOp::Leased { lease, .. } = op else { return None };
-    Some(binding(*lease, op.written_key()?))
+/// Returns the row in a strict home's `area` that holds `key`. Lease `id` binds it in the key's place.
+pub(crate) fn stand_in(area: Area, id: Timestamp, key: &Key) -> Key {
+    let hash = digest(&SHA256, &[&id.get().to_be_bytes()[..], key].concat());
+    area.key(&[&b"bound/"[..], hash.as_ref()].concat())
 }
 
 /// Returns the id of the user who was granted the lease in `row`.
@@ -45,11 +47,30 @@ pub(crate) fn lease_not_found(id: Timestamp) -> ServiceError {
 }
 
 impl Transaction {
+    /// Returns the rows that bind `key` to `lease`, with their values.
+    fn binding_rows(&self, lease: Timestamp, key: &Key) -> Vec<(Key, Bytes)> {
+        match self.homes.as_deref().and_then(|it| it.of(key)).filter(|it| it.is_strict()) {
+            None => vec![(binding(lease, key), Bytes::new())],
+            Some(home) => {
+                let stand_in = stand_in(home.area, lease, key);
+                vec![(binding(lease, &stand_in), Bytes::new()), (stand_in, key.clone())]
+            }
+        }
+    }
+
+    /// Returns the keys of the rows that bind the key of `op` to its lease.
+    pub(super) fn bindings_of(&self, op: &TxnOp) -> Vec<Key> {
+        let (TxnOp::Leased { lease, .. }, Some(key)) = (op, op.written_key()) else {
+            return Vec::new();
+        };
+        self.binding_rows(*lease, key).into_iter().map(|(row, _)| row).collect()
+    }
+
     /// Binds the key written by `op` to its lease, or unbinds the key if `op` has no lease.
     pub(super) fn bind(&mut self, op: &TxnOp) {
         let Some(key) = op.written_key() else { return };
         // Guard the locked keys, so that the commit also releases locks that the step did not use.
-        let locked = [Some(key.clone()), binding_of(op)].into_iter().flatten();
+        let locked = [key.clone()].into_iter().chain(self.bindings_of(op));
         locked.filter(|row| self.locked.contains_key(row)).for_each(|row| self.buffer.guard(row));
         let has_value = self.buffer.has_value(key);
         let lease = match op {
@@ -60,11 +81,11 @@ impl Transaction {
         if before == lease {
             return;
         }
-        if let Some(before) = before {
-            self.buffer.delete(binding(before, key));
+        for (row, _) in before.map(|it| self.binding_rows(it, key)).unwrap_or_default() {
+            self.buffer.delete(row);
         }
-        if let Some(lease) = lease {
-            self.buffer.put(binding(lease, key), Bytes::new(), None);
+        for (row, value) in lease.map(|it| self.binding_rows(it, key)).unwrap_or_default() {
+            self.buffer.put(row, value, None);
         }
     }
 

@@ -37,6 +37,7 @@ use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::pd::homes::may_hold;
 use troupe_types::txn::session::CommittedBy;
 use troupe_types::txn::{Mutation, TxnCommand, TxnError};
 use troupe_types::{Code, Key, Timestamp, to_millis};
@@ -166,12 +167,12 @@ impl Coordinator {
         must_validate: bool,
         options: &CallOptions,
     ) -> Finished {
-        let CommitContext { txn, plan, .. } = context;
+        let CommitContext { txn, plan, indexes, .. } = context;
         // A value whose TTL is being updated must not have expired. Committing before its expiry
         // guarantees that without validation.
         let only_touches =
             !txn.is_serializable() && !txn.has_expiring_condition && !txn.binds_keys();
-        let protocol = if must_validate && !only_touches {
+        let protocol = if (must_validate && !only_touches) || !may_list_keys(plan, indexes) {
             Protocol::TWO_PHASE
         } else {
             // The real number of batches is not known until the prewrite splits the mutations.
@@ -308,6 +309,15 @@ impl Coordinator {
         let detail = "concurrent reads repeatedly delayed the commit; retry the request";
         failed(last.unwrap_or_else(|| ServiceError::new(Code::CommitTsExpired, detail)))
     }
+}
+
+/// Returns whether the primary's lock may name all other keys, as it does in an async commit.
+fn may_list_keys(plan: &Plan, copy: &CatalogCopy) -> bool {
+    if copy.homes.as_ref().is_none_or(|homes| homes.strict().next().is_none()) {
+        return true;
+    }
+    let holder = copy.home_of(&plan.primary);
+    plan.mutations.iter().all(|it| may_hold(holder, copy.home_of(&it.key)))
 }
 
 /// Converts `error` to `TXN_OUTCOME_UNKNOWN`, for a transaction that may have committed.

@@ -7,8 +7,8 @@
 //! transaction committed. A client that retries gets the stored response, even if the original
 //! response and the node that sent it were both lost.
 //!
-//! The record holds the entire response, because taken rows no longer exist anywhere else. A large
-//! response is split across additional rows in the same transaction.
+//! The record holds the entire response, because taken rows no longer exist anywhere else.
+//! `records` says in which rows.
 //!
 //! A permanent rejection ([`is_permanent`]) is recorded like any other outcome before it is returned. An
 //! earlier attempt may still be running, and stops when it finds the record. Otherwise it could
@@ -19,17 +19,13 @@ use crate::routing::{Causes, Read};
 use crate::transactions::resolver::{lock_backoff, resolve_command};
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
-use troupe_types::txn::session::{Idempotency, SessionError, TxnOp, TxnOpResult};
+use troupe_types::txn::session::{SessionError, TxnOp, TxnOpResult};
 use troupe_types::txn::{TxnError, TxnRow, TxnValue};
-use troupe_types::{Code, Key, ReadCommand, ReadReply, Timestamp, UnixMillis, codec};
+use troupe_types::{Code, Key, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 /// How long a record is kept.
-pub(super) const RECORD_MS: u64 = 24 * 60 * 60 * 1000;
-/// Maximum size of each part of a stored response.
-const PART_BYTES: usize = 1 << 20;
+pub(crate) const RECORD_MS: u64 = 24 * 60 * 60 * 1000;
 /// A recorded request stops taking rows once they reach this size.
 pub(super) const RECORD_TAKE_BYTES: u64 = 3 << 20;
 /// Maximum size of a recorded request's plain reads, which are stored for as long as the record.
@@ -38,16 +34,6 @@ const RECORD_READ_BYTES: u64 = 256 << 10;
 /// A request's outcome: whether its conditions held and what its steps returned, or why it was
 /// permanently rejected.
 pub(super) type StoredOutcome = Result<(bool, Vec<TxnOpResult>), SessionError>;
-
-/// The stored outcome of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
-    fingerprint: u64,
-    /// Number of additional rows that hold the rest of `stored`.
-    more: u32,
-    /// The first part of an encoded [`StoredOutcome`].
-    stored: Bytes,
-}
 
 /// Returns whether `code` is a permanent rejection caused by the stored data. Other errors may be
 /// transient, and the client retries them with the same key.
@@ -64,54 +50,10 @@ pub(super) fn is_permanent(code: Code) -> bool {
     )
 }
 
-/// Returns the key of the record for an idempotency key.
-pub(super) fn record_key(idempotency: &Idempotency) -> Key {
-    txn_key(COORDINATOR_KEYSPACE, format!("idempotency/{}", idempotency.key).as_bytes())
-}
-
-/// Returns the key of an additional part of the record. Parts are numbered from 0.
-fn part_key(idempotency: &Idempotency, number: u32) -> Key {
-    txn_key(
-        COORDINATOR_KEYSPACE,
-        format!("idempotency_part/{}/{number}", idempotency.key).as_bytes(),
-    )
-}
-
 impl Coordinator {
-    /// Returns the outcome and commit timestamp of an earlier request with the same key, if any.
-    ///
-    /// # Errors
-    /// `IDEMPOTENCY_MISMATCH`, `IDEMPOTENT_IN_PROGRESS`.
-    pub(super) async fn stored_outcome(
-        &self,
-        idempotency: &Idempotency,
-        start_ts: Timestamp,
-        options: &CallOptions,
-    ) -> Result<Option<(StoredOutcome, Timestamp)>, ServiceError> {
-        let Some(row) = self.record_row(&record_key(idempotency), start_ts, options).await? else {
-            return Ok(None);
-        };
-        let damaged = |why: String| ServiceError::new(Code::Corruption, why);
-        let record: Record =
-            codec::decode(&row.value).map_err(|error| damaged(error.to_string()))?;
-        if record.fingerprint != idempotency.fingerprint {
-            let detail = "this Idempotency-Key was used before; if this is a retry, the first request may have \
-                          taken effect: send exactly the same bytes, or read before you repeat it";
-            return Err(ServiceError::new(Code::IdempotencyMismatch, detail));
-        }
-        let mut stored = Vec::from(record.stored);
-        let parts: Vec<Key> = (0..record.more).map(|i| part_key(idempotency, i)).collect();
-        for part in self.reader.read_rows(&parts, &self.reader.context(start_ts), options).await? {
-            let missing = || damaged("a part of an idempotency record is missing".to_owned());
-            stored.extend_from_slice(&part.ok_or_else(missing)?.value);
-        }
-        let stored = codec::decode(&stored).map_err(|error| damaged(error.to_string()))?;
-        Ok(Some((stored, row.commit_ts)))
-    }
-
     /// Reads the record, or fails if a live transaction is about to write it. Never pushes that
     /// transaction: bypassing its lock would make the record appear absent.
-    async fn record_row(
+    pub(super) async fn record_row(
         &self,
         key: &Key,
         at: Timestamp,
@@ -184,27 +126,7 @@ pub(super) fn check_reads(ops: &[TxnOp], results: &[TxnOpResult]) -> Result<(), 
     Err(ServiceError::new(Code::TooLarge, detail))
 }
 
-/// Adds the record of the request's outcome to the writes of `txn`.
-pub(super) fn store_record(
-    txn: &mut Transaction,
-    idempotency: &Idempotency,
-    stored: &StoredOutcome,
-) {
-    let stored = Bytes::from(codec::encode(stored));
-    let (first, rest) = stored.split_at(stored.len().min(PART_BYTES));
-    let mut more = 0;
-    for part in rest.chunks(PART_BYTES) {
-        let value = stored.slice_ref(part);
-        let expires_at = Some(record_expiry(txn));
-        txn.buffer.put(part_key(idempotency, more), value, expires_at);
-        more += 1;
-    }
-    let (fingerprint, stored) = (idempotency.fingerprint, stored.slice_ref(first));
-    let record = Record { fingerprint, more, stored };
-    put_record(txn, record_key(idempotency), codec::encode(&record).into());
-}
-
-fn record_expiry(txn: &Transaction) -> UnixMillis {
+pub(super) fn record_expiry(txn: &Transaction) -> UnixMillis {
     UnixMillis(txn.start_ts.physical_ms() + RECORD_MS)
 }
 

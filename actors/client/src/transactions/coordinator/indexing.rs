@@ -10,6 +10,7 @@ use crate::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use troupe_types::pd::PdRequest;
+use troupe_types::pd::homes::Homes;
 use troupe_types::pd::indexes::{Index, Upkeep};
 use troupe_types::txn::session::{CommitProtocol, TxnSettings};
 use troupe_types::txn::{Mutation, TxnError};
@@ -53,6 +54,18 @@ impl Coordinator {
         })
     }
 
+    /// Returns the homes that a transaction at `ts` follows, or `None` if there are none.
+    pub(crate) async fn homes_at(
+        &self,
+        ts: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Option<Arc<Homes>>, ServiceError> {
+        match self.catalog.cached(ts) {
+            Some(copy) => Ok(copy.homes.clone()),
+            None => Ok(Box::pin(self.catalog.valid_at(ts, options)).await?.homes.clone()),
+        }
+    }
+
     /// Adds the changes to index entries to `mutations`, and returns the catalog that they follow.
     /// `now` is the transaction's latest timestamp.
     pub(super) async fn add_entries(
@@ -63,6 +76,7 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Result<Arc<CatalogCopy>, ServiceError> {
         let copy = self.catalog.valid_at(now, options).await?;
+        txn.record_place.as_ref().map(|place| place.check(&copy)).transpose()?;
         let indexes: Vec<Index> = txn.indexes(&copy).cloned().collect();
         if !indexes.is_empty() {
             // Boxed, so that the futures of all other commits stay small.
@@ -218,6 +232,7 @@ impl Coordinator {
                 return Ok(ts);
             }
             let newer = self.catalog.valid_at(ts, options).await?;
+            txn.record_place.as_ref().map(|place| place.check(&newer)).transpose()?;
             if upkeep(&newer) != upkeep(copy) {
                 return Err(indexes_changed());
             } else if ts > newer.catalog.floor {

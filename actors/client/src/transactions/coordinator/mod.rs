@@ -20,7 +20,7 @@
 //! | `cleanup` | commits or rolls back the remaining locks after the response |
 //! | `one_shot`, `turns` | one-shot transactions, and their turns on busy keys |
 //! | `formulas` | commits sums and conditions without reading first |
-//! | `idempotency` | transactions that commit at most once |
+//! | `idempotency`, `records` | transactions that commit at most once, and where their outcomes are kept |
 //! | `session`, `session_record` | interactive transactions, driven by `crate::txn_session` |
 mod bindings;
 mod cleanup;
@@ -35,6 +35,7 @@ mod patch;
 mod pessimistic;
 mod prewrite;
 mod reclaim;
+mod records;
 mod serializable;
 mod session;
 mod session_record;
@@ -44,12 +45,14 @@ mod transaction;
 mod turns;
 
 pub(crate) use bindings::{
-    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner,
+    DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found, lease_owner, stand_in,
 };
 pub(crate) use cleanup::Cleanup;
 pub(crate) use commit::{Committed, Finished, outcome_unknown};
 pub(crate) use heartbeat::HEARTBEAT_INTERVAL;
+pub(crate) use idempotency::RECORD_MS;
 pub(crate) use indexing::settings_for_entries;
+pub(crate) use records::shared_records;
 pub(crate) use session_record::{already_committed, session_key};
 pub(crate) use transaction::Transaction;
 

@@ -3,12 +3,13 @@ use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::commit::{Committed, Finished, outcome_unknown};
 use super::core::place::{self, Place};
+use super::core::places::{Places, anchor};
 use super::formulas::Tried;
 use super::idempotency::{
-    RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, record_key, still_running,
-    store_record,
+    RECORD_TAKE_BYTES, StoredOutcome, check_reads, is_permanent, still_running,
 };
 use super::patch::ParseBudget;
+use super::records::{RecordPlace, is_record_of, store_record};
 use super::steps::{check_keys, not_an_integer};
 use super::transaction::Transaction;
 use super::turns::{leave, lost_on};
@@ -27,7 +28,7 @@ use troupe_types::txn::session::{
 };
 use troupe_types::txn::{LockInfo, TxnError, eval};
 use troupe_types::version::Feature;
-use troupe_types::{Code, Moment, Timestamp};
+use troupe_types::{Code, Key, Moment, Timestamp};
 
 /// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
@@ -251,6 +252,15 @@ impl Coordinator {
         txn.caller = Some(attempt.caller.clone());
         (txn.ticket, txn.poll_time) = (attempt.ticket, attempt.poll_time);
         txn.request_bytes = attempt.request.approximate_bytes();
+        if !attempt.request.is_read_only() {
+            txn.homes = self.homes_at(start_ts, options).await?;
+        }
+        if let Some(homes) = &txn.homes
+            && attempt.request.idempotency.is_none()
+            && let Some(area) = Places::of(attempt.request, homes).neutral_area()
+        {
+            txn.primary = Some(area.key(format!("primary/{start_ts}").as_bytes()));
+        }
         Ok(txn)
     }
 
@@ -275,7 +285,7 @@ impl Coordinator {
                 Ok(txn) => txn,
                 Err(error) => return Finished { outcome: Err(error), cleanup: Cleanup::Nothing },
             };
-            if !uses_formulas {
+            if !uses_formulas || txn.primary.is_some() {
                 break txn;
             }
             match Box::pin(self.try_formulas(&txn, request, options)).await {
@@ -323,9 +333,11 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Result<Execution, ServiceError> {
         txn.reserve_memory(options)?;
-        let request = attempt.request;
-        if let Some(idempotency) = &request.idempotency {
-            let key = record_key(idempotency);
+        let (request, neutral, homes) = (attempt.request, txn.primary.clone(), txn.homes.clone());
+        let place = || RecordPlace::new(anchor(request), homes.as_deref());
+        let record = request.idempotency.as_ref().map(|idempotency| (idempotency, place()));
+        if let Some((idempotency, place)) = &record {
+            let key = place.key(idempotency);
             txn.primary = Some(key.clone());
             txn.take_bytes = RECORD_TAKE_BYTES;
             // A take locks the primary, so the record must be locked before it is read.
@@ -337,7 +349,8 @@ impl Coordinator {
                 })?;
             }
             if let Some((stored, commit_ts)) =
-                self.stored_outcome(idempotency, txn.for_update_ts, options).await?
+                Box::pin(self.stored_outcome(idempotency, place, txn.for_update_ts, options))
+                    .await?
             {
                 return Ok(Execution::Replayed(stored, commit_ts));
             }
@@ -346,11 +359,15 @@ impl Coordinator {
             Some(rejection) => Err(rejection.clone()),
             None => Ok(self.run_branches(txn, request, options).await?),
         };
-        if let Some(idempotency) = &request.idempotency {
+        if let Some(record) = record {
             if let Ok((succeeded, results)) = &stored {
                 check_reads(if *succeeded { &request.then } else { &request.otherwise }, results)?;
             }
-            store_record(txn, idempotency, &stored);
+            let places = homes.as_deref().map(|it| Places::of(request, it)).unwrap_or_default();
+            store_record(txn, record, &places, &stored)?;
+        } else if let Some(primary) = neutral.filter(|_| txn.buffer.has_writes()) {
+            // A deletion decides as well as a value does, and needs no free space.
+            txn.buffer.delete(primary);
         }
         Ok(Execution::Fresh(stored))
     }
@@ -400,13 +417,14 @@ fn reclassify_record_conflict(
     outcome: Result<Outcome, ServiceError>,
     request: &OneShot,
 ) -> Result<Outcome, ServiceError> {
-    let Some(record) = request.idempotency.as_ref().map(record_key) else { return outcome };
+    let Some(idempotency) = &request.idempotency else { return outcome };
+    let is_record = |key: &Key| is_record_of(key, idempotency);
     outcome.map_err(|error| match error.txn.as_deref() {
-        Some(TxnError::Locked(lock)) if lock.key == record || lock.primary == record => {
+        Some(TxnError::Locked(lock)) if is_record(&lock.key) || is_record(&lock.primary) => {
             still_running(error)
         }
         // Written between our read and our prewrite. The next attempt will find it.
-        Some(TxnError::AlreadyExists { key, .. }) if *key == record => {
+        Some(TxnError::AlreadyExists { key, .. }) if is_record(key) => {
             ServiceError { code: Code::WriteConflict, ..error }
         }
         _ => error,

@@ -2,9 +2,11 @@
 use super::Coordinator;
 use super::cleanup::Cleanup;
 use super::commit::Finished;
+use super::core::places::Places;
 use super::heartbeat::{HeartbeatTarget, LOCK_TTL_MS};
-use super::idempotency::{put_record, record_key, store_record};
-use super::session_record::{RecordState, session_key};
+use super::idempotency::put_record;
+use super::records::{RecordPlace, is_record_of, store_record};
+use super::session_record::{RecordState, place_session_record, session_key};
 use super::steps::check_keys;
 use super::transaction::Transaction;
 use crate::{CallOptions, ServiceError};
@@ -13,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::{Idempotency, TxnId, TxnOp, TxnOpResult, TxnSettings};
-use troupe_types::{Code, Moment, Timestamp};
+use troupe_types::{Code, Key, KeyRange, Moment, Timestamp};
 
 impl Coordinator {
     /// Begins a transaction at a fresh timestamp.
@@ -27,7 +29,8 @@ impl Coordinator {
     ) -> Result<Transaction, ServiceError> {
         let began = self.client.now();
         let start_ts = self.oracle.timestamp(options).await?;
-        Ok(Transaction::new(settings, start_ts, began))
+        let homes = self.homes_at(start_ts, options).await?;
+        Ok(Transaction { homes, ..Transaction::new(settings, start_ts, began) })
     }
 
     /// Runs `ops`. If any of them fails, all of their writes are undone.
@@ -38,6 +41,7 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Result<Vec<TxnOpResult>, ServiceError> {
         check_keys(&[], ops.iter())?;
+        place_session_record(txn, ops);
         txn.buffer.set_savepoint();
         txn.reads.set_savepoint();
         let snapshot_reads = txn.snapshot_reads.clone();
@@ -114,11 +118,11 @@ impl Coordinator {
             }
         };
         let finished = self.commit(txn, min_commit_ts, options).await;
-        let taken = idempotency.map(record_key);
         let outcome = finished.outcome.map_err(|error| match error.txn.as_deref() {
             // The idempotency key is used up, so retrying in a new transaction would not help.
             Some(TxnError::AlreadyExists { key, .. } | TxnError::WriteConflict { key, .. })
-                if Some(key) == taken.as_ref() && error.code != Code::TxnRolledBack =>
+                if idempotency.is_some_and(|it| is_record_of(key, it))
+                    && error.code != Code::TxnRolledBack =>
             {
                 key_is_taken()
             }
@@ -140,28 +144,36 @@ impl Coordinator {
         }
         self.keep_alive(txn, options).await?;
         let now = self.oracle.timestamp(options).await?;
-        put_record(txn, session_key(id), Bytes::new());
+        put_record(txn, txn.primary.clone().unwrap_or_else(|| session_key(id)), Bytes::new());
         if let Some(idempotency) = idempotency {
-            match self.stored_outcome(idempotency, now, options).await {
+            let homes = self.homes_at(now, options).await?;
+            let first = txn.buffer.written_in(KeyRange::txn_space()).next();
+            let place = RecordPlace::new(first, homes.as_deref());
+            match self.stored_outcome(idempotency, &place, now, options).await {
                 Ok(None) => {}
                 Ok(Some(_)) => return Err(key_is_taken()),
                 Err(error) if error.code == Code::IdempotencyMismatch => return Err(key_is_taken()),
                 Err(error) => return Err(error),
             }
-            store_record(txn, idempotency, &Ok((true, Vec::new())));
+            store_record(txn, (idempotency, place), &Places::default(), &Ok((true, Vec::new())))?;
         }
         Ok(now)
     }
 
     /// Determines the outcome of an unanswered commit, retrying for as long as its record is kept.
     /// Returns the commit timestamp, or 0 if the transaction was rolled back.
-    pub(crate) async fn settle_session(&self, id: &TxnId, cleanup: Cleanup) -> Option<Timestamp> {
+    pub(crate) async fn settle_session(
+        &self,
+        record: &Key,
+        start_ts: Timestamp,
+        cleanup: Cleanup,
+    ) -> Option<Timestamp> {
         const PAUSE: Duration = Duration::from_millis(500);
         loop {
             let options = self.client.background_options();
             let done = self.try_clean_up(&cleanup, &options).await;
             let recorded = match done {
-                Ok(()) => self.record_state(id, true, &options).await,
+                Ok(()) => self.state_in(record, start_ts, true, &options).await,
                 Err(error) => Err(error),
             };
             match recorded {

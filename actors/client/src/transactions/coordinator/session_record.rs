@@ -3,26 +3,49 @@
 //! A transaction that writes also stores a record as its primary, under a key derived from its id.
 //! Any node can therefore find the outcome from the id alone, even if the owner is gone or its reply
 //! was lost, and a repeated commit takes effect only once.
+//!
+//! The record is in the home of the first key that the transaction locks or writes. The id does not say
+//! which home that is, so a node other than the owner looks in all of them.
 use super::Coordinator;
 use super::idempotency::RECORD_MS;
+use super::transaction::Transaction;
 use crate::transactions::resolver::TxnOutcome;
 use crate::{CallOptions, ServiceError};
-use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
-use troupe_types::txn::session::{SessionPhase, SessionReply, SessionRequest, SessionState, TxnId};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use troupe_types::pd::homes::Area;
+use troupe_types::txn::session::{
+    SessionPhase, SessionReply, SessionRequest, SessionState, TxnId, TxnOp,
+};
 use troupe_types::txn::{CheckTxnStatus, LockInfo, LockKind, TxnError, TxnStatus};
 use troupe_types::{Code, Key, Timestamp, UnixMillis};
 
 const SESSION: &str = "session/";
 
-/// Returns the key of an interactive transaction's record.
+/// Returns the key of an interactive transaction's record, if it has no home.
 pub(crate) fn session_key(id: &TxnId) -> Key {
-    let TxnId { store, start_ts, nonce } = id;
-    txn_key(COORDINATOR_KEYSPACE, format!("{SESSION}{store}-{start_ts}-{nonce:016x}").as_bytes())
+    session_key_in(Area::SHARED, id)
+}
+
+fn session_key_in(area: Area, TxnId { store, start_ts, nonce }: &TxnId) -> Key {
+    area.key(format!("{SESSION}{store}-{start_ts}-{nonce:016x}").as_bytes())
 }
 
 /// Returns whether `key` is the key of a session record.
 pub(super) fn is_session_key(key: &Key) -> bool {
-    key.starts_with(&txn_key(COORDINATOR_KEYSPACE, SESSION.as_bytes()))
+    Area::split(key).is_some_and(|(_, name)| name.starts_with(SESSION.as_bytes()))
+}
+
+/// Moves the record to the home of `ops`, unless the transaction has already locked or written something.
+pub(super) fn place_session_record(txn: &mut Transaction, ops: &[TxnOp]) {
+    let is_bound = txn.buffer.has_writes() || !txn.may_be_locked.is_empty() || txn.may_lock_late;
+    let Some(homes) = txn.homes.as_deref().filter(|_| !is_bound) else { return };
+    let first = ops.iter().find_map(TxnOp::written_key).or(ops.iter().flat_map(TxnOp::keys).next());
+    // Whoever looks for the record must know its home, whenever that is.
+    let home = first.and_then(|key| homes.of(key)).filter(|it| it.is_known_at(txn.start_ts));
+    if let Some((_, name)) = txn.primary.as_deref().and_then(Area::split) {
+        txn.primary = Some(home.map_or(Area::SHARED, |it| it.area).key(name));
+    }
 }
 
 /// Builds the error for a request that arrives after `id` has committed.
@@ -116,22 +139,54 @@ impl Coordinator {
     ///
     /// # Errors
     /// Fails if the record's Region is unavailable or the id's timestamp is in the future.
-    pub(super) async fn record_state(
+    async fn record_state(
         &self,
         id: &TxnId,
         force: bool,
         options: &CallOptions,
     ) -> Result<RecordState, ServiceError> {
+        let homes = self.homes_at(self.oracle.timestamp(options).await?, options).await?;
+        let areas = homes.iter().flat_map(|it| &it.list).map(|it| it.area).chain([Area::SHARED]);
+        let keys = Vec::from_iter(areas.map(|area| session_key_in(area, id)));
+        let ask = |key| self.state_in(key, id.start_ts, force, options);
+        let (mut asked, mut states) =
+            (FuturesUnordered::from_iter(keys.iter().map(ask)), Vec::new());
+        while let Some(state) = asked.next().await {
+            match state {
+                // Only one area can have a lock or a commit, so an unreachable one no longer matters.
+                Ok(RecordState::Committed(_) | RecordState::Open | RecordState::Committing) => {
+                    return state;
+                }
+                Ok(RecordState::RolledBack | RecordState::Unknown) | Err(_) => states.push(state),
+            }
+        }
+        let states = states.into_iter().collect::<Result<Vec<_>, _>>()?;
+        match (states.contains(&RecordState::RolledBack), states.contains(&RecordState::Unknown)) {
+            // An interrupted attempt to force the outcome may have missed the area that matters.
+            (true, true) if !force => Box::pin(self.record_state(id, true, options)).await,
+            (_, true) => Ok(RecordState::Unknown),
+            (_, false) => Ok(RecordState::RolledBack),
+        }
+    }
+
+    /// Like [`Self::record_state`], for the record at `key` alone.
+    pub(super) async fn state_in(
+        &self,
+        key: &Key,
+        start_ts: Timestamp,
+        force: bool,
+        options: &CallOptions,
+    ) -> Result<RecordState, ServiceError> {
         let now = self.oracle.timestamp(options).await?;
-        if id.start_ts > now {
+        if start_ts > now {
             let detail = "the timestamp in the transaction id is in the future";
             return Err(ServiceError::new(Code::TxnNotFound, detail));
         }
         // A missing record proves nothing once it may have been garbage-collected.
-        let is_forgotten = now.physical_ms() >= id.start_ts.physical_ms() + RECORD_MS;
+        let is_forgotten = now.physical_ms() >= start_ts.physical_ms() + RECORD_MS;
         let check = CheckTxnStatus {
-            primary: session_key(id),
-            start_ts: id.start_ts,
+            primary: key.clone(),
+            start_ts,
             caller_start_ts: Timestamp::ZERO,
             current_ts: now,
             rollback_if_not_exist: force && !is_forgotten,

@@ -8,7 +8,6 @@
 //! it is unchanged since the snapshot. A key that was never read may have changed: overwriting it
 //! cannot lose an update.
 use super::Coordinator;
-use super::bindings::binding_of;
 use super::core::buffer::Occupied;
 use super::core::read_set::{RangeRead, versions};
 use super::patch::ParseBudget;
@@ -34,7 +33,7 @@ impl Coordinator {
     ) -> Result<Prefetched, ServiceError> {
         let pessimistic = txn.is_pessimistic();
         if pessimistic {
-            let mut wanted = keys_to_lock(ops);
+            let mut wanted = keys_to_lock(txn, ops);
             wanted.extend(conditions.iter().map(|compare| compare.key.clone()));
             let wait_ms = txn.settings.lock_wait_ms;
             self.lock(txn, wanted, wait_ms, options).await?;
@@ -339,7 +338,7 @@ fn reads_value(op: &TxnOp) -> bool {
 }
 
 /// Returns the keys that a pessimistic transaction must lock for `ops`.
-fn keys_to_lock(ops: &[TxnOp]) -> Vec<Key> {
+fn keys_to_lock(txn: &Transaction, ops: &[TxnOp]) -> Vec<Key> {
     let keys = |op: &TxnOp| match op.without_lease() {
         TxnOp::Get { key, for_update: true, .. }
         | TxnOp::Add { key, .. }
@@ -356,7 +355,7 @@ fn keys_to_lock(ops: &[TxnOp]) -> Vec<Key> {
         | TxnOp::Leased { .. } => Vec::new(),
     };
     // Lock the bindings too, so that the holder of a key's lock can also bind it.
-    ops.iter().flat_map(keys).chain(ops.iter().filter_map(binding_of)).collect()
+    ops.iter().flat_map(keys).chain(ops.iter().flat_map(|op| txn.bindings_of(op))).collect()
 }
 
 /// Returns the part of `range` covered by a page that left `rest`.

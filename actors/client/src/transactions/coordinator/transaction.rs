@@ -2,12 +2,14 @@
 use super::core::buffer::WriteBuffer;
 use super::core::key_set::KeySet;
 use super::core::read_set::{ReadSet, SnapshotReads};
+use super::records::RecordPlace;
 use crate::memory::MemoryShare;
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use troupe_types::pd::homes::Homes;
 use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, TxnIsolation, TxnMode, TxnSettings};
 use troupe_types::txn::{LockInfo, TxnRow};
 use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis, to_millis};
@@ -69,6 +71,10 @@ pub(crate) struct Transaction {
     pub(crate) primary: Option<Key>,
     /// The id of the index that this transaction helps to build.
     pub(crate) fills: Option<u64>,
+    /// The homes as of the transaction's start, if there are any and it may write.
+    pub(crate) homes: Option<Arc<Homes>>,
+    /// Where its idempotency record is. The commit checks that this is still right.
+    pub(crate) record_place: Option<RecordPlace>,
 }
 
 impl Transaction {
@@ -98,6 +104,8 @@ impl Transaction {
             last_heartbeat: began,
             primary: None,
             fills: None,
+            homes: None,
+            record_place: None,
         }
     }
 

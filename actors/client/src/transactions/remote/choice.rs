@@ -10,20 +10,11 @@ use troupe_types::txn::whole::WholeRequest;
 pub(super) fn keys(request: &WholeRequest) -> Vec<&Key> {
     match request {
         WholeRequest::Txn(txn) => {
-            let steps = txn.then.iter().chain(&txn.otherwise).flat_map(keys_of_step);
+            let steps = txn.then.iter().chain(&txn.otherwise).flat_map(TxnOp::keys);
             steps.chain(txn.conditions.iter().map(|it| &it.key)).collect()
         }
         WholeRequest::Get { keys } => keys.iter().collect(),
         WholeRequest::Scan { range, .. } => vec![&range.start],
-    }
-}
-
-fn keys_of_step(step: &TxnOp) -> &[Key] {
-    match step.without_lease() {
-        TxnOp::Lock { keys, .. } => keys,
-        TxnOp::Get { key, .. } => std::slice::from_ref(key),
-        TxnOp::Scan { range, .. } | TxnOp::Take { range, .. } => std::slice::from_ref(&range.start),
-        write => write.written_key().map_or(&[], std::slice::from_ref),
     }
 }
 

@@ -10,6 +10,7 @@ use troupe_runtime::cell::{Cx, ReplyTo};
 use troupe_runtime::trace;
 use troupe_storage::failure::redact;
 use troupe_storage::region_state::{StoreIdent, ident_row_at};
+use troupe_types::pd::homes::GeoRequest;
 use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
 use troupe_types::pd::{
     Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
@@ -17,6 +18,7 @@ use troupe_types::pd::{
 };
 use troupe_types::request::AdminCommand;
 use troupe_types::trace::{merge_trace, split_trace};
+use troupe_types::version::Feature;
 use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, TraceTags};
 
 /// Minimum timeout for a call to PD.
@@ -117,6 +119,21 @@ impl Store {
         });
         self.audit_sleepers(cx);
         self.audit_votes(cx);
+        self.report_round_trips(cx);
+    }
+
+    /// Sends nothing in a cluster that is in one place.
+    fn report_round_trips(&self, cx: &mut Cx<'_, Self>) {
+        let directory = &self.parts.directory;
+        if directory.has_far_nodes() && directory.allows(Feature::Homes) {
+            let in_ms =
+                |(node, took): (_, Duration)| Some((node, u32::try_from(took.as_millis()).ok()?));
+            let round_trips =
+                directory.direct_round_trips().into_iter().filter_map(in_ms).collect();
+            let request =
+                GeoRequest::ReportRoundTrips { store: self.parts.ident.store, round_trips };
+            self.ask_pd(request.into(), cx, |_, _, _| {});
+        }
     }
 
     /// Sends nothing while all is well. PD forgets bad news unless it is repeated.

@@ -55,9 +55,15 @@ pub enum Output {
 #[derive(Debug, Default)]
 pub struct PathCore {
     peers: BTreeMap<NodeId, Peer>,
+    borders: Vec<BTreeSet<NodeId>>,
 }
 
 impl PathCore {
+    /// Sets the groups that this node belongs to. A new relay to another member must be a member too.
+    pub fn set_borders(&mut self, borders: Vec<BTreeSet<NodeId>>) {
+        self.borders = borders;
+    }
+
     /// Advances time. `others` are the cluster's other nodes, and `doubted` those that this node has
     /// begun to connect to, or had doubts about, since the last tick.
     pub fn tick(
@@ -84,7 +90,9 @@ impl PathCore {
                 // The nearest are best, but may all be on this side of the cut.
                 let scattered = spread(now.0 ^ (to.get() << 32) ^ turn as u64, relays.len());
                 let place = if turn % 2 == 0 { turn / 2 % relays.len() } else { scattered };
-                Some(relays[place].1).filter(|relay| *relay != to)
+                let is_inside =
+                    |relay| self.borders.iter().all(|it| !it.contains(&to) || it.contains(&relay));
+                Some(relays[place].1).filter(|relay| *relay != to && is_inside(*relay))
             });
             let is_routine = peer.via().is_none() && !peer.is_on_trial();
             peer.next_probe = if is_routine { now.after(ROUTINE_INTERVAL) } else { now };

@@ -191,6 +191,22 @@ fn a_relay_that_fails_is_replaced_and_the_nearest_is_preferred() {
 }
 
 #[test]
+fn a_link_within_a_border_is_relayed_only_by_a_node_inside() {
+    for (inside, relay) in
+        [(vec![1, TARGET, 4], Some(4)), (vec![1, TARGET], None), (vec![1, 3], Some(5))]
+    {
+        let network = |a, b| match (a, b) {
+            (1, TARGET) => Silent,
+            (1 | TARGET, 5) => Up(1),
+            _ => Up(80),
+        };
+        let mut model = Model::new(5, 0);
+        model.core.set_borders(vec![inside.into_iter().map(NodeId).collect()]);
+        assert_eq!(model.run(10, network).last().and_then(|(_, via)| *via), relay);
+    }
+}
+
+#[test]
 fn a_node_that_dies_or_is_removed_is_no_longer_relayed() {
     let mut model = Model::new(3, 0);
     assert_eq!(model.run(5, lan(Silent)), [(TARGET, Some(3))]);

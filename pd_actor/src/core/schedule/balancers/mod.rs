@@ -179,8 +179,8 @@ impl<'a> Draft<'a> {
             && store.tuning.leader_weight > 0
             && store.has_room(report.approximate_bytes)
             && !view.controller.cooldowns.has(region.id, Cooldown::LeaderOn(store.id))
-            && (view.is_preferred(region, store.id)
-                || !view.is_preferred(region, report.leader.store))
+            && (view.is_first_choice(region, store.id)
+                || !view.is_first_choice(region, report.leader.store))
     }
 
     /// Returns the followers to which balancing may transfer the leader.

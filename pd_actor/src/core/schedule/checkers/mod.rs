@@ -140,12 +140,20 @@ fn rule_boundaries(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> 
 
 fn leader_preference(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
-    if view.is_preferred(region, report.leader.store) || draft.is_held(region.id) {
+    if view.is_first_choice(region, report.leader.store) || draft.is_held(region.id) {
         return None;
     }
     let rule = view.rule(region);
     let wanted: Vec<String> = rule.leaders.iter().map(ToString::to_string).collect();
-    let purpose = format!("rule {} prefers leaders on {}", rule.name, wanted.join(","));
+    let purpose = match view.nearer_leader(region, report.leader.store) {
+        Some((own, best))
+            if view.is_preferred(region, report.leader.store)
+                || !view.can_meet_preference(region) =>
+        {
+            format!("its leader's place costs {own} ms, and another {best} ms")
+        }
+        _ => format!("rule {} prefers leaders on {}", rule.name, wanted.join(",")),
+    };
     let leader_cost = |store| draft.leader_cost(report, store);
     let next =
         next_leader(report, report.leader, &leader_cost).map(|peer| peer.store).filter(|store| {

@@ -149,6 +149,7 @@ async fn an_old_transaction_commits_above_the_floor() {
     let mut txn = service.coordinator.begin(TxnSettings::default(), &o).await.unwrap();
     let floor = service.timestamp(&o).await.unwrap();
     world.engine.lock().unwrap().catalog.floor = floor;
+    service.renew_catalog().await.unwrap();
     txn.buffer.delete(k("d1"));
     assert!(
         service.coordinator.commit(&txn, Timestamp::ZERO, &o).await.outcome.unwrap().commit_ts
@@ -168,13 +169,13 @@ async fn the_builder_waits_a_lease_twice_before_it_fills_or_clears() {
         for (ms, moves_on) in [(0, false), (3999, false), (2, true)].repeat(2) {
             let before = state(&world);
             world.pass(ms);
-            builder.run_round().await;
+            builder.run_round(true).await;
             assert_eq!(state(&world) != before, moves_on, "{before:?}");
         }
         assert_eq!(rows(&world, index(READY).entries()).await.len(), 1 - entries);
-        builder.run_round().await;
+        builder.run_round(true).await;
         assert_eq!(rows(&world, index(READY).entries()).await.len(), entries);
-        assert!(!builder.has_work());
+        assert!(!builder.has_work(|| true));
     }
 }
 
@@ -191,7 +192,7 @@ async fn a_slow_fill_leaves_no_entry_for_a_changed_document_or_a_dropped_index()
             allow_ingestion(&service);
         }
         service.renew_catalog().await.unwrap();
-        let filling = actix::spawn(async move { service.index_builder().run_round().await });
+        let filling = actix::spawn(async move { service.index_builder().run_round(true).await });
         gate.reached.notified().await;
         if is_dropped {
             world.pass(10_000);
@@ -217,7 +218,7 @@ async fn a_fill_ingests_the_entries_of_several_pages_with_their_expiry() {
     service.renew_catalog().await.unwrap();
     // On a slow machine, each page takes a round.
     for _ in 0..3 {
-        service.index_builder().run_round().await;
+        service.index_builder().run_round(true).await;
     }
     assert_complete(&world, 1500).await;
     assert!(!world.of_node(1).sent().contains(&"prewrite"));
@@ -237,7 +238,7 @@ async fn a_fill_whose_runs_fail_goes_on_with_transactions() {
     service.renew_catalog().await.unwrap();
     let mut builder = service.index_builder();
     for _ in 0..3 {
-        builder.run_round().await;
+        builder.run_round(true).await;
         builder.retry_at.clear();
     }
     assert_complete(&world, 2).await;
@@ -272,7 +273,7 @@ async fn entries_without_documents_commit_in_two_phases() {
     publish(&world, IndexState::Filling { next: k("d"), rows: 0 });
     let [builder, sweeper] = [1, 2].map(|node| world.of_node(node).service());
     builder.renew_catalog().await.unwrap();
-    builder.index_builder().run_round().await;
+    builder.index_builder().run_round(true).await;
     run_until_idle().await;
     world.pass(100_000);
     sweeper.txn_remove_expired(index(READY).entries(), &options(&sweeper, 5000)).await.unwrap();

@@ -9,6 +9,7 @@
 //! | [`key_set`] | the keys that may be locked |
 //! | [`lock_wait`] | how long a transaction waits for locks |
 //! | [`place`] | a request's place in line for busy keys |
+//! | [`places`] | the homes that a transaction touches |
 //! | [`plan`] | a commit's mutations, primary and protocol |
 pub mod buffer;
 pub mod claims;
@@ -17,5 +18,6 @@ pub mod formulas;
 pub mod key_set;
 pub mod lock_wait;
 pub mod place;
+pub mod places;
 pub mod plan;
 pub mod read_set;

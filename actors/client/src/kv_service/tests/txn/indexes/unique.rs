@@ -224,11 +224,11 @@ async fn a_build_names_a_duplicate_within_a_page_or_across_pages() {
         let mut builder = service.index_builder();
         // On a slow machine, each page takes a round.
         for _ in 0..3 {
-            builder.run_round().await;
+            builder.run_round(true).await;
         }
         let duplicate = Duplicate { value: "0".to_owned(), keys: [k("d0000"), k(second)] };
         assert_eq!(state(&world), Some(IndexState::Failed(duplicate.into())));
-        assert!(!builder.has_work());
+        assert!(!builder.has_work(|| true));
     }
 }
 
@@ -245,7 +245,7 @@ async fn a_dropped_index_refuses_nothing_and_leaves_no_claims() {
 
     let mut builder = behind.index_builder();
     for _ in 0..6 {
-        builder.run_round().await;
+        builder.run_round(true).await;
         world.pass(5000);
     }
     assert_eq!(state(&world), None);
@@ -263,7 +263,7 @@ async fn a_slow_fill_leaves_no_claim_for_a_value_that_was_given_up() {
     publish(&world, filling());
     let (service, gate) = (world.of_node(1).service(), world.of_node(1).hold("prewrite"));
     service.renew_catalog().await.unwrap();
-    let fill = actix::spawn(async move { service.index_builder().run_round().await });
+    let fill = actix::spawn(async move { service.index_builder().run_round(true).await });
     gate.reached.notified().await;
     meanwhile(&world, vec![delete("d1")]).await;
     gate.open.notify_one();
@@ -313,7 +313,7 @@ async fn values_stay_unique_under_random_schedules() {
             let mut builder = service.index_builder();
             loop {
                 service.renew_catalog().await.unwrap();
-                builder.run_round().await;
+                builder.run_round(true).await;
                 builder.retry_at.clear();
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
