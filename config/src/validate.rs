@@ -137,6 +137,14 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
     findings.require(!clash, "node.grpc-address", "must differ from node.http-address");
     advertised("node.advertise-http", &node.advertise_http, &node.http_address, findings);
     advertised("node.advertise-grpc", &node.advertise_grpc, &node.grpc_address, findings);
+    for (advertised, other) in &node.detours {
+        let problem = format!("`{advertised}` and `{other}` must both be of the form host:port");
+        findings.require(
+            port_of(advertised).and(port_of(other)).is_some(),
+            "node.detours",
+            problem,
+        );
+    }
     findings.require(!node.data.is_empty(), "node.data", "a node needs a data directory");
     let different: BTreeSet<_> = node.data.iter().collect();
     let problem = "a directory is listed twice: each Store needs its own";

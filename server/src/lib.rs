@@ -90,7 +90,8 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Demo(args) => {
             logs::init(&args.log_config()?)?;
             sys::create_private_files();
-            Ok(demo::run(args.into()))
+            let run = if args.geo { demo::run_in_regions } else { demo::run };
+            Ok(run(args.into()))
         }
         Command::Init(args) => privately(|| certs::init(&args)),
         Command::Clone(args) => privately(|| clone::run(&args)),

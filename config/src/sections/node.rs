@@ -22,6 +22,9 @@ section! {
         /// when `grpc-address` listens on all interfaces (`0.0.0.0`).
         #[serde(with = "crate::units::empty_is_none")]
         advertise_grpc: Option<String> = None,
+        /// Other addresses at which this node reaches some nodes, by the ones that they advertise, such as
+        /// `{ "10.1.0.5:20160" = "127.0.0.1:7000" }` for a tunnel. `troupe demo --geo` adds its delays this way.
+        detours: BTreeMap<String, String> = BTreeMap::new(),
         /// Data directories; at least one. Each is a separate Store, so use one per disk.
         data: Vec<PathBuf> = vec![PathBuf::from("data")],
         /// Location labels, such as `{ zone = "a", rack = "7" }`. Replicas are spread by the labels in

@@ -272,6 +272,7 @@ impl Network {
             NetRuntime::start(config.actors.network_threads).map_err(BootError::Network)?;
         let identity = Identity::unknown();
         let directory = SharedDirectory::default();
+        directory.set_detours(config.node.detours.clone());
         let stores = Arc::new(LateStores::default());
         let counters = Arc::new(NetCounters::default());
         let parts = LinkParts {

@@ -68,8 +68,11 @@ pub struct CloneArgs {
 /// Run a small cluster on this machine.
 #[derive(Clone, Debug, Args)]
 pub struct DemoArgs {
+    /// Put the nodes in the regions eu, us and ap, 80 to 200 ms apart; there are then five by default
+    #[arg(long)]
+    pub geo: bool,
     /// Number of nodes; with fewer than three, data is not replicated
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
+    #[arg(long, default_value_t = 3, default_value_if("geo", "true", "5"), value_parser = clap::value_parser!(u32).range(1..=16))]
     pub nodes: u32,
     /// Initial number of Regions in each of the two key spaces
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]

@@ -78,6 +78,11 @@ pub(super) fn print(urls: &[String], config: &Config, folder: Option<&Path>, cer
             println!("  troupe --url {first} auth token create admin");
         }
     }
+    if !config.node.detours.is_empty() {
+        println!("\nThe nodes are in three regions. To see them, and keep some keys in one:");
+        println!("  troupe ctl geo");
+        println!("  troupe ctl home set eu/ --in eu");
+    }
     let folder = std::env::current_exe().ok();
     if let Some(folder) = folder.as_deref().and_then(Path::parent) {
         println!("\nTo use the CLI:");

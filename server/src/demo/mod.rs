@@ -4,10 +4,12 @@
 //! | file | subject |
 //! |---|---|
 //! | `plan.rs` | ports, directories and configuration of each node |
+//! | `geo.rs` | regions, and the delays between them |
 //! | `inside.rs` | nodes as threads of this process |
 //! | `processes.rs` | nodes as processes, and the file that describes them for scripts |
 //! | `banner.rs` | readiness polling and the welcome banner |
 mod banner;
+mod geo;
 mod inside;
 mod plan;
 mod processes;
@@ -63,6 +65,11 @@ pub(crate) enum DemoError {
         /// The first port tried.
         from: u16,
     },
+    #[error("cannot set up the delays between the regions: {source}")]
+    Delays {
+        #[source]
+        source: std::io::Error,
+    },
     #[error("node {node} failed to start: {why}")]
     Node { node: u32, why: String },
     #[error("the cluster was not ready within {} s: {why}", READY_TIMEOUT.as_secs())]
@@ -75,7 +82,17 @@ pub(crate) enum DemoError {
 /// Runs the demo until it receives a stop signal.
 #[must_use]
 pub fn run(options: DemoOptions) -> ExitCode {
-    match start(&options) {
+    exit_code(start(&options, false))
+}
+
+/// Like [`run`], but spreads the nodes over three regions with delays between them.
+#[must_use]
+pub fn run_in_regions(options: DemoOptions) -> ExitCode {
+    exit_code(start(&options, true))
+}
+
+fn exit_code(result: Result<(), DemoError>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("troupe: {error}");
@@ -84,7 +101,7 @@ pub fn run(options: DemoOptions) -> ExitCode {
     }
 }
 
-fn start(options: &DemoOptions) -> Result<(), DemoError> {
+fn start(options: &DemoOptions, in_regions: bool) -> Result<(), DemoError> {
     let temporary = match &options.keep {
         Some(_) => None,
         None => Some(
@@ -98,6 +115,9 @@ fn start(options: &DemoOptions) -> Result<(), DemoError> {
         (None, None) => std::env::temp_dir(),
     };
     let mut plans = plan::make(options, &folder)?;
+    if in_regions {
+        geo::separate(&mut plans)?;
+    }
     let certs = options.tls.then(|| plan::secure(&mut plans, &folder)).transpose()?;
     let certs = certs.as_deref();
     if options.processes {
