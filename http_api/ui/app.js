@@ -9,6 +9,7 @@ import { switchTo, token } from "./token.js";
 import { Actors } from "./pages/actors.js";
 import { Calls } from "./pages/calls.js";
 import { Data } from "./pages/data.js";
+import { Geography } from "./pages/geo.js";
 import { Indexes } from "./pages/indexes.js";
 import { Jobs } from "./pages/jobs.js";
 import { KeySpace } from "./pages/keyspace.js";
@@ -31,6 +32,7 @@ const PAGES = [
   ["keyspace", "Key space", "k", KeySpace],
   ["regions", "Regions", "r", Regions],
   ["placement", "Placement", "p", Placement],
+  ["geo", "Geography", "w", Geography],
   ["transactions", "Transactions", "x", Transactions],
   ["data", "Data", "d", Data],
   ["query", "Query", "q", Query],

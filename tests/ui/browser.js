@@ -5,7 +5,7 @@ import { after, afterEach, before } from "node:test";
 import { chromium } from "playwright-core";
 
 const IMAGES = process.env.TROUPE_IMAGES;
-export const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "query", "indexes", "jobs", "users", "settings", "logs"];
+export const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "geo", "transactions", "data", "query", "indexes", "jobs", "users", "settings", "logs"];
 
 let browser;
 let complaints = [];

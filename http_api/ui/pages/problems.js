@@ -5,7 +5,7 @@ import { Card, html } from "../parts.js";
 const SHOWN = 20;
 /** What the link to each page says. */
 const LINKS = {
-  actors: "See the actors", jobs: "See the job", logs: "See the log", region: "See the Region",
+  actors: "See the actors", geo: "See the geography", jobs: "See the job", logs: "See the log", region: "See the Region",
   regions: "See the Regions", traces: "See slow requests", transactions: "See who holds it",
 };
 
