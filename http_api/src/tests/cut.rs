@@ -230,6 +230,9 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     let (state, fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let (before, (method, path, body)) = sample(operation);
+    if operation.starts_with("home_") {
+        fake.upgrade();
+    }
     let mut txn = String::new();
     for (method, path, body) in before {
         let path = path.replace("TXN", &txn);
