@@ -6,6 +6,7 @@
 //! | [`txn_session`] | interactive transactions, one actor each |
 //! | [`background`] | the actors that call commands on a timer |
 //! | `changes` | reads changes in commit order, for watches and jobs |
+//! | `homes` | sets up and removes the homes of prefixes |
 //! | `ingest` | sends sorted rows in bulk |
 //! | `leases` | keys that expire together |
 //! | `queries` | queries, secondary indexes and WASM modules |
