@@ -37,7 +37,7 @@ pub struct Indexer {
     pd: Arc<dyn LocalPd>,
     /// The builder, unless it is running.
     idle: Option<IndexBuilder>,
-    /// Likewise.
+    /// The keeper of homes, unless it is running.
     keeper: Option<HomeKeeper>,
 }
 
