@@ -68,7 +68,7 @@ impl IndexBuilder {
     }
 
     /// Returns the indexes that this node should work on. An index in a strict home is built by the node that
-    /// leads their first documents, so that they stay in the home.
+    /// leads its first documents, so that they stay in the home.
     fn due(&self, leads_pd: impl Fn() -> bool) -> Vec<Index> {
         let (copy, local) = (self.catalog.latest(), &self.client.local);
         let is_mine = |index: &&Index| match self.is_confined(index) {
