@@ -20,6 +20,7 @@ mod indexes;
 mod ingest;
 mod joining;
 mod known_bugs;
+mod lanes;
 mod late_sync;
 mod leases;
 mod left_behind;

@@ -1,0 +1,2 @@
+//! Homes with local timestamps.
+mod protocol;
