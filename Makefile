@@ -86,7 +86,7 @@ test: ## check formatting, and run the linters, tests and scenarios
 
 test-long: test-binaries ## run floods, large data and many seeds; do so after a change to replication, storage or transactions
 	ROTATIONS=1,2 "$(TROUPE)" scenario run $(LONG_SCENARIOS) bulk-crashes openapi
-	RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated
+	LANE_SEEDS=40 RECOVERY_SEEDS=40 $(INTEGRATION) --test simulated
 	$(MAKE) sim SEEDS=120 RUNS=2
 	$(MAKE) sim SEEDS=50 RUNS=2 IDLE=1
 	$(MAKE) sim SEEDS=20 RUNS=2 WATCH=1

@@ -54,6 +54,24 @@ step "only the nodes in Europe have any of it"
 found=$(cd "$DEMO" && grep -rlaF "$SECRET" . | cut -d/ -f2 | sort -u | xargs)
 [ "$found" = "node-1 node-4 node-5" ] || fail "the keys are on $found"
 
+step "with local timestamps, the home goes on while the other regions are gone"
+ctl home set eu/ --in eu --timestamps local
+expect '.timestamps == "local" and .strict'
+# Only a timestamp from a node's lane has a counter this high.
+uses_lane() { post /v1/kv/get '{"keys":["eu/n"]}' && (($(jq -r .read_ts <<<"$BODY") % 262144 >= 65536)); }
+wait_until 30 "the node has its own timestamps" uses_lane
+mapfile -t abroad < <(jq -r '.nodes[1, 2].pid' "$DEMO.json")
+kill -STOP "${abroad[@]}"
+has_lost_pd() { ! { get '/v1/ts?timeout=1s' && [ "$STATUS" = 200 ]; }; }
+wait_until 60 "the Placement Driver has stopped" has_lost_pd
+for count in 1 2 3; do
+    post /v1/txn '{"then":[{"add":{"key":"eu/n","by":1}}]}' -H "Idempotency-Key: \"n$count\""
+    expect ".results[0].value == \"$count\""
+done
+kill -CONT "${abroad[@]}"
+is_seen_abroad() { [ "$("$TROUPE_BIN" --url "$(url 3)" kv get eu/n)" = 3 ]; }
+wait_until 60 "the writes are seen from ap" is_seen_abroad
+
 step "a node that is relabelled puts the data beyond the border, which is listed"
 ctl store label 5 region=uk
 is_breached() { get /v1/problems && expect 'any(.items[]; .kind == "home_breached")'; }

@@ -99,6 +99,9 @@ impl Jobs {
             "the deadline passed while the job's location and range were being checked; try a longer timeout",
         );
         self.service().env().within(options.deadline, planned).await.unwrap_or(timed_out)?;
+        if matches!(new.task, Task::Feed { with_rows: false, .. }) {
+            self.service().keep_writes_above(id, &job.ranges, options).await?;
+        }
         self.make_room(&job, options).await?;
         self.set_barrier(&job, options).await?;
         let mut rows = vec![put(&job)];

@@ -126,8 +126,9 @@ impl PdHandle {
             return None;
         }
         let Shared { env, regions, oracle, .. } = &*self.shared;
-        let (_, term) = regions.leaseholder(SYSTEM_REGION, env.now())?;
-        oracle.take(count, env.clock.unix(), Some(term)).ok()
+        let now = env.now();
+        let (_, term) = regions.leaseholder(SYSTEM_REGION, now)?;
+        oracle.take_beside_lanes(count, (now, env.clock.unix()), Some(term)).ok()
     }
 }
 

@@ -11,7 +11,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_types::ids::TIMESTAMP_LOGICAL_BITS;
 use troupe_types::pd::clock::TimestampShift;
-use troupe_types::{Term, Timestamp, UnixMillis};
+use troupe_types::pd::lanes::{FIRST_LANE, PD_PACE};
+use troupe_types::{Moment, Term, Timestamp, UnixMillis};
 
 /// Number of timestamps per millisecond.
 pub const PER_MS: u32 = 1 << TIMESTAMP_LOGICAL_BITS;
@@ -39,6 +40,10 @@ pub struct TsoOracle {
     shift_since: AtomicU64,
     /// Set until this node has checked its clock. The core keeps the window closed meanwhile.
     awaits_clock: AtomicBool,
+    /// The millisecond at which the grants of lanes end.
+    lanes_until_ms: AtomicU64,
+    /// The highest lead that a timestamp has had over the monotonic clock, if a millisecond counts as [`PD_PACE`].
+    lead_micros: AtomicU64,
 }
 
 impl TsoOracle {
@@ -70,6 +75,40 @@ impl TsoOracle {
         let before = self.next.fetch_update(Ordering::SeqCst, Ordering::SeqCst, reserve);
         let before = before.map_err(|_| TakeError::Exhausted)?;
         Ok(Timestamp(last_of(before.max(clock), count)))
+    }
+
+    /// Like [`Self::take`], but keeps rules 1 and 2 of ADR 38. `now` must have been read after the request arrived.
+    pub(crate) fn take_beside_lanes(
+        &self,
+        count: u32,
+        (now, unix): (Moment, UnixMillis),
+        lease: Option<Term>,
+    ) -> Result<Timestamp, TakeError> {
+        let until_ms = || self.lanes_until_ms.load(Ordering::SeqCst);
+        if until_ms() <= self.next_ms() {
+            let last = self.take(count, unix, lease)?;
+            // A lane may have been granted meanwhile.
+            if until_ms() <= last.physical_ms() {
+                return Ok(last);
+            }
+        }
+        let (now, pace) = (now.0 / 1000, PD_PACE.as_micros() as u64);
+        let mut least_ms = ((self.lead_micros.load(Ordering::SeqCst) + now) / pace).min(until_ms());
+        loop {
+            self.next.fetch_max(least_ms << TIMESTAMP_LOGICAL_BITS, Ordering::SeqCst);
+            let last = self.take(count, unix, lease)?;
+            if last.logical() < FIRST_LANE || until_ms() <= last.physical_ms() {
+                let lead = (last.physical_ms() * pace).saturating_sub(now);
+                self.lead_micros.fetch_max(lead, Ordering::SeqCst);
+                return Ok(last);
+            }
+            least_ms = last.physical_ms() + 1;
+        }
+    }
+
+    /// Leaves the lanes before the millisecond `until_ms` to the nodes.
+    pub(crate) fn reserve_lanes(&self, until_ms: u64) {
+        self.lanes_until_ms.fetch_max(until_ms, Ordering::SeqCst);
     }
 
     /// Starts a leadership term, leaving the oracle revoked. Timestamps below `persisted_ms` are

@@ -198,6 +198,8 @@ pub enum Mutant {
     FollowerIndexWithoutLease,
     /// A new home does not point to the idempotency records from before.
     RecordsNotAdopted,
+    /// A point read at a lane's timestamp is served although its key has a later commit.
+    NewerCommitOverlooked,
 }
 
 thread_local! {

@@ -20,6 +20,7 @@
 //! | [`keys`] | engine key encoding |
 //! | [`reader`] | lock, records and values of one key |
 //! | [`view`] | how locks affect a read at a timestamp; point reads |
+//! | `newer` | point reads that must see the latest commit |
 //! | `walk` | the newest change to each key in a range |
 //! | [`scan`] | paginated scans |
 //! | `dead` | how scans jump over runs of deleted keys |
@@ -35,6 +36,7 @@ pub mod expired;
 pub mod history;
 pub mod keys;
 pub mod locks;
+pub(crate) mod newer;
 pub mod ranges;
 pub mod reader;
 pub mod record;

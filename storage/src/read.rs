@@ -71,6 +71,9 @@ pub fn read(
             Ok(ReadReply::Rows { rows: rows.0, rest })
         }
         ReadCommand::TxnGet { keys, view, keys_only, max_bytes } => {
+            if let Some(refusal) = mvcc::newer::refusal(snapshot, keys, view)? {
+                return Ok(refusal);
+            }
             let get = |key: &Key| mvcc::view::get(snapshot, key, view, *keys_only);
             let bytes = |value: &TxnValue| match value {
                 TxnValue::Row(Some(row)) => row.value.len(),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_jobs::{NewJob, Task};
 use troupe_tests::sim::filters::Verdict;
-use troupe_tests::sim::net::LinkFault;
+use troupe_tests::sim::geo::Geography;
 use troupe_tests::sim::plan::Plan;
 use troupe_types::key::txn_key;
 use troupe_types::pd::homes::{GeoReply, GeoRequest, GeoView, Harm, HomeGoal, Owner, Survive};
@@ -20,30 +20,33 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Key, KeyRange, NodeId, SYSTEM_REGION, StoreId};
 
-const REGIONS: [&str; 5] = ["eu", "eu", "eu", "us", "ap"];
-const EU: NodeId = NodeId(1);
+pub const THREE_REGIONS: Geography = Geography {
+    regions: &["eu", "eu", "eu", "us", "ap"],
+    round_trips: &[("eu", "us", 40), ("us", "ap", 80), ("eu", "ap", 100)],
+};
+pub const EU: NodeId = NodeId(1);
 const US: NodeId = NodeId(4);
-const AP: NodeId = NodeId(5);
+pub const AP: NodeId = NodeId(5);
 /// Marks the keys and values that must stay in `eu`.
 const SECRET: &str = "secret";
 
-fn key(name: &str) -> Key {
+pub fn key(name: &str) -> Key {
     txn_key(0, name.as_bytes())
 }
 
-fn put(name: &str, value: &str) -> TxnOp {
+pub fn put(name: &str, value: &str) -> TxnOp {
     TxnOp::Put { key: key(name), value: value.to_owned().into(), ttl_ms: None }
 }
 
-fn get(name: &str) -> TxnOp {
+pub fn get(name: &str) -> TxnOp {
     TxnOp::Get { key: key(name), for_update: false, keys_only: false }
 }
 
-fn add(name: &str) -> TxnOp {
+pub fn add(name: &str) -> TxnOp {
     TxnOp::Add { key: key(name), by: 1 }
 }
 
-fn request(then: Vec<TxnOp>, mode: TxnMode, once: Option<&str>) -> OneShot {
+pub fn request(then: Vec<TxnOp>, mode: TxnMode, once: Option<&str>) -> OneShot {
     let idempotency = once.map(|key| Idempotency { key: key.to_owned(), fingerprint: 1 });
     OneShot {
         then,
@@ -53,8 +56,8 @@ fn request(then: Vec<TxnOp>, mode: TxnMode, once: Option<&str>) -> OneShot {
     }
 }
 
-fn goal(region: &str, survive: Survive, is_strict: bool) -> HomeGoal {
-    HomeGoal { regions: vec![region.to_owned()], survive, is_strict }
+pub fn goal(region: &str, survive: Survive, is_strict: bool) -> HomeGoal {
+    HomeGoal { regions: vec![region.to_owned()], survive, is_strict, has_local_timestamps: false }
 }
 
 impl Cluster {
@@ -66,7 +69,7 @@ impl Cluster {
         self.service(node).pd(request.into(), self.options(node, 20 * SECOND).deadline).await
     }
 
-    async fn geo(&self, request: GeoRequest) -> GeoView {
+    pub async fn geo(&self, request: GeoRequest) -> GeoView {
         let PdReply::Geo(reply) = self.pd_through(US, request).await.unwrap() else { panic!() };
         let GeoReply::View(view) = *reply else { panic!() };
         view
@@ -79,7 +82,14 @@ impl Cluster {
             .unwrap();
     }
 
-    async fn set_home(&self, prefix: &str, goal: HomeGoal) {
+    pub async fn label_all(&self) {
+        for (node, region) in THREE_REGIONS.nodes() {
+            self.label(node, region).await;
+        }
+        self.until_spread().await;
+    }
+
+    pub async fn set_home(&self, prefix: &str, goal: HomeGoal) {
         self.geo(GeoRequest::SetHome { prefix: key(prefix), goal }).await;
         let is_in_place =
             || async { self.geo(GeoRequest::View).await.homes.iter().all(|it| it.is_in_place()) };
@@ -110,7 +120,7 @@ impl Cluster {
         move || std::mem::take(&mut *leaks.lock().unwrap())
     }
 
-    async fn run(&self, node: NodeId, request: &OneShot) -> OneShotOutcome {
+    pub async fn run(&self, node: NodeId, request: &OneShot) -> OneShotOutcome {
         self.once(node, request.clone(), 20 * SECOND).await.unwrap()
     }
 
@@ -155,10 +165,7 @@ impl Cluster {
 
 fn in_three_regions<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Rc<Cluster>) -> F) {
     in_cluster(Plan { nodes: 5, ..plan(seed) }, |cluster| async move {
-        for (node, region) in (1..).map(NodeId).zip(REGIONS) {
-            cluster.label(node, region).await;
-        }
-        cluster.until_spread().await;
+        cluster.label_all().await;
         test(cluster).await;
     });
 }
@@ -513,19 +520,7 @@ fn what_is_said_to_survive_a_region_takes_writes_within_ten_seconds_of_its_loss(
 #[test]
 fn leaders_leave_a_remote_region_and_pd_moves_to_the_homes() {
     in_three_regions(8_620, |cluster| async move {
-        for (a, b) in (1..=5).flat_map(|a| (1..=5).map(move |b| (a, b))) {
-            let one_way = match (a.min(b), a.max(b)) {
-                (1..=3, 4) => 20,
-                (1..=3, 5) => 50,
-                (4, 5) => 40,
-                _ => continue,
-            };
-            cluster.world.net.impair((NodeId(a), NodeId(b)), LinkFault::Delays(one_way));
-        }
-        // Running nodes would take a link that has grown longer for a sick one.
-        cluster.world.ids().into_iter().for_each(|node| cluster.world.crash(node, 0));
-        cluster.world.ids().into_iter().for_each(|node| cluster.world.start(node));
-        sleep(10 * SECOND).await;
+        THREE_REGIONS.spread(&cluster.world).await;
         let links = cluster.geo(GeoRequest::View).await.links;
         let tens = Vec::from_iter(links.iter().map(|(a, b, ms)| (a.as_str(), b.as_str(), ms / 10)));
         assert_eq!(tens, [("ap", "eu", 10), ("ap", "us", 8), ("eu", "us", 4)]);

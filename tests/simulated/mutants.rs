@@ -580,3 +580,9 @@ fn records_not_adopted_is_caught() {
     let script = crate::homes::a_record_outlasts_the_homes_that_come_and_go;
     is_caught(Mutant::RecordsNotAdopted, World::Script(script), 1);
 }
+
+#[test]
+fn newer_commit_overlooked_is_caught() {
+    let script = crate::lanes::a_request_sees_what_any_node_has_acknowledged;
+    is_caught(Mutant::NewerCommitOverlooked, World::Script(script), 1);
+}

@@ -596,6 +596,11 @@ pub enum ReadReply {
     Query(Box<QueryPage>),
     /// The task must be sent again, with the code of its modules.
     ModuleMissing,
+    /// Refuses a read with [`crate::txn::ReadIsolation::Current`]. This is the latest commit that it found.
+    Newer {
+        key: Key,
+        commit_ts: Timestamp,
+    },
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub mod clock;
 pub mod drops;
 pub mod homes;
 pub mod indexes;
+pub mod lanes;
 mod ranges;
 pub mod rules;
 pub mod schedule;

@@ -212,6 +212,9 @@ pub enum ReadIsolation {
     /// The read never waits for a lock. A scan returns the first lock that would block a snapshot
     /// read, since it may hide a commit.
     ReadCommitted,
+    /// For a timestamp that may be older than an acknowledged commit. Every stored lock blocks the read,
+    /// and a newer commit refuses it. Only for point reads and scans at the leader.
+    Current,
 }
 
 /// The timestamp and lock handling of a transactional read.
@@ -233,6 +236,12 @@ impl ReadView {
     #[must_use]
     pub fn at(ts: Timestamp) -> Self {
         Self { ts, isolation: ReadIsolation::Snapshot, bypass: Vec::new(), access: Vec::new() }
+    }
+
+    /// Returns the timestamp above which a commit does not concern the read.
+    #[must_use]
+    pub fn needs_commits_until(&self) -> Timestamp {
+        if self.isolation == ReadIsolation::Current { Timestamp::MAX } else { self.ts }
     }
 
     /// Returns the time used for expiry checks.

@@ -8,6 +8,7 @@
 //! | `changes` | reads changes in commit order, for watches and jobs |
 //! | `homes` | sets up and removes the homes of prefixes |
 //! | `ingest` | sends sorted rows in bulk |
+//! | `lane` | timestamps without a trip to PD, for homes that choose them |
 //! | `leases` | keys that expire together |
 //! | `queries` | queries, secondary indexes and WASM modules |
 //! | `transactions` | timestamps, snapshot reads, commits, and the locks of other transactions |
@@ -27,6 +28,7 @@ mod error;
 mod homes;
 mod ingest;
 pub mod kv_service;
+mod lane;
 mod leases;
 pub mod memory;
 mod offload;

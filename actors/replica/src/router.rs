@@ -44,6 +44,8 @@ pub struct RegionView {
     /// `None` unless the replica leads.
     laggards: Mutex<Option<Laggards>>,
     dozes_until: AtomicU64,
+    /// The term and version in which the replica last served as leader, and when it began to.
+    tenure: Mutex<Option<((Term, u64), Moment)>>,
     /// The replica leads, and is awake only because a follower lacks entries.
     pub owes_entries: AtomicBool,
     pub meter: Meter,
@@ -102,6 +104,21 @@ impl RegionView {
             self.set_lease(Moment(0));
         }
         self.delegate.store(Some(Arc::new(delegate)));
+    }
+
+    /// Notes when a tenure begins. Call this before publishing `delegate`.
+    pub(crate) fn note_tenure(&self, delegate: &Delegate, now: Moment) {
+        let (mut known, tenure) =
+            (self.tenure.lock(), (delegate.term, delegate.region.epoch.version));
+        if delegate.may_serve && known.is_none_or(|(known, _)| known != tenure) {
+            *known = Some((tenure, now));
+        }
+    }
+
+    /// Returns since when the replica has served as leader in this term and at this version.
+    pub(crate) fn serves_since(&self) -> Option<Moment> {
+        self.delegate().filter(|it| it.may_serve)?;
+        self.tenure.lock().map(|(_, since)| since)
     }
 
     /// Replaces the lease by one that expires at `until`.

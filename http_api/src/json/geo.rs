@@ -21,6 +21,11 @@ pub struct HomeBody {
     /// Never store the data outside of those regions, even if a repair has to wait. Default: false for a new
     /// home, and otherwise unchanged.
     pub strict: Option<bool>,
+    /// `global` takes every timestamp from the Placement Driver. With `local`, requests within the home need no
+    /// other region, but their versions may be lower than those of earlier writes to other keys. Default: `global`
+    /// for a new home, and otherwise unchanged.
+    #[schema(pattern = "^(global|local)$")]
+    pub timestamps: Option<String>,
 }
 
 /// A home.
@@ -37,6 +42,8 @@ pub struct HomeOut {
     /// `zone` or `region`.
     pub survive: &'static str,
     pub strict: bool,
+    /// `global` or `local`.
+    pub timestamps: &'static str,
     /// `in_place` while its replicas, leaders and records are where they belong. Otherwise `moving`,
     /// also while the Placement Driver has not heard from some Regions.
     pub state: &'static str,
@@ -59,6 +66,7 @@ impl HomeOut {
             regions: home.goal.regions,
             survive: if home.goal.survive == Survive::Zone { "zone" } else { "region" },
             strict: home.goal.is_strict,
+            timestamps: if home.goal.has_local_timestamps { "local" } else { "global" },
             state,
             misplaced,
             outside,

@@ -113,8 +113,12 @@ impl Facts {
     }
 
     fn breach(&mut self) {
-        let goal =
-            HomeGoal { regions: vec!["eu".to_owned()], survive: Survive::Zone, is_strict: true };
+        let goal = HomeGoal {
+            regions: vec!["eu".to_owned()],
+            survive: Survive::Zone,
+            is_strict: true,
+            has_local_timestamps: false,
+        };
         let home = Home {
             area: Area(7),
             prefix: "secret".into(),

@@ -138,7 +138,7 @@ pub(super) async fn geo(call: Call) -> HandlerResult {
 
 async fn set(call: Call, body: Body) -> HandlerResult {
     let enc = call.enc()?.or_auto();
-    let HomeBody { prefix, regions, survive, strict } = call.json(body).await?;
+    let HomeBody { prefix, regions, survive, strict, timestamps } = call.json(body).await?;
     let prefix: Key = Space::Txn.key(&call, &prefix.key()?);
     // A forgotten field must not let the data out, or make it survive less.
     let homes = view(&call, GeoRequest::View).await?.homes;
@@ -150,7 +150,13 @@ async fn set(call: Call, body: Body) -> HandlerResult {
         Some(other) => return Err(not_one_of("survive", other, &["zone", "region"])),
     };
     let is_strict = strict.unwrap_or_else(|| before.is_some_and(|it| it.is_strict));
-    let goal = HomeGoal { regions, survive, is_strict };
+    let has_local_timestamps = match timestamps.as_deref() {
+        None => before.is_some_and(|it| it.has_local_timestamps),
+        Some("global") => false,
+        Some("local") => true,
+        Some(other) => return Err(not_one_of("timestamps", other, &["global", "local"])),
+    };
+    let goal = HomeGoal { regions, survive, is_strict, has_local_timestamps };
     let homes = view(&call, GeoRequest::SetHome { prefix: prefix.clone(), goal }).await?.homes;
     let home = homes.into_iter().find(|it| it.home.prefix == prefix).ok_or_else(pd::other)?;
     ok(&HomeOut::new(home, enc))

@@ -102,6 +102,7 @@ function Homes({ topic, sites }) {
       ["Should lead in", (home) => shortName(home.in[0])],
       ["Survives", (home) => `a ${home.survive}`, "nowrap"],
       ["Strict", (home) => (home.strict ? "yes" : "no")],
+      ["Timestamps", (home) => home.timestamps],
     ]} />
   <//>`;
 }

@@ -1,6 +1,6 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
-use super::geo::{Distances, HomeRanges, Strays, home_rules};
+use super::geo::{Distances, HomeRanges, Lanes, Strays, home_rules};
 use super::heartbeats::Orphans;
 use super::heat::Heat;
 use super::ids::{Ids, MAX_IDS};
@@ -48,6 +48,7 @@ pub struct Serving {
     pub(super) home_ranges: HomeRanges,
     pub(super) strays: Strays,
     pub(super) distances: Distances,
+    pub(super) lanes: Lanes,
     pub(super) denials: Denials,
     pub(super) layout: Layout,
     pub(super) troubles: Troubles,
@@ -106,6 +107,7 @@ impl Serving {
             home_ranges: HomeRanges::new(&state),
             strays: Strays::new(),
             distances: Distances::default(),
+            lanes: Lanes::new(),
             denials: Denials::default(),
             troubles: Troubles::default(),
             history: History::default(),
@@ -255,7 +257,7 @@ impl Serving {
             PdRequest::Catalog => Ok(self.catalog_reply()),
             PdRequest::ChangeCatalog(change) => self.on_change_catalog(*change, turn),
             PdRequest::Geo(request) => {
-                self.on_geo_request(*request, turn.now).map(|reply| PdReply::Geo(reply.into()))
+                self.on_geo_request(*request, turn).map(|reply| PdReply::Geo(reply.into()))
             }
             PdRequest::Drops(request) => {
                 Ok(PdReply::Drops(self.on_drop_request(*request, turn.unix)))

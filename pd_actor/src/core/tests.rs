@@ -8,6 +8,7 @@ mod disks;
 mod drops;
 mod gc;
 mod labels;
+mod lanes;
 mod leadership;
 mod lost;
 mod members;

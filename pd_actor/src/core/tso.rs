@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::clock::TimestampShift;
 use troupe_types::pd::{MAX_TIMESTAMP_BATCH, PdError, PdReply};
-use troupe_types::{Code, Moment, Term, UnixMillis, to_millis};
+use troupe_types::{Code, Moment, Term, Timestamp, UnixMillis, to_millis};
 
 /// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
@@ -35,6 +35,9 @@ const MAX_WAITERS: usize = 16_384;
 const CATCH_UP_TICKS: u32 = 3;
 /// The wall clock catches up with timestamps that are at most this far ahead, besides the window.
 const MAX_CATCH_UP_MS: u64 = 30_000;
+/// A lane is granted for at least this many milliseconds of timestamps. More would let a cut-off region write
+/// for longer, but a new leader begins beyond them, ahead of its clock.
+const LANE_MS: u64 = 2_000;
 
 /// Controls the shared [`TsoOracle`] for one leadership term.
 #[derive(Debug)]
@@ -150,7 +153,7 @@ impl Tso {
             self.oracle.open(self.term);
         }
         while let Some((id, count)) = self.waiters.front().copied() {
-            match self.oracle.take(count, turn.unix, turn.lease_term()) {
+            match self.oracle.take_beside_lanes(count, (turn.now, turn.unix), turn.lease_term()) {
                 Ok(last) => {
                     turn.reply(id, Ok(PdReply::Timestamps { last, count }));
                     self.waiters.pop_front();
@@ -162,6 +165,27 @@ impl Tso {
                 Err(TakeError::Revoked) => return,
             }
         }
+    }
+
+    /// Returns a timestamp, and the millisecond until which the lanes after it may be granted. That is the
+    /// staged bound, so the reply must wait until it is durable.
+    pub(super) fn make_room_for_lanes(
+        &mut self,
+        writer: &mut Writer,
+        turn: &Turn<'_>,
+    ) -> Result<(Timestamp, u64), PdError> {
+        let not_yet =
+            || PdError::Unavailable { why: "timestamps are not being issued yet".to_owned() };
+        if !self.follow_clock(writer, turn.unix) {
+            return Err(not_yet());
+        }
+        let wanted_ms = self.reached_ms(turn.unix) + LANE_MS;
+        if self.staged_ms < wanted_ms {
+            self.stage_bound(writer, wanted_ms + LANE_MS / 2);
+        }
+        self.oracle.reserve_lanes(self.staged_ms);
+        let from = self.oracle.take_beside_lanes(1, (turn.now, turn.unix), turn.lease_term());
+        Ok((from.map_err(|_| not_yet())?, self.staged_ms))
     }
 
     /// Keeps the bound ahead while timestamps are in use; an idle oracle writes nothing.
@@ -178,11 +202,13 @@ impl Tso {
     }
 
     fn stage(&mut self, writer: &mut Writer, unix: UnixMillis) {
-        if self.is_staged {
-            return;
+        if !self.is_staged {
+            self.stage_bound(writer, self.reached_ms(unix) + self.window_ms);
         }
-        let reached = self.reached_ms(unix);
-        self.staged_ms = self.staged_ms.max(reached + self.window_ms);
+    }
+
+    fn stage_bound(&mut self, writer: &mut Writer, bound_ms: u64) {
+        self.staged_ms = self.staged_ms.max(bound_ms);
         self.is_staged = true;
         writer.stage_tso(put(TSO, &self.staged_ms), self.staged_ms);
     }

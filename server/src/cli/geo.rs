@@ -24,6 +24,9 @@ pub enum HomeCommand {
         /// Let a strict home's data leave; without this flag, it stays strict
         #[arg(long, conflicts_with = "strict")]
         no_strict: bool,
+        /// Ask the Placement Driver for each timestamp (global), or do without other regions (local) [default: global, or as before]
+        #[arg(long, value_parser = ["global", "local"])]
+        timestamps: Option<String>,
         /// Wait this long for the data to be in place, or else exit with 7 while it goes on moving
         #[arg(long, default_value = "60s", value_name = "TIME", value_parser = troupe_config::units::duration::from_text)]
         wait: Duration,

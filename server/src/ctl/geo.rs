@@ -19,6 +19,7 @@ pub(super) const HOMES: &[Column] = &[
     column("IN", "/in", Cell::Plain),
     column("SURVIVES", "/survive", Cell::Plain),
     column("STRICT", "/strict", Cell::Plain),
+    column("TIMESTAMPS", "/timestamps", Cell::Plain),
     column("STATE", "/state", Cell::Plain),
     column("MISPLACED", "/misplaced", Cell::Plain),
 ];
@@ -50,11 +51,12 @@ const HARM: &[Column] = &[
 pub(super) fn home(command: &HomeCommand) -> ApiRequest {
     match command {
         HomeCommand::List => ApiRequest::get("/v1/homes"),
-        HomeCommand::Set { keys, regions, survive, strict, no_strict, .. } => {
+        HomeCommand::Set { keys, regions, survive, strict, no_strict, timestamps, .. } => {
             let strict = (*strict || *no_strict).then_some(strict);
             let prefix = key_json(&keys.prefix, keys.hex);
-            let body =
-                json!({ "prefix": prefix, "in": regions, "survive": survive, "strict": strict });
+            let body = json!({
+                "prefix": prefix, "in": regions, "survive": survive, "strict": strict, "timestamps": timestamps,
+            });
             ApiRequest::new(Method::PUT, "/v1/homes")
                 .with_body(Body::Json(body))
                 .with_optional("keyspace", keys.keyspace)

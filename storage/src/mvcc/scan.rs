@@ -36,6 +36,8 @@ pub struct Scan<'a> {
 pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, StorageError> {
     let reader = Reader::new(snapshot);
     let max_rows = usize::try_from(scan.limit).unwrap_or(usize::MAX).max(1);
+    // A jump over deleted keys could hide a newer commit.
+    let may_jump = !scan.reverse && scan.view.isolation != ReadIsolation::Current;
     let mut filling = PageBuilder {
         values: Values::new(snapshot, scan.range.clone()),
         scan,
@@ -44,20 +46,26 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
         rows: Vec::new(),
         bytes: 0,
         skipped: 0,
-        skipper: Skipper::new(snapshot.dead_spans().filter(|_| !scan.reverse), scan.view.ts),
+        skipper: Skipper::new(snapshot.dead_spans().filter(|_| may_jump), scan.view.ts),
+        newer: None,
     };
     let route = Route {
         range: scan.range,
-        newest: scan.view.ts,
+        newest: scan.view.needs_commits_until(),
         reverse: scan.reverse,
         max_rows: MAX_SKIPPED.saturating_add(max_rows as u64),
     };
     let left = walk(reader, &route, &mut filling)?;
+    if let Some((commit_ts, key)) = filling.newer {
+        return Ok(ReadReply::Newer { key, commit_ts });
+    }
     let jumped = filling.skipper.finish(reader, left.as_ref())?;
     let lockable = without(&rows_of(&covered(scan.range, scan.reverse, left.as_ref())), &jumped);
     let mut page = Page { rows: filling.rows, rest: left, lock: None };
     match scan.view.isolation {
-        ReadIsolation::Snapshot => check_locks(reader, scan, &lockable, &mut page)?,
+        ReadIsolation::Snapshot | ReadIsolation::Current => {
+            check_locks(reader, scan, &lockable, &mut page)?
+        }
         ReadIsolation::ReadCommitted => page.lock = passed_lock(reader, scan, &lockable)?,
     }
     let fitting = fitting(&page.rows, scan.max_bytes).min(max_rows);
@@ -96,6 +104,8 @@ struct PageBuilder<'a> {
     bytes: u64,
     skipped: u64,
     skipper: Skipper<'a>,
+    /// The latest commit above the scan's timestamp, and its key.
+    newer: Option<(Timestamp, Key)>,
 }
 
 impl Sink for PageBuilder<'_> {
@@ -116,6 +126,9 @@ impl Sink for PageBuilder<'_> {
             return Ok(ControlFlow::Break(()));
         }
         let Version { commit_ts, record } = newest;
+        if commit_ts > self.scan.view.ts {
+            self.newer = self.newer.take().max(Some((commit_ts, stored_key(key)?)));
+        }
         match record.kind == WriteKind::Put {
             true => self.skipper.live(),
             false => self.skipper.deleted(key, commit_ts),

@@ -30,12 +30,13 @@ pub fn lock_effect(lock: &Lock, view: &ReadView) -> LockEffect {
     let looked_at = match view.isolation {
         ReadIsolation::Snapshot => changes && lock.start_ts <= view.ts,
         ReadIsolation::ReadCommitted => false,
+        ReadIsolation::Current => changes,
     };
     if !looked_at || view.bypass.contains(&lock.start_ts) {
         LockEffect::Free
     } else if view.access.contains(&lock.start_ts) {
         LockEffect::Committed
-    } else if view.ts != Timestamp::MAX && lock.min_commit_ts > view.ts {
+    } else if lock.min_commit_ts > view.needs_commits_until() {
         LockEffect::Free
     } else {
         LockEffect::Blocked
@@ -56,7 +57,7 @@ pub fn get(
 ) -> Result<TxnValue, StorageError> {
     let (reader, ordered) = (Reader::new(snapshot), Ordered::of(key));
     let lock = match view.isolation {
-        ReadIsolation::Snapshot => reader.lock(&ordered)?,
+        ReadIsolation::Snapshot | ReadIsolation::Current => reader.lock(&ordered)?,
         ReadIsolation::ReadCommitted => None,
     };
     if let Some(lock) = lock {

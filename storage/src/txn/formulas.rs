@@ -8,7 +8,7 @@ use super::draft::{Decision, Draft};
 use super::prewrite;
 use crate::mvcc::view;
 use troupe_types::Timestamp;
-use troupe_types::txn::formula::Effect;
+use troupe_types::txn::formula::{Decline, Effect};
 use troupe_types::txn::{MutationOp, Prewrite, ReadView, TxnReply, TxnRow, TxnValue};
 
 /// Executes a [`troupe_types::TxnCommand::Prewrite`] that has formulas.
@@ -26,6 +26,10 @@ pub(super) fn prewrite(
             TxnValue::Row(row) => row,
             TxnValue::Locked(lock) => return refuse(TxnReply::Blocked(vec![*lock])),
         };
+        // A lane's time lags, so the coordinator must judge whether the value has expired.
+        if request.start_ts.is_in_lane() && row.as_ref().is_some_and(|it| it.expires_at.is_some()) {
+            return refuse(TxnReply::Declined(Decline::Unsuitable));
+        }
         let op = match formula.evaluate(row.as_ref()) {
             Ok(op) => op,
             Err(why) => return refuse(TxnReply::Declined(why)),

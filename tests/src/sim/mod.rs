@@ -18,6 +18,7 @@
 //! | [`gate`] | pausing and aborting one incarnation of a node |
 //! | [`env`] | a node's environment: seeded randomness, jobs in virtual time |
 //! | [`net`], [`transport`] | the network, and each node's interface to it |
+//! | [`geo`] | regions of the world, and the delays between them |
 //! | [`filters`], [`holds`] | control of messages and disk threads for targeted tests |
 //! | [`node`] | starting, crashing and restarting a node |
 //! | [`strays`] | copying, rolling back and wiping a disk; the guards that notice |
@@ -47,6 +48,7 @@ pub mod env;
 pub mod faults;
 pub mod filters;
 pub mod gate;
+pub mod geo;
 pub mod hand_over;
 pub mod holds;
 pub mod injector;

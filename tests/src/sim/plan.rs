@@ -147,6 +147,8 @@ pub struct Plan {
     pub strands: bool,
     /// Whether clients build, query and drop secondary indexes.
     pub indexes: bool,
+    /// Whether the clients' keys get a home with local timestamps, so that less is checked of their order.
+    pub has_local_timestamps: bool,
     /// Whether a client ingests files.
     pub ingests: bool,
     /// Whether the cluster keeps the history of raw keys.
@@ -204,6 +206,7 @@ impl Plan {
             balances: false,
             strands: false,
             indexes: false,
+            has_local_timestamps: false,
             ingests: false,
             has_history: false,
             records: true,

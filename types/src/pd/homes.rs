@@ -1,5 +1,6 @@
 //! Homes: key prefixes that belong in certain regions. ADR 37 has the protocol.
 use super::indexes::Index;
+use super::lanes::LaneGrant;
 use super::rules::{Constraint, RuleName};
 use crate::ids::{NodeId, StoreId, Timestamp};
 use crate::key::{COORDINATOR_KEYSPACE, Key, KeyRange, PREFIX_LEN, RAW_PREFIX, TXN_PREFIX};
@@ -66,6 +67,8 @@ pub struct HomeGoal {
     pub survive: Survive,
     /// Whether the data must never be stored outside of `regions`.
     pub is_strict: bool,
+    /// Whether the nodes in `regions` take timestamps from their [lanes](super::lanes), instead of from PD.
+    pub has_local_timestamps: bool,
 }
 
 /// The stages in the life of a home, in order.
@@ -178,7 +181,7 @@ pub fn may_hold(holder: Option<&Home>, owner: Option<&Home>) -> bool {
 pub struct Homes {
     /// In the order of their creation.
     pub list: Vec<Home>,
-    /// The nodes in each region that a strict home names.
+    /// The nodes in each region that a strict home, or one with local timestamps, names.
     pub nodes: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
@@ -193,6 +196,11 @@ impl Homes {
         self.list.iter().filter(|it| it.is_strict())
     }
 
+    /// Returns the homes with local timestamps.
+    pub fn local(&self) -> impl Iterator<Item = &Home> + Clone {
+        self.live().filter(|it| it.goal.has_local_timestamps)
+    }
+
     /// Returns the home of a user's key or of a record.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> Option<&Home> {
@@ -202,7 +210,7 @@ impl Homes {
         }
     }
 
-    /// Returns the nodes in the regions of a strict `home`.
+    /// Returns the nodes in the regions of a `home` that is strict or has local timestamps.
     #[must_use]
     pub fn nodes_in(&self, home: &Home) -> BTreeSet<NodeId> {
         home.goal.regions.iter().filter_map(|it| self.nodes.get(it)).flatten().copied().collect()
@@ -239,6 +247,8 @@ pub enum GeoRequest {
     /// Examines the first Regions in `range` as if the Stores that meet all of `lose` were gone.
     /// Returns [`GeoReply::Loss`].
     WhatIf { lose: Vec<Constraint>, range: KeyRange },
+    /// Returns [`GeoReply::Lane`].
+    Lane { node: NodeId },
 }
 
 impl GeoRequest {
@@ -261,6 +271,7 @@ pub enum GeoReply {
     Done,
     View(GeoView),
     Loss(Loss),
+    Lane(LaneGrant),
 }
 
 /// The cluster's regions, as PD's leader sees them.

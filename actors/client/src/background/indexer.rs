@@ -1,4 +1,4 @@
-//! The indexer: renews its node's copy of the catalog, builds and drops secondary indexes, and sets up homes.
+//! The indexer: renews its node's copy of the catalog and its lane, builds and drops secondary indexes, and sets up homes.
 //!
 //! Place: node → indexer, one per node. Always restarted after a crash: its progress is in PD.
 //!
@@ -16,6 +16,8 @@ use troupe_transport::node::LocalPd;
 
 /// A quarter of the catalog's lease. Commits fetch the catalog themselves once half has passed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The older a lane's grant, the less of it is left if the region is cut off.
+const LANE_INTERVAL: Duration = Duration::from_millis(500);
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// Starts the node's indexer under `parent`, on the caller's arbiter.
@@ -27,6 +29,7 @@ pub fn start(service: KvService, pd: Arc<dyn LocalPd>, parent: ActorId) -> Child
         keeper: Some(service.home_keeper()),
         service: service.clone(),
         pd: pd.clone(),
+        renews_lane: false,
     };
     start_service(&env, (parent, "indexer".to_owned()), MailboxSlot::empty(), build)
 }
@@ -39,12 +42,38 @@ pub struct Indexer {
     idle: Option<IndexBuilder>,
     /// The keeper of homes, unless it is running.
     keeper: Option<HomeKeeper>,
+    renews_lane: bool,
 }
 
 impl Indexer {
     /// Only the node that leads PD can take a timestamp locally.
     fn leads_pd(&self) -> bool {
         self.pd.take_timestamp().is_some()
+    }
+
+    /// Renews the lane until no home has local timestamps.
+    fn maybe_renew_lane(&mut self, cx: &mut Cx<'_, Self>) {
+        let is_needed = |service: &KvService| {
+            service.known_homes().is_some_and(|it| it.local().next().is_some())
+        };
+        if self.renews_lane || !is_needed(&self.service) {
+            return;
+        }
+        self.renews_lane = true;
+        let service = self.service.clone();
+        let renewals = async move {
+            loop {
+                let is_last = !is_needed(&service);
+                if let Err(error) = service.renew_lane().await {
+                    tracing::debug!(%error, "cannot renew the local timestamps; will retry");
+                }
+                if is_last {
+                    break;
+                }
+                service.env().spawner.sleep(LANE_INTERVAL).await;
+            }
+        };
+        cx.spawn(renewals, |indexer, (), _| indexer.renews_lane = false);
     }
 
     fn maybe_keep_homes(&mut self, cx: &mut Cx<'_, Self>) {
@@ -98,6 +127,7 @@ impl ActorBehavior for Indexer {
                 Ok(()) => {
                     indexer.maybe_build(cx);
                     indexer.maybe_keep_homes(cx);
+                    indexer.maybe_renew_lane(cx);
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot fetch the list of indexes; will retry")

@@ -43,7 +43,7 @@ pub(crate) struct Hub {
     /// unavailable Region does not use up all turns.
     pub(super) turns: Semaphore,
     pub(super) retry_turns: Semaphore,
-    pub(super) listings: Arc<MemoryLimit>,
+    pub(crate) listings: Arc<MemoryLimit>,
     pub(super) lines: Lines,
 }
 

@@ -45,6 +45,7 @@ pub(crate) use txn::CommandOutcome;
 use self::core::cache::RegionCache;
 use self::core::pacer::Pacer;
 use crate::access::Caller;
+use crate::lane::Lane;
 use crate::memory::MemoryLimit;
 use crate::{CallOptions, ServiceParts};
 use parking_lot::{Mutex, RwLock};
@@ -73,6 +74,7 @@ pub(crate) struct RegionClient {
     /// Read by every request, written when a route changes. Uses a lock rather than copy-on-write
     /// because a crash changes thousands of leaders at the same time.
     pub(crate) cache: RwLock<RegionCache>,
+    pub(crate) lane: Lane,
     jitter: Mutex<Box<dyn Rng>>,
     /// How long recent reads from other nodes' replicas took.
     distances: Mutex<BTreeMap<StoreId, Duration>>,
@@ -86,6 +88,7 @@ impl RegionClient {
         let memory = MemoryLimit::new(parts.in_flight_bytes, "limits.in-flight-bytes");
         let (cache, distances) = Default::default();
         Arc::new(Self {
+            lane: Lane::new(&env),
             env,
             local,
             transport,

@@ -7,8 +7,9 @@ use super::send::RequestOutcome;
 use crate::{CallOptions, ServedBy, ServiceError};
 use troupe_types::key::successor;
 use troupe_types::request::{Consistency, RegionBody, RegionReply};
-use troupe_types::txn::{LockInfo, ReadView};
-use troupe_types::{Key, KeyRange, LogIndex, Peer, ReadCommand, ReadReply};
+use troupe_types::txn::error::ConflictReason;
+use troupe_types::txn::{LockInfo, ReadView, TxnError};
+use troupe_types::{Key, KeyRange, LogIndex, Peer, ReadCommand, ReadReply, Timestamp};
 
 /// The outcome of a read from one Region.
 pub(crate) enum Read {
@@ -64,6 +65,17 @@ impl RegionClient {
         };
         let body = RegionBody::Read { command: command.clone(), consistency };
         match self.send_to_leader(anchor, &body, options, causes).await? {
+            RequestOutcome::Reply(RegionReply::Read(ReadReply::Newer { key, commit_ts }), _) => {
+                let conflict = TxnError::WriteConflict {
+                    start_ts: command.view().map(|view| view.ts).unwrap_or_default(),
+                    conflict_start_ts: Timestamp::ZERO,
+                    conflict_commit_ts: commit_ts,
+                    primary: key.clone(),
+                    key,
+                    reason: ConflictReason::ReadChanged,
+                };
+                Err(ServiceError::from_txn(conflict, causes))
+            }
             RequestOutcome::Reply(RegionReply::Read(reply), served_by) => {
                 Ok(Read::Reply(reply, served_by))
             }

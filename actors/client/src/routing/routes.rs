@@ -34,6 +34,16 @@ impl RegionClient {
         if let Some(route) = known {
             return Ok(route);
         }
+        // A node with a lane must do without PD. Its own replica may be out of date, so it gets one try.
+        if self.lane.is_held()
+            && causes.is_empty()
+            && let Some((_, region)) = self.local.region_of(key)
+        {
+            self.learn_route(&region);
+            if let Some(route) = self.cache.read().lookup(key) {
+                return Ok(route);
+            }
+        }
         let range = KeyRange::new(key.clone(), Key::new());
         let request = PdRequest::Regions { range, limit: ROUTES_PER_FETCH };
         // Boxed, so that requests with a cached route do not carry its state.

@@ -40,6 +40,7 @@ impl Oracle {
             .await?
         {
             PdReply::Timestamps { last, .. } => {
+                self.client.lane.observe(last);
                 let mut newest = self.newest.lock();
                 if newest.is_none_or(|newest| newest.ts < last) {
                     *newest =
@@ -69,6 +70,12 @@ impl Oracle {
         let detail =
             format!("timestamp {at} is in the future; leave out `at` to read the current data");
         Err(ServiceError::new(Code::BadParameter, detail))
+    }
+
+    /// Returns when PD's clock showed the millisecond of `ts`. Errs on the early side.
+    pub(crate) fn moment_of(&self, ts: Timestamp) -> Moment {
+        let age_ms = self.latest_time().map_or(0, |now| now.get().saturating_sub(ts.physical_ms()));
+        Moment(self.client.now().0.saturating_sub(age_ms.saturating_mul(1_000_000)))
     }
 
     /// Waits until a node that has just started has checked its clock. Fails if the clock was wrong,

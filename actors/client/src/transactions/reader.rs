@@ -1,4 +1,5 @@
 //! Snapshot reads across any number of Regions. Blocking locks are resolved or waited for.
+use crate::lane::uses_lane;
 use crate::routing::{
     Causes, Group, Quota, Read, RegionClient, ScanPart, keep_memory, remaining_range,
 };
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use troupe_types::request::Consistency;
 use troupe_types::txn::{LockInfo, TxnRow, TxnValue};
-use troupe_types::{Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
+use troupe_types::{Code, Footprint, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 /// The locks that a read returns instead of rows, by key.
 type LeftLocks = Mutex<BTreeMap<Key, LockInfo>>;
@@ -51,7 +52,15 @@ impl SnapshotReader {
             Some(at) => self.oracle.read_ts(Some(at), options).await?,
             None => Timestamp::MAX,
         };
-        let mut context = self.context(ts);
+        self.get_in(key, self.context(ts), options).await
+    }
+
+    async fn get_in(
+        &self,
+        key: Key,
+        mut context: ReadContext,
+        options: &CallOptions,
+    ) -> Result<(Option<TxnRow>, ServedBy), ServiceError> {
         let (mut causes, held) = (Causes::default(), options.memory.bytes());
         let mut has_met_lock = false;
         loop {
@@ -83,6 +92,7 @@ impl SnapshotReader {
                                 context = self.context(self.oracle.timestamp(options).await?);
                                 continue;
                             }
+                            self.check_expiry(&context, &row)?;
                             return Ok((row, served_by));
                         }
                         None => return Ok((None, served_by)),
@@ -99,6 +109,12 @@ impl SnapshotReader {
             if context.ts() == Timestamp::MAX
                 && (has_met_lock || self.resolver.outcomes().get(&lock).is_none())
             {
+                if uses_lane(options) && self.client.lane.serves(&key) {
+                    let get = |ts| self.get_in(key.clone(), self.context(ts).in_lane(), options);
+                    if let Some(found) = Box::pin(self.client.lane.read(get)).await? {
+                        return Ok(found);
+                    }
+                }
                 let ts = self.oracle.timestamp(options).await;
                 context = self.context(ts.map_err(|error| or_locked(error, &lock))?).of_latest();
                 continue;
@@ -114,6 +130,20 @@ impl SnapshotReader {
         options.consistency != Consistency::Leader || self.oracle.has_reached(end) != Some(false)
     }
 
+    /// The lane's time lags, so a read at it may have returned a value that has expired since.
+    fn check_expiry<'a>(
+        &self,
+        context: &ReadContext,
+        rows: impl IntoIterator<Item = &'a TxnRow>,
+    ) -> Result<(), ServiceError> {
+        let mut ends = rows.into_iter().filter_map(|row| row.expires_at);
+        if context.is_in_lane() && ends.any(|end| self.oracle.has_reached(end) != Some(false)) {
+            let detail = "a value's TTL may have ended, and the Placement Driver is needed to tell";
+            return Err(ServiceError::new(Code::PdUnavailable, detail));
+        }
+        Ok(())
+    }
+
     /// Returns the rows for `keys` as of `at`, by default now, and the timestamp of that snapshot.
     pub(crate) async fn batch_get(
         &self,
@@ -121,8 +151,19 @@ impl SnapshotReader {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<(Vec<Option<TxnRow>>, Timestamp), ServiceError> {
-        let ts = self.oracle.read_ts(at, options).await?;
-        Ok((self.read_rows(&keys, &self.context(ts), options).await?, ts))
+        let read = async |context: ReadContext| {
+            Ok((self.read_rows(&keys, &context, options).await?, context.ts()))
+        };
+        let lane = &self.client.lane;
+        if at.is_none()
+            && uses_lane(options)
+            && !keys.is_empty()
+            && keys.iter().all(|key| lane.serves(key))
+            && let Some(found) = Box::pin(lane.read(|ts| read(self.context(ts).in_lane()))).await?
+        {
+            return Ok(found);
+        }
+        read(self.context(self.oracle.read_ts(at, options).await?)).await
     }
 
     /// Returns the rows for `keys`, in request order. Queries Regions concurrently.
@@ -138,7 +179,9 @@ impl SnapshotReader {
         // Carry what is known about locks from one round to the next.
         let known = Mutex::new(context.clone());
         let read = |group, quota| self.read_group(keys, group, &known, None, quota, options);
-        self.client.read_keys(keys, context.max_bytes, options, read).await
+        let rows = self.client.read_keys(keys, context.max_bytes, options, read).await?;
+        self.check_expiry(context, rows.iter().flatten())?;
+        Ok(rows)
     }
 
     /// Like [`Self::read_rows`], but a lock that `context` leaves to the client takes the place of its row.
@@ -231,6 +274,16 @@ impl SnapshotReader {
         at: Option<Timestamp>,
         options: &CallOptions,
     ) -> Result<TxnScanPage, ServiceError> {
+        let lane = &self.client.lane;
+        if at.is_none() && uses_lane(options) && lane.serves_range(&range) {
+            let read = async |ts| {
+                self.scan_page(range.clone(), scan, &mut self.context(ts).in_lane(), options).await
+            };
+            // The next page could not move to a newer snapshot, so only a complete scan counts.
+            if let Some(page) = Box::pin(lane.read(read)).await?.filter(|it| it.rest.is_none()) {
+                return Ok(page);
+            }
+        }
         let ts = self.oracle.read_ts(at, options).await?;
         self.scan_page(range, scan, &mut self.context(ts), options).await
     }
@@ -290,6 +343,7 @@ impl SnapshotReader {
             };
             match self.client.read_within(&part.start, &command, quota, options, causes).await? {
                 Read::Reply(ReadReply::TxnRows { rows, rest, lock }, _) => {
+                    self.check_expiry(context, &rows)?;
                     let lock = match lock {
                         Some(_) if context.is_read_committed() => {
                             context.skipped_lock = true;

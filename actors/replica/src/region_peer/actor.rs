@@ -144,6 +144,7 @@ impl RegionPeer {
                 self.parts.split_check.published(self.me.id, &delegate);
                 // In this order, the scheduler hears of a tenure before any command that ran in it.
                 self.notify_leader_change(&delegate);
+                self.view.note_tenure(&delegate, cx.now());
                 self.view.publish(delegate);
             }
             Output::Lease(until) => self.view.set_lease(until),

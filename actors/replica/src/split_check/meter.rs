@@ -85,6 +85,7 @@ impl Meter {
             | ReadReply::Mvcc(_)
             | ReadReply::Expired { .. }
             | ReadReply::ModuleMissing
+            | ReadReply::Newer { .. }
             | ReadReply::TooLong(_) => return,
         };
         self.read_bytes.fetch_add(bytes as u64, Relaxed);

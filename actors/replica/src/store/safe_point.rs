@@ -111,6 +111,26 @@ impl TxnSafePoint {
         }
         if trusted { Ok(()) } else { Err(SafePointRefusal::Unknown) }
     }
+
+    /// Like [`Self::admit`], but a Region that has been led from here `since` before PD's last reply goes on
+    /// serving lanes without PD. Garbage collection cannot pass it until this Store learns a new safe point:
+    /// see rule 7 of ADR 38.
+    pub(crate) fn admit_at_leader(
+        &self,
+        ts: Timestamp,
+        now: Moment,
+        since: impl FnOnce() -> Option<Moment>,
+    ) -> Result<(), SafePointRefusal> {
+        let asked = Moment(self.0.asked.load(Ordering::SeqCst));
+        match self.admit(ts, now) {
+            Err(SafePointRefusal::Unknown)
+                if ts.is_in_lane() && since().is_some_and(|it| it < asked) =>
+            {
+                Ok(())
+            }
+            verdict => verdict,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl ConcurrencyManager {
     /// Raises `max_ts` for a snapshot read (the reader's step 1).
     pub fn note_read(&self, view: &ReadView) {
         match view.isolation {
-            ReadIsolation::Snapshot => self.raise(view.ts),
+            ReadIsolation::Snapshot | ReadIsolation::Current => self.raise(view.ts),
             ReadIsolation::ReadCommitted => {}
         }
     }

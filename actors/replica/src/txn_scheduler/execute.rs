@@ -338,13 +338,16 @@ impl Executor {
     fn check_safe_point(&self, job: &Job) -> Result<(), Refusal> {
         let Some(ts) = job.task.command.snapshot_ts() else { return Ok(()) };
         let region = job.task.target.region;
-        self.safe_point.admit(ts, self.env.now()).map_err(|refusal| match refusal {
-            SafePointRefusal::Gone(error) => Refusal::Txn(error),
-            SafePointRefusal::Unknown => {
-                let why = NotReadyReason::SafePointUnknown;
-                Refusal::Region(RegionError::NotReady { region, why })
-            }
-        })
+        let since = || self.router.get(region)?.view.serves_since();
+        self.safe_point.admit_at_leader(ts, self.env.now(), since).map_err(
+            |refusal| match refusal {
+                SafePointRefusal::Gone(error) => Refusal::Txn(error),
+                SafePointRefusal::Unknown => {
+                    let why = NotReadyReason::SafePointUnknown;
+                    Refusal::Region(RegionError::NotReady { region, why })
+                }
+            },
+        )
     }
 
     fn publish_provisional(&self, command: &TxnCommand) -> Publication {

@@ -95,6 +95,9 @@ impl View<'_> {
         let from = place(store)?;
         if region.id == SYSTEM_REGION {
             let homes = self.state.homes.values().filter(|it| !it.is_removed());
+            // Homes with local timestamps need PD least, so they count only if there are no others.
+            let are_all_local = homes.clone().all(|it| it.goal.has_local_timestamps);
+            let homes = homes.filter(|it| it.goal.has_local_timestamps == are_all_local);
             let to_homes = homes.map(|it| self.distances.between(from, it.goal.regions.first()?));
             let (sum, count) = to_homes
                 .into_iter()

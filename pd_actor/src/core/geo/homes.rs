@@ -17,7 +17,7 @@ use troupe_types::{Code, Key, Moment, RegionId};
 /// The Regions that do not meet the goal of a home, and whether they are beyond its border.
 pub(in crate::core) type Strays = BTreeMap<RegionId, Vec<(Area, bool)>>;
 
-/// By the time that a home has dropped this many more, the old versions of an index have long been collected.
+/// Each keeps a Region in the home. The oldest is given up even if its old versions have not been collected yet.
 const MAX_DROPPED_INDEXES: usize = 64;
 
 fn bad<T>(detail: impl Into<String>) -> Result<T, PdError> {
@@ -86,7 +86,7 @@ impl Serving {
     /// Refuses a goal that today's nodes cannot meet. Nothing would move, and nobody might notice.
     fn check_goal(
         &self,
-        HomeGoal { regions, survive, is_strict }: &HomeGoal,
+        HomeGoal { regions, survive, is_strict, .. }: &HomeGoal,
     ) -> Result<(), PdError> {
         let named = BTreeSet::from_iter(regions.iter().map(String::as_str));
         if !(1..=MAX_HOME_REGIONS).contains(&regions.len()) || named.len() < regions.len() {
@@ -192,7 +192,7 @@ impl Serving {
         }
         let mut homes =
             Homes { list: self.state.homes.values().cloned().collect(), ..Homes::default() };
-        let named = homes.strict().flat_map(|it| it.goal.regions.clone());
+        let named = homes.strict().chain(homes.local()).flat_map(|it| it.goal.regions.clone());
         homes.nodes = named.map(|region| (region, BTreeSet::new())).collect();
         for store in self.present_stores() {
             if let Some(nodes) = region_of(store).and_then(|it| homes.nodes.get_mut(it)) {

@@ -5,16 +5,20 @@
 //! | `homes` | requests that change homes, and which Regions are not in place yet |
 //! | `home_rules` | the rules and borders that homes stand for |
 //! | `distances` | round trips between regions, and where they put leaders |
+//! | `lanes` | the timestamps that nodes issue themselves |
 //! | `loss` | what would stop without some Stores |
 mod distances;
 mod home_rules;
 mod homes;
+mod lanes;
 mod loss;
 
 pub(super) use distances::Distances;
 pub(super) use home_rules::{HomeRanges, home_rules};
 pub(super) use homes::Strays;
+pub(super) use lanes::Lanes;
 
+use super::Turn;
 use super::serving::Serving;
 use std::collections::BTreeMap;
 use troupe_types::Moment;
@@ -30,9 +34,10 @@ impl Serving {
     pub(super) fn on_geo_request(
         &mut self,
         request: GeoRequest,
-        now: Moment,
+        turn: &Turn<'_>,
     ) -> Result<GeoReply, PdError> {
         self.cluster()?;
+        let now = turn.now;
         match request {
             GeoRequest::View => {}
             GeoRequest::SetHome { prefix, goal } => self.on_set_home(prefix, goal)?,
@@ -43,6 +48,7 @@ impl Serving {
             GeoRequest::ReportRoundTrips { store, round_trips } => {
                 return self.on_round_trips(store, &round_trips, now).map(|()| GeoReply::Done);
             }
+            GeoRequest::Lane { node } => return self.on_lane(node, turn).map(GeoReply::Lane),
             GeoRequest::WhatIf { lose, range } => {
                 return self.examine_loss(&lose, &range, now).map(GeoReply::Loss);
             }

@@ -160,7 +160,7 @@ impl TxnClients {
         let mut draw = Draw::new(world.rngs.rng("mix of transactions"));
         let clients = Rc::new(Self {
             world: world.clone(),
-            book: RefCell::default(),
+            book: RefCell::new(Book::new(world.plan.has_local_timestamps)),
             mix: Mix::draw(&mut draw),
             mode,
             forked: Cell::new(0),

@@ -3,7 +3,12 @@ use super::*;
 use crate::key::raw_key;
 
 fn home(id: u64, prefix: &str, state: HomeState) -> Home {
-    let goal = HomeGoal { regions: vec!["eu".into()], survive: Survive::Zone, is_strict: true };
+    let goal = HomeGoal {
+        regions: vec!["eu".into()],
+        survive: Survive::Zone,
+        is_strict: true,
+        has_local_timestamps: false,
+    };
     Home {
         area: Area(id),
         prefix: txn_key(0, prefix.as_bytes()),

@@ -5,9 +5,10 @@ use crate::kv_service::{
 };
 use troupe_types::access::{Level, Need};
 use troupe_types::changes::{Change, ChangeId, HistoryQuery};
+use troupe_types::command::SMALL_READ;
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::LockInfo;
-use troupe_types::{Code, KeyRange, Timestamp};
+use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
 
 /// A job that has fallen far behind scans its ranges once for this many bytes of ids.
 const JOB_LISTING_BYTES: u64 = 64 << 20;
@@ -72,7 +73,41 @@ impl KvService {
         if let Some(from) = &watch.from {
             self.history.check_not_given_up(&watch.range, from.newest_before(), options).await?;
         }
+        if !watch.with_rows {
+            self.keep_writes_above(now, std::slice::from_ref(&watch.range), options).await?;
+        }
         Ok(Watch::new(self, watch, now))
+    }
+
+    /// Makes sure that writes to `ranges` which begin from now on commit above `ts`. Only in a home with local
+    /// timestamps could they do otherwise, but this node may be the last to hear that a home has them.
+    pub async fn keep_writes_above(
+        &self,
+        ts: Timestamp,
+        ranges: &[KeyRange],
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let Some(homes) = self.coordinator.homes_at(ts, options).await? else { return Ok(()) };
+        let in_homes =
+            |range| homes.list.iter().filter_map(move |it| it.data()[0].intersect(range));
+        let parts = RangeSet::new(ranges.iter().flat_map(in_homes));
+        // A leader commits above every timestamp at which it has listed changes.
+        let from = ChangeId::after(Timestamp(ts.get() - 1));
+        let memory = (self.hub.listings.share(), SMALL_READ);
+        let mut reader = ChangeReader::new(
+            &self.history,
+            parts.iter().cloned().collect(),
+            (from, false),
+            memory,
+        );
+        while !parts.is_empty() && reader.position().resolved() < ts {
+            match reader.read(ts, &options.at_leaders()).await {
+                // A drop is running. The caller finds that out with its own first read.
+                Err(error) if error.code == Code::SnapshotGone => break,
+                read => drop(read?),
+            }
+        }
+        Ok(())
     }
 
     /// Fails with `SNAPSHOT_GONE` if some of `range` has been given up since `ts`.

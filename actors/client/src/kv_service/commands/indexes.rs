@@ -144,6 +144,10 @@ impl KvService {
         self.fetch_catalog(PdRequest::Catalog, &self.client.background_options()).await.map(drop)
     }
 
+    pub(crate) async fn renew_lane(&self) -> Result<(), ServiceError> {
+        crate::lane::renew(&self.client, self.known_homes().as_deref()).await
+    }
+
     async fn visible_catalog(&self, options: &CallOptions) -> Result<Catalog, ServiceError> {
         options.caller.check(Need::AnyKey(Level::Read))?;
         let mut catalog = self.fetch_catalog(PdRequest::Catalog, options).await?;

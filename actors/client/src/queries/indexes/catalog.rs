@@ -74,7 +74,9 @@ impl CatalogCache {
 
     /// Like [`Self::valid_at`], but does not ask PD.
     pub(crate) fn cached(&self, ts: Timestamp) -> Option<Arc<CatalogCopy>> {
-        Some(self.latest()).filter(|copy| after(ts, LEASE_MS / 2) <= copy.valid_until)
+        // A lane's time stands still while a transaction runs, and its node may not reach PD.
+        let margin_ms = if ts.is_in_lane() { 1 } else { LEASE_MS / 2 };
+        Some(self.latest()).filter(|copy| after(ts, margin_ms) <= copy.valid_until)
     }
 
     /// Returns a copy with at least half of its lease left at `ts`, which the oracle must have issued.

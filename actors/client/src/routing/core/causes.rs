@@ -52,6 +52,11 @@ impl Causes {
         self.sync_retries_left == Some(0)
     }
 
+    /// Returns whether nothing has failed yet.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.seen.is_empty()
+    }
+
     /// Returns whether any attempt may have taken effect, or still may. If not, all were rejected.
     #[must_use]
     pub fn may_have_arrived(&self) -> bool {

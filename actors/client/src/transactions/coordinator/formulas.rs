@@ -88,7 +88,9 @@ impl Coordinator {
                     return finished(Ok(((true, results), committed)), cleanup);
                 }
                 self.clean_up(cleanup);
-                let branch = self.read_branch(blank, request, options).await;
+                // The commit has shown that the snapshot was current, and is now newer itself.
+                let past = Transaction { is_in_lane: false, ..blank.clone() };
+                let branch = self.read_branch(&past, request, options).await;
                 branch.map(|branch| (branch, committed)).map_err(outcome_unknown)
             }
             Err(error) if is_final(&error, request, blank) => {
@@ -110,7 +112,8 @@ impl Coordinator {
                 self.clean_up(cleanup);
                 let read_only = Committed { commit_ts: blank.start_ts, by: CommittedBy::Nothing };
                 let is_unmet = declined == Some(Decline::Unmet);
-                if is_unmet && formulas::ends_when_unmet(request) {
+                // In a lane, only a read shows that the condition is still false.
+                if is_unmet && formulas::ends_when_unmet(request) && !blank.is_in_lane {
                     Ok(((false, Vec::new()), read_only))
                 } else {
                     // The steps would not have met `error` unless they got as far as the commit.

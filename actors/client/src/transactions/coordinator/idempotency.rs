@@ -16,7 +16,7 @@
 use super::Coordinator;
 use super::transaction::Transaction;
 use crate::routing::{Causes, Read};
-use crate::transactions::resolver::{lock_backoff, resolve_command};
+use crate::transactions::resolver::{ReadContext, lock_backoff, resolve_command};
 use crate::{CallOptions, ServiceError};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -56,10 +56,9 @@ impl Coordinator {
     pub(super) async fn record_row(
         &self,
         key: &Key,
-        at: Timestamp,
+        context: &ReadContext,
         options: &CallOptions,
     ) -> Result<Option<TxnRow>, ServiceError> {
-        let context = self.reader.context(at);
         let mut causes = Causes::default();
         for waits in 0_u32.. {
             let command = ReadCommand::TxnGet {

@@ -54,6 +54,11 @@ impl Coordinator {
         })
     }
 
+    /// Returns the homes as this node last heard of them.
+    pub(crate) fn known_homes(&self) -> Option<Arc<Homes>> {
+        self.catalog.latest().homes.clone()
+    }
+
     /// Returns the homes that a transaction at `ts` follows, or `None` if there are none.
     pub(crate) async fn homes_at(
         &self,
@@ -154,7 +159,7 @@ impl Coordinator {
         options: &CallOptions,
     ) -> Result<Vec<Mutation>, ServiceError> {
         let keys = Vec::from_iter(transfers.keys().cloned());
-        let (context, mut mutations) = (self.reader.context(txn.for_update_ts), Vec::new());
+        let (context, mut mutations) = (self.context(txn, txn.for_update_ts), Vec::new());
         for chunk in keys.chunks(CHUNK_CLAIMS) {
             let stored = self.reader.read_rows(chunk, &context, options).await?;
             for (claim, stored) in chunk.iter().zip(stored) {
@@ -188,7 +193,7 @@ impl Coordinator {
         indexes: Arc<[Index]>,
         options: &CallOptions,
     ) -> Result<(Vec<Mutation>, Transfers), ServiceError> {
-        let mut context = self.reader.context(txn.for_update_ts);
+        let mut context = self.context(txn, txn.for_update_ts);
         if keys.len() > 1 {
             context.max_bytes = context.max_bytes.min(CHUNK_BYTES);
         }

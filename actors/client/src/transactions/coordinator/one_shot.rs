@@ -13,6 +13,7 @@ use super::records::{RecordPlace, is_record_of, store_record};
 use super::steps::{check_keys, not_an_integer};
 use super::transaction::Transaction;
 use super::turns::{leave, lost_on};
+use crate::lane::{MAX_TRIES, Setback, uses_lane};
 use crate::routing::Causes;
 use crate::transactions::resolver::lock_backoff;
 use crate::{CallOptions, ServiceError};
@@ -29,6 +30,9 @@ use troupe_types::txn::session::{
 use troupe_types::txn::{LockInfo, TxnError, eval};
 use troupe_types::version::Feature;
 use troupe_types::{Code, Key, Moment, Timestamp};
+
+/// A lane is often behind without any contention, so this many attempts lose without getting in line.
+const CATCH_UP_ATTEMPTS: u32 = 2;
 
 /// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
@@ -49,6 +53,8 @@ struct Attempt<'a> {
     poll_time: Option<Duration>,
     /// Set by the attempt. It becomes the request's ticket.
     start_ts: Cell<Timestamp>,
+    /// Whether to use the node's lane. The attempt clears this if the lane is used up.
+    is_in_lane: Cell<bool>,
 }
 
 /// The result of an attempt before its commit.
@@ -138,15 +144,20 @@ impl Coordinator {
         let began = self.client.now();
         let takes_turns =
             place::takes_turns(&request.settings) && self.client.directory.allows(Feature::Turns);
+        let lane = &self.client.lane;
+        let mut is_in_lane = lane.is_held() && uses_lane(options) && lane.serves_request(request);
         // A repeated request finds its record without a turn.
         if takes_turns && request.idempotency.is_none() {
-            *place = self.line_up(request, options).await?;
+            *place = self.line_up(request, is_in_lane, options).await?;
         }
         let (mut number, mut conflict, mut rejection) = (0, None, None);
         loop {
             if let Some(place) = place {
                 let turn = Box::pin(self.take_turn(place, (request, caller), options)).await;
                 turn.map_err(|it| conflict.take().filter(|_| it.lock().is_none()).unwrap_or(it))?;
+                if is_in_lane {
+                    Box::pin(self.catch_up(place, options)).await;
+                }
             }
             number += 1;
             let attempt = Attempt {
@@ -158,17 +169,26 @@ impl Coordinator {
                 ticket: place.as_ref().map(|place| place.ticket),
                 poll_time: takes_turns.then(|| place::poll_time(request, place.is_some())),
                 start_ts: Cell::default(),
+                is_in_lane: Cell::new(is_in_lane),
             };
             let attempted = self.client.now();
             let Finished { outcome, cleanup } = self.run_attempt(&attempt, options).await;
+            let setback = outcome.as_ref().err().filter(|_| attempt.is_in_lane.get());
+            let setback = setback.and_then(|error| lane.learn(error));
             let error = match or_conflict(outcome, conflict.take()) {
                 Ok(outcome) => {
+                    outcome.iter().for_each(|it| lane.observe(it.commit_ts));
                     self.clean_up(cleanup);
                     return Ok(outcome);
                 }
                 Err(error) => error,
             };
-            let in_line = self.record_loss(place, &attempt, &error, attempted);
+            let in_line = match setback {
+                Some(Setback::WasBehind) if number <= CATCH_UP_ATTEMPTS => Some(true),
+                Some(Setback::NeedsPd) => Some(true),
+                _ => self.record_loss(place, &attempt, &error, attempted),
+            };
+            is_in_lane &= setback.is_none_or(|it| it == Setback::WasBehind && number < MAX_TRIES);
             if request.idempotency.is_some() && is_permanent(error.code) {
                 // Record the rejection before returning it. If time runs out first, the client gets
                 // the error from the attempt to record it.
@@ -178,7 +198,7 @@ impl Coordinator {
                 && self.client.now() < options.deadline
                 && caller.strong_count() > 0
             {
-                conflict = Some(error);
+                conflict = Some(error).filter(|_| setback != Some(Setback::NeedsPd));
             } else {
                 self.clean_up(cleanup);
                 return Err(error);
@@ -245,9 +265,19 @@ impl Coordinator {
         attempt: &Attempt<'_>,
         options: &CallOptions,
     ) -> Result<Transaction, ServiceError> {
-        let began = self.client.now();
-        let start_ts = self.oracle.timestamp(options).await?;
+        let own = match attempt.is_in_lane.get() {
+            false => None,
+            true if attempt.request.is_read_only() => self.client.lane.read_ts().await,
+            true => self.client.lane.unique_ts().await,
+        };
+        let (began, start_ts) = match own {
+            // TTLs count from the start timestamp.
+            Some(ts) => (self.oracle.moment_of(ts), ts),
+            None => (self.client.now(), self.oracle.timestamp(options).await?),
+        };
         let mut txn = Transaction::new(attempt.request.settings, start_ts, began);
+        txn.is_in_lane = own.is_some();
+        attempt.is_in_lane.set(txn.is_in_lane);
         attempt.start_ts.set(start_ts);
         txn.caller = Some(attempt.caller.clone());
         (txn.ticket, txn.poll_time) = (attempt.ticket, attempt.poll_time);
@@ -348,9 +378,9 @@ impl Coordinator {
                     _ => error,
                 })?;
             }
+            let at = self.context(txn, txn.for_update_ts);
             if let Some((stored, commit_ts)) =
-                Box::pin(self.stored_outcome(idempotency, place, txn.for_update_ts, options))
-                    .await?
+                Box::pin(self.stored_outcome(idempotency, place, &at, options)).await?
             {
                 return Ok(Execution::Replayed(stored, commit_ts));
             }

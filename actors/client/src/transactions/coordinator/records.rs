@@ -14,6 +14,7 @@ use super::core::places::{Places, Share, take_shares};
 use super::idempotency::{StoredOutcome, put_record, record_expiry};
 use super::transaction::Transaction;
 use crate::queries::indexes::CatalogCopy;
+use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -114,7 +115,7 @@ impl Coordinator {
         &self,
         idempotency: &Idempotency,
         place: &RecordPlace,
-        at: Timestamp,
+        at: &ReadContext,
         options: &CallOptions,
     ) -> Result<Option<(StoredOutcome, Timestamp)>, ServiceError> {
         let Some((area, record, commit_ts)) =
@@ -129,7 +130,7 @@ impl Coordinator {
         }
         let read = async |area, kind, count: u32| {
             let keys = Vec::from_iter(part_keys(area, kind, idempotency).take(count as usize));
-            let parts = self.reader.read_rows(&keys, &self.reader.context(at), options).await?;
+            let parts = self.reader.read_rows(&keys, at, options).await?;
             let parts: Option<Vec<Bytes>> = parts.into_iter().map(|it| Some(it?.value)).collect();
             parts
                 .map(|it| it.concat())
@@ -153,7 +154,7 @@ impl Coordinator {
         &self,
         idempotency: &Idempotency,
         place: &RecordPlace,
-        at: Timestamp,
+        at: &ReadContext,
         options: &CallOptions,
     ) -> Result<Option<(Area, Record, Timestamp)>, ServiceError> {
         for mut area in place.areas.iter().copied() {

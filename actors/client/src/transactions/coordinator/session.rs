@@ -149,7 +149,8 @@ impl Coordinator {
             let homes = self.homes_at(now, options).await?;
             let first = txn.buffer.written_in(KeyRange::txn_space()).next();
             let place = RecordPlace::new(first, homes.as_deref());
-            match self.stored_outcome(idempotency, &place, now, options).await {
+            match self.stored_outcome(idempotency, &place, &self.reader.context(now), options).await
+            {
                 Ok(None) => {}
                 Ok(Some(_)) => return Err(key_is_taken()),
                 Err(error) if error.code == Code::IdempotencyMismatch => return Err(key_is_taken()),

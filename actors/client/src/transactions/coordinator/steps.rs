@@ -12,6 +12,7 @@ use super::core::buffer::Occupied;
 use super::core::read_set::{RangeRead, versions};
 use super::patch::ParseBudget;
 use super::transaction::{Prefetched, Transaction};
+use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ScanOptions, ServiceError};
 use std::collections::BTreeMap;
 use troupe_types::key::successor;
@@ -23,6 +24,12 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp};
 pub(super) const SCAN_BYTES: u64 = 8 << 20;
 
 impl Coordinator {
+    /// Returns the context in which `txn` reads at `ts`.
+    pub(super) fn context(&self, txn: &Transaction, ts: Timestamp) -> ReadContext {
+        let context = self.reader.context(ts);
+        if txn.is_in_lane { context.in_lane() } else { context }
+    }
+
     /// Prefetches the keys that `ops` and `conditions` need, locking first if pessimistic.
     pub(super) async fn prefetch(
         &self,
@@ -43,7 +50,7 @@ impl Coordinator {
                 }
             }
         }
-        let mut keys = keys_to_read(ops, pessimistic);
+        let mut keys = keys_to_read(ops, pessimistic || txn.is_in_lane);
         keys.extend(conditions.iter().map(|compare| compare.key.clone()));
         keys.retain(|key| !txn.buffer.is_written(key));
         keys.sort();
@@ -62,7 +69,7 @@ impl Coordinator {
             if keys.is_empty() {
                 continue;
             }
-            let mut context = self.reader.context(ts).bypassing(txn.start_ts);
+            let mut context = self.context(txn, ts).bypassing(txn.start_ts);
             context.keys_only = keys_only;
             context.max_bytes = context.max_bytes.saturating_sub(txn.bytes_read);
             let rows = self.reader.read_rows(&keys, &context, options).await?;
@@ -191,7 +198,7 @@ impl Coordinator {
     ) -> Result<TxnOpResult, ServiceError> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         let mut left = Some(range);
-        let mut context = self.reader.context(txn.start_ts).bypassing(txn.start_ts);
+        let mut context = self.context(txn, txn.start_ts).bypassing(txn.start_ts);
         while let Some(range) = left.clone() {
             let page = self.reader.scan_page(range.clone(), scan, &mut context, options).await?;
             // From here on, the transaction accounts for these rows.
@@ -304,14 +311,14 @@ fn is_txn_op(op: &TxnOp) -> bool {
 }
 
 /// Returns the keys for which `ops` need point reads.
-fn keys_to_read(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
+fn keys_to_read(ops: &[TxnOp], with_inserts: bool) -> Vec<Key> {
     let key = |op: &TxnOp| match op.without_lease() {
         TxnOp::Get { key, .. }
         | TxnOp::Add { key, .. }
         | TxnOp::Patch { key, .. }
         | TxnOp::Touch { key, .. } => Some(key.clone()),
-        // Checked under the lock if pessimistic, otherwise at prewrite.
-        TxnOp::Insert { key, .. } => pessimistic.then(|| key.clone()),
+        // Checked under the lock if pessimistic, otherwise at prewrite. That would miss an expiry in a lane.
+        TxnOp::Insert { key, .. } => with_inserts.then(|| key.clone()),
         TxnOp::Scan { .. }
         | TxnOp::Put { .. }
         | TxnOp::Delete { .. }

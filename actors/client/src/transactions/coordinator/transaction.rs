@@ -30,6 +30,8 @@ pub(crate) struct Transaction {
     pub(crate) for_update_ts: Timestamp,
     /// The local time at which `start_ts` was requested.
     pub(crate) began: Moment,
+    /// `start_ts` is from the node's [lane](crate::lane).
+    pub(crate) is_in_lane: bool,
     pub(crate) buffer: WriteBuffer,
     /// Maximum size of the write buffer, and of the read set.
     pub(crate) size_limit: usize,
@@ -84,6 +86,7 @@ impl Transaction {
             start_ts,
             for_update_ts: start_ts,
             began,
+            is_in_lane: false,
             buffer: WriteBuffer::default(),
             size_limit: MAX_BYTES,
             share: None,

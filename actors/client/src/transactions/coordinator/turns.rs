@@ -35,6 +35,7 @@ impl Coordinator {
     pub(super) async fn line_up(
         &self,
         request: &OneShot,
+        is_in_lane: bool,
         options: &CallOptions,
     ) -> Result<Option<Place>, ServiceError> {
         let began = self.client.now();
@@ -42,7 +43,11 @@ impl Coordinator {
         if keys.is_empty() {
             return Ok(None);
         }
-        let ticket = Box::pin(self.oracle.timestamp(options)).await?;
+        let own = if is_in_lane { self.client.lane.unique_ts().await } else { None };
+        let ticket = match own {
+            Some(ticket) => ticket,
+            None => Box::pin(self.oracle.timestamp(options)).await?,
+        };
         Ok(Some(Place::new(ticket, keys, self.client.now().since(began))))
     }
 
@@ -120,6 +125,21 @@ impl Coordinator {
         }
         let detail = "older requests for a busy key took all the time that this one may wait";
         Err(ServiceError::new(Code::LockWaitTimeout, detail))
+    }
+
+    /// Moves the lane above the commits of the earlier turns. Otherwise the attempt would lose to the last of them.
+    pub(super) async fn catch_up(&self, place: &Place, options: &CallOptions) {
+        let Some(ts) = self.client.lane.read_ts().await else { return };
+        let mut context = self.reader.context(ts).in_lane();
+        context.keys_only = true;
+        // A refusal ends a read, so each key has its own. It must not wait for a lock that stays.
+        let options = &self.client.with_timeout(POLL_TIME, options);
+        let read = |key| self.reader.read_rows(std::slice::from_ref(key), &context, options);
+        for error in
+            join_all(place.keys.iter().map(read)).await.iter().filter_map(|it| it.as_ref().err())
+        {
+            self.client.lane.learn(error);
+        }
     }
 
     /// Claims `keys` in all their Regions at once.

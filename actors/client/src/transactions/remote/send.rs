@@ -54,7 +54,10 @@ impl Remote {
             let reply = Box::pin(self.hand_over(WholeRequest::Get { keys: keys.clone() }, options));
             match reply.await? {
                 Some(WholeReply::Values { rows, read_ts }) => return Ok((rows, read_ts)),
-                Some(WholeReply::Declined(Declined::TooLarge { read_ts })) => {
+                // A timestamp from a lane has not been checked against all keys.
+                Some(WholeReply::Declined(Declined::TooLarge { read_ts }))
+                    if !read_ts.is_in_lane() =>
+                {
                     let context = self.reader.context(read_ts);
                     let rows = Box::pin(self.reader.read_rows(&keys, &context, options)).await?;
                     return Ok((rows, read_ts));
@@ -83,7 +86,9 @@ impl Remote {
                     let memory = options.memory.beyond(options.memory.bytes());
                     return Ok(TxnScanPage { rows, rest, stopped_by, read_ts, memory });
                 }
-                Some(WholeReply::Declined(Declined::TooLarge { read_ts })) => {
+                Some(WholeReply::Declined(Declined::TooLarge { read_ts }))
+                    if !read_ts.is_in_lane() =>
+                {
                     let context = &mut self.reader.context(read_ts);
                     return Box::pin(self.reader.scan_page(range, scan, context, options)).await;
                 }
@@ -102,10 +107,15 @@ impl Remote {
             && !options.memory.is_limited()
     }
 
-    /// Returns where to send `request` if PD's leader and all of its data seem to be in one far place.
+    /// Returns where to send `request` if its timestamps and all of its data seem to be in one far place.
     /// It uses only cached routes, because asking PD would cost the trip that is to be saved.
     fn destination(&self, request: &WholeRequest) -> Option<Destination> {
-        let to_pd = self.client.distance_to_pd()?;
+        let homes = self.coordinator.known_homes();
+        let is_local =
+            |key: &&Key| homes.as_ref().is_some_and(|it| it.local().any(|home| home.has_key(key)));
+        let keys = keys(request);
+        let has_lane = keys.iter().all(is_local);
+        let mut to_timestamps = if has_lane { None } else { Some(self.client.distance_to_pd()?) };
         // A relay's delay says nothing about places, and a node behind one may not reach the others at all.
         if !self.client.directory.relays().is_empty() {
             return None;
@@ -114,12 +124,13 @@ impl Remote {
             let route = self.client.cache.read().lookup(key)?;
             let store = route.leader?.store;
             let round_trip = self.client.directory.distance_to_store(store)?;
-            are_alike(round_trip, to_pd).then_some(Destination { route, store, round_trip })
+            let is_there = are_alike(round_trip, *to_timestamps.get_or_insert(round_trip));
+            is_there.then_some(Destination { route, store, round_trip })
         };
-        let mut places = keys(request).into_iter().map(locate);
+        let mut places = keys.into_iter().map(locate);
         let first = places.next()??;
         let said_at = self.far_from_pd.lock().get(&first.store).copied();
-        let is_paused = said_at.is_some_and(|at| self.client.now().since(at) < PAUSE);
+        let is_paused = !has_lane && said_at.is_some_and(|at| self.client.now().since(at) < PAUSE);
         let is_usable = !is_paused && !self.client.local.is_ailing(first.store);
         (is_usable && places.all(|place| place.is_some())).then_some(first)
     }

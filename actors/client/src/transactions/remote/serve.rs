@@ -1,6 +1,7 @@
 //! The far node's side: runs a request that another gateway has handed over.
 use super::Remote;
 use super::choice::keys;
+use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ScanOptions, ServiceError, StoppedBy, TxnScanPage};
 use serde::Serialize;
 use troupe_types::codec::encoded_bytes;
@@ -33,7 +34,8 @@ impl Remote {
         if *is_stopping.borrow() || !keys(&request).first().is_some_and(|key| self.leads(key)) {
             return Ok(WholeReply::Declined(Declined::NotLeader));
         }
-        if self.client.distance_to_pd().is_some() {
+        let has_lane = || keys(&request).into_iter().all(|key| self.client.lane.serves(key));
+        if self.client.distance_to_pd().is_some() && !has_lane() {
             return Ok(WholeReply::Declined(Declined::PdIsFar));
         }
         match request {
@@ -91,14 +93,21 @@ impl Remote {
         keys: &[Key],
         options: &CallOptions,
     ) -> Result<WholeReply, ServiceError> {
-        let read_ts = self.oracle.timestamp(options).await?;
-        let mut context = self.reader.context(read_ts);
-        context.max_bytes = context.max_bytes.min(SMALL_READ);
-        match self.reader.read_rows(keys, &context, options).await {
-            Ok(rows) => Ok(WholeReply::Values { rows, read_ts }),
-            Err(error) if error.code == Code::TooLarge => Ok(too_large(read_ts)),
-            Err(error) => Err(error),
+        let read = async |mut context: ReadContext| {
+            context.max_bytes = context.max_bytes.min(SMALL_READ);
+            match self.reader.read_rows(keys, &context, options).await {
+                Ok(rows) => Ok(WholeReply::Values { rows, read_ts: context.ts() }),
+                Err(error) if error.code == Code::TooLarge => Ok(too_large(context.ts())),
+                Err(error) => Err(error),
+            }
+        };
+        let lane = &self.client.lane;
+        if keys.iter().all(|key| lane.serves(key))
+            && let Some(reply) = lane.read(|ts| read(self.reader.context(ts).in_lane())).await?
+        {
+            return Ok(reply);
         }
+        read(self.reader.context(self.oracle.timestamp(options).await?)).await
     }
 
     async fn serve_scan(

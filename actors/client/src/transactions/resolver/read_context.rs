@@ -113,6 +113,21 @@ impl ReadContext {
         self
     }
 
+    /// Makes the read fail if its timestamp, which is from the lane, is too old.
+    pub(crate) fn in_lane(mut self) -> Self {
+        self.view.isolation = ReadIsolation::Current;
+        self
+    }
+
+    pub(crate) fn is_in_lane(&self) -> bool {
+        self.view.isolation == ReadIsolation::Current
+    }
+
+    /// See [`ReadView::needs_commits_until`].
+    pub(super) fn needs_commits_until(&self) -> Timestamp {
+        self.view.needs_commits_until()
+    }
+
     pub(crate) fn is_read_committed(&self) -> bool {
         self.view.isolation == ReadIsolation::ReadCommitted
     }

@@ -43,7 +43,7 @@ impl LockResolver {
             handled.extend(
                 covers_other_locks(lock, outcome).then_some((lock.start_ts, &lock.primary)),
             );
-            match reader_action(outcome, context.ts()) {
+            match reader_action(outcome, context.needs_commits_until()) {
                 ReaderAction::Bypass => {
                     context.bypass(lock.start_ts);
                     self.resolve_in_background(group_of(lock, locks), outcome);
@@ -134,9 +134,13 @@ impl LockResolver {
     /// of waiters sending status checks to the Store that has to release the lock.
     async fn is_certainly_held(&self, lock: &LockInfo, options: &CallOptions) -> bool {
         let end = UnixMillis(lock.start_ts.physical_ms().saturating_add(lock.ttl_ms));
-        lock.key == lock.primary
-            && self.outcomes().get(lock).is_none()
-            && !self.oracle.has_expired(end, &options.at_leaders()).await
+        if lock.key != lock.primary || self.outcomes().get(lock).is_some() {
+            return false;
+        }
+        match self.client.lane.read_ts().await {
+            Some(now) => now.physical_ms() < end.get(),
+            None => !self.oracle.has_expired(end, &options.at_leaders()).await,
+        }
     }
 
     /// Resolves `lock` according to the outcome of its transaction.

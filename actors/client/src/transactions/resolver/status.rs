@@ -23,7 +23,11 @@ impl LockResolver {
         if let Some(commit_ts) = self.outcomes().get(lock) {
             return Ok(decided_outcome(commit_ts));
         }
-        let now = self.oracle.timestamp(&options.at_leaders()).await?;
+        // A lane's time lags, which only lets locks live longer.
+        let now = match self.client.lane.read_ts().await {
+            Some(now) => now,
+            None => self.oracle.timestamp(&options.at_leaders()).await?,
+        };
         self.lock_outcome_at(lock, caller, now, options).await
     }
 

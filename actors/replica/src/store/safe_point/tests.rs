@@ -35,3 +35,17 @@ fn a_late_reply_does_not_lower_the_safe_point() {
     assert!(cell.is_trusted(at(79)));
     assert!(cell.clone().admit(Timestamp(8), at(30)).is_err());
 }
+
+#[test]
+fn without_pd_a_lane_is_served_only_by_a_leader_from_before_its_last_reply() {
+    let (cell, in_lane) = (TxnSafePoint::unknown(TRUST), Timestamp::compose(7, 1 << 17));
+    let admit = |ts, since: Option<u64>| cell.admit_at_leader(ts, at(1000), || since.map(at));
+    assert_eq!(admit(in_lane, Some(0)), Err(SafePointRefusal::Unknown));
+    cell.heard(Timestamp(5), at(10));
+    assert_eq!(admit(in_lane, Some(9)), Ok(()));
+    for (ts, since) in [(in_lane, Some(11)), (in_lane, None), (Timestamp(6), Some(9))] {
+        assert_eq!(admit(ts, since), Err(SafePointRefusal::Unknown));
+    }
+    cell.heard(in_lane.next(), at(20));
+    assert!(matches!(admit(in_lane, Some(9)), Err(SafePointRefusal::Gone(_))));
+}

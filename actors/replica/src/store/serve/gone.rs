@@ -55,7 +55,8 @@ impl StoreHandle {
 
     /// Rejects a read if `ts` is below the safe point.
     pub(super) fn refuse_collected(&self, target: RegionTarget, ts: Timestamp) -> Verdict {
-        match self.safe_point.admit(ts, self.env.now()) {
+        let since = || self.router.get(target.region)?.view.serves_since();
+        match self.safe_point.admit_at_leader(ts, self.env.now(), since) {
             Ok(()) => Ok(None),
             Err(SafePointRefusal::Gone(error)) => Ok(Some(error)),
             Err(SafePointRefusal::Unknown) => Err(awaits_pd(target)),

@@ -4,7 +4,8 @@
 //! point afterwards. So once this Store knows the safe point, only commands already in flight can
 //! leave a lock below it. By the time a replica serves as leader, the commands of earlier leaders, its
 //! parent and its sources have been applied here or never will be. Later leaders either know the
-//! safe point or no longer trust an older one, because the caller has waited for that.
+//! safe point or no longer trust an older one, because the caller has waited for that. The exception for
+//! lanes does not apply to a leader that has not heard from PD since its election.
 use super::Outcome;
 use crate::store::{StoreHandle, chores};
 use troupe_runtime::cell::ReplyTo;

@@ -27,7 +27,16 @@ pub struct Found {
 /// Panics if the same value is appended to a key twice.
 #[must_use]
 pub fn check(history: &[ListTxn]) -> Found {
-    let mut checker = Checker::new(history);
+    check_with(Checker::new(history))
+}
+
+/// Like [`check`], but real time orders a transaction only with the earlier ones on the keys that it reads.
+#[must_use]
+pub fn check_by_key(history: &[ListTxn]) -> Found {
+    check_with(Checker { is_by_key: true, ..Checker::new(history) })
+}
+
+fn check_with(mut checker: Checker<'_>) -> Found {
     checker.count();
     let counted = checker.counted.clone();
     checker.check_steps(&counted);
@@ -50,6 +59,7 @@ struct Checker<'a> {
     counted: BTreeSet<usize>,
     /// The longest list observed for each key.
     versions: BTreeMap<u32, &'a [u64]>,
+    is_by_key: bool,
     found: Found,
 }
 
@@ -94,7 +104,7 @@ impl<'a> Checker<'a> {
             }
         }
         let (counted, versions) = (BTreeSet::new(), BTreeMap::new());
-        Self { history, writers, counted, versions, found: Found::default() }
+        Self { history, writers, counted, versions, is_by_key: false, found: Found::default() }
     }
 
     fn wrong(&mut self, what: &str, txns: &[usize]) {
@@ -253,21 +263,28 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Checks that a read of the latest value has all that was read from its key or appended to it
+    /// Checks that a read which is ordered by key has all that was read from its key or appended to it
     /// before the read began.
     fn check_latest(&mut self, counted: &BTreeSet<usize>) {
         let history = self.history;
-        for reader in counted.iter().filter(|number| history[**number].level == Level::Latest) {
-            let Some((key, list)) = history[*reader].reads().next() else { continue };
+        let is_by_key = self.is_by_key;
+        let readers = counted.iter().filter(|number| match history[**number].level {
+            Level::Latest => true,
+            Level::Snapshot | Level::Serializable => is_by_key,
+            Level::Past => false,
+        });
+        let reads =
+            |reader| external_reads(&history[reader]).into_iter().map(move |it| (reader, it));
+        for (reader, (key, list)) in readers.copied().flat_map(reads) {
             let is_missed = |number: &&usize| {
                 let txn = &history[**number];
                 txn.fate == Fate::Committed
-                    && txn.returned.is_some_and(|returned| returned < history[*reader].invoked)
+                    && txn.returned.is_some_and(|returned| returned < history[reader].invoked)
                     && (txn.reads().any(|(read, seen)| read == key && seen.len() > list.len())
                         || txn.appends().any(|(to, value)| to == key && !list.contains(&value)))
             };
             if let Some(missed) = counted.iter().find(is_missed) {
-                self.wrong(&format!("stale read of key {key}"), &[*missed, *reader]);
+                self.wrong(&format!("stale read of key {key}"), &[*missed, reader]);
             }
         }
     }
@@ -318,7 +335,9 @@ impl<'a> Checker<'a> {
                 }
             }
         }
-        self.link_times(&mut graph, &places);
+        if !self.is_by_key {
+            self.link_times(&mut graph, &places);
+        }
         (graph, places)
     }
 

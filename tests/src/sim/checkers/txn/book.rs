@@ -18,6 +18,7 @@ pub struct Book {
     attempts: Vec<Attempt>,
     stamps: Vec<Stamped>,
     other: Counts,
+    has_local_timestamps: bool,
 }
 
 /// Transaction counts by outcome.
@@ -74,9 +75,17 @@ pub struct Verdict {
     pub sights: usize,
     /// Requests with idempotency keys.
     pub attempts: usize,
+    /// Snapshots whose timestamp came from a node's lane.
+    pub lane_snapshots: usize,
 }
 
 impl Book {
+    /// With local timestamps, a transaction follows only those that ended before it on the keys that it reads.
+    #[must_use]
+    pub fn new(has_local_timestamps: bool) -> Self {
+        Self { has_local_timestamps, ..Self::default() }
+    }
+
     /// Advances the logical clock and returns the new time.
     pub fn tick(&mut self) -> u64 {
         self.clock += 1;
@@ -155,20 +164,31 @@ impl Book {
     /// Runs all checkers. `total` is the expected sum of all accounts.
     #[must_use]
     pub fn verdict(&self, total: i64) -> Verdict {
-        let lists = append::check(&self.lists);
+        let is_local = self.has_local_timestamps;
+        let lists =
+            if is_local { append::check_by_key(&self.lists) } else { append::check(&self.lists) };
         let all: Vec<Stamped> = self.stamps.iter().cloned().chain(self.list_stamps()).collect();
         let mut wrong = lists.wrong.clone();
         wrong.extend(stamps::check_snapshots(&self.lists));
         wrong.extend(bank::check(&self.balances, total));
         wrong.extend(fork::check(&self.sights));
         wrong.extend(once::check(&self.attempts));
-        wrong.extend(stamps::check_times(&all));
+        wrong.extend(if is_local {
+            stamps::check_times_from_pd(&all)
+        } else {
+            stamps::check_times(&all)
+        });
         Verdict {
             wrong,
             lists,
             balances: self.balances.len(),
             sights: self.sights.len(),
             attempts: self.attempts.len(),
+            lane_snapshots: all
+                .iter()
+                .filter_map(|it| it.read_ts)
+                .filter(|ts| ts.is_in_lane())
+                .count(),
         }
     }
 

@@ -20,6 +20,16 @@ pub struct Stamped {
 /// every transaction that ended before it was invoked (external consistency).
 #[must_use]
 pub fn check_times(all: &[Stamped]) -> Vec<String> {
+    check_order(all, |_| true)
+}
+
+/// Like [`check_times`], but only a transaction that is known to have asked PD must follow the earlier ones.
+#[must_use]
+pub fn check_times_from_pd(all: &[Stamped]) -> Vec<String> {
+    check_order(all, |one| one.read_ts.is_some_and(|ts| !ts.is_in_lane()))
+}
+
+fn check_order(all: &[Stamped], must_follow: fn(&Stamped) -> bool) -> Vec<String> {
     let mut wrong = Vec::new();
     for one in all {
         if let (Some(read), Some(commit)) = (one.read_ts, one.commit_ts)
@@ -41,7 +51,7 @@ pub fn check_times(all: &[Stamped]) -> Vec<String> {
                 largest = Some(earlier);
             }
         }
-        let Some(earlier) = largest else { continue };
+        let Some(earlier) = largest.filter(|_| must_follow(later)) else { continue };
         let is_before_read = later.read_ts.is_some_and(|read| Some(read) < newest(earlier));
         let is_before_commit = later.commit_ts.is_some_and(|at| Some(at) <= newest(earlier));
         if is_before_read || is_before_commit {

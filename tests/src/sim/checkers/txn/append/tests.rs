@@ -286,3 +286,14 @@ fn ten_thousand_transactions_are_checked_in_seconds() {
     assert!(found.write_skews > 0, "{found:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
+
+#[test]
+fn by_key_a_snapshot_may_reverse_two_commits_but_not_miss_one_that_ended_before_it() {
+    let history = |invoked| {
+        let reversed = at(invoked, 8, vec![r(1, &[]), r(2, &[1])]);
+        [at(2, 3, vec![a(1, 1)]), at(5, 6, vec![a(2, 1)]), reversed, at(9, 10, vec![r(1, &[1])])]
+    };
+    assert_ne!(verdict(&history(1)), "");
+    assert_eq!(check_by_key(&history(1)).wrong, [""; 0]);
+    assert!(check_by_key(&history(4)).wrong[0].starts_with("stale read of key 1"));
+}
