@@ -1,6 +1,7 @@
 //! Tests of the replica core, in a cluster whose disks, apply threads and network are stepped
 //! manually. Waiters are plain numbers. Start with the golden scripts in `tests/scripts/`.
 mod cluster;
+mod donor_model;
 mod elections;
 mod fetches;
 mod filling_disks;
