@@ -11,6 +11,7 @@ mod batching;
 mod changes;
 mod consistency;
 mod containment;
+mod donors;
 mod drops;
 mod far;
 mod follower_reads;

@@ -23,6 +23,7 @@
 //! | [`pd`] | Placement Driver requests and replies |
 //! | [`access`] | users, roles and tokens, and what they allow |
 //! | [`raft_message`] | Raft messages between Stores |
+//! | [`donor`] | snapshots that a follower sends for its leader |
 //! | [`trace`] | trace context carried by messages |
 //! | [`footprint`] | memory use estimates |
 //! | [`plain_json`] | parses JSON of any shape from a client |
@@ -35,6 +36,7 @@ pub mod changes;
 pub mod check;
 pub mod codec;
 pub mod command;
+pub mod donor;
 pub mod error;
 pub mod footprint;
 pub mod ids;

@@ -163,6 +163,9 @@ pub enum AdminCommand {
     CancelMerge,
     /// Appends a check entry. Replies with [`RegionReply::CheckApplied`].
     Check,
+    /// Makes a follower send a snapshot for its leader. Replies with [`RegionReply::Donor`]. Needs
+    /// [`crate::version::Feature::Donors`].
+    Donate(Box<crate::donor::DonorOrder>),
 }
 
 /// One step of a membership change.
@@ -256,6 +259,7 @@ pub enum RegionReply {
     HasRows(bool),
     Pace(crate::bulk::Pace),
     Census(Box<crate::census::Census>),
+    Donor(crate::donor::DonorAnswer),
 }
 
 /// The result of a [`RegionRequest`].

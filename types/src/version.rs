@@ -58,6 +58,8 @@ pub enum Feature {
     Labels,
     /// Prefixes have homes, and PD knows the round trips between regions.
     Homes,
+    /// A follower sends a snapshot to a replica that is far from the leader.
+    Donors,
 }
 
 impl Feature {
@@ -70,7 +72,7 @@ impl Feature {
             Self::NodeHistory => ClusterVersion(3),
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
-            Self::TxnUsers | Self::DropTimes => ClusterVersion(4),
+            Self::TxnUsers | Self::DropTimes | Self::Donors => ClusterVersion(4),
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
             Self::Compression | Self::WholeRequests | Self::Labels | Self::Homes => {
                 ClusterVersion(4)

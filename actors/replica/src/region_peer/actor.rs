@@ -34,6 +34,7 @@ use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{AdminCommand, RegionReply};
 use troupe_types::{Generation, Moment, Peer, Region, RegionEpoch, RegionId, StoreId, TraceTags};
 
+mod donors;
 mod hand_over;
 mod traces;
 
@@ -133,6 +134,7 @@ impl RegionPeer {
             Output::SendSnapshot { to, message, manifest, folder } => {
                 self.send_snapshot(to, &message, (manifest, folder), cx);
             }
+            Output::AskDonor(donor, order) => self.ask_donor(donor, order, cx),
             Output::DiscardSnapshot(folder) => folders::discard(cx.env(), folder),
             Output::Reply(waiter, result) => waiter.send(result),
             Output::Permit(waiter, index) => waiter.send(Ok(RegionReply::ReadIndex(index))),
@@ -275,7 +277,8 @@ impl RegionPeer {
         let (envelope, index) = (self.envelope(to, message), manifest.index);
         let (reply, sent) = ReplyTo::channel();
         let snapshot = OutgoingSnapshot { envelope, manifest, folder };
-        let message = Box::new(SendSnapshot { to: to.store, snapshot, reply });
+        let is_donation = message.from != self.me.id.get();
+        let message = Box::new(SendSnapshot { to: to.store, snapshot, is_donation, reply });
         let asked = self.parts.snapshots.tell(SnapshotMessage::SendSnapshot(message));
         cx.spawn(
             async move { asked.is_ok() && sent.await.unwrap_or(false) },
@@ -355,7 +358,12 @@ impl ActorBehavior for RegionPeer {
             Input::SnapshotUnusable | Input::StateCreated => return cx.stop(),
             _ => {}
         }
-        self.step(input, cx);
+        match input {
+            Input::AdminRequest { command: AdminCommand::Donate(order), waiter, .. } => {
+                self.take_order(*order, waiter, cx);
+            }
+            input => self.step(input, cx),
+        }
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
@@ -372,6 +380,7 @@ impl ActorBehavior for RegionPeer {
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.offer_distances(cx);
         trace::with_tags(self.traces.of_flush(), || self.step(Input::Flush, cx));
         self.start_fetches(cx);
         let batch_wait = self.core.batch_wait();

@@ -51,6 +51,9 @@ impl Message for PeerMessage {
             Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)
             | Self::SnapshotSent { .. }
+            | Self::DistancesMeasured(_)
+            | Self::DonorAnswered { .. }
+            | Self::SnapshotOrdered { .. }
             | Self::Flush => unreachable!("only the actor itself produces this input"),
         }
     }

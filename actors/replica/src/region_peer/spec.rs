@@ -27,6 +27,7 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::raft_log::{RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ReplicaState, read_replica_state};
 use troupe_transport::Transport;
+use troupe_transport::node::SharedDirectory;
 use troupe_types::{Class, ClusterId, Generation, LogIndex, Peer, PeerId, RegionId, StoreId, Term};
 
 /// How a replica came to be on its Store.
@@ -70,6 +71,7 @@ pub struct PeerParts {
     pub support: Port<SupportMessage>,
     pub support_view: SharedSupport,
     pub transport: Arc<dyn Transport>,
+    pub directory: SharedDirectory,
     pub space: Arc<DiskSpace>,
 }
 

@@ -2,6 +2,7 @@
 //! manually. Waiters are plain numbers. Start with the golden scripts in `tests/scripts/`.
 mod cluster;
 mod donor_model;
+mod donors;
 mod elections;
 mod fetches;
 mod filling_disks;

@@ -180,11 +180,11 @@ impl ActorBehavior for SnapshotActor {
                 self.step(Input::Generate { ticket, to }, cx);
             }
             SnapshotMessage::SendSnapshot(request) => {
-                let (ticket, to) = (self.ticket(), request.to);
+                let (ticket, to, is_donation) = (self.ticket(), request.to, request.is_donation);
                 let name = request.snapshot.folder.file_name().unwrap_or_default();
                 let folder = name.to_string_lossy().into_owned();
                 self.sends.insert(ticket, *request);
-                self.step(Input::Send { ticket, to, folder }, cx);
+                self.step(Input::Send { ticket, to, folder, is_donation }, cx);
             }
             SnapshotMessage::Core(listed @ Input::Listed { .. }) => {
                 self.step(listed, cx);

@@ -36,6 +36,8 @@ impl Default for SnapshotOptions {
 /// Initial backoff before a snapshot is re-sent; doubles with each attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// How long a donor retries. It outlasts a busy receiver, and then the leader may have a better link.
+const DONOR_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Identifies a request.
 pub type Ticket = u64;
@@ -63,6 +65,7 @@ pub enum Input {
         to: StoreId,
         /// The directory's name, without its path.
         folder: String,
+        is_donation: bool,
     },
     /// A send attempt has finished.
     Sent {
@@ -101,6 +104,8 @@ struct Transfer {
     folder: String,
     /// Time of the first failure.
     failed: Option<Moment>,
+    /// How long it is retried after that.
+    patience: Duration,
     /// Backoff before the next attempt.
     backoff: Duration,
 }
@@ -137,8 +142,11 @@ impl SnapshotCore {
             Input::Generated(ticket) => {
                 self.generating.remove(&ticket);
             }
-            Input::Send { ticket, to, folder } => {
-                let transfer = Transfer { to, folder, failed: None, backoff: INITIAL_BACKOFF };
+            Input::Send { ticket, to, folder, is_donation } => {
+                let patience =
+                    if is_donation { DONOR_PATIENCE } else { self.options.keep_generated };
+                let transfer =
+                    Transfer { to, folder, failed: None, patience, backoff: INITIAL_BACKOFF };
                 self.transfers.insert(ticket, transfer);
                 out.push(Output::Send(ticket, Duration::ZERO));
             }
@@ -165,7 +173,7 @@ impl SnapshotCore {
     fn on_sent(&mut self, now: Moment, ticket: Ticket, arrived: bool, out: &mut Vec<Output>) {
         let Some(transfer) = self.transfers.get_mut(&ticket) else { return };
         let failed = *transfer.failed.get_or_insert(now);
-        if !arrived && now.since(failed) < self.options.keep_generated {
+        if !arrived && now.since(failed) < transfer.patience {
             out.push(Output::Send(ticket, transfer.backoff));
             transfer.backoff = (transfer.backoff * 2).min(MAX_BACKOFF);
             return;

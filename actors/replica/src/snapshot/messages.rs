@@ -61,6 +61,8 @@ pub struct SendSnapshot {
     pub to: StoreId,
     /// Its directory comes from [`GeneratedSnapshot`].
     pub snapshot: OutgoingSnapshot,
+    /// It is sent for the leader, and so retried only briefly.
+    pub is_donation: bool,
     /// Whether the whole snapshot arrived, for raft-rs's `report_snapshot`.
     pub reply: ReplyTo<bool>,
 }

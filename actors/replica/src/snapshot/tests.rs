@@ -43,7 +43,18 @@ fn urgent(ticket: u64, to: u64) -> Input {
 }
 
 fn send_to(ticket: u64, to: u64, folder: &str) -> Input {
-    Input::Send { ticket, to: StoreId(to), folder: folder.to_owned() }
+    Input::Send { ticket, to: StoreId(to), folder: folder.to_owned(), is_donation: false }
+}
+
+#[test]
+fn a_donor_gives_up_within_seconds() {
+    let mut core = core();
+    let folder = "gen-1".to_owned();
+    step(&mut core, START, Input::Send { ticket: 1, to: StoreId(2), folder, is_donation: true });
+    let failed = Input::Sent { ticket: 1, arrived: false };
+    assert!(matches!(step(&mut core, START, failed.clone())[..], [Output::Send(1, _)]));
+    let out = step(&mut core, START.after(Duration::from_secs(5)), failed);
+    assert_eq!(out, [Output::Report(1, false), Output::Remove("gen-1".to_owned())]);
 }
 
 #[test]

@@ -501,6 +501,7 @@ fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
         support: parts.support.clone(),
         support_view: parts.support_view.clone(),
         transport: parts.transport.clone(),
+        directory: parts.directory.clone(),
         space: parts.space.clone(),
     }
 }

@@ -294,6 +294,11 @@ impl StoreHandle {
         if matches!(command, AdminCommand::Report) && self.report_if_stuck(&handle) {
             return Err(RegionError::NotLeader { region: target.region, leader: None });
         }
+        if let AdminCommand::Donate(order) = &command {
+            // A follower is usually a little behind, and would have to refuse.
+            let query = |waiter| PeerMessage::AppliedQuery { index: order.floor, deadline, waiter };
+            self.ask(&handle, deadline, Outcome::NoEffect, query).await?;
+        }
         // A late duplicate of a split could reuse the id of a Region that has been merged since.
         let planned_for = matches!(command, AdminCommand::Split { .. }).then_some(target.epoch);
         let request = |waiter| PeerMessage::AdminRequest { command, planned_for, waiter };

@@ -38,6 +38,7 @@ impl<W> RegionCore<W> {
             }
             AdminCommand::Merge { source } => self.merge(&source, out),
             AdminCommand::Check => return self.propose_check(waiter, out),
+            AdminCommand::Donate(_) => Some("only a follower can be a donor"),
             AdminCommand::CancelMerge => self.propose_step(RangeChange::Cancel, out),
         };
         let result = match refused {

@@ -88,8 +88,9 @@ impl<W> RegionCore<W> {
     ///
     /// The leader may have been re-elected while the files were in flight. They hold only committed
     /// data and remain valid, but raft-rs checks the message's term, so the term is raised here.
-    pub(super) fn step_snapshot(&mut self, mut message: Message) {
-        if message.from == self.node.raft.leader_id {
+    /// That does not hold for a donor's files, whose entries the leader may have lost in between.
+    pub(super) fn step_snapshot(&mut self, sender: PeerId, mut message: Message) {
+        if message.from == self.node.raft.leader_id && message.from == sender.get() {
             message.term = message.term.max(self.node.raft.term);
         }
         let index = message.get_snapshot().get_metadata().index;

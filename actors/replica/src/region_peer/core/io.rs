@@ -5,9 +5,12 @@ use crate::snapshot::{NoSnapshot, Receivers};
 use crate::support::Backing;
 use raft::eraftpb::Message;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use troupe_storage::raft_log::RegionLogWrite;
+use troupe_types::donor::{DonorAnswer, DonorOrder};
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, SnapshotManifest};
 use troupe_types::request::{AdminCommand, PeerStatus, RegionResult};
@@ -165,6 +168,17 @@ pub enum Input<W> {
     /// Gateway → RegionPeer: reply once everything that is known to be committed is applied locally. A
     /// leader also tells its followers, one of which is about to read. Idempotent.
     CommitQuery { deadline: Moment, waiter: W },
+    /// The round trips to the Region's far Stores, for a leader that seeks a donor.
+    DistancesMeasured(BTreeMap<StoreId, Duration>),
+    /// A call to a donor has ended. An error or a timeout counts as `Failed`.
+    DonorAnswered { order: DonorOrder, answer: DonorAnswer },
+    /// The leader asks this replica to be a donor.
+    SnapshotOrdered {
+        order: DonorOrder,
+        /// The round trip on the direct link to the target, if it is known.
+        round_trip: Option<Duration>,
+        waiter: W,
+    },
 }
 
 impl<W> Input<W> {
@@ -176,6 +190,7 @@ impl<W> Input<W> {
             | Self::AppliedQuery { waiter, .. }
             | Self::CommitQuery { waiter, .. }
             | Self::AdminRequest { waiter, .. }
+            | Self::SnapshotOrdered { waiter, .. }
             | Self::StatusQuery { waiter } => Some(waiter),
             Self::PeerTick
             | Self::RaftReceived { .. }
@@ -198,6 +213,8 @@ impl<W> Input<W> {
             | Self::SupportChanged
             | Self::LeaderSought
             | Self::PlaceGranted { .. }
+            | Self::DistancesMeasured(_)
+            | Self::DonorAnswered { .. }
             | Self::Flush => None,
         }
     }
@@ -290,4 +307,6 @@ pub enum Output<W> {
         role: &'static str,
         term: Term,
     },
+    /// Call this follower, then report `DonorAnswered`.
+    AskDonor(Peer, DonorOrder),
 }

@@ -30,6 +30,7 @@
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
+//! | `donors.rs`, `donate.rs` | snapshots that a follower sends for a far leader |
 //! | `truncate.rs` | how much of the log is kept |
 //! | `halted.rs` | a replica that cannot apply an entry |
 //! | `plausible.rs` | rejecting messages that no correct replica would send |
@@ -48,6 +49,8 @@ pub mod storage;
 
 mod admin;
 mod backlog;
+mod donate;
+mod donors;
 mod doze;
 mod elections;
 mod halted;
@@ -301,6 +304,11 @@ impl<W> RegionCore<W> {
             // raft-rs cannot take over another state, so the actor replaces this core instead.
             Input::SnapshotUnusable | Input::StateCreated => {}
             Input::SnapshotSent { to, index, ok } => self.on_snapshot_sent(to, index, ok),
+            Input::DistancesMeasured(far) => self.on_distances(&far, out),
+            Input::DonorAnswered { order, answer } => self.on_donor_answered(order, answer, out),
+            Input::SnapshotOrdered { order, round_trip, waiter } => {
+                self.on_snapshot_ordered(order, round_trip, waiter, out);
+            }
             Input::StoreUnreachable { store } => self.on_unreachable(store),
             Input::LogMayBeCut { durable, is_nearly_full } => {
                 self.on_cut_log(durable, is_nearly_full, out);

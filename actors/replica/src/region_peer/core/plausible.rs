@@ -62,8 +62,13 @@ impl<W> RegionCore<W> {
         let metadata = message.get_snapshot().get_metadata();
         let matches_manifest = message.get_msg_type() == MessageType::MsgSnapshot
             && (metadata.index, metadata.term) == (manifest.index.get(), manifest.term.get());
+        // A donor sends in the name of the leader that wrote the snapshot's last entry.
+        let leader = PeerId(message.from);
+        let may_be_donated = manifest.term.get() == message.term
+            && leader != self.me.id
+            && [from, leader].iter().all(|id| manifest.region.peer(*id).is_some());
         if matches_manifest {
-            self.invalid_reason(from, message)
+            self.invalid_reason(if may_be_donated { leader } else { from }, message)
         } else {
             Some("its manifest does not match")
         }

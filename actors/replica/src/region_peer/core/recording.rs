@@ -75,6 +75,7 @@ fn of_output<W>(output: &Output<W>) -> u64 {
         Output::Destroy => [18, 0, 0],
         Output::Refuse { .. } => [19, 0, 0],
         Output::Role { .. } => [20, 0, 0],
+        Output::AskDonor(donor, order) => [21, donor.id.get(), order.floor.get()],
     })
 }
 

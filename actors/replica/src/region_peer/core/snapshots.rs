@@ -14,6 +14,8 @@
 //!
 //! A snapshot is generated only if some receiver has space for it. Each message carries the largest
 //! snapshot size that its sender can store, and generation starts as soon as that is enough.
+use super::donate::Donation;
+use super::donors::Donors;
 use super::{LastContact, Output, RegionCore};
 use crate::snapshot::{NoSnapshot, Receivers};
 use raft::SnapshotStatus;
@@ -26,7 +28,7 @@ use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{LogIndex, Moment, Peer, PeerId, RAFT_INIT_TERM, RegionError, StoreId, Term};
 
 /// A manifest and the directory that holds its files.
-type Files = (SnapshotManifest, PathBuf);
+pub(super) type Files = (SnapshotManifest, PathBuf);
 
 /// A snapshot that has been generated but not yet sent.
 #[derive(Serialize, Deserialize)]
@@ -107,6 +109,8 @@ pub(super) struct Snapshots<W> {
     catching_up: BTreeMap<PeerId, Receiver>,
     /// Replicas whose last snapshot was not delivered despite minutes of retries.
     pub(super) undelivered: BTreeSet<PeerId>,
+    pub(super) donors: Donors,
+    pub(super) donation: Option<Donation>,
     /// Snapshots received in this batch; raft-rs accepts at most one.
     incoming: Vec<Files>,
     /// `Some` during an installation, holding the outputs that wait for it.
@@ -125,6 +129,8 @@ impl<W> Default for Snapshots<W> {
             was_refused: false,
             catching_up: BTreeMap::new(),
             undelivered: BTreeSet::new(),
+            donors: Donors::default(),
+            donation: None,
             incoming: Vec::new(),
             installing: None,
             answered: Moment(0),
@@ -138,6 +144,12 @@ impl<W> Snapshots<W> {
             && self.catching_up.is_empty()
             && self.incoming.is_empty()
             && self.installing.is_none()
+            && self.donation.is_none()
+            && self.donors.targets().next().is_none()
+    }
+
+    pub(super) fn is_generating(&self) -> bool {
+        self.next.is_in_progress()
     }
 
     /// Returns the end of the backoff, unless a snapshot is under way.
@@ -177,7 +189,8 @@ impl<W> RegionCore<W> {
             return;
         }
         let mut wanted = self.node.store().take_wanted();
-        wanted.retain(|_, index| *index <= self.applied);
+        let has_donor = |id: &PeerId| self.snapshots.donors.targets().any(|it| it == *id);
+        wanted.retain(|id, index| *index <= self.applied && !has_donor(id));
         let receivers = wanted.keys().filter_map(|id| self.region().peer(*id));
         let room = receivers.clone().map(|peer| self.disk_of(peer.id).snapshot).max().unwrap_or(0);
         let stores: Vec<StoreId> = receivers.map(|peer| peer.store).collect();
@@ -187,9 +200,18 @@ impl<W> RegionCore<W> {
         }
         // Any existing snapshot is older than what is needed now.
         self.discard_unsent_snapshot(out);
+        let is_urgent = self.is_snapshot_urgent();
+        self.request_generation(Receivers { stores, room, is_urgent }, out);
+    }
+
+    pub(super) fn request_generation(&mut self, to: Receivers, out: &mut Vec<Output<W>>) {
         self.snapshots.next = NextSnapshot::Requested;
-        let is_urgent = !self.is_majority(|id| self.answers(id) && !self.needs_snapshot(id));
-        out.push(Output::GenerateSnapshot(Receivers { stores, room, is_urgent }));
+        out.push(Output::GenerateSnapshot(to));
+    }
+
+    /// Returns whether the Region cannot commit until a replica has had a snapshot.
+    pub(super) fn is_snapshot_urgent(&self) -> bool {
+        !self.is_majority(|id| self.answers(id) && !self.needs_snapshot(id))
     }
 
     fn discard_unsent_snapshot(&mut self, out: &mut Vec<Output<W>>) {
@@ -206,6 +228,7 @@ impl<W> RegionCore<W> {
         self.snapshots.lacks_room = false;
         self.snapshots.catching_up.clear();
         self.snapshots.undelivered.clear();
+        self.snapshots.donors = Donors::default();
     }
 
     /// Returns the index after which entries must be kept for snapshot receivers. Entries after
@@ -250,6 +273,10 @@ impl<W> RegionCore<W> {
         result: Result<Files, NoSnapshot>,
         out: &mut Vec<Output<W>>,
     ) {
+        if self.generates_donation() {
+            self.snapshots.next = NextSnapshot::default();
+            return self.on_donation_generated(result, out);
+        }
         // The files of a snapshot in flight may be what is using the space.
         let sends = self.snapshots.catching_up.values().any(|receiver| receiver.sending.is_some());
         self.snapshots.lacks_room = self.is_leader() && !sends && result == Err(NoSnapshot::NoRoom);
@@ -271,7 +298,8 @@ impl<W> RegionCore<W> {
             return;
         }
         self.snapshots.bytes = manifest.bytes();
-        let not_for = self.without_room_for(manifest.bytes());
+        let mut not_for = self.without_room_for(manifest.bytes());
+        not_for.extend(self.snapshots.donors.targets());
         self.node.mut_store().offer_snapshot(manifest.clone(), not_for);
         self.snapshots.next = NextSnapshot::Ready(Box::new(UnsentSnapshot {
             files: (manifest, folder),
@@ -294,9 +322,7 @@ impl<W> RegionCore<W> {
         match self.snapshots.next.take_if(|unsent| unsent.files.0.index.get() == index) {
             Some(UnsentSnapshot { files: (manifest, folder), .. }) => {
                 self.node.mut_store().withdraw_snapshot();
-                let (has, sending) = (manifest.index, Some(manifest.index));
-                let receiver = Receiver { has, sending, since: self.now };
-                self.snapshots.catching_up.insert(to.id, receiver);
+                self.keep_entries_for(to.id, manifest.index);
                 out.push(Output::SendSnapshot { to, message, manifest, folder });
             }
             // Another replica took the snapshot, or a newer one replaced it. raft-rs will retry.
@@ -304,8 +330,44 @@ impl<W> RegionCore<W> {
         }
     }
 
+    /// Keeps the entries after `index`, because a snapshot that reaches it is on its way to `peer`.
+    pub(super) fn keep_entries_for(&mut self, peer: PeerId, index: LogIndex) {
+        let receiver = Receiver { has: index, sending: Some(index), since: self.now };
+        self.snapshots.catching_up.insert(peer, receiver);
+    }
+
+    /// Handles the end of a donor's attempt, which has delivered a snapshot at `sent` if there is one.
+    pub(super) fn on_donation_ended(
+        &mut self,
+        to: PeerId,
+        floor: LogIndex,
+        sent: Option<LogIndex>,
+    ) {
+        let catching_up = &self.snapshots.catching_up;
+        if catching_up.get(&to).is_some_and(|receiver| receiver.sending != Some(floor)) {
+            return; // This leader has sent a snapshot of its own.
+        }
+        // The target's acknowledgement counts even if the donor's answer was lost.
+        let matched = LogIndex(self.matched_by(to));
+        let Some(has) = sent.or((matched >= floor).then_some(matched)) else {
+            self.snapshots.catching_up.remove(&to);
+            return;
+        };
+        self.snapshots.catching_up.insert(to, Receiver { has, sending: None, since: self.now });
+        self.snapshots.undelivered.remove(&to);
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(to.get()).filter(|_| matched < has)
+        {
+            // raft-rs then probes after the snapshot, as if it had sent it.
+            progress.become_snapshot(has.get());
+            self.node.report_snapshot(to.get(), SnapshotStatus::Finish);
+        }
+    }
+
     /// Handles the delivery, or final failure, of the snapshot at `index`.
     pub(super) fn on_snapshot_sent(&mut self, to: PeerId, index: LogIndex, ok: bool) {
+        if self.note_donation_sent(to, index, ok) {
+            return;
+        }
         if let Some(receiver) = self.snapshots.catching_up.get_mut(&to) {
             if receiver.sending != Some(index) {
                 return; // It was sent in an earlier term, and another one is in flight.
@@ -344,7 +406,7 @@ impl<W> RegionCore<W> {
             return;
         }
         self.snapshots.incoming.push(files);
-        self.step_snapshot(message);
+        self.step_snapshot(from.id, message);
     }
 
     /// Starts installing the snapshot that raft-rs accepted. Returns the point to reset the log to.

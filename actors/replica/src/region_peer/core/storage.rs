@@ -11,7 +11,7 @@ use super::serde_raft;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use serde::{Deserialize, Serialize};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use troupe_types::raft_message::SnapshotManifest;
@@ -379,6 +379,15 @@ impl PeerStorage {
         self.wanted.take()
     }
 
+    /// Like [`PeerStorage::take_wanted`], but leaves the requests in place.
+    pub(super) fn wanted(&self) -> Ref<'_, BTreeMap<PeerId, LogIndex>> {
+        self.wanted.borrow()
+    }
+
+    pub(super) fn forget_wanted(&mut self, peer: PeerId) {
+        self.wanted.get_mut().remove(&peer);
+    }
+
     /// Returns the term of the entry at `index`.
     ///
     /// # Errors
@@ -495,12 +504,17 @@ impl Storage for PeerStorage {
             // Recording this request would replace a snapshot that another replica is about to take.
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        metadata.index = manifest.index.get();
-        metadata.term = manifest.term.get();
-        *metadata.mut_conf_state() = conf_state(&manifest.region);
-        snapshot.data = codec::encode(manifest).into();
-        Ok(snapshot)
+        Ok(raft_snapshot(manifest))
     }
+}
+
+/// Returns the payload of the `MsgSnapshot` for `manifest`.
+pub(super) fn raft_snapshot(manifest: &SnapshotManifest) -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    let metadata = snapshot.mut_metadata();
+    metadata.index = manifest.index.get();
+    metadata.term = manifest.term.get();
+    *metadata.mut_conf_state() = conf_state(&manifest.region);
+    snapshot.data = codec::encode(manifest).into();
+    snapshot
 }

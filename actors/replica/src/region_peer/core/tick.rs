@@ -29,6 +29,7 @@ impl<W> RegionCore<W> {
             self.send_notes(out);
         }
         self.expire_reads(out);
+        self.expire_donation();
         if self.is_leader() {
             self.tick_leader(out);
         } else {
@@ -40,6 +41,7 @@ impl<W> RegionCore<W> {
     }
 
     fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
+        self.tick_donors(out);
         // PD's replies drive the steps of a merge.
         let is_merging = self.region().merge != Merge::None;
         if is_merging || self.now.since(self.last_report) >= self.options.report_interval {

@@ -95,6 +95,7 @@ fn of_input(input: &Input<()>) -> String {
         | Input::SnapshotInstalled { index, .. }
         | Input::SnapshotSent { index, .. }
         | Input::LogMayBeCut { durable: index, .. } => format!(" {index}"),
+        Input::DonorAnswered { answer, .. } => format!(" {}", name(answer)),
         Input::StoreUnreachable { store } => format!(" {store}"),
         _ => String::new(),
     }
@@ -107,7 +108,7 @@ fn of_output(output: &Output<()>) -> String {
         Output::Reply((), Ok(reply)) => format!(" {}", name(reply)),
         Output::Reply((), Err(error)) => format!(" {}", name(error)),
         Output::Permit((), index) | Output::Compact((index, _)) => format!(" {index}"),
-        Output::SendSnapshot { to, .. } | Output::Tombstone(to) => {
+        Output::SendSnapshot { to, .. } | Output::Tombstone(to) | Output::AskDonor(to, _) => {
             format!(" to Store {}", to.store)
         }
         Output::Note(to, note) => format!(" to Store {}: {}", to.store, name(note)),

@@ -201,6 +201,11 @@ impl Cluster {
     /// Feeds one input and flushes.
     pub(super) fn give(&mut self, store: u64, input: Input<u64>) {
         self.step(store, input);
+        let node = self.node(store);
+        if node.core.seeks_donor() && !node.far.is_empty() {
+            let far = node.far.clone();
+            self.step(store, Input::DistancesMeasured(far));
+        }
         self.step(store, Input::Flush);
     }
 

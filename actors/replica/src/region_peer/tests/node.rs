@@ -12,14 +12,16 @@ use raft::eraftpb::{ConfChangeV2, EntryType, HardState};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::command::EntryPayload;
+use troupe_types::donor::DonorOrder;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room, SnapshotManifest};
 use troupe_types::request::{PeerChange, PeerStatus, RegionReply, RegionResult};
 use troupe_types::{
-    LogIndex, Moment, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, Term, WriteCommand,
+    LogIndex, Moment, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, StoreId, Term, WriteCommand,
     WriteReply, codec,
 };
 
@@ -61,6 +63,10 @@ pub(super) struct Node {
     pub snapshot_bytes: u64,
     /// The snapshot being generated.
     pub making: Option<SnapshotManifest>,
+    /// The round trips to far Stores.
+    pub far: BTreeMap<StoreId, Duration>,
+    /// Calls to donors that the test has yet to carry out.
+    pub orders: Vec<(Peer, DonorOrder)>,
     /// Applied commands, in order.
     pub commands: Vec<WriteCommand>,
     pub replies: BTreeMap<u64, RegionResult>,
@@ -115,6 +121,8 @@ impl Node {
             snapshot_for: Receivers::default(),
             snapshot_bytes: 1,
             making: None,
+            far: BTreeMap::new(),
+            orders: Vec::new(),
             commands: Vec::new(),
             replies: BTreeMap::new(),
             permits: BTreeMap::new(),
@@ -214,6 +222,7 @@ impl Node {
             Output::Tombstone(to) => self.tombstones.push(to),
             Output::Destroy => self.is_destroyed = true,
             Output::Refuse { why, .. } => self.refused.push(why),
+            Output::AskDonor(donor, order) => self.orders.push((donor, order)),
             Output::Role { .. } => {}
             Output::Backed(_) | Output::Note(..) | Output::Withdraw(_) => panic!("no support here"),
         }
@@ -240,6 +249,7 @@ fn kind(output: &Output<u64>) -> &'static str {
         Output::Destroy => "destroy",
         Output::Refuse { .. } => "refuse",
         Output::Role { .. } => "role",
+        Output::AskDonor(..) => "ask-donor",
         Output::Backed(_) | Output::Note(..) | Output::Withdraw(_) => "pledges",
     }
 }

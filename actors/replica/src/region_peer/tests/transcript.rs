@@ -82,6 +82,7 @@ pub(super) fn output(node: &Node, output: &Output<u64>) -> Option<String> {
         | Output::Withdraw(_)
         | Output::Send(_)
         | Output::SendSnapshot { .. }
+        | Output::AskDonor(..)
         | Output::Apply(_)
         | Output::Describe(..) => {
             return None;
