@@ -209,6 +209,20 @@ fn a_donor_sends_nothing_for_a_former_leader() {
 }
 
 #[test]
+fn a_donor_sends_no_snapshot_that_ends_in_another_term() {
+    let mut cluster = ordered();
+    cluster.node(3).hold_snapshots = true;
+    cluster.call(NEAR);
+    cluster.begin_snapshot(3);
+    let manifest = cluster.node(3).making.as_mut().unwrap();
+    manifest.term = manifest.term.next();
+    cluster.node(3).hold_snapshots = false;
+    cluster.settle();
+    assert_eq!(cluster.call(NEAR), (3, DonorAnswer::Failed));
+    cluster.assert_served_by(&[1]);
+}
+
+#[test]
 fn a_target_takes_a_donation_only_in_the_term_of_its_last_entry() {
     let mut cluster = ordered();
     let packet = cluster.hold_donation();
@@ -234,4 +248,17 @@ fn a_donor_forgets_an_order_that_is_not_repeated() {
     let (_, order) = cluster.take_order();
     cluster.tick(&[1, 3], 20);
     assert_eq!(cluster.ask(3, order, NEAR), DonorAnswer::Failed);
+}
+
+#[test]
+fn a_donor_sends_nothing_once_its_leader_has_given_up() {
+    let mut cluster = ordered();
+    cluster.node(3).hold_snapshots = true;
+    cluster.call(NEAR);
+    let (_, order) = cluster.take_order();
+    cluster.give(1, Input::DonorAnswered { order, answer: DonorAnswer::Failed });
+    cluster.tick(&[1, 3], 20);
+    cluster.node(3).hold_snapshots = false;
+    cluster.assert_served_by(&[1]);
+    assert_eq!(cluster.node(3).discarded.len(), 1);
 }
