@@ -16,7 +16,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use troupe_actors::client::access::SharedAccess;
-use troupe_actors::client::kv_service::KvService;
+use troupe_actors::client::kv_service::{EtcdJob, KvService};
 use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::transport::clients::{ClientApi, Remote};
 use troupe_config::{Config, TikvApi, TikvListener};
@@ -46,6 +46,7 @@ struct Incoming {
 
 enum Job {
     Serve(Box<Incoming>),
+    Etcd(Box<EtcdJob>),
     Stop,
 }
 
@@ -74,11 +75,13 @@ impl Gateway {
             }
             sender
         };
-        Arc::new(Self {
-            threads: (0..threads.max(1)).map(start).collect(),
-            next: AtomicUsize::new(0),
-            api: shared.api.clone(),
-        })
+        let threads: Vec<_> = (0..threads.max(1)).map(start).collect();
+        // Weak, because the thread holds the service, and must end with the gateway.
+        let first = threads[0].downgrade();
+        shared.parts.service.set_etcd_inbox(move |job| {
+            first.upgrade().is_some_and(|it| it.try_send(Job::Etcd(job.into())).is_ok())
+        });
+        Arc::new(Self { threads, next: AtomicUsize::new(0), api: shared.api.clone() })
     }
 
     /// Sets the gRPC port's API version for all calls that begin from now on.
@@ -145,6 +148,9 @@ async fn work(shared: Arc<Shared>, mut queue: mpsc::Receiver<Job>) {
             match job {
                 Job::Serve(incoming) if incoming.is_put() => puts.push(*incoming),
                 Job::Serve(incoming) => drop(running.spawn_local(serve(shared.clone(), incoming))),
+                Job::Etcd(job) => {
+                    drop(running.spawn_local(etcd::serve_far_gateway(shared.clone(), job)))
+                }
                 Job::Stop => break 'serving,
             }
         }

@@ -16,9 +16,9 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Key, KeyRange, NodeId, SYSTEM_REGION};
 
-const FAR: NodeId = NodeId(1);
-const LEADER: NodeId = NodeId(2);
-const BESIDE: NodeId = NodeId(3);
+pub const FAR: NodeId = NodeId(1);
+pub const LEADER: NodeId = NodeId(2);
+pub const BESIDE: NodeId = NodeId(3);
 const ROUND_TRIP: Duration = Duration::from_millis(80);
 
 fn steps(then: Vec<TxnOp>) -> OneShot {
@@ -38,7 +38,7 @@ fn add() -> TxnOp {
 }
 
 /// Returns the result of `work`, and the number of long round trips that fit into its time.
-async fn trips<T>(work: impl Future<Output = T>) -> (T, u128) {
+pub async fn trips<T>(work: impl Future<Output = T>) -> (T, u128) {
     let began = Instant::now();
     (work.await, began.elapsed().as_millis() / ROUND_TRIP.as_millis())
 }
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Counts the requests that are handed over from now on, and gives each this fate.
-    fn watch_whole_requests(&self, verdict: CallVerdict) -> impl Fn() -> usize + use<> {
+    pub fn watch_whole_requests(&self, verdict: CallVerdict) -> impl Fn() -> usize + use<> {
         let count = Arc::new(AtomicUsize::new(0));
         let seen = count.clone();
         self.world.net.judge_calls(move |request| match &request.body {
@@ -100,7 +100,7 @@ impl Cluster {
     }
 }
 
-fn with_a_far_node<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Rc<Cluster>) -> F) {
+pub fn with_a_far_node<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Rc<Cluster>) -> F) {
     in_cluster(plan(seed), |cluster| async move {
         cluster.separate(FAR, LEADER);
         cluster.separate(FAR, BESIDE);

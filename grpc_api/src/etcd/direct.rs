@@ -33,11 +33,10 @@ impl Direct {
     ) -> Result<T, Status> {
         let mut state = State::default();
         loop {
-            let now = self.0.service.timestamp(&self.0.options).await?;
-            let news = self.0.read(state.next_change().number, now).await?;
+            let news = self.0.read(state.next_change().number).await?;
             state = news.reloaded.unwrap_or(state);
             news.log.into_iter().for_each(|change| state.apply(change));
-            let mut draft = Draft::new(&state, now, ResponseHeader::default());
+            let mut draft = Draft::new(&state, news.now, ResponseHeader::default());
             let result = work(&mut draft)?;
             let Some(change) = draft.finish()? else { return Ok(result) };
             // Whichever node wins, the next read shows its change.

@@ -64,6 +64,11 @@ impl<'a> Draft<'a> {
         Ok(Some(change))
     }
 
+    /// Forgets what the request has changed.
+    pub(super) fn discard(&mut self) {
+        self.change = self.state.next_change();
+    }
+
     pub(crate) fn revision(&self) -> i64 {
         self.change.revision + i64::from(!self.change.events.is_empty())
     }

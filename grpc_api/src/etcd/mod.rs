@@ -9,12 +9,14 @@
 //! | `batch` | pure: changes that commit together |
 //! | `rows`, `store` | the state in transactional rows; its copy on each node |
 //! | `round` | runs requests against the copy, and commits their changes |
+//! | `far` | runs a call on the node that leads the rows, if that is far away |
 //! | `direct` | the same without a client, for backups |
 //! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
 //! | `wake` | tells watchers that there are changes |
 mod batch;
 mod direct;
 mod draft;
+mod far;
 mod leases;
 mod round;
 mod rows;
@@ -26,6 +28,7 @@ mod watch;
 
 pub(crate) use direct::Direct;
 pub(crate) use draft::Draft;
+pub(crate) use far::serve_far_gateway;
 pub(crate) use store::EtcdState;
 pub(crate) use watch::{watch_one, watch_one_of};
 
@@ -44,17 +47,19 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 1536 << 10;
 /// Every transactional Go client polls a key with this suffix.
 const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 
+type Method<Q, R> = fn(&mut Draft<'_>, &Q) -> Result<R, Status>;
+
 pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), Status> {
     exchange.max_message_bytes = MAX_REQUEST_BYTES;
     match method {
         "Range" => exchange.unary(range).await,
-        "Put" => exchange.unary(as_admin(|draft, it| draft.put(it))).await,
-        "DeleteRange" => exchange.unary(as_admin(|draft, it| draft.delete(it))).await,
-        "Txn" => exchange.unary(as_admin(|draft, it| draft.txn(it))).await,
+        "Put" => exchange.unary(change(method, |draft, it| draft.put(it))).await,
+        "DeleteRange" => exchange.unary(change(method, |draft, it| draft.delete(it))).await,
+        "Txn" => exchange.unary(change(method, |draft, it| draft.txn(it))).await,
         "Compact" => exchange.unary(as_admin(|draft, it| draft.compact(it))).await,
-        "LeaseGrant" => exchange.unary(as_admin(|draft, it| draft.grant(it))).await,
-        "LeaseRevoke" => exchange.unary(as_admin(|draft, it| draft.revoke(it))).await,
-        "LeaseKeepAlive" => exchange.each(as_admin(|draft, it| Ok(draft.renew(it)))).await,
+        "LeaseGrant" => exchange.unary(change(method, |draft, it| draft.grant(it))).await,
+        "LeaseRevoke" => exchange.unary(change(method, |draft, it| draft.revoke(it))).await,
+        "LeaseKeepAlive" => exchange.each(change(method, |draft, it| Ok(draft.renew(it)))).await,
         "LeaseTimeToLive" => exchange.unary(as_admin(|draft, it| Ok(draft.time_to_live(it)))).await,
         "LeaseLeases" => {
             exchange.unary(as_admin(|draft, LeaseLeasesRequest {}| Ok(draft.leases()))).await
@@ -67,23 +72,48 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
 }
 
 pub(crate) fn as_admin<Q, R: Message>(
-    work: fn(&mut Draft<'_>, &Q) -> Result<R, Status>,
+    work: Method<Q, R>,
 ) -> impl AsyncFn(&Call, Q) -> Result<R, Status> {
     async move |call, request| {
         call.client.check_admin()?;
-        call.with_meta(|draft| {
-            let response = work(draft, &request)?;
-            call.reserve(response.encoded_len()).map(|()| response)
-        })
-        .await
+        run_here(call, &request, work).await
     }
+}
+
+/// Like [`as_admin`], for a `method` that a far node can run too.
+fn change<Q: Message, R: Message + Default>(
+    method: &str,
+    work: Method<Q, R>,
+) -> impl AsyncFn(&Call, Q) -> Result<R, Status> {
+    async move |call, request| {
+        call.client.check_admin()?;
+        match far::hand_over(call, method, &request).await? {
+            Some(response) => Ok(response),
+            None => run_here(call, &request, work).await,
+        }
+    }
+}
+
+async fn run_here<Q, R: Message>(
+    call: &Call,
+    request: &Q,
+    work: Method<Q, R>,
+) -> Result<R, Status> {
+    call.with_meta(|draft| {
+        let response = work(draft, request)?;
+        call.reserve(response.encoded_len()).map(|()| response)
+    })
+    .await
 }
 
 async fn range(call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
     if !request.key.ends_with(SAFE_POINT_KEY) || !request.range_end.is_empty() {
         call.client.check_admin()?;
     }
-    call.with_meta(|draft| draft.range(&request)).await
+    match far::hand_over(call, "Range", &request).await? {
+        Some(response) => Ok(response),
+        None => call.with_meta(|draft| draft.range(&request)).await,
+    }
 }
 
 async fn members(call: &Call, _: MemberListRequest) -> Result<MemberListResponse, Status> {

@@ -16,12 +16,11 @@ use super::rows::{Rows, TICKET_TTL_MS, Ticket};
 use super::state::State;
 use super::store::MetaCopy;
 use super::wake::announce;
-use crate::call::Call;
 use crate::gateway::unavailable;
 use crate::proto::etcdserverpb::ResponseHeader;
+use crate::shared::Shared;
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::Shared;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -33,7 +32,7 @@ const QUEUE_POLL: Duration = Duration::from_millis(5);
 
 type Work<'a> = &'a mut dyn FnMut(&mut Draft<'_>) -> Result<(), Status>;
 /// Whether a batch has committed.
-type Outcome = Shared<oneshot::Receiver<Result<bool, Status>>>;
+type Outcome = futures::future::Shared<oneshot::Receiver<Result<bool, Status>>>;
 
 /// What the one task that may update a copy holds.
 #[derive(Default)]
@@ -89,13 +88,19 @@ impl Round {
     }
 }
 
-impl Call {
+/// One request's part in this node's rounds.
+pub(super) struct Rounds<'a> {
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) options: &'a CallOptions,
+}
+
+impl Rounds<'_> {
     pub(super) async fn transact(
         &self,
         copy: &Arc<MetaCopy>,
         work: Work<'_>,
     ) -> Result<(), Status> {
-        let (env, deadline) = (self.shared().env(), self.options.deadline);
+        let (env, deadline) = (self.shared.env(), self.options.deadline);
         let arrived = env.now();
         while env.now() < deadline
             && let Some(mut turn) = env.within(deadline, copy.turn.lock()).await
@@ -107,7 +112,7 @@ impl Call {
             };
             let round = turn.round.insert(round);
             let answer = if is_fresh {
-                round.run(&copy.state.read(), self.client.etcd_header(0), work)
+                round.run(&copy.state.read(), self.shared.etcd_header(0), work)
             } else {
                 Answer::NextRound
             };
@@ -141,7 +146,7 @@ impl Call {
     }
 
     fn rows(&self, copy: &MetaCopy) -> Rows {
-        let (service, node) = (self.service().clone(), self.shared().parts.node);
+        let (service, node) = (self.shared.parts.service.clone(), self.shared.parts.node);
         let memory = service.memory().own_share();
         let options = CallOptions { caller: Caller::Trusted, memory, ..self.options.clone() };
         Rows { service, options, keyspace: copy.keyspace, node }
@@ -149,22 +154,27 @@ impl Call {
 
     /// Brings the copy up to a fresh timestamp.
     async fn begin_round(&self, copy: &MetaCopy) -> Result<Round, Status> {
-        let began = self.shared().env().now();
-        let now = self.service().timestamp(&self.options).await?;
+        let began = self.shared.env().now();
         let next = copy.state.read().next_change().number;
-        let news = self.rows(copy).read(next, now).await?;
+        let news = self.rows(copy).read(next).await?;
         copy.apply(news.reloaded, news.log);
-        Ok(Round { began, now, queue: news.queue, batch: Batch::default(), outcome: None })
+        Ok(Round {
+            began,
+            now: news.now,
+            queue: news.queue,
+            batch: Batch::default(),
+            outcome: None,
+        })
     }
 
     /// Commits the batch after the requests that already wait for the turn have joined it. The commit
     /// outlives its callers and their deadlines: one that stops half way can leave `head` locked.
     fn start_commit(&self, copy: Arc<MetaCopy>) -> Outcome {
         let (sender, receiver) = oneshot::channel();
-        let (shared, mut rows) = (self.client.shared.clone(), self.rows(&copy));
+        let (shared, mut rows) = (self.shared.clone(), self.rows(&copy));
         let deadline = shared.env().now().after(shared.parts.config.limits.deadline_default);
         rows.options.deadline = rows.options.deadline.max(deadline);
-        self.shared().env().spawner.spawn_local(Box::pin(async move {
+        self.shared.env().spawner.spawn_local(Box::pin(async move {
             let mut turn = copy.turn.lock().await;
             let round = turn.round.take().expect("invariant: only its commit ends this round");
             let outcome = commit(&round, &copy, &rows, turn.has_lost).await;

@@ -33,6 +33,8 @@ pub(super) struct Ticket {
 
 /// What a copy lacks.
 pub(super) struct News {
+    /// The fresh timestamp at which it was read.
+    pub(super) now: Timestamp,
     /// Replaces a copy that has missed changes which the log no longer has.
     pub(super) reloaded: Option<State>,
     pub(super) log: Vec<Change>,
@@ -52,24 +54,36 @@ fn decode<M: Message + Default>(row: &TxnRow) -> Result<M, Status> {
     M::decode(&row.value[..]).map_err(|error| Status::data_loss(error.to_string()))
 }
 
+/// Returns the key of a row in the etcd of the ports that have `keyspace`.
+pub(super) fn key(keyspace: u32, table: &str, name: &[u8]) -> Key {
+    let table = match keyspace {
+        0 => format!("{table}/"),
+        keyspace => format!("{keyspace}/{table}/"),
+    };
+    txn_key(COORDINATOR_KEYSPACE, &[ETCD_ROWS, table.as_bytes(), name].concat())
+}
+
 impl Rows {
     fn key(&self, table: &str, name: &[u8]) -> Key {
-        let table = match self.keyspace {
-            0 => format!("{table}/"),
-            keyspace => format!("{keyspace}/{table}/"),
-        };
-        txn_key(COORDINATOR_KEYSPACE, &[ETCD_ROWS, table.as_bytes(), name].concat())
+        key(self.keyspace, table, name)
     }
 
     fn own_ticket(&self) -> Key {
         self.key("log_queue", &self.node.get().to_be_bytes())
     }
 
-    /// Reads what a copy lacks at `now`, if its next change has the number `next`.
-    pub(super) async fn read(&self, next: u64, now: Timestamp) -> Result<News, Status> {
-        let mut news = News { reloaded: None, log: Vec::new(), queue: Vec::new() };
+    /// Reads what a copy lacks, if its next change has the number `next`.
+    pub(super) async fn read(&self, next: u64) -> Result<News, Status> {
         let (start, tickets) = (self.key("log", &next.to_be_bytes()), self.key("log_queue", b""));
-        for row in self.scan(KeyRange::new(start, prefix_end(&tickets)), now).await? {
+        // A scan that takes its own timestamp needs only one trip to a far leader.
+        let range = KeyRange::new(start, prefix_end(&tickets));
+        let first = self.service.txn_scan(range, PAGE, None, &self.options).await?;
+        let (now, mut rows) = (first.read_ts, first.rows);
+        if let Some(rest) = first.rest {
+            rows.extend(self.scan(rest, now).await?);
+        }
+        let mut news = News { now, reloaded: None, log: Vec::new(), queue: Vec::new() };
+        for row in rows {
             if row.key < tickets {
                 news.log.push(decode(&row)?);
             } else {

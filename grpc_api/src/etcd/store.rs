@@ -3,12 +3,13 @@
 //! A port with a keyspace of its own has an etcd of its own. TiDB's keys in etcd have fixed names, so
 //! two databases would otherwise elect one owner for their schema changes.
 use super::Draft;
-use super::round::Turn;
+use super::round::{Rounds, Turn};
 use super::state::State;
 use super::wake::{Announcements, Checked};
 use crate::call::{Call, Client};
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proto::troupe::meta::Change;
+use crate::shared::Shared;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,13 +70,19 @@ impl MetaCopy {
     }
 }
 
-impl Client {
+impl Shared {
     pub(super) fn etcd_header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader {
-            cluster_id: self.shared.parts.cluster.get(),
-            member_id: self.shared.parts.node.get(),
+            cluster_id: self.parts.cluster.get(),
+            member_id: self.parts.node.get(),
             revision,
         }
+    }
+}
+
+impl Client {
+    pub(super) fn etcd_header(&self, revision: i64) -> ResponseHeader {
+        self.shared.etcd_header(revision)
     }
 }
 
@@ -95,7 +102,8 @@ impl Call {
         mut work: impl FnMut(&mut Draft<'_>) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let (copy, mut result) = (self.shared().etcd.copy(keyspace), None);
-        Box::pin(self.transact(&copy, &mut |draft| work(draft).map(|it| result = Some(it))))
+        let rounds = Rounds { shared: &self.client.shared, options: &self.options };
+        Box::pin(rounds.transact(&copy, &mut |draft| work(draft).map(|it| result = Some(it))))
             .await?;
         Ok(result.expect("invariant: the work has run"))
     }

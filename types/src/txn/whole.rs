@@ -3,6 +3,7 @@ use super::TxnRow;
 use super::session::{OneShot, OneShotOutcome};
 use crate::ids::Timestamp;
 use crate::key::{Key, KeyRange};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// A request that begins by taking a timestamp. The gateway has checked its permissions.
@@ -14,6 +15,33 @@ pub enum WholeRequest {
     Get { keys: Vec<Key> },
     /// Returns [`WholeReply::Page`].
     Scan { range: KeyRange, limit: u32, max_bytes: u64, reverse: bool, keys_only: bool },
+    /// Returns [`WholeReply::Etcd`].
+    Etcd(EtcdCall),
+}
+
+/// A call to etcd's API. Only the gateways for TiKV's clients understand it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EtcdCall {
+    /// The row that every change to this etcd writes.
+    pub head: Key,
+    /// The keyspace of the port, which selects the etcd.
+    pub keyspace: u32,
+    /// The name of the gRPC method, such as `Put`.
+    pub method: String,
+    /// Encoded with protobuf.
+    pub request: Bytes,
+    pub is_read_only: bool,
+}
+
+/// The reply to an [`EtcdCall`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EtcdReply {
+    /// Encoded with protobuf.
+    Response(Bytes),
+    /// A gRPC status.
+    Failed { code: i32, message: String },
+    /// The call had no effect, and the gateway must run it itself.
+    NotRun,
 }
 
 impl WholeRequest {
@@ -24,6 +52,7 @@ impl WholeRequest {
             Self::Txn(request) => request.approximate_bytes(),
             Self::Get { keys } => keys.iter().map(Key::len).sum(),
             Self::Scan { range, .. } => range.start.len() + range.end.len(),
+            Self::Etcd(call) => call.head.len() + call.request.len(),
         }
     }
 
@@ -33,6 +62,7 @@ impl WholeRequest {
         match self {
             Self::Txn(request) => request.is_read_only(),
             Self::Get { .. } | Self::Scan { .. } => true,
+            Self::Etcd(call) => call.is_read_only,
         }
     }
 }
@@ -54,6 +84,7 @@ pub enum WholeReply {
     },
     /// The request had no effect, and the gateway must run it itself.
     Declined(Declined),
+    Etcd(EtcdReply),
 }
 
 /// Why a node has not run a [`WholeRequest`].

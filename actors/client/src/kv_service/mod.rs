@@ -9,6 +9,7 @@ pub(crate) use crate::queries::indexes::IndexBuilder;
 pub use crate::queries::modules::ModuleInfo;
 pub use crate::queries::query::{Query, QueryStats, ScanCost};
 pub use crate::routing::BulkTurn;
+pub use crate::transactions::remote::EtcdJob;
 pub use crate::types::{
     CallOptions, ResolvedLocks, ScanOptions, ScanPage, ServedBy, ServiceParts, StoppedBy, Swapped,
     TxnScanPage, Walked, WriteOutcome,

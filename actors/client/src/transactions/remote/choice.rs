@@ -15,7 +15,14 @@ pub(super) fn keys(request: &WholeRequest) -> Vec<&Key> {
         }
         WholeRequest::Get { keys } => keys.iter().collect(),
         WholeRequest::Scan { range, .. } => vec![&range.start],
+        WholeRequest::Etcd(call) => vec![&call.head],
     }
+}
+
+/// Returns whether handing `request` over pays only if PD leads in the same place as its data. Changes to
+/// etcd conflict with each other unless one node makes them all, which costs more than any timestamp.
+pub(super) fn needs_pd_nearby(request: &WholeRequest) -> bool {
+    !matches!(request, WholeRequest::Etcd(call) if !call.is_read_only)
 }
 
 /// Returns whether a node that neither knows the caller nor sees its connection would run `request` alike.

@@ -20,9 +20,13 @@
 //! | `choice` | pure: which requests may leave, and when that saves time |
 //! | `send` | the gateway's side |
 //! | `serve` | the far node's side |
+//! | `etcd` | both sides, for calls to etcd's API |
 mod choice;
+mod etcd;
 mod send;
 mod serve;
+
+pub use etcd::EtcdJob;
 
 use crate::routing::RegionClient;
 use crate::transactions::coordinator::Coordinator;
@@ -44,6 +48,7 @@ pub(crate) struct Remote {
     far_from_pd: Mutex<BTreeMap<StoreId, Moment>>,
     /// Whether this node is stopping. Each request that it runs for another holds a receiver.
     is_stopping: watch::Sender<bool>,
+    etcd_inbox: Mutex<Option<etcd::Inbox>>,
 }
 
 impl Remote {
@@ -60,6 +65,7 @@ impl Remote {
             coordinator: coordinator.clone(),
             far_from_pd: Mutex::default(),
             is_stopping: watch::Sender::new(false),
+            etcd_inbox: Mutex::default(),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The gateway's side: hands a request to a far node, or runs it here.
 use super::Remote;
-use super::choice::{are_alike, keys, may_leave};
+use super::choice::{are_alike, keys, may_leave, needs_pd_nearby};
 use crate::routing::core::cache::Route;
 use crate::routing::{Causes, RetryAction};
 use crate::transactions::coordinator::outcome_unknown;
@@ -99,7 +99,7 @@ impl Remote {
     }
 
     /// The checks that cost next to nothing. Only this node can charge a user with limits.
-    fn may_help(&self, options: &CallOptions) -> bool {
+    pub(super) fn may_help(&self, options: &CallOptions) -> bool {
         let directory = &self.client.directory;
         directory.has_far_nodes()
             && directory.allows(Feature::WholeRequests)
@@ -114,8 +114,8 @@ impl Remote {
         let is_local =
             |key: &&Key| homes.as_ref().is_some_and(|it| it.local().any(|home| home.has_key(key)));
         let keys = keys(request);
-        let has_lane = keys.iter().all(is_local);
-        let mut to_timestamps = if has_lane { None } else { Some(self.client.distance_to_pd()?) };
+        let needs_pd = needs_pd_nearby(request) && !keys.iter().all(is_local);
+        let mut to_place = if needs_pd { Some(self.client.distance_to_pd()?) } else { None };
         // A relay's delay says nothing about places, and a node behind one may not reach the others at all.
         if !self.client.directory.relays().is_empty() {
             return None;
@@ -124,19 +124,19 @@ impl Remote {
             let route = self.client.cache.read().lookup(key)?;
             let store = route.leader?.store;
             let round_trip = self.client.directory.distance_to_store(store)?;
-            let is_there = are_alike(round_trip, *to_timestamps.get_or_insert(round_trip));
+            let is_there = are_alike(round_trip, *to_place.get_or_insert(round_trip));
             is_there.then_some(Destination { route, store, round_trip })
         };
         let mut places = keys.into_iter().map(locate);
         let first = places.next()??;
         let said_at = self.far_from_pd.lock().get(&first.store).copied();
-        let is_paused = !has_lane && said_at.is_some_and(|at| self.client.now().since(at) < PAUSE);
+        let is_paused = needs_pd && said_at.is_some_and(|at| self.client.now().since(at) < PAUSE);
         let is_usable = !is_paused && !self.client.local.is_ailing(first.store);
         (is_usable && places.all(|place| place.is_some())).then_some(first)
     }
 
     /// Returns the far node's reply, or `None` if the request may be run here.
-    async fn hand_over(
+    pub(super) async fn hand_over(
         &self,
         request: WholeRequest,
         options: &CallOptions,

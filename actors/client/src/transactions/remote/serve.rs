@@ -1,6 +1,6 @@
 //! The far node's side: runs a request that another gateway has handed over.
 use super::Remote;
-use super::choice::keys;
+use super::choice::{keys, needs_pd_nearby};
 use crate::transactions::resolver::ReadContext;
 use crate::{CallOptions, ScanOptions, ServiceError, StoppedBy, TxnScanPage};
 use serde::Serialize;
@@ -35,7 +35,7 @@ impl Remote {
             return Ok(WholeReply::Declined(Declined::NotLeader));
         }
         let has_lane = || keys(&request).into_iter().all(|key| self.client.lane.serves(key));
-        if self.client.distance_to_pd().is_some() && !has_lane() {
+        if needs_pd_nearby(&request) && self.client.distance_to_pd().is_some() && !has_lane() {
             return Ok(WholeReply::Declined(Declined::PdIsFar));
         }
         match request {
@@ -50,6 +50,7 @@ impl Remote {
                 )
                 .await
             }
+            WholeRequest::Etcd(call) => self.serve_etcd(call, options).await.map(WholeReply::Etcd),
         }
     }
 
