@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -55,6 +56,14 @@ impl Admission {
 
     pub(super) fn options(&self) -> &ServerOptions {
         &self.parts.options
+    }
+
+    /// Returns the round trip to the node at the other end of a connection, if that is far.
+    pub(super) fn distance_to(&self, remote: &Remote) -> Option<Duration> {
+        let directory = &self.parts.directory;
+        directory
+            .has_far_nodes()
+            .then(|| directory.distance_to(remote.presence.lock().as_ref()?.id))?
     }
 
     /// Passes `request` to the node service, or to the gateway for TiKV's clients.

@@ -2,7 +2,8 @@
 //! change a connection's flow-control windows, and its layers slow every request.
 //!
 //! HTTP/2 buffers up to a window of input outside the node's memory limit. So every connection
-//! starts with small windows, and gets large ones with the first request from a member.
+//! starts with small windows, and gets large ones with the first request from a member. They grow again
+//! if that member turns out to be far.
 use super::admission::Admission;
 use super::bodies::respond;
 use super::clients::Remote;
@@ -90,11 +91,17 @@ impl Connection {
             let Some((request, reply)) = accepted else { return Poll::Ready(()) };
             tokio::spawn(respond(self.admission.call(request.map(Body::new), &self.remote), reply));
         }
-        let options = self.admission.options();
-        if self.remote.is_member() && !http2.is_wide && widen(http2, options).is_ok() {
-            http2.is_wide = true;
-            // The next poll announces the new windows.
-            cx.waker().wake_by_ref();
+        if self.remote.is_member() {
+            let options = self.admission.options();
+            let window = match self.admission.distance_to(&self.remote) {
+                Some(round_trip) => options.transport.window_for(round_trip),
+                None => options.transport.window_bytes,
+            };
+            if http2.wide_window < Some(window) && widen(http2, window, options).is_ok() {
+                http2.wide_window = Some(window);
+                // The next poll announces the new windows.
+                cx.waker().wake_by_ref();
+            }
         }
         Poll::Pending
     }
@@ -107,10 +114,9 @@ impl Drop for Connection {
     }
 }
 
-/// Sets the windows for a member. Fails until it has acknowledged the initial settings.
-fn widen(http2: &mut Http2, options: &ServerOptions) -> Result<(), h2::Error> {
+/// Sets the windows for a member. Fails until it has acknowledged the previous settings.
+fn widen(http2: &mut Http2, window: u32, options: &ServerOptions) -> Result<(), h2::Error> {
     const LARGEST: u32 = i32::MAX.unsigned_abs();
-    let window = options.transport.window_bytes;
     // All incoming snapshots may share a connection, and those that wait must not block the others.
     let streams = u32::try_from(options.snapshots_in_flight + MAX_WAITING + 1).unwrap_or(LARGEST);
     http2.inner.set_initial_window_size(window)?;

@@ -5,10 +5,9 @@
 use super::channels::classify;
 use super::greeting::{self, Greeted};
 use super::link::actor::LinkParts;
-use super::options::TransportOptions;
 use super::port::TransportError;
 use super::relay::tunnel;
-use super::tls::{self, Certificate, Stream, Tls, Traffic};
+use super::tls::{self, Certificate, Stream, Traffic};
 use super::wire::proto::node_client::NodeClient;
 use super::wire::{MAX_MESSAGE_BYTES, proto};
 use futures::StreamExt;
@@ -89,12 +88,13 @@ pub(super) async fn dial_through<F: Future<Output = Result<Dialed, TransportErro
         let tunnel = tunnel::open(parts, client, to).await?;
         let handshake = |config| Stream::tunnel(config, tunnel, address);
         let stream = async {
-            match &parts.tls {
+            let stream = match &parts.tls {
                 Some(tls) => tls.secure(|config| handshake(Some(config))).await,
                 None => handshake(None).await,
-            }
+            };
+            Ok((stream?, Duration::ZERO))
         };
-        open(address, stream, &parts.options).await
+        open(parts, address, stream).await
     };
     let dialed =
         opened.await.map_err(|error| failed(&format!("{address} through node {relay}"), &error))?;
@@ -133,8 +133,8 @@ async fn attempt(
     socket: SocketAddr,
     expect: Expect,
 ) -> Result<Dialed, TransportError> {
-    let stream = handshake(address, socket, parts.tls.as_ref());
-    let dialed = open(address, stream, &parts.options).await.map_err(|it| failed(address, &it))?;
+    let stream = handshake(parts, address, socket);
+    let dialed = open(parts, address, stream).await.map_err(|it| failed(address, &it))?;
     greet(parts, address, Dialed { socket: Some(socket), ..dialed }, expect).await
 }
 
@@ -180,18 +180,22 @@ fn failed(address: &str, error: &io::Error) -> TransportError {
     unreachable(address, &tls::explain(error).unwrap_or_else(|| with_causes(error)))
 }
 
-/// Starts HTTP/2 on `stream`, without a greeting.
+/// Starts HTTP/2 on `stream`, without a greeting. It comes with a round trip, or zero if that is unknown.
 async fn open(
+    parts: &LinkParts,
     address: &str,
-    stream: impl Future<Output = io::Result<Stream>>,
-    options: &TransportOptions,
+    stream: impl Future<Output = io::Result<(Stream, Duration)>>,
 ) -> io::Result<Dialed> {
-    let stream = tokio::time::timeout(options.connect_timeout, stream).await??;
+    let options = &parts.options;
+    let (stream, round_trip) = tokio::time::timeout(options.connect_timeout, stream).await??;
+    // tonic cannot change the window for responses later, and links connect before distances are known.
+    let window =
+        options.window_for(parts.directory.distance_to_address(address).unwrap_or(round_trip));
     let (certificate, traffic) = (stream.certificate().cloned(), Arc::downgrade(&stream.traffic));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(io::Error::other)?
-        .initial_stream_window_size(options.window_bytes)
-        .initial_connection_window_size(options.window_bytes.saturating_mul(2))
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window.saturating_mul(2))
         .http2_keep_alive_interval(options.keepalive)
         .keep_alive_timeout(options.keepalive)
         .keep_alive_while_idle(true);
@@ -203,14 +207,22 @@ async fn open(
     Ok(Dialed { client, greeted: None, socket: None, certificate, traffic })
 }
 
-/// With TLS, the certificate must name the host of `address`.
-async fn handshake(address: &str, socket: SocketAddr, tls: Option<&Tls>) -> io::Result<Stream> {
+/// Returns a stream, and how long TCP's handshake took. With TLS, the certificate must name the host of
+/// `address`.
+async fn handshake(
+    parts: &LinkParts,
+    address: &str,
+    socket: SocketAddr,
+) -> io::Result<(Stream, Duration)> {
+    let began = parts.env.now();
     let socket = TcpStream::connect(socket).await?;
+    let round_trip = parts.env.now().since(began);
     socket.set_nodelay(true)?;
-    match tls {
-        Some(tls) => tls.connect(socket, address).await,
-        None => Ok(socket.into()),
-    }
+    let stream = match &parts.tls {
+        Some(tls) => tls.connect(socket, address).await?,
+        None => socket.into(),
+    };
+    Ok((stream, round_trip))
 }
 
 /// Gives a channel its only connection. tonic would otherwise reconnect without a greeting.

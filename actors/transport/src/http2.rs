@@ -77,8 +77,8 @@ pub type Exchange = (http::Request<RequestBody>, SendResponse<Bytes>);
 /// An open connection. It makes progress only while it is polled.
 pub struct Http2 {
     pub(super) inner: h2::server::Connection<BufReader<Stream>, Bytes>,
-    /// Whether it has a member's large windows. Its input is then not compacted.
-    pub(super) is_wide: bool,
+    /// The window of each stream, once it is a member's large one. Its input is then not compacted.
+    pub(super) wide_window: Option<u32>,
     bodies: RequestBodies,
     traffic: Arc<Traffic>,
     retained_streams: usize,
@@ -103,7 +103,7 @@ impl Http2 {
             .handshake(stream)
             .await?;
         let (bodies, retained_streams) = (RequestBodies::default(), limits.retained_streams);
-        Ok(Self { inner, is_wide: false, bodies, traffic, retained_streams })
+        Ok(Self { inner, wide_window: None, bodies, traffic, retained_streams })
     }
 
     /// Returns the next request, or `None` once the connection has ended or must be closed.
@@ -119,7 +119,7 @@ impl Http2 {
             streams if streams > self.retained_streams / 2 => self.go_away(),
             _ => {}
         }
-        if !self.is_wide {
+        if self.wide_window.is_none() {
             self.bodies.compact_if_due(self.traffic.read.load(Ordering::Relaxed));
         }
         Poll::Pending

@@ -2,6 +2,11 @@
 use super::http2::Limits;
 use std::time::Duration;
 
+/// The longest round trip for which the default window carries a gigabit per second.
+const ROUND_TRIP_PER_WINDOW: Duration = Duration::from_millis(25);
+/// Bounds the memory of a stream that is not being read, to 16 MiB by default.
+const MAX_WINDOWS: u32 = 4;
+
 /// Limits for the link to one remote node, enforced by its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkOptions {
@@ -49,7 +54,7 @@ pub struct TransportOptions {
     pub connect_timeout: Duration,
     /// Idle time before a keepalive ping, and the timeout for its response.
     pub keepalive: Duration,
-    /// HTTP/2 flow-control window per stream between members. The connection window is a multiple of this.
+    /// HTTP/2 flow-control window per stream between near members. The connection window is a multiple of this.
     pub window_bytes: u32,
     /// Combined rate limit for all snapshots sent by this node.
     pub snapshot_bytes_per_s: u64,
@@ -69,6 +74,14 @@ impl Default for TransportOptions {
             snapshot_chunk_bytes: 1 << 20,
             snapshot_stall: Duration::from_secs(30),
         }
+    }
+}
+
+impl TransportOptions {
+    /// Returns the window of a stream to a member. At most one window is sent in each `round_trip`.
+    pub(crate) fn window_for(&self, round_trip: Duration) -> u32 {
+        let windows = (1..MAX_WINDOWS).find(|it| round_trip <= ROUND_TRIP_PER_WINDOW * *it);
+        self.window_bytes.saturating_mul(windows.unwrap_or(MAX_WINDOWS))
     }
 }
 

@@ -72,6 +72,54 @@ async fn only_a_member_gets_large_windows() {
     assert_eq!(window_of(&net, CLUSTER).await, 20 * (4 << 20));
 }
 
+/// Distances are measured after the links have connected.
+#[actix::test]
+async fn the_window_of_an_open_connection_grows_with_the_distance_up_to_a_limit() {
+    let net = Net::start();
+    let client = connect(&net).await;
+    let request = async |method: &str| {
+        let (metadata, ..) = net.parts.identity.request(()).into_parts();
+        let mut request = http::Request::post(format!("http://node/troupe.node.v1.Node/{method}"))
+            .body(())
+            .unwrap();
+        *request.headers_mut() = metadata.into_headers();
+        client.clone().ready().await.unwrap().send_request(request, false).unwrap()
+    };
+    let (_response, mut raft) = request("Raft").await;
+    raft.reserve_capacity(1 << 30);
+    for (round_trip_ms, mib) in [(1, 4), (25, 4), (40, 8), (5000, 16)] {
+        net.directory_there.set_round_trips([(NodeId(1), Duration::from_millis(round_trip_ms))]);
+        // The settings that one request causes arrive before the response to a later one.
+        for _ in 0..3 {
+            request("Regions").await.0.await.unwrap();
+        }
+        assert_eq!(raft.capacity(), mib << 20, "at {round_trip_ms} ms");
+    }
+}
+
+#[actix::test]
+async fn the_window_for_responses_fits_the_distance() {
+    let net = Net::start();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    net.directory.update(&[(node(2, &address), vec![REMOTE])]);
+    for (round_trip_ms, mib) in [(10, 4), (200, 16)] {
+        net.directory.set_round_trips([(NodeId(2), Duration::from_millis(round_trip_ms))]);
+        let mut client =
+            dial::dial(&net.parts, &address, dial::Expect::Anyone).await.unwrap().client;
+        tokio::spawn(async move { client.probe(proto::GreetCall::default()).await });
+        let socket = listener.accept().await.unwrap().0;
+        let handshake = h2::server::Builder::new().max_send_buffer_size(1 << 30).handshake(socket);
+        let mut server: h2::server::Connection<_, Bytes> = handshake.await.unwrap();
+        let (_request, mut reply) = server.accept().await.unwrap().unwrap();
+        tokio::spawn(async move { server.accept().await.map(drop) });
+        let mut body = reply.send_response(http::Response::new(()), false).unwrap();
+        body.reserve_capacity(1 << 30);
+        until("the window is open", || body.capacity() > 1 << 20).await;
+        assert_eq!(body.capacity(), mib << 20, "at {round_trip_ms} ms");
+    }
+}
+
 fn send_and_wait_for_close(net: &Net, bytes: &[u8]) -> String {
     let mut socket = TcpStream::connect(&net.address).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
