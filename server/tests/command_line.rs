@@ -7,41 +7,59 @@ mod nodes;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 /// Nothing listens here. A port that is merely free could go to another test.
 const UNREACHABLE: &str = "http://127.0.0.1:1";
 
-/// Serves one connection and records the request.
+/// Serves one request and records it. It refuses probes, so that clients keep to the order of `--url`.
 struct Server {
     url: String,
+    probes: Arc<AtomicUsize>,
     thread: JoinHandle<String>,
 }
 
 impl Server {
     fn answering(reply: impl FnOnce(&mut TcpStream) + Send + 'static) -> Self {
+        Self::start("404 Not Found", reply)
+    }
+
+    fn start(livez: &'static str, reply: impl FnOnce(&mut TcpStream) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
+        let probes = Arc::new(AtomicUsize::new(0));
+        let seen = probes.clone();
         let thread = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let request = read_request(&mut stream);
-            reply(&mut stream);
-            request
+            loop {
+                let (mut stream, _) = listener.accept().unwrap();
+                let request = read_request(&mut stream);
+                if !request.starts_with("GET /livez ") {
+                    reply(&mut stream);
+                    return request;
+                }
+                seen.fetch_add(1, Ordering::SeqCst);
+                respond(&mut stream, livez, "");
+            }
         });
-        Self { url, thread }
+        Self { url, probes, thread }
     }
 
     fn with(status: &'static str, body: &'static str) -> Self {
-        Self::answering(move |stream| {
-            let length = body.len();
-            let head = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n");
-            stream.write_all(format!("{head}{body}").as_bytes()).unwrap();
-        })
+        Self::answering(move |stream| respond(stream, status, body))
     }
 
     fn received(self) -> String {
         self.thread.join().unwrap()
     }
+}
+
+fn respond(stream: &mut TcpStream, status: &str, body: &str) {
+    let length = body.len();
+    let head =
+        format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
+    stream.write_all(format!("{head}{body}").as_bytes()).unwrap();
 }
 
 /// Reads a request's head and body, leaving the body as it was on the wire.

@@ -6,6 +6,7 @@ use crate::clock::now;
 use crate::error::CliError;
 use crate::exit::Exit;
 use bytes::Bytes;
+use futures::future::select_ok;
 use futures::{Stream, StreamExt, TryStreamExt};
 use reqwest::Url;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
@@ -26,6 +27,9 @@ use troupe_config::validate::is_loopback;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connect timeout when there are other nodes to try.
 const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much sooner than the first node another must answer to be preferred. With TLS, an answer takes three
+/// round trips, and nodes count as far from 10 ms on.
+const HEAD_START: Duration = Duration::from_millis(30);
 /// How long to wait for a response. The server gives up after at most a minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// Extra time beyond the request timeout, so that the server can report the timeout itself.
@@ -74,6 +78,30 @@ impl Client {
         let http = http.build().map_err(|error| CliError::Failed(error.to_string()))?;
         let (nodes, timeout) = (args.urls.clone(), args.timeout);
         Ok(Self { nodes, current: AtomicUsize::new(0), timeout, http })
+    }
+
+    /// Like [`Self::new`], for requests that any node answers alike. Of several nodes, it starts with the one
+    /// that answers first, and keeps that connection.
+    pub async fn nearest(args: &ClientArgs) -> Result<Self, CliError> {
+        let client = Self::new(args)?;
+        if client.nodes.len() > 1 {
+            let probes = (0..client.nodes.len()).map(|index| Box::pin(client.probe(index)));
+            // If none answers, the request itself reports why.
+            let nearest = select_ok(probes).await.map_or(0, |(index, _)| index);
+            client.current.store(nearest, Ordering::Relaxed);
+        }
+        Ok(client)
+    }
+
+    /// Returns `index` once that node has answered.
+    async fn probe(&self, index: usize) -> reqwest::Result<usize> {
+        if index > 0 {
+            tokio::time::sleep(HEAD_START).await;
+        }
+        let limit = self.timeout.unwrap_or(Duration::MAX).min(FAILOVER_CONNECT_TIMEOUT);
+        // `/readyz` would take longer the more replicas the node has.
+        let request = self.http.get(ApiRequest::get("/livez").url(&self.nodes[index]));
+        request.timeout(limit).send().await?.error_for_status()?.bytes().await.map(|_| index)
     }
 
     /// Makes the next request try another node first.

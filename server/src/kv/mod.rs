@@ -33,7 +33,11 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
         return write_line(&curl_line(client, &request));
     }
     confirm(client, &args.command)?;
-    let sender = Client::new(client)?;
+    let timeout = match &args.command {
+        KvCommand::Take(take) => take::timeout(client, take),
+        _ => client.timeout,
+    };
+    let sender = Client::nearest(&ClientArgs { timeout, ..client.clone() }).await?;
     match &args.command {
         KvCommand::Import { .. } => return stream::import(&sender, &request, client.output).await,
         KvCommand::Watch(_) => return changes::watch(&sender, request, client.output).await,
@@ -41,7 +45,7 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
         KvCommand::Export(export) => {
             return stream::export(&sender, &request, export.to.as_deref(), client.output).await;
         }
-        KvCommand::Take(take) => return take::run(client, take, &request).await,
+        KvCommand::Take(_) => return take::run(&sender, &request, client.output).await,
         KvCommand::Scan(ScanArgs { delimiter: None, .. })
             if client.output == OutputFormat::Ndjson =>
         {

@@ -1,23 +1,27 @@
 //! `troupe kv take`.
 use super::ROW_COLUMNS;
 use crate::api::{ApiRequest, Client};
-use crate::cli::{ClientArgs, TakeArgs};
+use crate::cli::{ClientArgs, OutputFormat, TakeArgs};
 use crate::error::CliError;
 use crate::output::print_list;
+use std::time::Duration;
 use troupe_config::units::duration;
+
+/// Returns `--timeout` plus the wait, since the former applies to each of the node's attempts.
+pub(super) fn timeout(client: &ClientArgs, args: &TakeArgs) -> Option<Duration> {
+    // The node rejects a malformed wait.
+    let wait = args.wait.as_deref().and_then(|text| duration::from_text(text).ok());
+    client.timeout.map(|timeout| timeout.saturating_add(wait.unwrap_or_default()))
+}
 
 /// Prints the rows that were taken. Fails if there are none, so that a shell loop ends.
 pub(super) async fn run(
-    client: &ClientArgs,
-    args: &TakeArgs,
+    sender: &Client,
     request: &ApiRequest,
+    output: OutputFormat,
 ) -> Result<(), CliError> {
-    // The node rejects a malformed wait. `--timeout` applies to each of its attempts.
-    let wait = args.wait.as_deref().and_then(|text| duration::from_text(text).ok());
-    let timeout = client.timeout.map(|timeout| timeout.saturating_add(wait.unwrap_or_default()));
-    let sender = Client::new(&ClientArgs { timeout, ..client.clone() })?;
     let answer = sender.send(request).await?.json()?;
-    print_list(client.output, &answer, &ROW_COLUMNS)?;
+    print_list(output, &answer, &ROW_COLUMNS)?;
     if let Some(txn) = answer["txn"].as_str() {
         eprintln!("held: `troupe txn commit {txn}` deletes the rows");
     }

@@ -25,7 +25,7 @@ pub async fn run(client: &ClientArgs, args: &QueryArgs) -> Result<(), CliError> 
     if client.show_curl {
         return write_line(&curl_line(client, &request));
     }
-    let connection = Client::new(client)?;
+    let connection = Client::nearest(client).await?;
     let mut notices = Notices::default();
     match client.output {
         OutputFormat::Ndjson | OutputFormat::Csv => {

@@ -3,10 +3,9 @@ mod request;
 
 pub use request::request;
 
-use crate::api::curl_line;
+use crate::api::{Client, curl_line};
 use crate::cli::{ClientArgs, OutputFormat, TxnArgs, TxnCommand};
 use crate::error::CliError;
-use crate::kv::fetch;
 use crate::output::{Cell, Column, column, print_list, print_object, write_line};
 use serde_json::Value;
 
@@ -26,7 +25,9 @@ pub async fn run(client: &ClientArgs, args: &TxnArgs) -> Result<(), CliError> {
     if client.show_curl {
         return write_line(&curl_line(client, &request));
     }
-    let answer = fetch(client, &request).await?;
+    let is_about_node = matches!(args.command, TxnCommand::List);
+    let sender = if is_about_node { Client::new(client)? } else { Client::nearest(client).await? };
+    let answer = sender.send(&request).await?.json()?;
     print(client.output, &args.command, &answer)?;
     outcome(&args.command, &answer)
 }

@@ -1,10 +1,36 @@
-//! Tests `--url` with several nodes: when the client fails over, and what it never sends twice.
-use super::{Server, UNREACHABLE, code, stderr, stdout, troupe};
+//! Tests `--url` with several nodes: which comes first, when the client fails over, and what it never sends twice.
+use super::{Server, UNREACHABLE, code, respond, stderr, stdout, troupe};
 use std::net::TcpListener;
+use std::sync::atomic::Ordering;
 
 const VALUE: &str = r#"{"key":"k","value":"v","etag":"00","version":"7"}"#;
 const NOT_READY: &str = r#"{"code":"NOT_READY","title":"The node does not take requests","status":503,
     "outcome":"not_applied"}"#;
+
+fn live_node() -> Server {
+    Server::start("200 OK", |stream| respond(stream, "200 OK", VALUE))
+}
+
+#[test]
+fn data_goes_to_the_node_that_answers_first() {
+    // This listener never accepts, so a write that was sent to it would end as unknown.
+    let far = TcpListener::bind("127.0.0.1:0").unwrap();
+    let near = live_node();
+    let urls = format!("{},{UNREACHABLE},{}", far.local_addr().unwrap(), near.url);
+    let output = troupe(&["kv", "put", "k", "v", "--timeout", "2s", "--url", &urls]);
+    assert_eq!((code(&output), stderr(&output).as_str()), (0, ""), "{output:?}");
+    assert!(near.received().starts_with("PUT /v1/kv/keys/k"));
+}
+
+#[test]
+fn nothing_is_probed_for_one_node_or_for_a_question_about_the_first() {
+    for (command, others) in [(&["kv", "get", "k"][..], ""), (&["txn", "list"], ",127.0.0.1:1")] {
+        let node = live_node();
+        troupe(&[command, &["--url", &format!("{}{others}", node.url)]].concat());
+        assert_eq!(node.probes.load(Ordering::SeqCst), 0, "{command:?}");
+        node.received();
+    }
+}
 
 #[test]
 fn the_next_node_is_tried_if_one_is_unreachable() {
