@@ -68,6 +68,9 @@ for count in 1 2 3; do
     post /v1/txn '{"then":[{"add":{"key":"eu/n","by":1}}]}' -H "Idempotency-Key: \"n$count\""
     expect ".results[0].value == \"$count\""
 done
+sleep 10
+get /readyz
+expect_status 200
 kill -CONT "${abroad[@]}"
 is_seen_abroad() { [ "$("$TROUPE_BIN" --url "$(url 3)" kv get eu/n)" = 3 ]; }
 wait_until 60 "the writes are seen from ap" is_seen_abroad

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use troupe_actors::client::access::SharedAccess;
 use troupe_actors::client::background::gc::GcHandle;
+use troupe_actors::client::kv_service::KvService;
 use troupe_actors::node::PdCaller;
 use troupe_actors::replica::consistency::CheckStats;
+use troupe_actors::replica::router::PeerHandle;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Tls;
@@ -93,6 +95,7 @@ async fn become_ready(env: Env, pd: Arc<dyn PdCaller>, progress: Arc<Progress>) 
 /// Returns the checks for `/readyz`. `access` is set if clients must sign in.
 pub(super) fn checks(
     stores: LocalStores,
+    service: KvService,
     progress: Arc<Progress>,
     access: Option<SharedAccess>,
 ) -> ReadyChecks {
@@ -104,7 +107,15 @@ pub(super) fn checks(
         let settled = stores.iter().filter(|store| !store.router.is_waking());
         let leaderless =
             settled.flat_map(|store| store.router.awake()).filter(|it| !it.knows_leader());
-        let regions = match leaderless.count() {
+        // A home with local timestamps goes on while its region is cut off, so its nodes must keep their clients.
+        let homes = service.local_homes();
+        let is_needed = |replica: &PeerHandle| {
+            let is_in = |home| {
+                replica.view.delegate().is_some_and(|it| it.region.range.intersect(home).is_some())
+            };
+            homes.is_empty() || homes.iter().any(is_in)
+        };
+        let regions = match leaderless.filter(is_needed).count() {
             0 => Ok(()),
             count => Err(format!("{count} replicas do not know their Region's leader yet")),
         };

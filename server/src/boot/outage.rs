@@ -61,8 +61,8 @@ pub(super) async fn watch(service: KvService) {
         let outage = look(&service).await;
         match log.observe(outage, env.now()) {
             Some(Line::Warn(Outage::Pd)) => tracing::warn!(
-                "the Placement Driver does not respond, so transactions fail, and so do Regions without a \
-                 majority. Bring back the nodes that `troupe ctl problems` names. {LAST_RESORT}"
+                "the Placement Driver does not respond, so transactions fail unless their home has local timestamps, \
+                 and so do Regions without a majority. Bring back the nodes that `troupe ctl problems` names. {LAST_RESORT}"
             ),
             Some(Line::Warn(Outage::Regions(regions))) => tracing::warn!(
                 known = regions.count,

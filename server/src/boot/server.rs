@@ -143,6 +143,7 @@ impl Server {
             tls: tls.clone(),
             ready: health::checks(
                 stores.clone(),
+                node.service.clone(),
                 progress.clone(),
                 tls.is_some().then(|| access.clone()),
             ),

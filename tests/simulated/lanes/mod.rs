@@ -7,13 +7,14 @@ use crate::homes::{AP, EU, THREE_REGIONS, add, get, goal, key, put, request};
 use futures::future::join_all;
 use std::rc::Rc;
 use tokio::time::Instant;
-use troupe_actors::client::kv_service::{ScanOptions, WatchEvents, WatchOptions};
+use troupe_actors::client::kv_service::{CallOptions, ScanOptions, WatchEvents, WatchOptions};
 use troupe_actors::runtime::env::Rngs;
 use troupe_tests::sim::geo::Geography;
 use troupe_tests::sim::plan::Plan;
 use troupe_tests::sim::txn::TxnClients;
 use troupe_types::key::txn_key;
 use troupe_types::pd::homes::{GeoRequest, HomeGoal, Survive};
+use troupe_types::request::Consistency;
 use troupe_types::txn::session::{
     Condition, OneShot, OneShotOutcome, TxnCompare, TxnMode, TxnOp, TxnOpResult,
 };
@@ -221,13 +222,19 @@ fn a_watch_gets_a_write_that_follows_its_opening() {
 }
 
 #[test]
-fn a_far_gateway_hands_its_request_to_the_home() {
+fn a_gateway_without_a_near_replica_needs_one_trip() {
     with_a_far_pd(plan(8_646), |cluster| async move {
         let request = steps(vec![get("a"), put("b", "1")]);
         cluster.run(AP, &request).await;
         let began = Instant::now();
         cluster.run(AP, &request).await;
         assert_eq!(began.elapsed().as_millis() / 200, 1);
+
+        let options =
+            CallOptions { consistency: Consistency::Follower, ..cluster.options(AP, SECOND) };
+        let began = Instant::now();
+        let (row, _) = cluster.service(AP).txn_get(key("b"), None, &options).await.unwrap();
+        assert_eq!((number(&row.unwrap().value), began.elapsed().as_millis() / 200), (1, 1));
     });
 }
 

@@ -81,6 +81,10 @@ impl Lane {
         self.is_held.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn homes(&self) -> Vec<KeyRange> {
+        if self.is_held() { self.state.lock().homes.clone() } else { Vec::new() }
+    }
+
     pub(crate) fn serves(&self, key: &Key) -> bool {
         self.has_home(|home| home.contains(key))
     }

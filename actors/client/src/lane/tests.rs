@@ -1,3 +1,4 @@
+//! Tests of when a node may use the next timestamp of its lane.
 use super::core::LaneClock;
 use std::time::Duration;
 use troupe_types::pd::lanes::{FIRST_LANE, LaneGrant, NODE_PACE};

@@ -55,6 +55,8 @@ impl RegionClient {
                     None => Consistency::Leader,
                 }
             }
+            // A far follower would only add a second long trip to the one for the leader's index.
+            Consistency::Follower if self.has_only_far_replicas(anchor) => Consistency::Leader,
             Consistency::Follower => {
                 if let Some(read) = self.read_if_resolved(anchor, command, options).await {
                     return Ok(read);
@@ -89,6 +91,12 @@ impl RegionClient {
             }
             RequestOutcome::Moved => Ok(Read::Moved),
         }
+    }
+
+    fn has_only_far_replicas(&self, key: &Key) -> bool {
+        let is_far = |peer: &Peer| self.directory.distance_to_store(peer.store).is_some();
+        self.directory.has_far_nodes()
+            && self.cache.read().lookup(key).is_some_and(|it| it.region.peers.iter().all(is_far))
     }
 
     /// Runs a read on the part of `range` in its first Region. Returns the reply and that part.

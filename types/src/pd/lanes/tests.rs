@@ -1,3 +1,4 @@
+//! Tests of how lanes divide the timestamps.
 use super::*;
 use std::collections::BTreeSet;
 use std::iter::successors;

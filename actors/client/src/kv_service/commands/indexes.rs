@@ -13,7 +13,7 @@ use troupe_types::pd::indexes::{
 };
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::version::{ClusterVersion, Feature};
-use troupe_types::{Code, Key};
+use troupe_types::{Code, Key, KeyRange};
 
 const MAX_NAME_BYTES: usize = 64;
 const MAX_FIELDS: usize = 4;
@@ -142,6 +142,12 @@ impl KvService {
     /// Renews this node's copy of the catalog, so that commits need not.
     pub(crate) async fn renew_catalog(&self) -> Result<(), ServiceError> {
         self.fetch_catalog(PdRequest::Catalog, &self.client.background_options()).await.map(drop)
+    }
+
+    /// Returns the transactional keys for which this node issues timestamps itself.
+    #[must_use]
+    pub fn local_homes(&self) -> Vec<KeyRange> {
+        self.client.lane.homes()
     }
 
     pub(crate) async fn renew_lane(&self) -> Result<(), ServiceError> {
