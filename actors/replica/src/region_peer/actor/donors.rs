@@ -33,8 +33,8 @@ impl RegionPeer {
                 _ => DonorAnswer::Failed,
             };
             if answer != DonorAnswer::Working {
-                let (region, target) = (peer.region, order.target);
-                tracing::debug!(%region, %target, donor = %donor.id, ?answer, "a donor has finished");
+                let (region, receiver) = (peer.region, order.target);
+                tracing::info!(%region, %receiver, donor = %donor.id, ?answer, "a donor has finished");
             }
             peer.step(Input::DonorAnswered { order, answer }, cx);
         });

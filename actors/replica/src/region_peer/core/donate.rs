@@ -14,6 +14,10 @@ use troupe_types::donor::{DonorAnswer, DonorOrder};
 use troupe_types::request::RegionReply;
 use troupe_types::{LogIndex, Moment, PeerId};
 
+/// How long a donor waits for its Store to have room for another snapshot. When a node returns, the leaders of
+/// all its Regions turn to the same neighbour at once.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
 /// The order that a follower is carrying out. It takes one at a time.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Donation {
@@ -21,14 +25,23 @@ pub(super) struct Donation {
     stage: Stage,
     /// The leader is taken to have given up unless it repeats the order by then.
     expires: Moment,
+    began: Moment,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Stage {
+    /// The Store was busy. The next repetition of the order tries again.
+    Waiting,
     Generating,
     Sending(LogIndex),
     /// The leader has yet to fetch this answer.
     Done(DonorAnswer),
+}
+
+impl Donation {
+    fn is_at_rest(&self) -> bool {
+        matches!(self.stage, Stage::Waiting | Stage::Done(_))
+    }
 }
 
 impl<W> RegionCore<W> {
@@ -40,8 +53,11 @@ impl<W> RegionCore<W> {
         out: &mut Vec<Output<W>>,
     ) {
         let answer = match order.is_repeat {
-            true => self.progress_of(DonorOrder { is_repeat: false, ..order }),
-            false => self.begin_donation(order, round_trip, out),
+            true => self.progress_of(DonorOrder { is_repeat: false, ..order }, out),
+            false if round_trip.is_none_or(|it| it.as_millis() >= order.within_ms.into()) => {
+                DonorAnswer::TooFar
+            }
+            false => self.begin_donation(order, self.now, out),
         };
         out.push(Output::Reply(waiter, Ok(RegionReply::Donor(answer))));
     }
@@ -49,18 +65,15 @@ impl<W> RegionCore<W> {
     fn begin_donation(
         &mut self,
         order: DonorOrder,
-        round_trip: Option<Duration>,
+        began: Moment,
         out: &mut Vec<Output<W>>,
     ) -> DonorAnswer {
-        if round_trip.is_none_or(|it| it.as_millis() >= order.within_ms.into()) {
-            return DonorAnswer::TooFar;
-        }
         let is_able = self.obeys(order) && self.applied >= order.floor && self.snapshots.is_idle();
         let Some(target) = self.region().peer(order.target).filter(|_| is_able) else {
             return DonorAnswer::Failed;
         };
         let (stage, expires) = (Stage::Generating, self.next_expiry());
-        self.snapshots.donation = Some(Donation { order, stage, expires });
+        self.snapshots.donation = Some(Donation { order, stage, expires, began });
         let to = Receivers { stores: vec![target.store], room: order.room, is_urgent: false };
         self.request_generation(to, out);
         DonorAnswer::Working
@@ -76,15 +89,22 @@ impl<W> RegionCore<W> {
         self.now.after(self.options.election_timeout() * 2)
     }
 
-    fn progress_of(&mut self, order: DonorOrder) -> DonorAnswer {
+    fn progress_of(&mut self, order: DonorOrder, out: &mut Vec<Output<W>>) -> DonorAnswer {
         let expires = self.next_expiry();
         let Some(donation) = self.snapshots.donation.as_mut().filter(|it| it.order == order) else {
             return DonorAnswer::Failed;
         };
         donation.expires = expires;
-        let Stage::Done(answer) = donation.stage else { return DonorAnswer::Working };
-        self.snapshots.donation = None;
-        answer
+        let Donation { stage, began, .. } = *donation;
+        self.snapshots.donation.take_if(|it| it.is_at_rest());
+        match stage {
+            Stage::Generating | Stage::Sending(_) => DonorAnswer::Working,
+            Stage::Waiting if self.now.since(began) < MAX_WAIT => {
+                self.begin_donation(order, began, out)
+            }
+            Stage::Waiting => DonorAnswer::Failed,
+            Stage::Done(answer) => answer,
+        }
     }
 
     /// Returns whether the snapshot that is being generated is for a donation.
@@ -98,7 +118,10 @@ impl<W> RegionCore<W> {
         out: &mut Vec<Output<W>>,
     ) {
         let Some(donation) = self.snapshots.donation else { return };
-        let stage = result.ok().and_then(|files| self.send_donation(donation, files, out));
+        let stage = match result {
+            Ok(files) => self.send_donation(donation, files, out),
+            Err(why) => (why == NoSnapshot::NotNow).then_some(Stage::Waiting),
+        };
         let stage = stage.unwrap_or(Stage::Done(DonorAnswer::Failed));
         self.snapshots.donation = Some(Donation { stage, ..donation });
     }
@@ -137,11 +160,9 @@ impl<W> RegionCore<W> {
         true
     }
 
-    /// Forgets an answer that the leader has not fetched, so that this replica can rest.
+    /// Forgets an order that the leader no longer repeats, so that this replica can rest.
     pub(super) fn expire_donation(&mut self) {
         let now = self.now;
-        self.snapshots
-            .donation
-            .take_if(|it| matches!(it.stage, Stage::Done(_)) && it.expires <= now);
+        self.snapshots.donation.take_if(|it| it.is_at_rest() && it.expires <= now);
     }
 }

@@ -145,10 +145,36 @@ fn a_follower_that_is_too_far_passes_the_order_on() {
 }
 
 #[test]
+fn a_busy_donor_is_waited_for_but_not_for_ever() {
+    let refuse = |cluster: &mut Cluster| {
+        cluster.node(3).wants_snapshot = false;
+        cluster.give(3, Input::SnapshotGenerated(Err(NoSnapshot::NotNow)));
+    };
+    let busy = || {
+        let mut cluster = ordered();
+        cluster.node(3).hold_snapshots = true;
+        cluster.call(NEAR);
+        refuse(&mut cluster);
+        cluster
+    };
+    let mut cluster = busy();
+    cluster.node(3).hold_snapshots = false;
+    assert_eq!(cluster.call(NEAR), (3, DonorAnswer::Working));
+    assert!(matches!(cluster.call(NEAR), (3, DonorAnswer::Sent(_))));
+    cluster.assert_served_by(&[3]);
+
+    let mut cluster = busy();
+    while cluster.call(NEAR).1 == DonorAnswer::Working {
+        refuse(&mut cluster);
+    }
+    cluster.assert_served_by(&[1]);
+}
+
+#[test]
 fn the_leader_sends_the_snapshot_if_the_donor_fails() {
     let faults: [fn(&mut Cluster); 3] = [
         |cluster| cluster.restart(3),
-        |cluster| cluster.give(3, Input::SnapshotGenerated(Err(NoSnapshot::NotNow))),
+        |cluster| cluster.give(3, Input::SnapshotGenerated(Err(NoSnapshot::NoRoom))),
         |cluster| {
             cluster.loses = Box::new(|it| it.snapshot.is_some() && it.from.store == StoreId(3));
             cluster.node(3).hold_snapshots = false;
