@@ -26,7 +26,7 @@ impl Server {
         Self::start("404 Not Found", reply)
     }
 
-    fn start(livez: &'static str, reply: impl FnOnce(&mut TcpStream) + Send + 'static) -> Self {
+    fn start(readyz: &'static str, reply: impl FnOnce(&mut TcpStream) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let probes = Arc::new(AtomicUsize::new(0));
@@ -35,12 +35,12 @@ impl Server {
             loop {
                 let (mut stream, _) = listener.accept().unwrap();
                 let request = read_request(&mut stream);
-                if !request.starts_with("GET /livez ") {
+                if !request.starts_with("GET /readyz ") {
                     reply(&mut stream);
                     return request;
                 }
                 seen.fetch_add(1, Ordering::SeqCst);
-                respond(&mut stream, livez, "");
+                respond(&mut stream, readyz, "");
             }
         });
         Self { url, probes, thread }

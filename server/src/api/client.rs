@@ -99,8 +99,8 @@ impl Client {
             tokio::time::sleep(HEAD_START).await;
         }
         let limit = self.timeout.unwrap_or(Duration::MAX).min(FAILOVER_CONNECT_TIMEOUT);
-        // `/readyz` would take longer the more replicas the node has.
-        let request = self.http.get(ApiRequest::get("/livez").url(&self.nodes[index]));
+        // A node that is only live would refuse the request, and piped input cannot be sent twice.
+        let request = self.http.get(ApiRequest::get("/readyz").url(&self.nodes[index]));
         request.timeout(limit).send().await?.error_for_status()?.bytes().await.map(|_| index)
     }
 

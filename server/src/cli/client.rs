@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Client options")]
 pub struct ClientArgs {
-    /// HTTP address of a node, or a comma-separated list of nodes to try in turn
+    /// HTTP address of a node, or a comma-separated list of nodes to choose from
     #[arg(
         long = "url",
         global = true,
