@@ -4,6 +4,7 @@ mod protocol;
 
 use crate::cluster::{Cluster, SECOND, in_cluster, millis, number, plan, sleep};
 use crate::homes::{AP, EU, THREE_REGIONS, add, get, goal, key, put, request};
+use crate::transactions::prewrite;
 use futures::future::join_all;
 use std::rc::Rc;
 use tokio::time::Instant;
@@ -12,9 +13,11 @@ use troupe_actors::runtime::env::Rngs;
 use troupe_tests::sim::geo::Geography;
 use troupe_tests::sim::plan::Plan;
 use troupe_tests::sim::txn::TxnClients;
+use troupe_types::changes::ChangeId;
 use troupe_types::key::txn_key;
 use troupe_types::pd::homes::{GeoRequest, HomeGoal, Survive};
 use troupe_types::request::Consistency;
+use troupe_types::txn::Prewrite;
 use troupe_types::txn::session::{
     Condition, OneShot, OneShotOutcome, TxnCompare, TxnMode, TxnOp, TxnOpResult,
 };
@@ -135,7 +138,8 @@ pub fn a_request_sees_what_any_node_has_acknowledged() {
             let write = |then| request(then, mode, None);
             let reader = NodeId(3);
             cluster.run(writer, &write(vec![add("a"), add("b")])).await;
-            assert_eq!(value(&cluster.run(reader, &steps(vec![get("a")])).await), Some(count));
+            let read = cluster.run(reader, &steps(vec![get("a")])).await;
+            assert_eq!(value(&read), Some(count), "transaction guarantees hold");
             cluster.run(writer, &write(vec![put("s/1", "1"), put("s/2", "2")])).await;
             assert_eq!(cluster.scanned(reader, "s/", 10).await, [1, 2]);
             cluster.run(writer, &write(vec![TxnOp::Delete { key: key("s/1") }])).await;
@@ -157,9 +161,7 @@ pub fn a_request_sees_what_any_node_has_acknowledged() {
 
 #[test]
 fn a_busy_key_serves_all_nodes_of_a_home_that_is_cut_off() {
-    with_a_far_pd(plan(8_643), |cluster| async move {
-        WORLD.cut_off(&cluster.world, Some("eu"));
-        sleep(30 * SECOND).await;
+    while_cut_off(8_643, |cluster| async move {
         let work = async |client: usize| {
             let node = HOME[client % 3];
             for i in 0..20 {
@@ -197,6 +199,81 @@ fn a_ttl_ends_on_time_although_the_lane_lags() {
             let found = cluster.run(EU, &steps(vec![step, get("t")])).await.results.pop();
             let Some(TxnOpResult::Value(row)) = found else { panic!("{found:?}") };
             assert!(row.as_ref().is_none_or(|it| it.value == "1"), "{row:?}");
+        }
+    });
+}
+
+/// Runs `test` after the home has been cut off for long enough that its lanes are far behind.
+fn while_cut_off<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Rc<Cluster>) -> F) {
+    with_a_far_pd(plan(seed), |cluster| async move {
+        WORLD.cut_off(&cluster.world, Some("eu"));
+        sleep(40 * SECOND).await;
+        test(cluster).await;
+    });
+}
+
+#[test]
+fn a_value_with_a_ttl_can_be_read_and_renewed_during_a_cut() {
+    while_cut_off(8_647, |cluster| async move {
+        let brief = TxnOp::Put { key: key("t"), value: "7".into(), ttl_ms: Some(5000) };
+        cluster.run(EU, &steps(vec![brief.clone()])).await;
+        let (row, _) = cluster
+            .service(EU)
+            .txn_get(key("t"), None, &cluster.options(EU, SECOND))
+            .await
+            .unwrap();
+        assert_eq!(number(&row.unwrap().value), 7);
+        let exists = TxnCompare { key: key("t"), condition: Condition::Exists(true) };
+        let renew = OneShot { conditions: vec![exists], ..steps(vec![brief]) };
+        assert!(at_home(cluster.run(NodeId(2), &renew)).await.succeeded);
+        sleep(6 * SECOND).await;
+        assert_eq!(cluster.once(EU, renew, SECOND).await.unwrap_err().code, Code::PdUnavailable);
+    });
+}
+
+#[test]
+fn a_batch_overwrites_many_keys_that_another_node_has_written_one_by_one() {
+    while_cut_off(8_648, |cluster| async move {
+        let puts = Vec::from_iter((0..120).map(|i| put(&format!("b/{i:03}"), "1")));
+        for one in &puts {
+            cluster.run(EU, &steps(vec![one.clone()])).await;
+        }
+        assert_eq!(at_home(cluster.run(NodeId(2), &steps(puts))).await.attempts, 2);
+    });
+}
+
+#[test]
+fn the_locks_of_a_dead_coordinator_expire_during_a_cut() {
+    while_cut_off(8_649, |cluster| async move {
+        let start_ts = cluster.run(EU, &steps(vec![get("a")])).await.commit_ts;
+        // It would have lasted a few seconds more.
+        let ttl_ms = cluster.service(EU).cluster_time().get() - start_ts.physical_ms() + 3000;
+        let lock = Prewrite { lock_ttl_ms: ttl_ms, ..prewrite(&[key("a")], 0, start_ts) };
+        cluster.prewritten(&key("a"), lock).await;
+        let write = steps(vec![put("a", "1")]);
+        assert_eq!(
+            cluster.once(EU, write.clone(), SECOND).await.unwrap_err().code,
+            Code::LockWaitTimeout
+        );
+        sleep(3 * SECOND).await;
+        assert!(cluster.run(EU, &write).await.succeeded);
+    });
+}
+
+#[test]
+fn a_write_after_a_drop_gets_a_version_above_it() {
+    with_a_far_pd(plan(8_639), |cluster| async move {
+        for _ in 0..3 {
+            cluster.run(EU, &steps(vec![put("d/1", "1")])).await;
+            let (service, options) = (cluster.service(AP), cluster.options(AP, 20 * SECOND));
+            let dropped = service.drop_range(KeyRange::prefix(&key("d/")), &options).await;
+            assert_eq!(dropped.failed, []);
+            let version = cluster.run(NodeId(2), &steps(vec![put("d/1", "2")])).await.commit_ts;
+            let from = Some(ChangeId::after(version));
+            let range = KeyRange::prefix(&key("d/"));
+            let wanted = WatchOptions { range, from, with_old: false, with_rows: false };
+            let next = service.watch(wanted, &options).await.unwrap().next(&options).await;
+            assert!(next.is_ok(), "{next:?}");
         }
     });
 }

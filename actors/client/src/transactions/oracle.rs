@@ -12,6 +12,8 @@ use troupe_types::{Code, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Timeout for querying the oracle to decide whether a value has expired.
 const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How far a node with a lane expects its clock to drift from the oracle's.
+const MAX_DRIFT_MS: u64 = 1000;
 /// How often a request looks whether the clock has been checked.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -72,10 +74,9 @@ impl Oracle {
         Err(ServiceError::new(Code::BadParameter, detail))
     }
 
-    /// Returns when PD's clock showed the millisecond of `ts`. Errs on the early side.
-    pub(crate) fn moment_of(&self, ts: Timestamp) -> Moment {
-        let age_ms = self.latest_time().map_or(0, |now| now.get().saturating_sub(ts.physical_ms()));
-        Moment(self.client.now().0.saturating_sub(age_ms.saturating_mul(1_000_000)))
+    /// Returns how far `ts` is behind the oracle's clock, in milliseconds. Errs on the high side.
+    pub(crate) fn lag_ms(&self, ts: Timestamp) -> u64 {
+        self.latest_time().map_or(0, |now| now.get().saturating_sub(ts.physical_ms()))
     }
 
     /// Waits until a node that has just started has checked its clock. Fails if the clock was wrong,
@@ -127,6 +128,13 @@ impl Oracle {
     /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.
     pub(crate) fn has_reached(&self, end: UnixMillis) -> Option<bool> {
         self.newest.lock().and_then(|newest| newest.has_reached(end, self.client.now()))
+    }
+
+    /// Returns whether `end` is still ahead, for a node with a lane. The allowance for drift in
+    /// [`Self::has_reached`] would grow for as long as its region is cut off.
+    pub(crate) fn is_ahead(&self, end: UnixMillis) -> bool {
+        self.has_reached(end) == Some(false)
+            || self.latest_time().is_some_and(|now| now.get() + MAX_DRIFT_MS < end.get())
     }
 
     /// Returns whether the expiry time `end` has passed. Queries the oracle only if `end` is near,

@@ -84,7 +84,7 @@ impl SnapshotReader {
                             // With an explicit timestamp, the Region has already checked expiry.
                             if let Some(end) = end
                                 && context.ts() == Timestamp::MAX
-                                && self.may_have_expired(end, options)
+                                && self.may_have_expired(&key, end, options)
                             {
                                 // Only a read at a timestamp sees a renewal made since, and keeps a
                                 // delayed one from committing before the expiry.
@@ -126,8 +126,12 @@ impl SnapshotReader {
 
     /// Returns whether a value needs a read at a timestamp to decide if it has expired. The local
     /// estimate of the oracle's clock misses jumps, so only the default consistency relies on it.
-    fn may_have_expired(&self, end: UnixMillis, options: &CallOptions) -> bool {
-        options.consistency != Consistency::Leader || self.oracle.has_reached(end) != Some(false)
+    fn may_have_expired(&self, key: &Key, end: UnixMillis, options: &CallOptions) -> bool {
+        let is_ahead = match self.client.lane.serves(key) {
+            true => self.oracle.is_ahead(end),
+            false => self.oracle.has_reached(end) == Some(false),
+        };
+        options.consistency != Consistency::Leader || !is_ahead
     }
 
     /// The lane's time lags, so a read at it may have returned a value that has expired since.
@@ -137,7 +141,7 @@ impl SnapshotReader {
         rows: impl IntoIterator<Item = &'a TxnRow>,
     ) -> Result<(), ServiceError> {
         let mut ends = rows.into_iter().filter_map(|row| row.expires_at);
-        if context.is_in_lane() && ends.any(|end| self.oracle.has_reached(end) != Some(false)) {
+        if context.is_in_lane() && !ends.all(|end| self.oracle.is_ahead(end)) {
             let detail = "a value's TTL may have ended, and the Placement Driver is needed to tell";
             return Err(ServiceError::new(Code::PdUnavailable, detail));
         }

@@ -54,10 +54,10 @@ impl TxnClients {
                 service.txn_once(request, &options).await
             };
             let times = (millis(5_000), millis(5_000));
-            matches!(
-                self.call(node, times, Consistency::Leader, call).await,
-                CallOutcome::Answer(_)
-            )
+            let called = self.call(node, times, Consistency::Leader, call).await;
+            let CallOutcome::Answer(outcome) = called else { return false };
+            self.opened.set(outcome.commit_ts);
+            true
         };
         self.world.until("accounts to be opened", Duration::from_secs(60), is_done).await;
     }

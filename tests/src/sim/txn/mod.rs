@@ -106,6 +106,8 @@ pub struct TxnClients {
     mix: Mix,
     /// If set, all transactions use this mode.
     mode: Option<TxnMode>,
+    /// The version at which the accounts were opened.
+    opened: Cell<Timestamp>,
     /// Number of write-once keys used by the long fork workload.
     forked: Cell<u32>,
     /// Number of keys attached to leases.
@@ -163,6 +165,7 @@ impl TxnClients {
             book: RefCell::new(Book::new(world.plan.has_local_timestamps)),
             mix: Mix::draw(&mut draw),
             mode,
+            opened: Cell::default(),
             forked: Cell::new(0),
             leased: Cell::new(0),
             committed_sessions: RefCell::default(),

@@ -95,7 +95,11 @@ impl TxnClients {
         }
         // An older snapshot may be from before the accounts were opened.
         let first = self.book.borrow().stamps().iter().find_map(|one| one.read_ts)?;
-        (first <= read_ts).then_some(Seen { rows, read_ts, level: Level::Past })
+        (first.max(self.opened.get()) <= read_ts).then_some(Seen {
+            rows,
+            read_ts,
+            level: Level::Past,
+        })
     }
 
     /// Returns the timestamp of a random recent read.
@@ -104,7 +108,9 @@ impl TxnClients {
         let book = self.book.borrow();
         let known = book.stamps();
         let recent = &known[known.len().saturating_sub(RECENT)..];
-        let all: Vec<Timestamp> = recent.iter().filter_map(|one| one.read_ts).collect();
+        let mut all: Vec<Timestamp> = recent.iter().filter_map(|one| one.read_ts).collect();
+        // A local timestamp for other keys may be from before the accounts were opened.
+        all.retain(|ts| *ts >= self.opened.get());
         (!all.is_empty()).then(|| draw.one_of(&all))
     }
 

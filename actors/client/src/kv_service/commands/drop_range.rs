@@ -110,11 +110,23 @@ impl KvService {
         }
     }
 
+    /// A drop erases the versions that a write with a local timestamp would have to get above.
+    async fn keep_versions_rising(&self, ts: Timestamp, range: &KeyRange, options: &CallOptions) {
+        if self.known_homes().is_some() {
+            // An unavailable Region fails its own part of the drop, and must leave time for the others.
+            let options =
+                CallOptions { deadline: self.client.half_time(options), ..options.clone() };
+            let _ = self.keep_writes_above(ts, std::slice::from_ref(range), &options).await;
+        }
+    }
+
     async fn drop_marked(&self, mark: DropMark, options: &CallOptions) -> WriteOutcome {
+        self.keep_versions_rising(mark.id, &mark.range, options).await;
         let (mut outcome, locked) = self.drop_parts(mark.range.clone(), options).await;
         if outcome.failed.iter().all(|(_, error)| error.code.class() != Class::Unknown)
             && let Ok(now) = self.timestamp(options).await
         {
+            self.keep_versions_rising(now, &mark.range, options).await;
             let until = if outcome.written > 0 { now } else { Timestamp::ZERO };
             // If this fails, the mark ends by itself.
             let _ =

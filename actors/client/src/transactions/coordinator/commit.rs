@@ -169,9 +169,9 @@ impl Coordinator {
     ) -> Finished {
         let CommitContext { txn, plan, indexes, .. } = context;
         // A value whose TTL is being updated must not have expired. Committing before its expiry
-        // guarantees that without validation.
-        let only_touches =
-            !txn.is_serializable() && !txn.has_expiring_condition && !txn.binds_keys();
+        // guarantees that without validation. A lane settles for the same with conditions, to do without PD.
+        let needs_present = txn.has_expiring_condition && !txn.is_in_lane;
+        let only_touches = !txn.is_serializable() && !needs_present && !txn.binds_keys();
         let protocol = if (must_validate && !only_touches) || !may_list_keys(plan, indexes) {
             Protocol::TWO_PHASE
         } else {

@@ -126,7 +126,7 @@ pub(super) fn check_reads(ops: &[TxnOp], results: &[TxnOpResult]) -> Result<(), 
 }
 
 pub(super) fn record_expiry(txn: &Transaction) -> UnixMillis {
-    UnixMillis(txn.start_ts.physical_ms() + RECORD_MS)
+    UnixMillis(txn.start_ts.physical_ms() + txn.lag_ms + RECORD_MS)
 }
 
 /// Adds a coordinator record to the writes of `txn`. The record must not already exist.

@@ -155,9 +155,9 @@ impl Coordinator {
             if let Some(place) = place {
                 let turn = Box::pin(self.take_turn(place, (request, caller), options)).await;
                 turn.map_err(|it| conflict.take().filter(|_| it.lock().is_none()).unwrap_or(it))?;
-                if is_in_lane {
-                    Box::pin(self.catch_up(place, options)).await;
-                }
+            }
+            if is_in_lane && (place.is_some() || number > 0) {
+                Box::pin(self.catch_up(request, place.as_ref(), options)).await;
             }
             number += 1;
             let attempt = Attempt {
@@ -270,13 +270,14 @@ impl Coordinator {
             true if attempt.request.is_read_only() => self.client.lane.read_ts().await,
             true => self.client.lane.unique_ts().await,
         };
-        let (began, start_ts) = match own {
-            // TTLs count from the start timestamp.
-            Some(ts) => (self.oracle.moment_of(ts), ts),
-            None => (self.client.now(), self.oracle.timestamp(options).await?),
+        let lag_ms = own.map_or(0, |ts| self.oracle.lag_ms(ts));
+        let began = Moment(self.client.now().0.saturating_sub(lag_ms.saturating_mul(1_000_000)));
+        let start_ts = match own {
+            Some(ts) => ts,
+            None => self.oracle.timestamp(options).await?,
         };
         let mut txn = Transaction::new(attempt.request.settings, start_ts, began);
-        txn.is_in_lane = own.is_some();
+        (txn.is_in_lane, txn.lag_ms) = (own.is_some(), lag_ms);
         attempt.is_in_lane.set(txn.is_in_lane);
         attempt.start_ts.set(start_ts);
         txn.caller = Some(attempt.caller.clone());

@@ -28,10 +28,12 @@ pub(crate) struct Transaction {
     pub(crate) start_ts: Timestamp,
     /// The timestamp at which locked keys are read. Equals `start_ts` until the first lock.
     pub(crate) for_update_ts: Timestamp,
-    /// The local time at which `start_ts` was requested.
+    /// The local time at which `start_ts` was requested, less `lag_ms`.
     pub(crate) began: Moment,
     /// `start_ts` is from the node's [lane](crate::lane).
     pub(crate) is_in_lane: bool,
+    /// How far such a timestamp was behind PD's clock. TTLs count from the present.
+    pub(crate) lag_ms: u64,
     pub(crate) buffer: WriteBuffer,
     /// Maximum size of the write buffer, and of the read set.
     pub(crate) size_limit: usize,
@@ -87,6 +89,7 @@ impl Transaction {
             for_update_ts: start_ts,
             began,
             is_in_lane: false,
+            lag_ms: 0,
             buffer: WriteBuffer::default(),
             size_limit: MAX_BYTES,
             share: None,

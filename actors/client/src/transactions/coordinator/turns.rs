@@ -12,15 +12,18 @@ use crate::routing::{Causes, CommandOutcome};
 use crate::transactions::resolver::lock_backoff;
 use crate::{CallOptions, ServiceError};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 use troupe_types::access::{Level, Need};
-use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, OneShot};
+use troupe_types::txn::session::{DEFAULT_LOCK_WAIT_MS, OneShot, TxnOp};
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Code, Key, Timestamp};
 
 /// How long a leader may take to reply, beyond the wait itself.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Catching up is only a shortcut, so it does not wait long for a lock that stays.
+const CATCH_UP_TIME: Duration = Duration::from_millis(200);
 
 /// How a round ended.
 enum Round {
@@ -127,19 +130,28 @@ impl Coordinator {
         Err(ServiceError::new(Code::LockWaitTimeout, detail))
     }
 
-    /// Moves the lane above the commits of the earlier turns. Otherwise the attempt would lose to the last of them.
-    pub(super) async fn catch_up(&self, place: &Place, options: &CallOptions) {
-        let Some(ts) = self.client.lane.read_ts().await else { return };
-        let mut context = self.reader.context(ts).in_lane();
-        context.keys_only = true;
-        // A refusal ends a read, so each key has its own. It must not wait for a lock that stays.
-        let options = &self.client.with_timeout(POLL_TIME, options);
-        let read = |key| self.reader.read_rows(std::slice::from_ref(key), &context, options);
-        for error in
-            join_all(place.keys.iter().map(read)).await.iter().filter_map(|it| it.as_ref().err())
-        {
-            self.client.lane.learn(error);
-        }
+    /// Moves the lane above the latest commits to the keys of `request`. A prewrite names only its first
+    /// conflict, and after a wait for a turn, it would always lose to the turn before.
+    pub(super) async fn catch_up(
+        &self,
+        request: &OneShot,
+        place: Option<&Place>,
+        options: &CallOptions,
+    ) {
+        let steps = request.then.iter().chain(&request.otherwise).flat_map(TxnOp::keys);
+        let named = steps.chain(request.conditions.iter().map(|it| &it.key));
+        let keys = BTreeSet::from_iter(named.chain(place.into_iter().flat_map(|it| &it.keys)));
+        let keys = Vec::from_iter(keys.into_iter().cloned());
+        let deadline = self.client.half_time(options).min(self.client.now().after(CATCH_UP_TIME));
+        let options =
+            &CallOptions { deadline, memory: options.memory.sibling(), ..options.clone() };
+        let read = async |ts| {
+            let mut context = self.reader.context(ts).in_lane();
+            context.keys_only = true;
+            self.reader.read_rows(&keys, &context, options).await
+        };
+        // The attempt finds any error itself.
+        let _ = self.client.lane.read(read).await;
     }
 
     /// Claims `keys` in all their Regions at once.

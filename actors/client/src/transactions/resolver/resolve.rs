@@ -137,10 +137,10 @@ impl LockResolver {
         if lock.key != lock.primary || self.outcomes().get(lock).is_some() {
             return false;
         }
-        match self.client.lane.read_ts().await {
-            Some(now) => now.physical_ms() < end.get(),
-            None => !self.oracle.has_expired(end, &options.at_leaders()).await,
+        if self.client.lane.is_held() {
+            return self.oracle.cluster_time() < end;
         }
+        !self.oracle.has_expired(end, &options.at_leaders()).await
     }
 
     /// Resolves `lock` according to the outcome of its transaction.

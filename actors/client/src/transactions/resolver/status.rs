@@ -23,11 +23,19 @@ impl LockResolver {
         if let Some(commit_ts) = self.outcomes().get(lock) {
             return Ok(decided_outcome(commit_ts));
         }
-        // A lane's time lags, which only lets locks live longer.
-        let now = match self.client.lane.read_ts().await {
-            Some(now) => now,
-            None => self.oracle.timestamp(&options.at_leaders()).await?,
+        let Some(now) = self.client.lane.read_ts().await else {
+            let now = self.oracle.timestamp(&options.at_leaders()).await?;
+            return self.lock_outcome_at(lock, caller, now, options).await;
         };
+        // A lane's time stands still without PD. An estimate may end a transaction early, which is safe,
+        // but must not push one into the future.
+        let estimate = Timestamp::compose(self.oracle.cluster_time().get(), 0);
+        if is_expired(lock, estimate) {
+            match self.lock_outcome_at(lock, Timestamp::ZERO, estimate, options).await? {
+                TxnOutcome::Alive => {}
+                ended => return Ok(ended),
+            }
+        }
         self.lock_outcome_at(lock, caller, now, options).await
     }
 
