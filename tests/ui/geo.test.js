@@ -51,7 +51,7 @@ describe("five nodes in three regions", () => {
     const questions = questionsOf(page);
     await page.getByText("There are no homes").waitFor();
     assert.ok((await cluster.request("PUT", "/v1/homes", { prefix: MARKUP, in: ["eu"], strict: true })).response.ok);
-    await until("the home is in place", async () => String(await columns(page, "Prefix", "In", "Strict", "State")) === `${MARKUP} | eu | yes | In place`, 120);
+    await until("the home is in place", async () => String(await columns(page, "Prefix", "In", "Strict", "Timestamps", "State")) === `${MARKUP} | eu | yes | global | In place`, 120);
     await until("PD can answer", async () => (await cluster.get("/v1/what-if?lose=region=ap")).survives);
     assert.deepEqual(questions, []);
 

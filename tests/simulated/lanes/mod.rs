@@ -235,6 +235,8 @@ fn a_value_with_a_ttl_can_be_read_and_renewed_during_a_cut() {
 fn a_batch_overwrites_many_keys_that_another_node_has_written_one_by_one() {
     while_cut_off(8_648, |cluster| async move {
         let puts = Vec::from_iter((0..120).map(|i| put(&format!("b/{i:03}"), "1")));
+        // The first node's lane is then no longer behind the second's.
+        cluster.run(NodeId(2), &steps(vec![puts[0].clone()])).await;
         for one in &puts {
             cluster.run(EU, &steps(vec![one.clone()])).await;
         }
