@@ -149,7 +149,7 @@ fn classify_failure(region: RegionId, error: &GenerateError) -> NoSnapshot {
     }
     tracing::warn!(%region, error = with_causes(error), "failed to generate a snapshot");
     let lacks_room = matches!(error, GenerateError::NoRoom { .. });
-    if lacks_room { NoSnapshot::NoRoom } else { NoSnapshot::NotNow }
+    if lacks_room { NoSnapshot::NoRoom } else { NoSnapshot::Failed }
 }
 
 /// Notifies the actor on drop that a job has finished, even if the job panics.

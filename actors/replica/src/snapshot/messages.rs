@@ -86,6 +86,8 @@ pub enum NoSnapshot {
     },
     /// The local disk has too little space for a copy of the data.
     NoRoom,
-    /// Any other reason. Retry later.
+    /// The Store is busy. Retry later.
     NotNow,
+    /// The data could not be read, or the files could not be written.
+    Failed,
 }

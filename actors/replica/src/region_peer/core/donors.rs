@@ -158,7 +158,8 @@ impl<W> RegionCore<W> {
                 _ if !is_member => continue,
                 Attempt::Over if !self.needs_snapshot(target) => continue,
                 Attempt::Running { order, donor, ask_at: ask_at @ Some(_), .. } => {
-                    if !self.is_fit_to_donate(*donor) {
+                    // A donor may wait minutes for its turn, which a Region that cannot commit does not have.
+                    if !self.is_fit_to_donate(*donor) || self.is_snapshot_urgent() {
                         self.end_attempt(*order, None);
                         continue;
                     }

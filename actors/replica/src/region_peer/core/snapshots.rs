@@ -280,7 +280,7 @@ impl<W> RegionCore<W> {
         // The files of a snapshot in flight may be what is using the space.
         let sends = self.snapshots.catching_up.values().any(|receiver| receiver.sending.is_some());
         self.snapshots.lacks_room = self.is_leader() && !sends && result == Err(NoSnapshot::NoRoom);
-        self.snapshots.was_refused = result == Err(NoSnapshot::NotNow);
+        self.snapshots.was_refused = matches!(result, Err(NoSnapshot::NotNow | NoSnapshot::Failed));
         let (manifest, folder) = match result {
             Ok(files) => files,
             Err(why) => {

@@ -171,10 +171,25 @@ fn a_busy_donor_is_waited_for_but_not_for_ever() {
 }
 
 #[test]
+fn a_region_that_cannot_commit_stops_waiting_for_its_donor() {
+    let mut cluster = ordered();
+    cluster.node(3).hold_snapshots = true;
+    cluster.call(NEAR);
+    cluster.loses = Box::new(|it| [2, 3].contains(&it.from.store.get()));
+    for _ in 0..3 {
+        if !cluster.node(1).orders.is_empty() {
+            cluster.call(NEAR);
+        }
+    }
+    cluster.tick(&[1], 4);
+    assert_eq!(cluster.senders(), [1]);
+}
+
+#[test]
 fn the_leader_sends_the_snapshot_if_the_donor_fails() {
     let faults: [fn(&mut Cluster); 3] = [
         |cluster| cluster.restart(3),
-        |cluster| cluster.give(3, Input::SnapshotGenerated(Err(NoSnapshot::NoRoom))),
+        |cluster| cluster.give(3, Input::SnapshotGenerated(Err(NoSnapshot::Failed))),
         |cluster| {
             cluster.loses = Box::new(|it| it.snapshot.is_some() && it.from.store == StoreId(3));
             cluster.node(3).hold_snapshots = false;
