@@ -29,9 +29,9 @@ const MAX_ATTEMPTS: usize = 4;
 const ROW_OVERHEAD: u64 = 32;
 /// A generous estimate of the size of a tombstone.
 const TOMBSTONE_BYTES: u64 = 128;
-/// How often and how long to wait for running reads to release their snapshots.
-const VIEW_CHECKS: u32 = 20;
-const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often and how long to wait for running reads and compactions.
+const CHECKS: u32 = 20;
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An SST file. Both `first` and `last` are inclusive.
 pub(super) struct Table {
@@ -68,18 +68,23 @@ impl RocksEngine {
         if !self.has_tombstones()? {
             return Ok(false);
         }
+        // The caller repeats at once, and every flush adds to RocksDB's log, which needs space too.
+        if !wait_while(|| self.is_compacting())? {
+            return Ok(true);
+        }
         let sequence = self.db.latest_sequence_number();
         // Every delete that this snapshot sees is in a file after the flush.
         let snapshot = self.snapshot();
         self.flush()?;
-        if !self.wait_for_older_views(sequence)? {
+        // A compaction would keep the deleted rows that older snapshots can see.
+        if !wait_while(|| has_older_views(self, sequence))? {
             return Ok(false);
         }
         let mut has_compacted = false;
         for cf in Cf::DATA {
             for level in 0..LEVELS {
                 // A running compaction may need the free space.
-                if self.property(properties::NUM_RUNNING_COMPACTIONS)? > 0 {
+                if self.is_compacting()? {
                     return Ok(true);
                 }
                 has_compacted |= self.reclaim_level(&*snapshot, cf, level)?;
@@ -88,16 +93,8 @@ impl RocksEngine {
         Ok(has_compacted && self.has_tombstones()?)
     }
 
-    /// Returns whether all snapshots older than `sequence` were released. A compaction would keep
-    /// the deleted rows that they can see.
-    fn wait_for_older_views(&self, sequence: u64) -> Result<bool, StorageError> {
-        for _ in 0..VIEW_CHECKS {
-            if !has_older_views(self, sequence)? {
-                return Ok(true);
-            }
-            std::thread::sleep(VIEW_CHECK_INTERVAL);
-        }
-        Ok(false)
+    fn is_compacting(&self) -> Result<bool, StorageError> {
+        Ok(self.property(properties::NUM_RUNNING_COMPACTIONS)? > 0)
     }
 
     /// Compacts one file of `level`, preferring those with the most tombstones. Returns `false` if
@@ -142,6 +139,17 @@ impl RocksEngine {
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(self.cf(cf), Some(first), Some(last), &options);
     }
+}
+
+/// Waits up to a second for `condition` to end, and returns whether it has.
+fn wait_while(condition: impl Fn() -> Result<bool, StorageError>) -> Result<bool, StorageError> {
+    for _ in 0..CHECKS {
+        if !condition()? {
+            return Ok(true);
+        }
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+    Ok(false)
 }
 
 /// Returns the files that overlap `table` directly or through others, and their first and last key.

@@ -321,7 +321,9 @@ fn leave_free(folder: &Path, bytes: u64) {
 /// Does what a Store does on a full disk. Returns the remaining size of the rows in MiB.
 fn reclaim(engine: &RocksEngine) -> u64 {
     engine.adapt_to_disk().unwrap();
-    while engine.reclaim_space().unwrap() {}
+    // Each round adds to RocksDB's log, so spinning beside a compaction would fill the disk.
+    let rounds = std::iter::repeat_with(|| engine.reclaim_space().unwrap()).take_while(|it| *it);
+    assert!(rounds.count() < 100, "a round must wait for a running compaction");
     assert_eq!(engine.property(properties::BACKGROUND_ERRORS).unwrap(), 0, "the disk filled up");
     engine.property_sum(properties::LIVE_SST_FILES_SIZE).unwrap() / MIB
 }
