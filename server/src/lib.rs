@@ -1,69 +1,31 @@
-//! The `troupe` binary: a node, a demo cluster, a JSON API client and administration tools.
+//! The `troupe` binary: parses the command line, and passes each command to one of four programs.
 //!
-//! | module | subject |
+//! | directory | program |
 //! |---|---|
-//! | [`cli`] | argument definitions and help texts only |
-//! | `aliases` | replaced commands and flags that still work |
-//! | [`api`] | sends JSON API requests, or prints them as curl commands |
-//! | [`kv`] | `troupe kv`: keys and values |
-//! | [`txn`] | `troupe txn`: transactions |
-//! | [`job`] | `troupe backup`, `restore`, `flashback`, `feed` and `job` |
-//! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
-//! | [`auth`], `certs` | `troupe auth` and `join-token`; `troupe init` and `cert` |
-//! | [`top`] | `troupe top`: live figures in the terminal |
-//! | [`debug`], [`profile`] | `troupe debug`: recordings and profiles; the sampling behind profiles |
-//! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
-//! | [`boot`] | runs a node on real disks and sockets |
-//! | [`node`] | assembles a node from its ports; shared with the simulator |
-//! | [`offline`] | `troupe data`: reads the directory of a stopped node |
-//! | [`migrate`] | `troupe migrate`: converts an old data directory |
-//! | [`recover`] | `troupe recover`: rebuilds a cluster that has lost its majority |
-//! | [`demo`] | `troupe demo`: a cluster on this machine |
-//! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
-//! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
-//! | [`output`] | tables, JSON, progress |
-//! | [`exit`] | exit codes, decided in one place |
+//! | `node/` ([`troupe_node`]) | a node, and the commands that set one up |
+//! | `ctl/` ([`troupe_ctl`]) | the client of a running cluster |
+//! | `repair/` ([`troupe_repair`]) | the commands that work on the files of a stopped node |
+//! | `demo/` ([`troupe_demo`]) | the demo and the scenario runner |
+//! | `terminal/` ([`troupe_terminal`]) | what they share: errors, exit codes and output |
 //!
-//! Data goes to stdout; progress and diagnostics go to stderr.
+//! [`cli`] lists the commands, and `aliases` keeps replaced commands and flags working. This crate
+//! also re-exports the programs' modules.
 mod aliases;
-pub mod api;
-pub mod auth;
-pub mod boot;
-mod certs;
 pub mod cli;
-pub mod clock;
-mod clone;
-pub mod ctl;
 pub mod debug;
-pub mod demo;
-pub mod doctor;
-mod error;
-pub mod exit;
-pub mod index;
-pub mod job;
-pub mod kv;
-pub mod lease;
-pub mod logs;
-pub mod migrate;
-pub mod module;
-pub mod node;
-pub mod offline;
-pub mod output;
-pub mod profile;
-pub mod query;
-pub mod recover;
-pub mod scenario;
-pub mod start;
-mod sys;
-pub mod top;
-pub mod txn;
 
-pub use error::CliError;
+pub use troupe_ctl::{api, auth, ctl, index, job, kv, lease, module, query, top, txn};
+pub use troupe_demo::{demo, scenario};
+pub use troupe_node::{boot, doctor, logs, node, profile, start};
+pub use troupe_repair::{migrate, offline, recover};
+pub use troupe_terminal::{CliError, clock, exit, output};
 
 use clap::{CommandFactory, FromArgMatches};
 use cli::{Cli, Command, KvArgs, KvCommand, OutputFormat};
 use std::path::Path;
 use std::process::ExitCode;
+use troupe_node::{certs, sys};
+use troupe_repair::clone;
 
 /// Parses the command line and runs the command.
 #[must_use]
@@ -108,7 +70,11 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),
-        Command::Recover(args) => privately(|| recover::run(&cli.client, &args)),
+        Command::Recover(args) => privately(|| {
+            recover::run(&cli.client, &args, |args| {
+                in_runtime(ctl::give_up::run(&cli.client, args)).map(drop)
+            })
+        }),
         Command::Top(args) => in_runtime(top::run(&cli.client, &args)),
         Command::Debug(command) => in_runtime(debug::run(&cli.client, &command)),
         Command::Data(command) => privately(|| offline::run(&command, cli.client.output)),

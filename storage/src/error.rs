@@ -1,6 +1,7 @@
 //! Storage errors.
 use rocksdb::ErrorKind;
 use troupe_types::codec::CodecError;
+use troupe_types::error::DataError;
 use troupe_types::raw_value::BadRawValue;
 use troupe_types::{Class, LogIndex};
 
@@ -149,6 +150,12 @@ impl StorageError {
             return Self::DiskFull;
         }
         Self::Io { what, path: path.display().to_string(), source }
+    }
+}
+
+impl<Target> DataError<Target> for StorageError {
+    fn describe(&self) -> String {
+        with_causes(self)
     }
 }
 

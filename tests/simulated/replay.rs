@@ -1,5 +1,5 @@
 //! Recordings of replicas replay to the same steps, and to the same panic.
-use troupe_server::debug::replay::report;
+use troupe_repair::replay::report;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::run::{RunOptions, run, try_run};
 

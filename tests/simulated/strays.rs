@@ -1,6 +1,6 @@
 //! Copied, rolled-back and wiped disks in a simulated cluster.
 use crate::cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
-use troupe_server::node::guard::Stray;
+use troupe_node::node::guard::Stray;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::run::{RunOptions, run};
 use troupe_types::request::Consistency;

@@ -1,6 +1,8 @@
 //! Users, roles and tokens. PD stores them, and every node holds a copy. See `docs/operating/security.md`.
+mod audit;
 mod policy;
 
+pub use audit::AuditKind;
 pub use policy::{ClusterLevel, Grant, Level, Need, Role};
 
 use crate::codec;

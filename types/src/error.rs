@@ -18,6 +18,14 @@ pub enum Class {
     Fatal,
 }
 
+/// An error in stored data. A crate that does not depend on the storage engine can convert all such
+/// errors to its own type `Target` with one `From` impl. Without the parameter, the compiler would
+/// reject that impl as overlapping with those for other foreign errors.
+pub trait DataError<Target> {
+    /// Formats the error with its causes.
+    fn describe(&self) -> String;
+}
+
 /// Defines [`Code`], [`Code::ALL`] and [`Code::as_str`] from one list.
 macro_rules! codes {
     ($($variant:ident = $name:literal,)*) => {

@@ -1,53 +1,9 @@
-//! Command-line arguments and their help texts. Each command is implemented in the top-level module
-//! of the same name.
-mod auth;
-mod client;
-mod ctl;
-mod debug;
-mod geo;
-mod index;
-mod job;
-mod kv;
-mod lease;
-mod module;
-mod node;
-mod offline;
-mod patch;
-mod placement;
-mod query;
-mod recover;
-mod scenario;
-mod top;
-mod txn;
-
-pub use auth::{
-    AuthCommand, CertCommand, JoinTokenArgs, LimitArgs, RoleCommand, TokenCommand, UserCommand,
-};
-pub use client::{ClientArgs, OutputFormat};
-pub use ctl::{
-    BarrierCommand, BoundaryCommand, CtlArgs, CtlCommand, GcCommand, KeepTogetherCommand,
-    KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, NodeCommand, OperatorsArgs, PeerTarget,
-    RegionCommand, RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
-};
-pub use debug::DebugCommand;
-pub use geo::{HomeCommand, HomeKeys};
-pub use index::IndexCommand;
-pub use job::{ArchiveArgs, BackupCommand, JobCommand, JobName, JobsCommand, NewJobArgs};
-pub use kv::{
-    CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, ImportOptions, KvArgs,
-    KvCommand, PutArgs, RangeArgs, ScanArgs, SpaceName, TakeArgs, TouchArgs,
-};
-pub use lease::{LeaseArgs, LeaseCommand};
-pub use module::{ModuleArgs, ModuleCommand};
-pub use node::{CloneArgs, DemoArgs, DoctorArgs, InitArgs, StartArgs};
-pub use offline::{DataCommand, DataExportArgs, MigrateArgs};
-pub use patch::PatchArgs;
-pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
-pub use query::QueryArgs;
-pub use recover::{RecoverArgs, RecoverCommand};
-pub use scenario::{ScenarioArgs, ScenarioCommand, ScenarioRunArgs};
-pub use top::TopArgs;
-pub use txn::{TxnArgs, TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
+//! The top level of the command line. Each program's crate defines the arguments of its commands.
+pub use troupe_ctl::cli::*;
+pub use troupe_demo::cli::*;
+pub use troupe_node::cli::*;
+pub use troupe_repair::cli::*;
+pub use troupe_terminal::cli::*;
 
 use clap::{Parser, Subcommand};
 

@@ -1,7 +1,9 @@
 //! Tests for command-line parsing and help output.
-use super::{Cli, Command, KvCommand, OutputFormat};
+use super::{Cli, Command, OutputFormat};
 use clap::{CommandFactory, Parser};
 use std::time::Duration;
+use troupe_terminal::problem::Problem;
+use troupe_types::Code;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(line.split_whitespace())
@@ -22,14 +24,6 @@ fn client_options_may_appear_anywhere() {
     assert!(cli.client.show_curl);
     let before = parse("troupe -o ndjson kv scan").unwrap();
     assert_eq!(before.client.output, OutputFormat::Ndjson);
-}
-
-#[test]
-fn a_value_may_begin_with_a_dash_after_two_dashes() {
-    let cli = parse("troupe kv put -- k -5").unwrap();
-    let Command::Kv(args) = cli.command else { panic!("not `kv`") };
-    let KvCommand::Put(put) = args.command else { panic!("not `put`") };
-    assert_eq!(put.value.as_deref(), Some("-5"));
 }
 
 #[test]
@@ -83,15 +77,6 @@ fn invalid_command_lines_are_usage_errors() {
 }
 
 #[test]
-fn help_offers_only_the_key_space_that_a_command_accepts() {
-    for (command, spaces) in [("history", "kv"), ("checksum", "raw"), ("get", "kv, raw")] {
-        let help = parse(&format!("troupe kv {command} -h")).unwrap_err().to_string();
-        let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(help.contains(&format!("[possible values: {spaces}]")), "{help}");
-    }
-}
-
-#[test]
 fn transaction_help_matches_the_golden_file() {
     let golden = include_str!("testdata/help.txt");
     let mut printed = String::new();
@@ -106,4 +91,19 @@ fn transaction_help_matches_the_golden_file() {
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cli/testdata/help.txt");
     troupe_golden::check_file(path, &printed);
+}
+
+#[test]
+fn advice_names_valid_commands_and_no_requests() {
+    for code in Code::ALL {
+        let body = format!(r#"{{"code":"{}"}}"#, code.as_str());
+        let text = Problem::from_reply(400, body.as_bytes()).to_string();
+        for http in ["/v1", "GET ", "Retry-After", "enc="] {
+            assert!(!text.contains(http), "{text}");
+        }
+        for command in text.split('`').filter(|part| part.starts_with("troupe ")) {
+            let parsed = Cli::try_parse_from(command.replace("ID", "1").split(' '));
+            assert!(parsed.is_ok(), "{command}: {parsed:?}");
+        }
+    }
 }

@@ -3,7 +3,7 @@ use crate::options::{Route, TargetName, Workload};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
-use troupe_server::cli::OutputFormat;
+use troupe_terminal::cli::OutputFormat;
 
 /// Measure Troupe's speed and cost, and compare them with other systems.
 #[derive(Debug, Parser)]

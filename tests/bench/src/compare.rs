@@ -4,9 +4,9 @@ use super::options::TargetName;
 use super::result::RunResult;
 use serde_json::json;
 use std::path::Path;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::output::{Cell, Column, column, print_list};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::output::{Cell, Column, column, print_list};
 
 /// Relative changes below this count as noise, regardless of the spread.
 const MIN_CHANGE: f64 = 0.05;

@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use std::cell::RefCell;
 use std::slice::Chunks;
 use std::time::Duration;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// Pairs per request.
 const BATCH: u32 = 64;

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::clock::now;
-use troupe_server::output::{Cell, Column, column, print_list};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::clock::now;
+use troupe_terminal::output::{Cell, Column, column, print_list};
 
 const LEADERS: &str = "troupe_leaders";
 const ASLEEP: &str = "troupe_actors_asleep";

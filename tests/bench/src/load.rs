@@ -26,7 +26,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinSet, LocalSet};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// How long to wait for outstanding responses after a measurement ends.
 const GRACE: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl Data {
             keys,
             values,
             next_write: AtomicU64::new(1),
-            origin: troupe_server::clock::now(),
+            origin: troupe_terminal::clock::now(),
         })
     }
 

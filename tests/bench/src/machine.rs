@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::process::Command;
-use troupe_server::clock::now;
+use troupe_terminal::clock::now;
 
 /// Number of syncs per disk probe.
 const SYNCS: usize = 200;

@@ -75,10 +75,10 @@ use options::{Options, TargetName};
 use result::RunResult;
 use std::path::Path;
 use std::process::ExitCode;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::exit::Exit;
-use troupe_server::output::{write_line, write_stdout};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::exit::Exit;
+use troupe_terminal::output::{write_line, write_stdout};
 
 /// The load generator shares CPUs with the servers, so its allocations must be cheap.
 #[global_allocator]
@@ -134,7 +134,7 @@ fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, C
 async fn until_stopped<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     tokio::select! {
         result = work => result,
-        exit = troupe_server::scenario::stopped() => Err(CliError::Signal(exit?)),
+        exit = troupe_demo::scenario::stopped() => Err(CliError::Signal(exit?)),
     }
 }
 

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use troupe_server::CliError;
-use troupe_server::clock::{now, unix_seconds};
+use troupe_terminal::CliError;
+use troupe_terminal::clock::{now, unix_seconds};
 
 /// Key prefix used in a cluster that the benchmark did not start.
 const PREFIX: &str = "bench-";

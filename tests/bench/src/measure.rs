@@ -8,8 +8,8 @@ use super::result::{Cell, PerOperation, ratio};
 use super::targets::{Sample, Servers};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::clock::now;
+use troupe_terminal::CliError;
+use troupe_terminal::clock::now;
 
 /// How often to check whether the last open-loop requests have completed.
 const POLL: Duration = Duration::from_millis(10);

@@ -7,9 +7,9 @@ use crate::options::Space;
 use crate::result::Cell;
 use serde::Serialize;
 use serde_json::{Value, json};
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::output::{self, Column, column, print_list};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::output::{self, Column, column, print_list};
 
 /// Number of keys read back after a load.
 const VERIFIED: u32 = 2000;

@@ -22,10 +22,10 @@ use results::{Cost, Results};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::clock::now;
-use troupe_server::output::write_line;
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::clock::now;
+use troupe_terminal::output::write_line;
 
 /// Number of documents in one put, and of concurrent puts.
 const BATCH: u32 = 1000;

@@ -6,7 +6,7 @@ use super::recorder::Latency;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// The `schema` value that this build reads and writes.
 pub const SCHEMA: &str = "troupe-bench/1";

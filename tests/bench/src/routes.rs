@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 use troupe_types::SYSTEM_REGION;
 use troupe_types::key::{raw_key, txn_key};
 

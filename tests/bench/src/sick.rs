@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_config::Config;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::output::{self, Column, column, print_list};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::output::{self, Column, column, print_list};
 
 const WARM_UP: Duration = Duration::from_secs(1);
 /// How long a cluster may take to get back to normal.

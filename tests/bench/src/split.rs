@@ -15,8 +15,8 @@ use crate::{fill, matrix, routes};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
 
 const ROUNDS: u32 = 3;
 const WARM_UP: Duration = Duration::from_secs(1);

@@ -17,9 +17,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::clock::now;
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::clock::now;
 
 const WARM_UP: Duration = Duration::from_secs(1);
 const CLIENTS: u32 = 128;

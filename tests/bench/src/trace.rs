@@ -18,9 +18,9 @@ use futures::future::{join_all, try_join_all};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::cli::OutputFormat;
-use troupe_server::output::{self, Column, column, print_list};
+use troupe_terminal::CliError;
+use troupe_terminal::cli::OutputFormat;
+use troupe_terminal::output::{self, Column, column, print_list};
 
 const KEYS: u32 = 10_000;
 const TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(25));

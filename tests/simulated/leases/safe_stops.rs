@@ -3,7 +3,7 @@ use crate::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::client::stop_check::{Cause, Outlook, StopCheck};
-use troupe_server::node::leaving::{MAX_WAIT, wait_while_needed};
+use troupe_node::node::leaving::{MAX_WAIT, wait_while_needed};
 use troupe_tests::sim::filters::{FilterId, Verdict};
 use troupe_tests::sim::node::Plan;
 use troupe_types::{NodeId, RegionId, SYSTEM_REGION, StoreId};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
-use troupe_server::recover::core::{Loss, NodeFiles, PdSummary, Position, Replica, Report, plan};
+use troupe_repair::recover::core::{Loss, NodeFiles, PdSummary, Position, Replica, Report, plan};
 use troupe_storage::region_state::StoreIdent;
 use troupe_types::key::raw_key;
 use troupe_types::range_change::Handover;

@@ -22,7 +22,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use troupe_actors::node::{PdCaller, SharedDirectory};
 use troupe_actors::replica::store::{StoreDisks, StoreHandle};
 use troupe_actors::runtime::env::{Env, Power};
-use troupe_server::node::{DataDirectory, Node, NodeParts, first_start};
+use troupe_node::node::{DataDirectory, Node, NodeParts, first_start};
 use troupe_storage::engine::KvEngine;
 use troupe_storage::failure::Ended;
 use troupe_storage::raft_log::RaftLog;

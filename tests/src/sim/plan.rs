@@ -18,9 +18,9 @@ use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::{CellOptions, Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::supervision::Policy;
+use troupe_node::node::{NewCluster, NodeOptions};
 use troupe_pd_actor::PdOptions;
 use troupe_pd_actor::core::MergeLimits;
-use troupe_server::node::{NewCluster, NodeOptions};
 use troupe_types::NodeId;
 
 /// Raft tick interval. Other timings derive from it, as in a real node's fast profile.

@@ -147,7 +147,7 @@ const LISTS: [&str; 7] = [
     "http_api/src/error.rs",
     "http_api/src/error_pages.rs",
     "http_api/src/error/tests.rs",
-    "server/src/exit.rs",
+    "server/terminal/src/exit.rs",
     "tests/tidy/src/codes.rs",
     "tests/tidy/src/tests.rs",
 ];

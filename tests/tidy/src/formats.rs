@@ -18,7 +18,7 @@ const CRATES: [&str; 7] = [
     "actors/",
     "pd_actor/src/",
     "jobs/src/",
-    "server/src/node/guard/",
+    "server/node/src/node/guard/",
 ];
 
 /// These types are encoded only in recordings, which only the build that wrote them replays.

@@ -3,7 +3,7 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 22] = [
+const LAYERS: [&str; 27] = [
     "troupe-golden",
     "troupe-types",
     "troupe-tidy",
@@ -21,6 +21,11 @@ const LAYERS: [&str; 22] = [
     "troupe-jobs",
     "troupe-http-api",
     "troupe-grpc-api",
+    "troupe-terminal",
+    "troupe-ctl",
+    "troupe-node",
+    "troupe-repair",
+    "troupe-demo",
     "troupe-server",
     "troupe-bench",
     "troupe-tests",
@@ -28,8 +33,34 @@ const LAYERS: [&str; 22] = [
     "troupe-simulated",
 ];
 
-/// Crates that share a layer: neither may depend on the other, even for its tests.
-const SIDE_BY_SIDE: [&str; 2] = ["troupe-replica", "troupe-client"];
+/// Pairs of crates that share a layer: neither may depend on the other, even for its tests.
+/// The demo does depend on `troupe-ctl`, whose client asks its nodes whether they are ready.
+const SIDE_BY_SIDE: [[&str; 2]; 4] = [
+    ["troupe-replica", "troupe-client"],
+    ["troupe-ctl", "troupe-node"],
+    ["troupe-ctl", "troupe-repair"],
+    ["troupe-repair", "troupe-demo"],
+];
+
+/// Crates that build without the actors and RocksDB. Of Troupe's crates, they may depend only on
+/// each other, even for their tests.
+const LIGHT: [&str; 6] = [
+    "troupe-golden",
+    "troupe-types",
+    "troupe-files",
+    "troupe-config",
+    "troupe-terminal",
+    "troupe-ctl",
+];
+
+/// The dependencies that are exempt from the rule of [`LIGHT`].
+const HEAVY_EXCEPTIONS: [(&str, &str); 3] = [
+    // For the TLS configuration of `server/ctl/src/api/`.
+    ("troupe-ctl", "troupe-transport"),
+    // For the JSON types and the remedies of errors.
+    ("troupe-ctl", "troupe-http-api"),
+    ("troupe-terminal", "troupe-http-api"),
+];
 
 /// Crates that must not depend on an async runtime or the actor library.
 const RUNTIME_FREE: [&str; 6] = [
@@ -55,11 +86,14 @@ pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
     for (package, dependency) in dependencies(metadata) {
         let from = LAYERS.iter().position(|name| *name == package);
         let to = LAYERS.iter().position(|name| *name == dependency);
-        let is_beside =
-            [&package, &dependency].iter().all(|it| SIDE_BY_SIDE.contains(&it.as_str()));
+        let pair = (package.as_str(), dependency.as_str());
+        let is_beside = SIDE_BY_SIDE.iter().any(|it| it.contains(&pair.0) && it.contains(&pair.1));
+        let is_too_heavy = LIGHT.contains(&pair.0)
+            && !LIGHT.contains(&pair.1)
+            && !HEAVY_EXCEPTIONS.contains(&pair);
         match (from, to) {
             (None, _) => findings.push(finding(&package, "this crate has no layer".to_owned())),
-            (Some(from), Some(to)) if to >= from || is_beside => {
+            (Some(from), Some(to)) if to >= from || is_beside || is_too_heavy => {
                 findings.push(finding(&package, format!("may not depend on {dependency}")));
             }
             (Some(_), Some(_) | None) => {}

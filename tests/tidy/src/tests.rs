@@ -149,6 +149,13 @@ fn a_dependency_that_points_up_is_found() {
         ("troupe-replica", "troupe-client", 1),
         ("troupe-transport", "troupe-replica", 1),
         ("troupe-runtime", "troupe-transport", 1),
+        ("troupe-repair", "troupe-node", 0),
+        ("troupe-repair", "troupe-ctl", 1),
+        ("troupe-demo", "troupe-repair", 1),
+        ("troupe-ctl", "troupe-terminal", 0),
+        ("troupe-ctl", "troupe-actors", 1),
+        ("troupe-ctl", "troupe-jobs", 1),
+        ("troupe-terminal", "troupe-storage", 1),
     ] {
         let metadata = json!({ "packages": [package(from, &[to])] });
         assert_eq!(manifest::wrong_direction(&metadata).len(), findings, "{from} on {to}");

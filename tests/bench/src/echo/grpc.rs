@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 struct Echo {
     value: Bytes,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::LocalSet;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// The response to a write; the same length as Troupe's.
 const WRITTEN: &str = r#"{"key":"0123456789abcdef","etag":"0123456789abcdef","created":false}"#;

@@ -6,8 +6,8 @@ mod http;
 
 use crate::cli::EchoProtocol;
 use tokio::net::TcpListener;
-use troupe_server::CliError;
-use troupe_server::output::write_line;
+use troupe_terminal::CliError;
+use troupe_terminal::output::write_line;
 
 /// Prints the listen address and serves until killed.
 ///

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// Maximum sleep of the scheduling thread, so that it notices when the measurement ends.
 const MAX_SLEEP: Duration = Duration::from_millis(20);

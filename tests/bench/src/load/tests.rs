@@ -9,7 +9,7 @@ use crate::recorder::Latency;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Condvar, Mutex};
-use troupe_server::clock::now;
+use troupe_terminal::clock::now;
 
 const RATE: u32 = 500;
 const STALL: Duration = Duration::from_millis(400);

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::json;
 use std::ops::Range;
 use std::time::Duration;
-use troupe_server::CliError;
-use troupe_server::api::http_client;
+use troupe_ctl::api::http_client;
+use troupe_terminal::CliError;
 
 /// The largest page that the default limits allow.
 const PAGE_ROWS: u32 = 10_000;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, BufWriter, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// The script's process. Killed on drop.
 pub struct Python {

@@ -16,7 +16,7 @@ use super::result::RunResult;
 use std::collections::BTreeSet;
 use std::path::Path;
 use svg::{Bar, Chart, Row};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// The charts to draw: file name, metric and title.
 const CHARTS: [(&str, Metric, &str); 4] = [

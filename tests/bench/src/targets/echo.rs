@@ -5,7 +5,7 @@ use crate::options::TargetName;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 /// The server process, which is killed on drop.
 pub(super) struct Echo {

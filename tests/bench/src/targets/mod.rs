@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::transport::tls::{ClientConfig, client_config};
-use troupe_server::CliError;
-use troupe_server::api::http_client;
+use troupe_ctl::api::http_client;
+use troupe_terminal::CliError;
 
 /// The servers under test.
 pub struct Servers {
@@ -43,7 +43,7 @@ pub struct Servers {
 }
 
 enum Guard {
-    Cluster(Box<troupe_server::scenario::Cluster>),
+    Cluster(Box<troupe_demo::scenario::Cluster>),
     Peer(peer::Nodes),
     Echo(echo::Echo),
     NotOurs,

@@ -5,7 +5,7 @@ use crate::options::TargetName;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 const SCRIPT: &str = include_str!("../../../peers/cluster.sh");
 /// The metrics that count etcd's write-ahead log syncs and backend commits.

@@ -4,7 +4,7 @@ use super::{Guard, Servers, Start};
 use crate::client::Protocol;
 use crate::options::TargetName;
 use serde::Deserialize;
-use troupe_server::CliError;
+use troupe_terminal::CliError;
 
 #[derive(Deserialize)]
 struct Cluster {

@@ -3,8 +3,8 @@ use super::{Guard, Servers};
 use crate::client::Protocol;
 use crate::options::TargetName;
 use std::path::{Path, PathBuf};
-use troupe_server::CliError;
-use troupe_server::scenario::Cluster;
+use troupe_demo::scenario::Cluster;
+use troupe_terminal::CliError;
 
 pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
 

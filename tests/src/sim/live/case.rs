@@ -7,8 +7,8 @@ use std::time::Duration;
 use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_config::Config;
-use troupe_server::boot::node_options;
-use troupe_server::node::NodeOptions;
+use troupe_node::boot::node_options;
+use troupe_node::node::NodeOptions;
 use troupe_types::NodeId;
 
 /// Everything that distinguishes one liveness run from another, apart from chance.
