@@ -23,6 +23,7 @@ pub struct Memory {
 }
 
 impl Resources {
+    /// Reads the limits that apply now.
     pub fn of_this_process() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self::read(Path::new("/"), cores as f64)

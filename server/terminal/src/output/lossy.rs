@@ -24,6 +24,7 @@ pub struct Lossy<W> {
 }
 
 impl<W: Write + AsFd> Lossy<W> {
+    /// Wraps `to`, which may be a blocking file descriptor.
     pub fn new(to: W) -> Self {
         Self { to, dropped: 0, is_mid_line: false, may_wait_from: now() }
     }
