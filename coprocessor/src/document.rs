@@ -9,6 +9,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt;
+pub use troupe_types::plain_json::without_byte_order_mark;
 
 /// Returns the value of a document, or null if it is not valid JSON.
 pub(crate) fn parse(document: &[u8]) -> Value {
@@ -21,12 +22,6 @@ pub(crate) fn try_parse(document: &[u8]) -> Option<Value> {
 
 pub(crate) fn is_valid(document: &[u8]) -> bool {
     serde_json::from_slice::<&RawValue>(document).is_ok()
-}
-
-/// Skips the mark that some editors put before UTF-8, as RFC 8259 allows.
-#[must_use]
-pub fn without_byte_order_mark(json: &[u8]) -> &[u8] {
-    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
 /// Converts valid JSON. A number with too many digits and a string with half a surrogate pair are null.

@@ -7,6 +7,7 @@ use crate::error::shortened;
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+pub use troupe_types::report::query::{Notice, NoticeKind};
 
 /// Maximum number of notices for one query.
 const MAX_NOTICES: usize = 20;
@@ -15,26 +16,6 @@ const SOUGHT: u16 = 1;
 const FOUND: u16 = 2;
 /// A comparison has one bit for each pair of these.
 const TYPES: [&str; 4] = ["a boolean", "a number", "a string", "an array or object"];
-
-/// Something surprising about the rows that a query has read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notice {
-    pub kind: NoticeKind,
-    /// The first key, the field or the expression, shortened if it is long.
-    pub subject: String,
-    /// The number of values that are not JSON.
-    pub count: Option<u64>,
-    pub message: String,
-}
-
-/// What a [`Notice`] is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NoticeKind {
-    NotJson,
-    MissingField,
-    TypeMismatch,
-}
 
 /// A place in a plan that may deserve a notice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -2,8 +2,8 @@
 use crate::error::{Effect, Problem};
 use crate::gate::answer;
 use crate::gate::call::Call;
-use crate::json::bytes::{BytesOut, Enc, document};
-use crate::json::reply::{ExportEnd, ExportRow, Hex64, to_json, user_part};
+use crate::json::bytes::{BytesOut, Enc};
+use crate::json::reply::{ExportEnd, ExportRow, Hex64, user_part};
 use crate::json::txn::row::version;
 use crate::routes::HandlerResult;
 use crate::scan::Scan;
@@ -12,12 +12,11 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use troupe_coprocessor::without_byte_order_mark;
+pub use troupe_json::ndjson::NDJSON;
+pub(crate) use troupe_json::ndjson::{line, on_one_line};
+use troupe_json::ndjson::{line_encoding, line_value};
+use troupe_types::UnixMillis;
 use troupe_types::command::RawChecksum;
-use troupe_types::{Key, UnixMillis};
-
-/// The media type of newline-delimited JSON.
-pub const NDJSON: &str = "application/x-ndjson";
 
 /// Rows per page: enough to fill a frame, but few enough to respond quickly.
 const PAGE_ROWS: u64 = 1000;
@@ -150,54 +149,6 @@ impl RowFormat {
             expires_at_ms: row.expires_at.map(|UnixMillis(ms)| ms.saturating_sub(self.shift_ms)),
         }
     }
-}
-
-/// Renders the value of the user key `key` for a line of a stream.
-pub(crate) fn line_value(key: &Key, value: &Bytes, enc: Enc) -> BytesOut {
-    let needs_joining = enc == Enc::Json && !round_trips_inline(value);
-    match needs_joining.then(|| on_one_line(value)).flatten() {
-        Some(json) => BytesOut::value(key, json.into(), Enc::Json),
-        None => BytesOut::value(key, value.clone(), line_encoding(enc, value)),
-    }
-}
-
-/// Returns the [`document`] in `value` without line breaks. That changes no meaning,
-/// because strings have only escaped line breaks.
-pub(crate) fn on_one_line(value: &[u8]) -> Option<String> {
-    Some(document(value)?.get().replace(['\r', '\n'], ""))
-}
-
-/// Chooses an encoding in which `bytes` survive an export and import unchanged.
-fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
-    match enc {
-        Enc::Json if round_trips_inline(bytes) => Enc::JsonOrAuto,
-        Enc::Json => Enc::Auto,
-        Enc::Utf8 if has_long_escapes(bytes) => Enc::Auto,
-        enc => enc,
-    }
-}
-
-/// Returns whether `value` round-trips as inline JSON. A byte order mark and surrounding whitespace
-/// would be lost, and a line break would end the line.
-fn round_trips_inline(value: &[u8]) -> bool {
-    without_byte_order_mark(value).trim_ascii().len() == value.len()
-        && !value.iter().any(|byte| b"\r\n".contains(byte))
-}
-
-/// Returns whether `bytes` is text with many control characters. Each takes six bytes in a JSON
-/// string (`\u0001`), so too many could push the line over `limits.import-line`.
-fn has_long_escapes(bytes: &[u8]) -> bool {
-    const MAX_LONG_ESCAPES: usize = 256;
-    let is_long = |byte: &&u8| **byte < b' ' && !b"\x08\t\n\x0c\r".contains(byte);
-    std::str::from_utf8(bytes).is_ok() && bytes.iter().filter(is_long).count() > MAX_LONG_ESCAPES
-}
-
-/// Appends `content` as one line.
-pub(crate) fn line<T: serde::Serialize>(lines: &mut Vec<u8>, content: &T) -> Result<(), Problem> {
-    // Serialise into a separate buffer, so that a failure does not leave half a line behind.
-    lines.extend_from_slice(&to_json(content)?);
-    lines.push(b'\n');
-    Ok(())
 }
 
 /// Renders the last line of a stream that failed.

@@ -22,9 +22,7 @@
 //!
 //! To add an operation, add an entry to a file in [`routes`], with its handler below. Parameter
 //! validation, 405 and `Allow`, metrics and the OpenAPI document are all derived from the entry.
-pub mod cursor;
 pub mod error;
-pub mod error_pages;
 pub mod export;
 pub mod folders;
 pub mod gate;
@@ -51,6 +49,7 @@ pub use error::Problem;
 pub use metrics::{Sample, SampleKind};
 pub use server::{HttpServer, app, start};
 pub use state::{Exporter, ExtraMetrics, HttpParts, HttpState, ReadyChecks};
+pub use troupe_json::{cursor, error_pages};
 
 #[cfg(test)]
 mod tests;

@@ -16,16 +16,8 @@ use crate::{Jobs, Outside, Result, fail, format};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+pub use troupe_types::report::backup::{BackupInfo, Manifest};
 use troupe_types::{Code, KeyRange, Timestamp};
-
-/// The fields of the [`Job`] that wrote the backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
-    pub job: Timestamp,
-    pub ranges: Vec<KeyRange>,
-    pub base: Timestamp,
-    pub has_inexact_raw: bool,
-}
 
 /// What a backup has besides its own batches. One of format 1 has nothing else.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,15 +34,6 @@ pub(crate) fn part_folder(number: usize) -> String {
 pub(crate) fn covers_all_keys(parts: &[KeyRange]) -> bool {
     parts.first().zip(parts.last()).is_some_and(|(a, z)| a.start.is_empty() && z.end.is_empty())
         && parts.windows(2).all(|it| it[0].start < it[0].end && it[0].end == it[1].start)
-}
-
-/// What a backup holds.
-#[derive(Clone, Debug)]
-pub struct BackupInfo {
-    pub manifest: Manifest,
-    /// The latest timestamp that it can restore.
-    pub latest: Timestamp,
-    pub end: Checkpoint,
 }
 
 pub(crate) struct Archive {

@@ -3,48 +3,13 @@ use crate::fail;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
-use troupe_types::changes::{Change, ChangeId};
+use troupe_types::changes::Change;
 use troupe_types::key::{PREFIX_LEN, prefix_end};
+pub use troupe_types::report::backup::{Checkpoint, Position};
 use troupe_types::{Code, Key, KeyRange, NodeId, Timestamp, UnixMillis};
 
 /// A key for AES-256.
 pub type Secret = [u8; 32];
-
-/// How far a job has come. It copies rows first, in key order, and then changes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Position {
-    /// The first key that remains.
-    Rows(Key),
-    /// The first change that remains.
-    Changes(ChangeId),
-}
-
-impl Position {
-    pub(crate) const START: Self = Self::Rows(Key::new());
-
-    /// Returns the position at which the copy equals its source at `ts`.
-    pub(crate) fn after(ts: Timestamp) -> Self {
-        Self::Changes(ChangeId::after(ts))
-    }
-
-    /// Returns the timestamp up to which everything has been copied, once the rows have.
-    #[must_use]
-    pub fn resolved(&self) -> Option<Timestamp> {
-        if let Self::Changes(next) = self { Some(next.resolved()) } else { None }
-    }
-}
-
-/// A position, and the totals up to it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checkpoint {
-    /// The id of the job.
-    pub job: Timestamp,
-    pub position: Position,
-    pub batches: u64,
-    pub rows: u64,
-    /// The size of the users' keys and values.
-    pub bytes: u64,
-}
 
 /// Rows or changes that follow on from the previous batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +18,21 @@ pub(crate) struct Batch {
     #[serde(deserialize_with = "limited")]
     pub changes: Vec<Change>,
     pub end: Checkpoint,
+}
+
+impl Batch {
+    pub(crate) fn after(start: &Checkpoint, changes: Vec<Change>, position: Position) -> Self {
+        let size = |it: &Change| {
+            it.id.key.len().saturating_sub(PREFIX_LEN)
+                + it.new.as_ref().map_or(0, |it| it.value.len())
+        };
+        let (rows, bytes) = (
+            start.rows + changes.len() as u64,
+            start.bytes + changes.iter().map(size).sum::<usize>() as u64,
+        );
+        let end = Checkpoint { job: start.job, position, batches: start.batches + 1, rows, bytes };
+        Self { has_rows: start.position.resolved().is_none(), changes, end }
+    }
 }
 
 /// About eight times as many changes as a source puts in a batch.
@@ -82,26 +62,6 @@ fn limited<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<Change>, D::Erro
     }
 
     decoder.deserialize_seq(Changes)
-}
-
-impl Checkpoint {
-    /// While parts copy a job's rows, it has no batches.
-    pub(crate) fn progress(&self) -> (u64, u64) {
-        (self.batches, self.rows)
-    }
-
-    pub(crate) fn next_batch(&self, changes: Vec<Change>, position: Position) -> Batch {
-        let size = |it: &Change| {
-            it.id.key.len().saturating_sub(PREFIX_LEN)
-                + it.new.as_ref().map_or(0, |it| it.value.len())
-        };
-        let (rows, bytes) = (
-            self.rows + changes.len() as u64,
-            self.bytes + changes.iter().map(size).sum::<usize>() as u64,
-        );
-        let end = Self { job: self.job, position, batches: self.batches + 1, rows, bytes };
-        Batch { has_rows: self.position.resolved().is_none(), changes, end }
-    }
 }
 
 /// HTTP servers to send to.

@@ -5,32 +5,13 @@ use crate::job::Secret;
 use crate::location::Location;
 use crate::{Jobs, Result};
 use futures::{StreamExt, TryStreamExt, stream};
-use troupe_types::{Code, UnixMillis};
+use troupe_types::Code;
+pub use troupe_types::report::backup::{BackupSummary, FoundBackup};
 
 /// A listing looks into at most this many folders.
 const MAX_FOLDERS: usize = 2000;
 /// Each may hold a file in memory.
 const FOLDERS_AT_ONCE: usize = 8;
-
-/// A backup that has copied all rows.
-#[derive(Clone, Debug)]
-pub struct BackupSummary {
-    pub info: BackupInfo,
-    /// The files of rows and changes, and those that describe them.
-    pub files: u64,
-    pub has_definitions: bool,
-}
-
-/// A folder that holds the first file of a backup.
-#[derive(Clone, Debug)]
-pub struct FoundBackup {
-    pub location: String,
-    /// When that file was written, by the location's clock.
-    pub written_at: UnixMillis,
-    pub is_encrypted: bool,
-    /// What its first and last files say, or why they do not.
-    pub summary: std::result::Result<BackupSummary, String>,
-}
 
 async fn summarise(archive: &Archive, info: BackupInfo) -> Result<BackupSummary> {
     let parts = archive.parts().await?;

@@ -62,7 +62,7 @@ impl Source {
     pub(crate) async fn next(&mut self) -> Result<Batch> {
         loop {
             if let Some((changes, position)) = self.rest.pop_front() {
-                let batch = self.job.checkpoint.next_batch(changes, position);
+                let batch = Batch::after(&self.job.checkpoint, changes, position);
                 self.job.checkpoint = batch.end.clone();
                 return Ok(batch);
             }

@@ -37,7 +37,7 @@ fn first_batch(job: u64, upto: u64) -> Batch {
         rows: 0,
         bytes: 0,
     };
-    start.next_batch(vec![put(1, "a")], Position::after(Timestamp(upto)))
+    Batch::after(&start, vec![put(1, "a")], Position::after(Timestamp(upto)))
 }
 
 #[test]

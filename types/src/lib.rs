@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`ids`] | newtypes for every id and quantity |
 //! | [`moment`] | points on a monotonic clock |
+//! | [`duration`] | durations as text |
 //! | [`key`] | keys, key ranges and the mode prefixes of the spaces |
 //! | [`range_set`] | sets of key ranges |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
@@ -25,6 +26,7 @@
 //! | [`raft_message`] | Raft messages between Stores |
 //! | [`donor`] | snapshots that a follower sends for its leader |
 //! | [`trace`] | trace context carried by messages |
+//! | [`report`] | what the actors, the coprocessor and the jobs report to users |
 //! | [`footprint`] | memory use estimates |
 //! | [`plain_json`] | parses JSON of any shape from a client |
 //! | [`version`] | the cluster version, and the features that wait for it |
@@ -37,6 +39,7 @@ pub mod check;
 pub mod codec;
 pub mod command;
 pub mod donor;
+pub mod duration;
 pub mod error;
 pub mod footprint;
 pub mod ids;
@@ -50,6 +53,7 @@ pub mod range_change;
 pub mod range_set;
 pub mod raw_value;
 pub mod region;
+pub mod report;
 pub mod request;
 pub mod resolved;
 pub mod support;

@@ -1,4 +1,4 @@
-//! Parses JSON of any shape from a client.
+//! Parses JSON of any shape from a client, and names its fields.
 //!
 //! `serde_json::Value` must not be used for that. If an object has a certain private key, it parses
 //! the member's string as JSON too, with a fresh limit on depth, and so can overflow the stack.
@@ -68,4 +68,34 @@ impl<'de> Visitor<'de> for Builder {
         }
         Ok(members.into())
     }
+}
+
+/// Skips the mark that some editors put before UTF-8, as RFC 8259 allows.
+#[must_use]
+pub fn without_byte_order_mark(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
+}
+
+/// Returns an expression for the field at `path`.
+#[must_use]
+pub fn field_name(path: &[String]) -> String {
+    format!("json{}", path.iter().map(|name| member_access(name)).collect::<String>())
+}
+
+/// Returns `.name`, or `["name"]` if the name needs quotes.
+#[must_use]
+pub fn member_access(name: &str) -> String {
+    if is_identifier(name) {
+        format!(".{name}")
+    } else {
+        format!("[{}]", serde_json::Value::from(name))
+    }
+}
+
+/// Returns whether a field of this name can follow a dot.
+#[must_use]
+pub fn is_identifier(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        && !["in", "null", "true", "false"].contains(&name)
 }

@@ -2,6 +2,7 @@
 use crate::routing::Causes;
 use troupe_coprocessor::QueryError;
 use troupe_storage::failure::redact;
+use troupe_types::report::service::{ErrorReport, Failure};
 use troupe_types::txn::session::SessionError;
 use troupe_types::txn::{LockInfo, TxnError};
 use troupe_types::{Class, Code, RegionId, Timestamp};
@@ -35,6 +36,13 @@ impl From<TxnError> for ServiceError {
 impl From<QueryError> for ServiceError {
     fn from(error: QueryError) -> Self {
         Self::new(error.code, error.detail)
+    }
+}
+
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Self {
+        let ServiceError { code, detail, causes, retry_after_ms, region, txn, resolved: _ } = error;
+        Self::Service(ErrorReport { code, detail, causes, retry_after_ms, region, txn })
     }
 }
 

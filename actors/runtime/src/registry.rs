@@ -2,62 +2,12 @@
 //! atomic operations per message; the actors page and the metrics read it.
 use super::trace::micros;
 use crate::cell::recorder::Recorder;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use troupe_types::{Generation, UnixMillis};
-
-/// An actor's id in its node's registry. 0 means outside any actor, e.g. a gateway or a test.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ActorId(pub u64);
-
-impl std::fmt::Display for ActorId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
-/// The lifecycle state of an actor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ActorState {
-    /// Being built by its factory.
-    Starting,
-    Running,
-    /// Crashed and waiting to restart.
-    BackingOff,
-    /// Out of service after too many crashes.
-    Quarantined,
-    /// Stopped normally.
-    Stopped,
-    /// Idle, and not in memory until its next message arrives.
-    Asleep,
-}
-
-impl ActorState {
-    const ALL: [Self; 6] = [
-        Self::Starting,
-        Self::Running,
-        Self::BackingOff,
-        Self::Quarantined,
-        Self::Stopped,
-        Self::Asleep,
-    ];
-
-    /// Returns the name used in API responses and metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Running => "running",
-            Self::BackingOff => "backing_off",
-            Self::Quarantined => "quarantined",
-            Self::Stopped => "stopped",
-            Self::Asleep => "asleep",
-        }
-    }
-}
+use troupe_types::Generation;
+pub use troupe_types::report::node::{ActorId, ActorState, RestartRecord};
 
 /// An actor's registry entry, preserved across restarts.
 pub struct ActorEntry {
@@ -141,21 +91,6 @@ impl ActorEntry {
     pub(crate) fn set_last_message(&self, name: &'static str) {
         *self.last_message.lock() = name;
     }
-}
-
-/// A record of an actor crash.
-#[derive(Clone, Debug)]
-pub struct RestartRecord {
-    pub at: UnixMillis,
-    pub actor: ActorId,
-    pub kind: &'static str,
-    pub name: String,
-    /// The incarnation that crashed.
-    pub generation: Generation,
-    /// What the supervisor did: `restart`, `quarantine` or `escalate`.
-    pub verdict: &'static str,
-    /// The panic message.
-    pub panic: String,
 }
 
 /// Number of recent crashes kept for diagnosis.

@@ -1,7 +1,7 @@
 //! Translates CEL's syntax tree.
 use super::functions::{self, Binary, Unary};
 use super::inputs::{Input, Inputs};
-use super::names::{member_access, name_of, quote_fields};
+use super::names::{name_of, quote_fields};
 use super::parse::{MAX_DEPTH, decimal, parse};
 use super::{Expr, Patterns};
 use crate::aggregate::Function;
@@ -16,6 +16,7 @@ use cel::common::ast::{
 };
 use indexmap::IndexSet;
 use std::sync::Arc;
+use troupe_types::plain_json::member_access;
 
 /// Maximum number of columns that a plan decodes. They cost memory before any fuel is burnt.
 const MAX_INPUTS: usize = 256;

@@ -18,7 +18,6 @@ mod pattern;
 pub(crate) use compile::{Compiler, constant, string};
 pub(crate) use eval::{Column, Fuel, Scope};
 pub(crate) use inputs::{Columns, Input, Inputs};
-pub(crate) use names::member_access;
 pub(crate) use parse::{module_names, parse};
 pub(crate) use pattern::Patterns;
 

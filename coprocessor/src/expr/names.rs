@@ -1,21 +1,7 @@
 //! How fields are written in expressions.
 use super::string;
 use cel::common::ast::{Expr as Syntax, IdedExpr, LiteralValue, operators};
-
-/// Returns `.name`, or `["name"]` if the name needs quotes.
-pub(crate) fn member_access(name: &str) -> String {
-    if is_identifier(name) {
-        format!(".{name}")
-    } else {
-        format!("[{}]", serde_json::Value::from(name))
-    }
-}
-
-fn is_identifier(name: &str) -> bool {
-    name.starts_with(|c: char| !c.is_ascii_digit())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-        && !["in", "null", "true", "false"].contains(&name)
-}
+use troupe_types::plain_json::{is_identifier, member_access};
 
 /// Returns the text of `tree` if it only names something, as in `json.items[0].price`.
 pub(super) fn name_of(tree: &IdedExpr) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Finds the parts of a filter that compare a field with constants. Ignoring a part is always safe.
 use super::entry::{MAX_SORT_KEY_BYTES, sort_key};
-use crate::expr::{constant, member_access, parse, string};
+use crate::expr::{constant, parse, string};
 use crate::value::Value;
 use cel::common::ast::{Expr as Syntax, IdedExpr, operators};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +12,6 @@ use troupe_types::{Key, KeyRange};
 #[must_use]
 pub fn parse_field(text: &str) -> Option<FieldPath> {
     path(&parse(text).ok()?).filter(|path| !path.is_empty())
-}
-
-/// Returns an expression for the field at `path`.
-#[must_use]
-pub fn field_name(path: &[String]) -> String {
-    format!("json{}", path.iter().map(|name| member_access(name)).collect::<String>())
 }
 
 fn path(tree: &IdedExpr) -> Option<FieldPath> {

@@ -13,6 +13,7 @@ mod entry;
 mod scan;
 
 pub use claim::{claim_key, claimed_value};
-pub use conditions::{field_name, parse_field};
+pub use conditions::parse_field;
 pub use entry::{entry_key, entry_keys};
 pub use scan::{IndexScan, Position, Use};
+pub use troupe_types::plain_json::field_name;

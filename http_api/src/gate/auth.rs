@@ -8,12 +8,11 @@ use actix_web::HttpRequest;
 use actix_web::http::{Version, header};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use troupe_actors::client::access::{Account, Caller, Credential, Exceeded};
+use troupe_actors::client::access::{Account, Caller, Credential};
+use troupe_json::error::HOLD;
+use troupe_types::Code;
 use troupe_types::raw_value::value_hash;
-use troupe_types::{Code, to_millis};
 
-/// A client over its limit waits this long for the refusal, so that retrying at once costs the node little.
-const HOLD: Duration = Duration::from_millis(250);
 /// Up to this much is added, so that requests that were refused together are not all retried together.
 const HOLD_JITTER_MS: u64 = 250;
 
@@ -135,12 +134,4 @@ pub(super) async fn hold(state: &HttpState, id: u64, turn: Option<&RequestGuard>
         turn.enter(Phase::Sending { late: now, until: now.after(HOLD * 8) });
     }
     state.parts.env.spawner.sleep(HOLD + Duration::from_millis(id % HOLD_JITTER_MS)).await;
-}
-
-impl From<Exceeded> for Problem {
-    fn from(exceeded: Exceeded) -> Self {
-        let problem = Self::new(Code::RateLimited, exceeded.to_string());
-        let retry_after_ms = Some(to_millis(exceeded.wait.saturating_sub(HOLD)).max(1));
-        Self { retry_after_ms, ..problem }.with("what", exceeded.what).with("limit", exceeded.limit)
-    }
 }

@@ -1,61 +1,24 @@
-//! The API's JSON types. They are not used inside the database.
+//! The API's JSON types. They are defined in [`troupe_json`]; this module adds what needs the server.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`bytes`] | keys and values in JSON and in URLs, in all encodings |
-//! | [`strict`], `objects` | decoding that rejects unknown names, and arrays in place of objects |
-//! | `decode_error` | decoding errors, phrased in terms of JSON |
-//! | [`request`] | request bodies |
-//! | [`formats`] | OpenAPI schemas for durations and times |
-//! | [`reply`] | common response types; responses for the raw space |
-//! | [`lines`] | OpenAPI schemas for streamed lines |
-//! | [`txn`], [`take`] | requests and responses for the transactional space |
-//! | [`query`] | queries and their results |
-//! | [`changes`], [`jobs`] | events and differences; backups, restores, feeds and flashbacks |
-//! | [`indexes`] | secondary indexes |
-//! | [`clock`] | the cluster's time |
-//! | [`modules`] | WebAssembly modules |
-//! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
-//! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
-//! | [`geo`] | homes, regions, and the loss of some nodes |
-//! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
-//! | [`problems`], [`contention`] | the cluster's problems and its old locks; contended keys |
-//! | [`can_stop`] | whether a node can stop |
-//! | [`check`] | the result of a consistency check |
-//! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
-//! | [`auth`], [`joining`] | users, roles, tokens and the audit log; new nodes |
-pub mod auth;
-pub mod bytes;
-pub mod calls;
-pub mod can_stop;
+//! | [`query`], [`lines`] | plans, and results that hold the coprocessor's values |
+//! | [`changes`] | the lines of a feed |
+//! | [`joining`] | join tokens |
+//! | `describe_job`, `describe_history`, `describe_node` | implementations of [`troupe_json::convert::Convert`] |
 pub mod changes;
-pub mod check;
-pub mod clock;
-pub mod cluster;
-pub mod contention;
-mod decode_error;
-pub mod formats;
-pub mod geo;
-pub mod heat;
-pub mod indexes;
-pub mod jobs;
+mod describe_history;
+mod describe_job;
+mod describe_node;
 pub mod joining;
 pub mod lines;
-pub mod live;
-pub mod modules;
-pub mod node;
-pub mod node_history;
-mod objects;
-pub mod operators;
-pub mod placement;
-pub mod problems;
 pub mod query;
-pub mod ranges;
-pub mod reply;
-pub mod request;
-pub mod settings;
-pub mod stores;
-pub mod strict;
-pub mod take;
-pub mod trace;
-pub mod txn;
+
+pub use troupe_json::{
+    auth, bytes, calls, can_stop, check, clock, cluster, contention, formats, geo, heat, indexes,
+    jobs, live, modules, node, node_history, operators, placement, problems, ranges, reply,
+    request, settings, stores, strict, take, trace, txn,
+};
+
+/// Marks the gateway's implementations of [`troupe_json::convert::Convert`].
+pub enum Gateway {}

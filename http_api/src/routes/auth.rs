@@ -7,6 +7,7 @@ use crate::error::Problem;
 use crate::gate::audit;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, read_duration};
+use crate::json::Gateway;
 use crate::json::auth::{
     AccessChanged, NewToken, Quota, RoleBody, RoleOut, RolesOut, TokenBody, TokensOut, UserBody,
     UsersOut, WhoamiOut,
@@ -20,6 +21,8 @@ use std::time::Duration;
 use troupe_actors::client::access::Caller;
 use troupe_actors::client::access::TOKEN_PREFIX;
 use troupe_actors::transport::tls::secrets;
+use troupe_json::convert::Convert;
+use troupe_types::access::Role;
 use troupe_types::access::{Access, AccessChange, Token, User};
 use troupe_types::pd::access::{AccessReply, AccessRequest};
 use troupe_types::{Code, Moment, UnixMillis, to_millis};
@@ -328,4 +331,10 @@ async fn revoke_token(request: HttpRequest, call: Call) -> HandlerResult {
         access.tokens.keys().find(|it| it.id() == id).cloned().map(AccessChange::DeleteToken)
     };
     delete(&call, "there is no token with this id", find).await
+}
+
+impl Convert<(RoleBody, &Call), Gateway> for Result<Role, Problem> {
+    fn convert((body, call): (RoleBody, &Call)) -> Self {
+        body.read_with(|prefix| call.check_key_size(prefix))
+    }
 }

@@ -3,11 +3,11 @@ use super::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use super::operators::wait_of;
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
-use crate::json::can_stop::CanStopOut;
+use crate::json::can_stop::{CanStopOut, MissingVoterOut, StopReasonOut};
 use actix_web::web;
 use std::time::Duration;
 use troupe_actors::client::kv_service::CallOptions;
-use troupe_actors::client::stop_check::Outlook;
+use troupe_actors::client::stop_check::{Missing, Obstacle, Outlook, StopCheck};
 use troupe_types::{Code, NodeId};
 
 /// A check may meet a leader transfer or a split. It is repeated for this long even without `wait`.
@@ -46,9 +46,40 @@ async fn can_stop(call: Call) -> HandlerResult {
         let wait = if check.outlook == Outlook::Settling { wait.max(SETTLE_WITHIN) } else { wait };
         let left = began.after(wait).since(env.now());
         if check.is_safe() || left.is_zero() || *call.state.stopping.borrow() {
-            return ok(&CanStopOut::new(node, &check));
+            return ok(&describe(node, &check));
         }
         // During an upgrade, a check of many Regions keeps PD busy.
         env.spawner.sleep((env.now().since(asked) * 2).max(MIN_PAUSE).min(left)).await;
+    }
+}
+
+const MAX_REASONS: usize = 20;
+
+/// Converts the result of a `check` of `node`.
+fn describe(node: NodeId, check: &StopCheck) -> CanStopOut {
+    let missing = |it: &Missing| MissingVoterOut {
+        node: it.node.map(|node| node.get()),
+        store: it.store.get(),
+        state: it.cause.name(),
+    };
+    let reason = |it: &Obstacle| StopReasonOut {
+        text: it.to_string(),
+        placement_driver: it.is_pd(),
+        regions: it.regions.count,
+        first_region: it.regions.first.get(),
+        missing: it.missing.iter().map(missing).collect(),
+        temporary: it.outlook != Outlook::Lasting,
+    };
+    let verdict = match (check.is_safe(), check.obstacles.is_empty()) {
+        (true, _) => "yes",
+        (false, true) => "unknown",
+        (false, false) => "no",
+    };
+    CanStopOut {
+        node: node.get(),
+        can_stop: check.is_safe(),
+        verdict,
+        reasons: check.obstacles.iter().take(MAX_REASONS).map(reason).collect(),
+        unchecked: check.unknown.clone(),
     }
 }

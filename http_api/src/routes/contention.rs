@@ -3,14 +3,17 @@ use super::live::{FIRST_NODE, NODES_PER_PAGE, all_nodes, ask, count};
 use super::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
+use crate::json::bytes::{BytesOut, Enc};
 use crate::json::contention::{ContendedKeyOut, ContentionOut};
+use crate::json::reply::{Decimal, user_part};
 use actix_web::web;
 use futures::future::join_all;
 use std::cmp::Reverse;
-use troupe_actors::runtime::observe::contention::{Contention, KEYS_KEPT};
+use troupe_actors::runtime::observe::contention::{ContendedKey, Contention, KEYS_KEPT};
 use troupe_actors::runtime::observe::{Query, Report};
 use troupe_types::NodeId;
 use troupe_types::access::{Level, Need};
+use troupe_types::key::keyspace_of;
 use troupe_types::pd::NodeInfo;
 use troupe_types::version::Feature;
 
@@ -61,7 +64,24 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let caller = call.caller();
     let items = found.iter().take(limit).map(|(figures, window_us)| {
         let may_read = caller.allows(Need::Key(Level::Read, &figures.key));
-        ContendedKeyOut::new(figures, *window_us, may_read)
+        describe(figures, *window_us, may_read)
     });
     ok(&ContentionOut { items: items.collect(), silent })
+}
+
+/// Converts figures that cover `window_us`.
+fn describe(figures: &ContendedKey, window_us: u64, may_read: bool) -> ContendedKeyOut {
+    let key = may_read.then_some(&figures.key);
+    let per_window = |us: u64| {
+        let hundredths = us.saturating_mul(100) / window_us.max(1);
+        f64::from(u32::try_from(hundredths).unwrap_or(u32::MAX)) / 100.0
+    };
+    ContendedKeyOut {
+        key: key.map(|key| BytesOut::key(user_part(key), Enc::Auto)),
+        keyspace: key.and_then(|key| keyspace_of(key)),
+        store: figures.store.get(),
+        waiting: per_window(figures.waited_us),
+        conflicts_per_second: per_window(figures.conflicts.saturating_mul(1_000_000)),
+        holder: Decimal(figures.holder.get()),
+    }
 }

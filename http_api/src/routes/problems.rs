@@ -2,9 +2,13 @@
 use super::operation::{Audience, Operation, READ, Reply};
 use super::{HandlerResult, json_offloaded};
 use crate::gate::call::Call;
-use crate::json::problems::{OldLocksOut, ProblemsOut};
+use crate::json::Gateway;
+use crate::json::problems::{FindingOut, OldLocksOut, ProblemsOut, UncheckedOut};
+use crate::json::txn::when::WallTime;
+use crate::problems::core::{Finding, Survey};
 use crate::problems::{self, core::old_lock_limit};
 use actix_web::web;
+use troupe_json::convert::Convert;
 use troupe_types::Code;
 
 pub const OPERATIONS: &[Operation] = &[
@@ -47,4 +51,26 @@ pub(super) async fn old_locks(call: Call) -> HandlerResult {
     let now = call.service().cluster_time();
     let old = call.service().old_locks(old_lock_limit(now), &call.options()).await?;
     json_offloaded(&call, move || OldLocksOut::new(&old, now)).await
+}
+
+impl Convert<(&Survey, bool), Gateway> for ProblemsOut {
+    fn convert((survey, is_admin): (&Survey, bool)) -> Self {
+        let item = |it: Finding| FindingOut {
+            kind: it.kind.name(),
+            severity: it.severity.name(),
+            title: it.title,
+            why: it.why,
+            next_step: it.next_step,
+            page: it.page.map(|page| format!("/ui/#/{page}")),
+            node: it.node.map(|node| node.get()),
+            store: it.store.map(|store| store.get()),
+            error: it.error.filter(|_| is_admin),
+        };
+        let unchecked = survey.unchecked.iter().cloned();
+        Self {
+            checked_at: WallTime(survey.at),
+            items: survey.findings.iter().cloned().map(item).collect(),
+            unchecked: unchecked.map(|(what, why)| UncheckedOut { what, why }).collect(),
+        }
+    }
 }

@@ -3,6 +3,7 @@ use super::{Run, SAVE_INTERVAL};
 use crate::archive::Layout;
 use crate::definitions::Recorder;
 use crate::fence::Fence;
+use crate::job::Batch;
 use crate::job::{Checkpoint, Position, State, Task};
 use crate::parts::Share;
 use crate::plan::Plan;
@@ -95,7 +96,7 @@ impl Run {
         self.retry(async || self.jobs.offer_parts(&self.job(), shares, fence).await).await?;
         let ends = self.until_parts_end(shares.len()).await?;
         let job = self.job();
-        let batch = job.checkpoint.next_batch(Vec::new(), Position::after(job.base));
+        let batch = Batch::after(&job.checkpoint, Vec::new(), Position::after(job.base));
         self.retry_write(async || sink.close_parts(&batch, &ends).await).await?;
         self.job.borrow_mut().checkpoint = batch.end;
         Ok(())

@@ -63,7 +63,7 @@ fn archive(root: &TempDir, name: &str) -> Archive {
 
 async fn append(to: &Archive, mut end: Checkpoint, files: Vec<super::Part>) -> Checkpoint {
     for (changes, position) in files {
-        end = to.append(&end.next_batch(changes, position)).await.unwrap();
+        end = to.append(&Batch::after(&end, changes, position)).await.unwrap();
     }
     end
 }
@@ -88,7 +88,7 @@ async fn read(root: &TempDir, name: &str, mut job: Job, restarts: bool) -> Resul
     let (mut backup, mut batches) = (open(&job).await?, Vec::new());
     while !job.has_finished(&job.checkpoint) {
         let (changes, position) = backup.read(&job).await?;
-        let batch = job.checkpoint.next_batch(changes, position);
+        let batch = Batch::after(&job.checkpoint, changes, position);
         job.checkpoint = batch.end.clone();
         batches.push(batch);
         if restarts {
@@ -133,7 +133,7 @@ async fn with_parts(root: &TempDir, parts: Vec<(&str, Vec<super::Part>)>) -> Vec
     all.claim(&whole, &layout).await.unwrap();
     whole.checkpoint.rows = ends.iter().map(|it| it.rows).sum();
     whole.checkpoint.bytes = ends.iter().map(|it| it.bytes).sum();
-    let first = whole.checkpoint.next_batch(Vec::new(), Position::after(BASE));
+    let first = Batch::after(&whole.checkpoint, Vec::new(), Position::after(BASE));
     all.create(1, &(&first, ends)).await.unwrap();
     append(&all, first.end.clone(), two_deletes()).await;
     readers.push(("all".to_owned(), Job { checkpoint: first.end, ..whole }));

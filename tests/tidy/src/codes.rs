@@ -142,11 +142,12 @@ pub fn problems_of(code: Code, provoked: Provoked, sources: &[Source]) -> Vec<Fi
 }
 
 /// Files that list codes without raising them.
-const LISTS: [&str; 7] = [
+const LISTS: [&str; 8] = [
     "types/src/error.rs",
     "http_api/src/error.rs",
-    "http_api/src/error_pages.rs",
-    "http_api/src/error/tests.rs",
+    "http_api/json/src/error.rs",
+    "http_api/json/src/error_pages.rs",
+    "http_api/json/src/error/tests.rs",
     "server/terminal/src/exit.rs",
     "tests/tidy/src/codes.rs",
     "tests/tidy/src/tests.rs",

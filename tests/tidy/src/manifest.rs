@@ -3,9 +3,10 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 27] = [
+const LAYERS: [&str; 28] = [
     "troupe-golden",
     "troupe-types",
+    "troupe-json",
     "troupe-tidy",
     "troupe-files",
     "troupe-tidb",
@@ -44,9 +45,10 @@ const SIDE_BY_SIDE: [[&str; 2]; 4] = [
 
 /// Crates that build without the actors and RocksDB. Of Troupe's crates, they may depend only on
 /// each other, even for their tests.
-const LIGHT: [&str; 6] = [
+const LIGHT: [&str; 7] = [
     "troupe-golden",
     "troupe-types",
+    "troupe-json",
     "troupe-files",
     "troupe-config",
     "troupe-terminal",
@@ -74,6 +76,30 @@ const RUNTIME_FREE: [&str; 6] = [
 
 /// Dependencies forbidden in [`RUNTIME_FREE`] crates.
 const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];
+
+/// Crates that a client builds, with all that each may need without optional features. Every addition
+/// lengthens the build of a user's program.
+const CLIENT_DEPENDENCIES: [(&str, &[&str]); 2] = [
+    (
+        "troupe-types",
+        &["bytes", "humantime", "postcard", "serde", "serde_json", "thiserror", "xxhash-rust"],
+    ),
+    (
+        "troupe-json",
+        &[
+            "troupe-types",
+            "base64",
+            "bytes",
+            "hex",
+            "http",
+            "percent-encoding",
+            "serde",
+            "serde_json",
+            "strsim",
+            "utoipa",
+        ],
+    ),
+];
 
 fn finding(package: &str, problem: String) -> Finding {
     Finding { path: format!("{package}/Cargo.toml"), line: 0, problem }
@@ -113,8 +139,26 @@ pub fn runtime_below_actors(metadata: &Value) -> Vec<Finding> {
         .collect()
 }
 
+/// Reports dependencies that would make a client slower to build.
+#[must_use]
+pub fn heavy_for_clients(metadata: &Value) -> Vec<Finding> {
+    let is_required = |it: &Value| it["kind"] != "dev" && it["optional"] != true;
+    let is_unlisted = |(package, dependency): &(String, String)| {
+        CLIENT_DEPENDENCIES
+            .iter()
+            .any(|(name, allowed)| name == package && !allowed.contains(&&**dependency))
+    };
+    let unlisted = dependencies_where(metadata, is_required).into_iter().filter(is_unlisted);
+    let problem = |name| format!("clients build this crate, so it may not require {name}");
+    unlisted.map(|(package, dependency)| finding(&package, problem(dependency))).collect()
+}
+
 /// Returns all (package, dependency) pairs in the workspace.
 fn dependencies(metadata: &Value) -> Vec<(String, String)> {
+    dependencies_where(metadata, |_| true)
+}
+
+fn dependencies_where(metadata: &Value, keep: fn(&Value) -> bool) -> Vec<(String, String)> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let name = |value: &Value| value["name"].as_str().unwrap_or_default().to_owned();
     list(&metadata["packages"])
@@ -122,7 +166,11 @@ fn dependencies(metadata: &Value) -> Vec<(String, String)> {
         .flat_map(|package| {
             let from = name(package);
             let targets = list(&package["dependencies"]);
-            targets.iter().map(|to| (from.clone(), name(to))).collect::<Vec<_>>()
+            targets
+                .iter()
+                .filter(|to| keep(to))
+                .map(|to| (from.clone(), name(to)))
+                .collect::<Vec<_>>()
         })
         .collect()
 }

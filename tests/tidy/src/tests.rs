@@ -167,6 +167,21 @@ fn a_dependency_that_points_up_is_found() {
 }
 
 #[test]
+fn a_heavy_dependency_of_a_client_is_found() {
+    for (dependency, findings) in [
+        (json!({ "name": "serde" }), 0),
+        (json!({ "name": "actix-web" }), 1),
+        (json!({ "name": "cc", "kind": "build" }), 1),
+        (json!({ "name": "actix-web", "optional": true }), 0),
+        (json!({ "name": "proptest", "kind": "dev" }), 0),
+    ] {
+        let metadata =
+            json!({ "packages": [{ "name": "troupe-json", "dependencies": [dependency] }] });
+        assert_eq!(manifest::heavy_for_clients(&metadata).len(), findings, "{metadata}");
+    }
+}
+
+#[test]
 fn a_profile_that_aborts_is_found() {
     let parse = |text: &str| text.parse::<toml::Table>().expect("valid TOML");
     let good = parse("[profile.dev]\npanic = \"unwind\"\n[profile.release]\npanic = \"unwind\"");

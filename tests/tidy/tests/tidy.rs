@@ -78,6 +78,11 @@ fn storage_has_no_async_runtime() {
 }
 
 #[test]
+fn the_crates_of_a_client_stay_light() {
+    assert_none(&manifest::heavy_for_clients(&metadata()));
+}
+
+#[test]
 fn make_test_runs_every_test_binary() {
     let makefile = std::fs::read_to_string(root().join("Makefile")).expect("a Makefile");
     let lists = makefile.lines().filter_map(|line| line.split_once("_TESTS := "));

@@ -8,6 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use troupe_runtime::meter::Meter;
 use troupe_types::Moment;
 use troupe_types::access::Limits;
+pub use troupe_types::report::service::Exceeded;
 
 /// A second's worth of requests or bytes may be used at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -24,17 +25,6 @@ pub(super) struct Quota {
     requests: Option<Meter>,
     bytes: Option<Meter>,
     connections: AtomicU64,
-}
-
-/// A limit that has been reached.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{holder} has reached its limit of {limit} {what} on this node")]
-pub struct Exceeded {
-    pub holder: String,
-    pub what: &'static str,
-    pub limit: u64,
-    /// When to try again.
-    pub wait: Duration,
 }
 
 impl Quota {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use troupe_types::access::Level;
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::{COORDINATOR_KEYSPACE, PREFIX_LEN, txn_key};
+use troupe_types::report::service::LeaseReport;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{Condition, OneShot, OneShotOutcome, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, codec};
@@ -30,6 +31,12 @@ pub struct Lease {
     pub left_ms: u64,
     /// The id of the user who was granted it.
     owner: u64,
+}
+
+impl From<&Lease> for LeaseReport {
+    fn from(&Lease { id, ttl_ms, left_ms, .. }: &Lease) -> Self {
+        Self { id, ttl_ms, left_ms }
+    }
 }
 
 impl Lease {

@@ -18,6 +18,7 @@ use troupe_coprocessor::wasm::{Digest, Module, ModuleCache, is_name};
 use troupe_runtime::env::Priority;
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
+use troupe_types::report::query::ModuleReport;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, KeyRange, Timestamp, codec};
@@ -34,6 +35,12 @@ pub struct ModuleInfo {
     /// In bytes, as uploaded.
     pub size: u64,
     pub functions: Vec<String>,
+}
+
+impl From<ModuleInfo> for ModuleReport {
+    fn from(ModuleInfo { name, digest, size, functions }: ModuleInfo) -> Self {
+        Self { name, digest: digest.to_string(), size, functions }
+    }
 }
 
 pub(crate) struct Modules {

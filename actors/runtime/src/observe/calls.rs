@@ -7,14 +7,13 @@
 //!
 //! A client that meets a lock backs off and asks again, so a slow statement may have no slow call. Quick
 //! calls have a list of their own, because a hot key causes thousands each second.
-use super::requests::RequestRecord;
 use crate::env::spread;
 use crate::trace::path::Delay;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use troupe_types::{Key, RegionId, Timestamp};
+use troupe_types::Timestamp;
+pub use troupe_types::report::requests::{LockMet, TxnCall};
 
 /// Number of calls in each list. Both together take at most 7 MB.
 pub const CALLS_KEPT: usize = 4096;
@@ -22,31 +21,6 @@ pub const CALLS_KEPT: usize = 4096;
 /// has blocked.
 pub const CALLS_SHOWN: usize = 100;
 const WATCHED: usize = 32;
-
-/// A lock that was in a call's way. Its keys are cut after [`KEY_BYTES`](super::waits::KEY_BYTES).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockMet {
-    pub holder: Timestamp,
-    pub key: Key,
-    /// The holder's primary.
-    pub primary: Option<Key>,
-    /// From the start of the call to the start of the wait.
-    pub after_us: u64,
-    /// 0 if the call returned the lock to its client without waiting in its queue.
-    pub waited_us: u64,
-}
-
-/// A finished call of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TxnCall {
-    pub request: RequestRecord,
-    pub start_ts: Timestamp,
-    pub region: RegionId,
-    /// Such as `ok`, `locked` or `write_conflict`.
-    pub outcome: String,
-    /// The lock that it waited for longest, or else the first that it returned.
-    pub lock: Option<LockMet>,
-}
 
 /// A node's recent calls, newest first.
 #[derive(Default)]

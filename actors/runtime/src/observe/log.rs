@@ -1,50 +1,13 @@
 //! The most recent log lines of a process.
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use troupe_types::UnixMillis;
+pub use troupe_types::report::node::{Level, LogLine};
 
 /// Number of lines kept. Warnings and errors are counted apart, so that chatter cannot evict them.
 pub const LINES_KEPT: usize = 500;
 /// Longer lines are truncated.
 const MAX_LINE_CHARS: usize = 1000;
-
-/// The severity of a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Level {
-    Debug,
-    Info,
-    Warn,
-    Error,
-}
-
-impl Level {
-    /// The levels' names, least severe first.
-    pub const NAMES: &[&str] = &["debug", "info", "warn", "error"];
-
-    /// Returns the level's name.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        Self::NAMES[self as usize]
-    }
-
-    /// Finds a level by its name.
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Debug, Self::Info, Self::Warn, Self::Error].into_iter().find(|it| it.name() == name)
-    }
-}
-
-/// One line of the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogLine {
-    /// Counts the process's lines, from 1.
-    pub number: u64,
-    pub at: UnixMillis,
-    pub level: Level,
-    /// The message, followed by its fields.
-    pub text: String,
-}
 
 #[derive(Default)]
 struct Lines {

@@ -6,13 +6,13 @@ use super::histogram::Counts;
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId, ActorState, Totals};
 use crate::trace::micros;
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use troupe_types::{Moment, UnixMillis};
+use troupe_types::Moment;
+pub use troupe_types::report::node::{ActorPulse, Crash, KindPulse, Pulse, Timing, Work};
 
 /// The most actors of one kind in a pulse.
 pub const MAX_ACTORS: usize = 200;
@@ -23,63 +23,14 @@ const FRESH_FOR: Duration = Duration::from_millis(800);
 const CRASHES: usize = 20;
 const MAX_PANIC_CHARS: usize = 500;
 
-/// What one or more actors did in some period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Work {
-    pub handled: u64,
-    /// Time spent in handlers.
-    pub busy_us: u64,
-    /// Total time that the handled messages spent in mailboxes. If none was handled, the time for
-    /// which one is known to have been waiting.
-    pub wait_us: u64,
+fn work_of(entry: &ActorEntry) -> Work {
+    let [handled, busy_us, wait_us] =
+        [&entry.handled, &entry.busy_us, &entry.wait_us].map(|it| it.load(Relaxed));
+    Work { handled, busy_us, wait_us }
 }
 
-impl Work {
-    fn of(entry: &ActorEntry) -> Self {
-        let [handled, busy_us, wait_us] =
-            [&entry.handled, &entry.busy_us, &entry.wait_us].map(|it| it.load(Relaxed));
-        Self { handled, busy_us, wait_us }
-    }
-
-    fn of_kind(&Totals { handled, busy_us, wait_us, .. }: &Totals) -> Self {
-        Self { handled, busy_us, wait_us }
-    }
-
-    fn since(self, earlier: Self) -> Self {
-        Self {
-            handled: self.handled.saturating_sub(earlier.handled),
-            busy_us: self.busy_us.saturating_sub(earlier.busy_us),
-            wait_us: self.wait_us.saturating_sub(earlier.wait_us),
-        }
-    }
-
-    /// Returns the average time that a message spent in the mailbox.
-    #[must_use]
-    pub fn mean_wait_us(self) -> u64 {
-        self.wait_us / self.handled.max(1)
-    }
-}
-
-/// The state of one actor. See [`ActorEntry`] for its fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ActorPulse {
-    pub id: u64,
-    pub kind: String,
-    pub name: String,
-    pub parent: u64,
-    pub state: ActorState,
-    pub generation: u64,
-    pub depth: usize,
-    pub bytes: usize,
-    pub restarts: u64,
-    pub dropped: u64,
-    pub refused: u64,
-    pub last_message: String,
-    pub max_wait_us: u64,
-    /// Since it was first started.
-    pub total: Work,
-    /// Within the window.
-    pub recent: Work,
+fn work_of_kind(&Totals { handled, busy_us, wait_us, .. }: &Totals) -> Work {
+    Work { handled, busy_us, wait_us }
 }
 
 impl From<&ActorEntry> for ActorPulse {
@@ -98,62 +49,10 @@ impl From<&ActorEntry> for ActorPulse {
             refused: entry.refused.load(Relaxed),
             last_message: entry.last_message().to_owned(),
             max_wait_us: entry.max_wait_us.load(Relaxed),
-            total: Work::of(entry),
+            total: work_of(entry),
             recent: Work::default(),
         }
     }
-}
-
-/// The actors of one kind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KindPulse {
-    pub kind: String,
-    pub actors: u64,
-    pub asleep: u64,
-    pub depth: u64,
-    pub recent: Work,
-    /// Those that most deserve a look: out of service, then by the time that their messages waited.
-    pub first: Vec<ActorPulse>,
-}
-
-/// Durations within the window, and before it since the node started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timing {
-    pub recent: Counts,
-    pub earlier: Counts,
-}
-
-impl Timing {
-    fn between(earlier: Option<&Counts>, now: &Counts) -> Self {
-        let earlier = earlier.cloned().unwrap_or_default();
-        Self { recent: now.since(&earlier), earlier }
-    }
-}
-
-/// A recent crash of an actor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Crash {
-    pub at: UnixMillis,
-    pub actor: u64,
-    pub name: String,
-    pub verdict: String,
-    pub panic: String,
-}
-
-/// A node's figures.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pulse {
-    /// The length of the window; 0 if nobody has asked recently.
-    pub window_us: u64,
-    pub reads: Timing,
-    pub writes: Timing,
-    /// Within the window.
-    pub failures: u64,
-    /// Syncs of the Raft log, by the name of the Store.
-    pub syncs: Vec<(String, Timing)>,
-    pub kinds: Vec<KindPulse>,
-    /// Newest first.
-    pub crashes: Vec<Crash>,
 }
 
 /// All counters at one time.
@@ -180,7 +79,7 @@ impl Sample {
             kinds: env.registry.totals(),
             actors: actors
                 .iter()
-                .map(|it| (it.id, (Work::of(it), it.depth.load(Relaxed))))
+                .map(|it| (it.id, (work_of(it), it.depth.load(Relaxed))))
                 .collect(),
         }
     }
@@ -219,7 +118,7 @@ impl Window {
         let recent = self.samples.iter().filter(|sample| now.since(sample.at) <= WINDOW);
         let mut samples = recent.filter_map(|it| Some((it.at, *it.actors.get(&entry.id)?)));
         let Some((_, (first, _))) = samples.clone().next() else { return Work::default() };
-        let work = Work::of(entry).since(first);
+        let work = work_of(entry).since(first);
         // Waits are counted when they end, which would hide an actor that is stuck.
         let is_stuck = work.handled == 0 && entry.depth.load(Relaxed) > 0;
         match samples.find(|(_, (_, depth))| is_stuck && *depth > 0) {
@@ -240,8 +139,8 @@ impl Window {
             actors: totals.actors,
             asleep: totals.asleep,
             depth: totals.depth,
-            recent: Work::of_kind(totals)
-                .since(first.kinds.get(kind).map(Work::of_kind).unwrap_or_default()),
+            recent: work_of_kind(totals)
+                .since(first.kinds.get(kind).map(work_of_kind).unwrap_or_default()),
             first: self.notable(entries.iter().filter(|entry| entry.kind == kind), last.at),
         };
         Pulse {

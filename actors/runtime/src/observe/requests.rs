@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use troupe_types::{Moment, UnixMillis};
+use troupe_types::Moment;
+pub use troupe_types::report::requests::RequestRecord;
 
 /// Number of records in each list.
 pub const RECORDS_KEPT: usize = 100;
@@ -28,20 +29,6 @@ pub enum Selection {
     Slow,
     /// All other traced requests.
     Traced,
-}
-
-/// A finished request. It names no keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestRecord {
-    pub id: u64,
-    /// When it finished.
-    pub at: UnixMillis,
-    pub operation: String,
-    pub status: u16,
-    pub took_us: u64,
-    pub trace: Option<u64>,
-    /// What it spent most time on, once its trace has been kept.
-    pub delay: Option<Delay>,
 }
 
 #[derive(Default)]

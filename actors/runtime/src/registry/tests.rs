@@ -1,5 +1,6 @@
 //! Tests of registry entries and crash records.
 use super::*;
+use troupe_types::UnixMillis;
 
 fn record(actor: ActorId, verdict: &'static str) -> RestartRecord {
     RestartRecord {

@@ -3,9 +3,10 @@
 //! Spans are ordered by time, but never precede their causes. Each node uses its own wall clock. If
 //! a message appears to arrive before it was sent, one of the two clocks is shifted to the midpoint
 //! of the range allowed by the messages in both directions.
-use super::span::{MAX_TRACE_SPANS, Place, Span, SpanKind, WireSpan, micros_of};
+use super::span::{MAX_TRACE_SPANS, Span, SpanKind, WireSpan, micros_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use troupe_types::footprint::ITEM_BYTES;
+pub use troupe_types::report::trace::{Missing, Party, TraceSpan};
 use troupe_types::{Footprint, NodeId};
 
 /// A cluster-wide trace.
@@ -26,47 +27,6 @@ impl Footprint for Trace {
         // A span holds several names, so its text form is larger than a row's.
         (self.spans.len() + self.missing.len()) as u64 * 4 * ITEM_BYTES
     }
-}
-
-/// A gap in a trace.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Missing {
-    /// The node that should have the missing spans, if known.
-    pub node: Option<NodeId>,
-    pub why: String,
-}
-
-/// The sender or handler in a span. Clients have no node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Party {
-    pub node: Option<NodeId>,
-    pub place: Place,
-}
-
-/// A span of a trace. Times are in microseconds since the trace began.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TraceSpan {
-    /// Position in the trace, starting at 1.
-    pub id: usize,
-    /// The span that caused this one.
-    pub parent: Option<usize>,
-    /// Other spans that this one served or waited for.
-    pub links: Vec<usize>,
-    /// Other traces that contain this span.
-    pub shared_with: Vec<u64>,
-    pub kind: SpanKind,
-    /// Name of the message, request or operation.
-    pub name: String,
-    /// A short description, where the name alone is not enough.
-    pub about: String,
-    pub from: Party,
-    pub to: Party,
-    /// Size of the message.
-    pub bytes: u64,
-    pub sent_us: u64,
-    /// When handling started.
-    pub began_us: u64,
-    pub done_us: u64,
 }
 
 /// A span during assembly, with corrected wall-clock times.

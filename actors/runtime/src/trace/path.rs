@@ -5,48 +5,14 @@
 //! have replied.
 use super::assemble::{Trace, TraceSpan};
 use super::span::SpanKind;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+pub use troupe_types::report::trace::{Activity, Delay};
 
 /// Bounds the search in a huge trace. Any time that is left counts as unknown.
 const MAX_SPANS: usize = 1000;
 
 /// The kind of place of a span that shows a wait for a lock, or for a turn on a busy key.
 pub const LOCKS: &str = "locks";
-
-/// What time was spent on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Activity {
-    /// A handler or the storage engine was running.
-    Work,
-    /// The gateway was running, or pausing between attempts.
-    Gateway,
-    /// Waiting in a mailbox, for the end of a batch, for a thread, or for a lock.
-    Queue,
-    Network,
-    /// Waiting for a sync of the Raft log.
-    Disk,
-    /// Waiting for a timestamp or a route.
-    Pd,
-    /// No span covers this time.
-    Unknown,
-}
-
-impl Activity {
-    /// Returns the name used in the API.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Work => "work",
-            Self::Gateway => "gateway",
-            Self::Queue => "queue",
-            Self::Network => "network",
-            Self::Disk => "disk",
-            Self::Pd => "pd",
-            Self::Unknown => "unknown",
-        }
-    }
-}
 
 /// A period on the critical path, in microseconds since the trace began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,16 +22,6 @@ pub struct Step {
     pub activity: Activity,
     pub from_us: u64,
     pub to_us: u64,
-}
-
-/// The time that a request spent on one activity in one place.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delay {
-    pub activity: Activity,
-    pub node: Option<u64>,
-    /// Name of the actor or component.
-    pub place: String,
-    pub us: u64,
 }
 
 /// Returns whether the span lasts until the work that it caused has replied.

@@ -6,55 +6,12 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+pub use troupe_types::report::trace::{Place, SpanKind};
 use troupe_types::{Moment, NodeId, TraceTags};
-
-/// What a span measures.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SpanKind {
-    /// An HTTP request, until its response is ready.
-    Request,
-    /// A call within a node, until it returns.
-    Call,
-    /// A message between actors, until it is handled.
-    Message,
-    /// A hop between nodes. For a request, the span lasts until the response is ready.
-    Network,
-    /// A sync of the Raft log.
-    LogSync,
-    /// An entry reaching a majority. `sent` is when it was proposed.
-    Commit,
-    /// A read from the engine.
-    EngineRead,
-    /// Applying committed entries and writing them to the engine.
-    EngineWrite,
-}
-
-/// A sender or handler: an actor or another component of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
-    /// Kind, such as `region_peer` or `raft_log`.
-    pub kind: Cow<'static, str>,
-    /// Name on its node, such as `store-1/region-7`.
-    pub name: Cow<'static, str>,
-}
-
-impl From<&'static str> for Place {
-    fn from(name: &'static str) -> Self {
-        Self { kind: name.into(), name: name.into() }
-    }
-}
 
 impl From<&ActorEntry> for Place {
     fn from(entry: &ActorEntry) -> Self {
         Self { kind: entry.kind.into(), name: entry.name.to_string().into() }
-    }
-}
-
-/// Names a component of the actor's Store, e.g. `store-1/engine` for `store-1` or `store-1/apply`.
-impl From<(&ActorEntry, &'static str)> for Place {
-    fn from((entry, kind): (&ActorEntry, &'static str)) -> Self {
-        let store = entry.name.split('/').next().unwrap_or_default();
-        Self { kind: kind.into(), name: format!("{store}/{kind}").into() }
     }
 }
 

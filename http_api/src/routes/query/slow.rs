@@ -3,6 +3,8 @@ use crate::error::status_of;
 use crate::gate::RequestContext;
 use crate::gate::call::Call;
 use crate::json::query::{SlowQueriesOut, SlowQueryOut};
+use crate::json::reply::Hex64;
+use crate::json::txn::when::WallTime;
 use crate::routes::live::ask_page;
 use crate::routes::{HandlerResult, json_offloaded};
 use crate::state::HttpState;
@@ -12,6 +14,7 @@ use troupe_actors::runtime::observe::requests::RequestRecord;
 use troupe_actors::runtime::observe::{Query, Report};
 use troupe_actors::runtime::trace::micros;
 use troupe_types::KeyRange;
+use troupe_types::NodeId;
 use troupe_types::access::{Level, Need};
 use troupe_types::version::Feature;
 
@@ -78,7 +81,21 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     let caller = call.caller();
     let items = Vec::from_iter(found.into_iter().map(|(node, query)| {
         let may_read = caller.allows(Need::Range(Level::Read, &query.range));
-        SlowQueryOut::new(node, query, may_read)
+        describe(node, query, may_read)
     }));
     json_offloaded(&call, move || SlowQueriesOut { items, silent }).await
+}
+
+fn describe(node: NodeId, query: SlowQuery, shows_text: bool) -> SlowQueryOut {
+    let SlowQuery { request, text, is_cut, .. } = query;
+    SlowQueryOut {
+        id: Hex64(request.id),
+        node: node.get(),
+        at: WallTime(request.at),
+        status: request.status,
+        took_us: request.took_us,
+        trace: request.trace.map(Hex64),
+        text: shows_text.then_some(text),
+        truncated: shows_text && is_cut,
+    }
 }

@@ -6,9 +6,10 @@ use crate::{CallOptions, ResolvedLocks, ServiceError};
 use futures::{Stream, StreamExt};
 use std::collections::BTreeMap;
 use troupe_types::access::{ClusterLevel, Level, Need};
+pub use troupe_types::report::requests::{LockHolder, OldLocks};
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, LockWait, WaitEdge};
-use troupe_types::txn::session::{SessionReply, SessionRequest, TxnId};
+use troupe_types::txn::session::{SessionReply, SessionRequest};
 use troupe_types::txn::{LockInfo, MvccHistory};
 use troupe_types::version::Feature;
 use troupe_types::{
@@ -23,26 +24,6 @@ const MAX_WAITS_BYTES: usize = 1 << 20;
 
 /// Maximum number of transactions in [`OldLocks`].
 const MAX_HOLDERS: usize = 100;
-
-/// A transaction that has old locks.
-#[derive(Clone, Debug)]
-pub struct LockHolder {
-    /// The one that expires last. Only the lock on a primary key is kept alive.
-    pub lock: LockInfo,
-    /// Number of its locks that were found. It may have more.
-    pub locks: u64,
-    /// Set if it is an interactive transaction.
-    pub session: Option<TxnId>,
-}
-
-/// The result of [`KvService::old_locks`].
-#[derive(Clone, Debug, Default)]
-pub struct OldLocks {
-    /// Oldest first.
-    pub holders: Vec<LockHolder>,
-    /// The Stores that did not reply.
-    pub silent: Vec<StoreId>,
-}
 
 impl KvService {
     /// Returns the transactions that started at or before `max_ts` and still have locks. Asks each Store

@@ -37,6 +37,7 @@ use troupe_coprocessor::{
 };
 use troupe_runtime::env::Priority;
 use troupe_types::pd::{PdReply, PdRequest, RegionRoute};
+use troupe_types::report::query::QueryReport;
 use troupe_types::{Code, KeyRange, RegionId, Timestamp, codec, to_millis};
 
 /// The size of the rows that one call returns, unless a single row is larger.
@@ -84,6 +85,22 @@ pub struct QueryStats {
     /// Total size of the results that they have sent.
     pub received_bytes: u64,
     pub profile: Profile,
+}
+
+impl From<QueryStats> for QueryReport {
+    fn from(stats: QueryStats) -> Self {
+        let modules = stats.modules.into_iter().map(|(name, digest)| (name, digest.to_string()));
+        Self {
+            index: stats.index,
+            modules: modules.collect(),
+            tasks: stats.tasks,
+            cached_tasks: stats.cached_tasks,
+            regions: stats.regions.len() as u64,
+            scanned_bytes: stats.scanned_bytes,
+            received_bytes: stats.received_bytes,
+            profile: stats.profile,
+        }
+    }
 }
 
 impl Query {

@@ -1,9 +1,11 @@
 //! The limits of the lists of calls, and the waits that explain them.
 use super::*;
 use crate::observe::Observer;
+use crate::observe::requests::RequestRecord;
 use crate::observe::waits::{KEY_BYTES, OpenWaits};
 use std::time::Duration;
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
+use troupe_types::{Key, RegionId};
 use troupe_types::{Moment, StoreId, UnixMillis};
 
 fn at(ms: u64) -> Moment {
