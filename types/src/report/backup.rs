@@ -48,7 +48,7 @@ impl Checkpoint {
     }
 }
 
-/// The fields of the [`Job`] that wrote the backup.
+/// The fields of the job that wrote the backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub job: Timestamp,

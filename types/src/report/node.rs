@@ -113,7 +113,7 @@ impl Timing {
     }
 }
 
-/// The state of one actor. See [`ActorEntry`] for its fields.
+/// The state of one actor. See the runtime's `ActorEntry` for its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorPulse {
     pub id: u64,

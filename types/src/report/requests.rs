@@ -19,7 +19,7 @@ pub struct RequestRecord {
     pub delay: Option<Delay>,
 }
 
-/// A lock that was in a call's way. Its keys are cut after [`KEY_BYTES`](super::waits::KEY_BYTES).
+/// A lock that was in a call's way. Its keys are cut after the runtime's `KEY_BYTES`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockMet {
     pub holder: Timestamp,
@@ -55,7 +55,7 @@ pub struct LockHolder {
     pub session: Option<TxnId>,
 }
 
-/// The result of [`KvService::old_locks`].
+/// The result of `KvService::old_locks`.
 #[derive(Clone, Debug, Default)]
 pub struct OldLocks {
     /// Oldest first.
