@@ -1,15 +1,11 @@
-//! `/metrics`: metrics for the gateway, for actors by kind, and for the rest of the node.
-use crate::routes;
-use crate::state::HttpState;
+//! The gateway's request metrics, and the Prometheus text format.
+use crate::operation::Operation;
 use actix_web::http::StatusCode;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_actors::runtime::observe::histogram::Counts;
-use troupe_actors::runtime::observe::methods::MethodCounts;
-use troupe_actors::runtime::registry::Totals;
 
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
 const BUCKETS: [f64; 12] =
@@ -52,11 +48,11 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the metrics for every operation.
+    /// Registers the metrics for `operations`.
     ///
     /// # Errors
     /// Fails if two metrics have the same name, which is a bug.
-    pub fn new() -> Result<Self, prometheus::Error> {
+    pub(crate) fn of(operations: &[&Operation]) -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
         let requests = IntCounterVec::new(
             Opts::new("troupe_http_requests_total", "Requests by operation and status class."),
@@ -80,11 +76,11 @@ impl Metrics {
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(latency.clone()))?;
-        let route = |operation: &'static routes::Operation| Route {
+        let route = |operation: &&Operation| Route {
             classes: CLASSES.map(|class| requests.with_label_values(&[operation.name, class])),
             latency: latency.with_label_values(&[operation.name]),
         };
-        Ok(Self { routes: routes::all().into_iter().map(route).collect(), registry, refused })
+        Ok(Self { routes: operations.iter().map(route).collect(), registry, refused })
     }
 
     /// Records a response from the operation at `index`.
@@ -100,42 +96,14 @@ impl Metrics {
         self.refused.with_label_values(&[status.as_str()]).inc();
     }
 
-    /// Renders all metrics in the Prometheus text format.
-    #[must_use]
-    pub fn render(&self, state: &HttpState) -> String {
-        let gathered = prometheus::TextEncoder::new().encode_to_string(&self.registry.gather());
-        let mut text = gathered.unwrap_or_default();
-        let mut samples = gate(state);
-        samples.extend(actors(&state.parts.env.registry.totals()));
-        samples.extend(clocks(state));
-        samples.push(relayed_nodes(state));
-        samples.extend(state.surveys.samples());
-        samples.extend((state.parts.extra_metrics)());
-        let methods = state.parts.env.observer.methods.counts();
-        samples.extend(methods.iter().flat_map(outcomes));
-        write_samples(&mut text, &samples);
-        let syncs = state.parts.env.observer.syncs();
-        write_histograms(
-            &mut text,
-            (
-                "troupe_raft_log_sync_duration_seconds",
-                "Time to write and sync a batch of the Raft log.",
-            ),
-            "store",
-            syncs.iter().map(|(store, syncs)| (store.trim_start_matches("store-"), syncs)),
-        );
-        write_histograms(
-            &mut text,
-            ("troupe_tikv_request_seconds", "Time to serve a request of TiKV's protocol."),
-            "method",
-            methods.iter().map(|it| (it.method, &it.latencies)),
-        );
-        text
+    /// Renders the request metrics in the Prometheus text format.
+    pub(crate) fn text(&self) -> String {
+        prometheus::TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
     }
 }
 
 /// Writes samples in the Prometheus text format, grouped by name.
-fn write_samples(text: &mut String, samples: &[Sample]) {
+pub(crate) fn write_samples(text: &mut String, samples: &[Sample]) {
     let mut by_name: BTreeMap<&str, Vec<&Sample>> = BTreeMap::new();
     for sample in samples {
         by_name.entry(sample.name).or_default().push(sample);
@@ -153,7 +121,7 @@ fn write_samples(text: &mut String, samples: &[Sample]) {
 }
 
 /// Writes one histogram for each value of `label`. The values need no escaping.
-fn write_histograms<'a>(
+pub(crate) fn write_histograms<'a>(
     text: &mut String,
     (name, help): (&str, &str),
     label: &str,
@@ -176,16 +144,6 @@ fn write_histograms<'a>(
     }
 }
 
-fn outcomes(counts: &MethodCounts) -> [Sample; 4] {
-    counts.outcomes.map(|(outcome, requests)| Sample {
-        name: "troupe_tikv_requests_total",
-        help: "Requests of TiKV's protocol by method and outcome.",
-        kind: SampleKind::Counter,
-        labels: vec![("method", counts.method.to_owned()), ("outcome", outcome.name().to_owned())],
-        value: to_f64(requests),
-    })
-}
-
 fn labels(labels: &[(&'static str, String)]) -> String {
     if labels.is_empty() {
         return String::new();
@@ -198,146 +156,6 @@ fn labels(labels: &[(&'static str, String)]) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics need not be exact")]
-fn to_f64(number: u64) -> f64 {
+pub(crate) fn to_f64(number: u64) -> f64 {
     number as f64
-}
-
-fn clocks(state: &HttpState) -> [Sample; 2] {
-    let clock = &state.parts.env.clock;
-    let seconds = |name, help, ms: f64| Sample {
-        name,
-        help,
-        kind: SampleKind::Gauge,
-        labels: Vec::new(),
-        value: ms / 1000.0,
-    };
-    [
-        seconds(
-            "troupe_clock_offset_seconds",
-            "How far this machine's clock is ahead of the cluster's time.",
-            clock.cluster().map_or(0, |it| it.status().own_offset_ms) as f64,
-        ),
-        seconds(
-            "troupe_timestamp_shift_seconds",
-            "How far timestamps are ahead of the cluster's time.",
-            to_f64(clock.shift().ms),
-        ),
-    ]
-}
-
-fn relayed_nodes(state: &HttpState) -> Sample {
-    Sample {
-        name: "troupe_relayed_nodes",
-        help: "Nodes that this one reaches through a relay, because the link is cut, lossy or slow.",
-        kind: SampleKind::Gauge,
-        labels: Vec::new(),
-        value: to_f64(state.parts.env.observer.relays.lock().len() as u64),
-    }
-}
-
-fn gate(state: &HttpState) -> Vec<Sample> {
-    let admission = &state.admission;
-    let sample = |name, help, kind, value| Sample {
-        name,
-        help,
-        kind,
-        labels: Vec::new(),
-        value: to_f64(value),
-    };
-    vec![
-        sample(
-            "troupe_http_in_flight_requests",
-            "Requests in progress.",
-            SampleKind::Gauge,
-            admission.memory.requests(),
-        ),
-        sample(
-            "troupe_http_in_flight_bytes",
-            "Bytes held by requests: bodies, rows and responses.",
-            SampleKind::Gauge,
-            admission.memory.bytes(),
-        ),
-        sample(
-            "troupe_http_admission_refused_total",
-            "Requests rejected because too many were in progress.",
-            SampleKind::Counter,
-            admission.refused(),
-        ),
-        sample(
-            "troupe_http_slow_requests_total",
-            "Data requests that failed, or took longer than http.slow-request.",
-            SampleKind::Counter,
-            state.parts.env.observer.requests.slow_total(),
-        ),
-        sample(
-            "troupe_traces_skipped_total",
-            "Traces that were not kept or exported because they were too many or too large.",
-            SampleKind::Counter,
-            state.parts.env.observer.to_gather.skipped.load(Ordering::Relaxed),
-        ),
-        sample(
-            "troupe_tikv_refused_total",
-            "Calls of TiKV's protocol that were not admitted, mostly because of a limit.",
-            SampleKind::Counter,
-            state.parts.env.observer.methods.refused.load(Ordering::Relaxed),
-        ),
-        sample(
-            "troupe_recorder_bytes",
-            "Memory for replicas' recordings. At actors.recorder-bytes, further replicas are not recorded.",
-            SampleKind::Gauge,
-            state.parts.env.observer.tape_bytes.load(Ordering::Relaxed) as u64,
-        ),
-    ]
-}
-
-type ActorMetric = fn(&Totals) -> u64;
-
-/// Actor metrics, summed by kind.
-const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 11] = [
-    ("troupe_actors", "Number of actors.", SampleKind::Gauge, |it| it.actors),
-    ("troupe_actors_asleep", "Number of sleeping actors.", SampleKind::Gauge, |it| it.asleep),
-    ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |it| it.depth),
-    (
-        "troupe_actor_queued_bytes",
-        "Total size of the messages waiting in mailboxes, in bytes.",
-        SampleKind::Gauge,
-        |it| it.bytes,
-    ),
-    ("troupe_actor_handled_total", "Messages handled.", SampleKind::Counter, |it| it.handled),
-    ("troupe_actor_dropped_total", "Messages dropped.", SampleKind::Counter, |it| it.dropped),
-    ("troupe_actor_refused_total", "Requests rejected as busy.", SampleKind::Counter, |it| {
-        it.refused
-    }),
-    ("troupe_actor_restarts_total", "Restarts.", SampleKind::Counter, |it| it.restarts),
-    ("troupe_actor_busy_seconds_total", "Time spent in handlers.", SampleKind::Counter, |it| {
-        it.busy_us
-    }),
-    (
-        "troupe_actor_wait_seconds_total",
-        "Time that handled messages spent in mailboxes.",
-        SampleKind::Counter,
-        |it| it.wait_us,
-    ),
-    (
-        "troupe_actor_busy_microseconds_total",
-        "Deprecated: use troupe_actor_busy_seconds_total.",
-        SampleKind::Counter,
-        |it| it.busy_us,
-    ),
-];
-
-fn actors(kinds: &BTreeMap<&'static str, Totals>) -> Vec<Sample> {
-    let mut samples = Vec::new();
-    for (name, help, kind, value_of) in ACTOR_METRICS {
-        // The registry counts microseconds.
-        let scale = if name.ends_with("_seconds_total") { 1e6 } else { 1.0 };
-        samples.extend(kinds.iter().map(|(actor_kind, totals)| Sample {
-            name,
-            help,
-            kind,
-            labels: vec![("kind", (*actor_kind).to_owned())],
-            value: to_f64(value_of(totals)) / scale,
-        }));
-    }
-    samples
 }

@@ -2,14 +2,12 @@
 mod merge;
 
 use crate::error::status_of;
-use crate::gate::body::BodyKind;
 use crate::gate::call::CONSISTENCIES;
 use crate::json::formats::{Duration, Time};
-use crate::routes::operation::{
-    Audience, Content, Operation, Param, ParamType, Place, Verb, header, schema,
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, Place, Verb, header, schema,
 };
 use std::collections::BTreeMap;
-pub use troupe_json::error::schema::ProblemBody;
 use troupe_types::Code;
 use utoipa::openapi::extensions::ExtensionsBuilder;
 use utoipa::openapi::path::{
@@ -24,6 +22,10 @@ use utoipa::openapi::{
     ContentBuilder, InfoBuilder, License, OpenApi, OpenApiBuilder, Ref, RefOr, Required, Response,
     ResponseBuilder, Schema,
 };
+
+// Earlier paths of items that have moved.
+pub use crate::operation::shown_path;
+pub use troupe_json::error::schema::ProblemBody;
 
 /// Codes that any operation may return.
 pub const COMMON_ERRORS: &[Code] = &[
@@ -111,12 +113,6 @@ fn audience(operation: &Operation) -> &'static str {
         Audience::Monitors => "For users who may monitor the cluster.",
         Audience::Admins => "For administrators.",
     }
-}
-
-/// Converts a route to an OpenAPI path by removing the pattern from its tail segment.
-#[must_use]
-pub fn shown_path(path: &str) -> String {
-    path.replace(":.*}", "}")
 }
 
 fn method(verb: Verb) -> HttpMethod {

@@ -1,10 +1,10 @@
 //! A node's HTTP server, which runs on its own threads and is started and stopped as a unit.
-use crate::gate::connection::Connection;
-use crate::gate::record::gather_traces;
 use crate::gate::socket::Socket;
-use crate::gate::{gate, http2, listener};
-use crate::routes;
-use crate::state::{HttpParts, HttpState};
+use crate::gate::{DISCONNECT_TIMEOUT, gate, http2, listener};
+use crate::limits::connection::Connection;
+use crate::services::traces::gather_traces;
+use crate::state::{Api, HttpParts, HttpState};
+use crate::{openapi, routes};
 use actix_http::HttpService;
 use actix_http::error::DispatchError;
 use actix_service::{IntoServiceFactory, Service, ServiceFactoryExt, fn_factory, fn_service};
@@ -20,7 +20,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 use tokio::time::timeout;
 use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::transport::http2::PREFACE;
@@ -28,8 +27,16 @@ use troupe_actors::transport::tls::{Port, Stream};
 
 /// Grace period for in-flight requests at shutdown.
 const STOP_SECONDS: u64 = 10;
-/// How long a client has to close its end of a connection that the server is closing.
-pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl HttpState {
+    /// Builds the shared state.
+    ///
+    /// # Errors
+    /// Fails if two metrics have the same name, which is a bug.
+    pub fn new(parts: HttpParts) -> Result<Arc<Self>, prometheus::Error> {
+        Self::serving(Api { operations: routes::all(), document: openapi::document }, parts)
+    }
+}
 
 /// A handle to a running server. Dropping it does not stop the server; call `stop`.
 pub struct HttpServer {

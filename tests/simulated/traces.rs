@@ -3,7 +3,7 @@ use crate::cluster::{Cluster, KEY, SECOND, change, in_cluster, plan, sleep};
 use raft::eraftpb::MessageType;
 use troupe_actors::client::kv_service::CallOptions;
 use troupe_actors::runtime::trace::Trace;
-use troupe_http_api::trace_view::text::to_text;
+use troupe_http_api::services::trace_view::text::to_text;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::world::World;
 use troupe_types::pd::{OperatorRequest, PdRequest};

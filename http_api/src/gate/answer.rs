@@ -2,11 +2,11 @@
 //! flight. A stream holds only one page at a time, so its client may pause for longer.
 use super::body::Pace;
 use super::call::Call;
-use super::connection::{Phase, RequestGuard};
-use super::waiting::{EVICTION_GRACE, Wait};
 use super::{RequestContext, effect_of, is_probe};
 use crate::error::{Effect, Problem};
 use crate::json::reply::Hex64;
+use crate::limits::connection::{Phase, RequestGuard};
+use crate::limits::waiting::{EVICTION_GRACE, Wait};
 use crate::state::HttpState;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::ServiceResponse;
@@ -113,7 +113,7 @@ pub(super) fn send(
         && memory.resize(bytes).is_err()
     {
         let request = response.request();
-        if effect_of(request) == Effect::ReadOnly && !is_probe(request.path()) {
+        if effect_of(request, state) == Effect::ReadOnly && !is_probe(request.path()) {
             let problem = state.admission.refuse_bytes();
             let refusal = problem.response(&Hex64(context.id).to_string(), Effect::ReadOnly);
             return response.into_response(refusal);

@@ -1,46 +1,19 @@
 //! Turns administration, sign-ins and refusals into events for the audit log.
-use super::connection::Connection;
 use super::{RequestContext, auth, matched};
 use crate::error::{Problem, status_of};
 use crate::json::reply::Hex64;
-use crate::routes::operation::ParamType;
-use crate::routes::{Audience, Operation, Place, Verb};
+use crate::limits::connection::Connection;
+use crate::operation::{Audience, Operation, ParamType, Place, Verb, shown_path};
 use crate::state::HttpState;
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
-use parking_lot::Mutex;
 use regex::Regex;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::runtime::observe::audit::{AuditEvent, AuditKind, AuditLog};
-use troupe_types::{Code, Moment};
+use troupe_types::Code;
 
 const MAX_DETAIL_CHARS: usize = 1000;
-const SIGN_IN_PERIOD: Duration = Duration::from_secs(3600);
-const MAX_SIGN_INS: usize = 16_384;
-
-/// The credentials and addresses that have signed in since the start of the current period.
-#[derive(Default)]
-pub(crate) struct SignIns(Mutex<(Moment, BTreeSet<SignIn>)>);
-
-type SignIn = (String, Option<IpAddr>);
-
-impl SignIns {
-    /// Records `event` unless it repeats one. If the log drops it, the next connection tries again.
-    fn record_once(&self, event: AuditEvent, log: &dyn AuditLog, now: Moment) {
-        let (since, seen) = &mut *self.0.lock();
-        if now.since(*since) >= SIGN_IN_PERIOD || seen.len() >= MAX_SIGN_INS {
-            (*since, *seen) = (now, BTreeSet::new());
-        }
-        let sign_in = (event.credential.clone(), event.from);
-        if !seen.contains(&sign_in) && log.record(event) {
-            seen.insert(sign_in);
-        }
-    }
-}
 
 /// Administration in progress. It is recorded when dropped, so also if the client leaves early.
 pub(super) struct Pending {
@@ -143,15 +116,14 @@ fn event(
         Ok(Caller::User(account)) => Some(account.name.clone()),
         Ok(Caller::Trusted | Caller::Anonymous) | Err(_) => None,
     };
-    let pattern =
-        |it: &Operation| format!("{} {}", it.verb.as_str(), crate::openapi::shown_path(it.path));
+    let pattern = |it: &Operation| format!("{} {}", it.verb.as_str(), shown_path(it.path));
     AuditEvent {
         at_ms: state.parts.env.clock.unix(),
         kind,
         user,
         credential: credential.describe(),
         from: Connection::of(request).and_then(|connection| connection.client()),
-        request: matched(request).map(pattern).unwrap_or_default(),
+        request: matched(request, state).map(pattern).unwrap_or_default(),
         detail: String::new(),
         status: None,
         request_id: Hex64(id).to_string(),
@@ -162,7 +134,7 @@ fn event(
 /// Fills the operation's path with the ids and names in `request`. A part is shown only if it has the
 /// declared form of one, so free text, such as a key, is hidden without its route having to ask.
 fn named_path(operation: &Operation, request: &HttpRequest) -> String {
-    let path = crate::openapi::shown_path(operation.path);
+    let path = shown_path(operation.path);
     request.match_info().iter().fold(path, |path, (name, value)| {
         let param = operation.params.iter().find(|it| it.place == Place::Path && it.name == name);
         let is_name = match param.map(|it| it.holds) {

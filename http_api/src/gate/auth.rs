@@ -1,8 +1,8 @@
 //! Finds out who sends a request, applies their limits, and checks that the operation is for them.
 use super::audit;
-use super::connection::{Connection, Phase, RequestGuard};
 use crate::error::Problem;
-use crate::routes::{Audience, Operation};
+use crate::limits::connection::{Connection, Phase, RequestGuard};
+use crate::operation::{Audience, Operation};
 use crate::state::HttpState;
 use actix_web::HttpRequest;
 use actix_web::http::{Version, header};

@@ -4,11 +4,11 @@
 //! `limits.body-min-rate` bytes per second. Only time spent waiting for the client counts, so it is
 //! not penalised when a slow cluster stalls a streamed body. The same rules apply to responses.
 use crate::error::Problem;
-use crate::gate::billing::MAX_VERSION_LINES;
 use crate::gate::call::{context_of, state_of};
-use crate::gate::connection::{BodyWait, Connection};
-use crate::gate::waiting::{EVICTION_GRACE, Wait};
-use crate::routes::ResourceOps;
+use crate::limits::billing::MAX_VERSION_LINES;
+use crate::limits::connection::{BodyWait, Connection};
+use crate::limits::waiting::{EVICTION_GRACE, Wait};
+use crate::operation::ResourceOps;
 use crate::state::HttpState;
 use actix_web::dev::Payload;
 use actix_web::error::PayloadError;
@@ -22,6 +22,9 @@ use std::time::Duration;
 use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_config::LimitsConfig;
 use troupe_types::{Code, Moment};
+
+// The earlier path of an item that has moved.
+pub use crate::operation::BodyKind;
 
 /// Tracks how long a client has kept the node waiting while transferring a body.
 #[derive(Default)]
@@ -282,20 +285,6 @@ impl Limit {
 }
 
 const SMALL_JSON_BYTES: u64 = 64 << 10;
-
-/// The kind of request body that an operation expects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyKind {
-    /// The body is not read.
-    None,
-    Json,
-    /// JSON of at most 64 KiB, because it may take a hundred times that in memory.
-    SmallJson,
-    /// The bytes of a value, unencoded.
-    Value,
-    /// A stream of lines, read by the handler itself.
-    Lines,
-}
 
 /// The whole request body, read within the operation's limits.
 pub struct Body(pub Bytes);

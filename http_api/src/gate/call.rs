@@ -3,16 +3,16 @@
 //! Each `Kv-…` header has an equivalent query parameter for browsers, which takes precedence.
 use crate::error::Problem;
 use crate::gate::answer::{PART_BYTES, offload};
-use crate::gate::body::{Body, BodyKind};
-use crate::gate::connection::Connection;
-use crate::gate::traceparent::TraceParent;
+use crate::gate::body::Body;
 use crate::gate::{RequestContext, audit, auth};
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, hex64, not_one_of, shortened, unknown};
-use crate::routes::operation::{KEYSPACE, MAX_KEYSPACE, Param, ParamType};
-use crate::routes::{Operation, Place, ResourceOps};
+use crate::limits::connection::Connection;
+use crate::operation::{
+    BodyKind, IDEMPOTENCY_KEY, KEYSPACE, MAX_KEYSPACE, Operation, Param, ParamType, Place,
+    ResourceOps,
+};
 use crate::state::HttpState;
-use crate::txn::idempotency;
 use actix_web::dev::Payload;
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
@@ -24,6 +24,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use troupe_actors::client::access::{Caller, Credential};
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, Staleness};
+use troupe_actors::runtime::trace::traceparent::TraceParent;
 use troupe_actors::runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_config::units::duration;
 use troupe_types::pd::clock::TimestampShift;
@@ -406,7 +407,7 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 fn check_idempotency_key(headers: &HeaderMap, operation: &Operation) -> Result<(), Problem> {
-    if !headers.contains_key(idempotency::NAME) || !operation.rejects_idempotency_key() {
+    if !headers.contains_key(IDEMPOTENCY_KEY) || !operation.rejects_idempotency_key() {
         return Ok(());
     }
     let detail = "this operation does not support Idempotency-Key, so a retry would be applied again; omit \

@@ -5,41 +5,32 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`host`] | host and origin checks |
 //! | `auth` | who sends a request, and whether they may |
 //! | `audit` | the events of the audit log |
-//! | [`admission`] | requests and bytes in flight |
-//! | [`connection`] | connection timeouts |
-//! | `billing` | charging a connection's requests and bytes to its user |
 //! | `listener` | closing the port without losing a request |
-//! | `places` | connection slots and eviction |
 //! | `socket` | serving pipelined requests one at a time |
 //! | `http2` | serving the requests of an HTTP/2 connection concurrently |
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |
 //! | `record` | latencies, the slow log, and traces to keep or export |
-pub mod admission;
 pub(crate) mod answer;
 pub(crate) mod audit;
 pub(crate) mod auth;
-mod billing;
 pub mod body;
 pub mod call;
-pub mod connection;
-pub mod host;
 pub(crate) mod http2;
 pub(crate) mod listener;
-mod places;
 pub(crate) mod record;
 pub(crate) mod socket;
-mod waiting;
 
 use crate::error::{Effect, Problem, problem_of_status, status_of};
 use crate::json::reply::Hex64;
-use crate::routes::{self, IndexedOp, ResourceOps, txns};
+use crate::limits::connection::{Connection, RequestGuard};
+use crate::operation::{
+    self, BodyKind, IDEMPOTENCY_KEY, IndexedOp, Operation, ResourceOps, TXNS_COMMIT, TXNS_OPS,
+};
 use crate::state::HttpState;
-use crate::txn::idempotency;
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
@@ -47,7 +38,6 @@ use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use bytes::Bytes;
-use connection::{Connection, RequestGuard};
 use futures::FutureExt;
 use record::Finished;
 use std::cell::{Cell, RefCell};
@@ -56,12 +46,16 @@ use std::io::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
-use traceparent::TraceParent;
+use std::time::Duration;
 use troupe_actors::client::access::Credential;
 use troupe_actors::client::memory::MemoryShare;
-pub use troupe_actors::runtime::trace::traceparent;
+use troupe_actors::runtime::trace::traceparent::TraceParent;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
 use troupe_types::{Code, Moment, to_millis};
+
+// Earlier paths of items that have moved.
+pub use crate::limits::{admission, connection, host};
+pub use troupe_actors::runtime::trace::traceparent;
 
 /// Set on every response.
 static REQUEST_ID: HeaderName = HeaderName::from_static("kv-request-id");
@@ -70,6 +64,9 @@ static TRACE_URL: HeaderName = HeaderName::from_static("kv-trace-url");
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// A breakdown of the request's latency.
 static SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
+
+/// How long a client has to close its end of a connection that the server is closing.
+pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Per-request state, created by the gate and passed to handlers in the request's extensions.
 pub struct RequestContext {
@@ -81,9 +78,9 @@ pub struct RequestContext {
     /// The trace and the request's span, if it is traced. Set by [`call::Call`].
     pub trace: RefCell<Option<(TraceParent, OpenSpan)>>,
     /// The age of the data that a stale read has returned.
-    pub staleness: Cell<Option<std::time::Duration>>,
+    pub staleness: Cell<Option<Duration>>,
     /// How long it has waited at its client's wish, which does not count as latency.
-    pub(crate) waited: Cell<std::time::Duration>,
+    pub(crate) waited: Cell<Duration>,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
     pub credential: Credential,
@@ -153,7 +150,7 @@ pub async fn gate<B: MessageBody + 'static>(
     finish(&state, &context, &mut response);
     if is_last
         || state.connections.are_draining()
-        || (may_abandon_body(response.request()) && !has_read_body(&response))
+        || (may_abandon_body(response.request()) && !has_read_body(&response, &state))
     {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
@@ -182,9 +179,9 @@ fn pass(
 }
 
 /// Returns whether the handler is known to have read the whole body.
-fn has_read_body(response: &ServiceResponse) -> bool {
+fn has_read_body(response: &ServiceResponse, state: &HttpState) -> bool {
     response.status().is_success()
-        && matched(response.request()).is_some_and(|it| it.body != body::BodyKind::None)
+        && matched(response.request(), state).is_some_and(|it| it.body != BodyKind::None)
 }
 
 /// Returns whether the node may stop reading a body that this request has left unread. actix itself closes
@@ -196,12 +193,12 @@ fn may_abandon_body(request: &HttpRequest) -> bool {
 
 /// Counts a request that does not reach its handler, and returns the response.
 fn refuse(request: &HttpRequest, state: &HttpState, id: u64, problem: &Problem) -> HttpResponse {
-    let mut reply = problem.response(&Hex64(id).to_string(), effect_of(request));
+    let mut reply = problem.response(&Hex64(id).to_string(), effect_of(request, state));
     set_hex(reply.headers_mut(), &REQUEST_ID, id);
     let status = reply.status();
     state.metrics.refused(status);
-    if let Some(operation) = matched(request).filter(|_| status.is_server_error()) {
-        let (took, at) = (std::time::Duration::ZERO, state.parts.env.now());
+    if let Some(operation) = matched(request, state).filter(|_| status.is_server_error()) {
+        let (took, at) = (Duration::ZERO, state.parts.env.now());
         Finished { id, operation, status, took, at, trace: None }.record(state);
     }
     reply
@@ -225,7 +222,7 @@ fn render_problem<B: MessageBody + 'static>(
     });
     audit::refusal(state, response.request(), (id, credential), &problem);
     let allow = response.headers().get(actix_web::http::header::ALLOW).cloned();
-    let effect = effect_of(response.request());
+    let effect = effect_of(response.request(), state);
     let mut reply = problem.response(&Hex64(id).to_string(), effect);
     if let Some(allow) = allow {
         reply.headers_mut().insert(actix_web::http::header::ALLOW, allow);
@@ -234,19 +231,19 @@ fn render_problem<B: MessageBody + 'static>(
 }
 
 /// Returns the operation of `request`. Uses the path, as `ResourceOps` is only set after routing.
-fn matched(request: &HttpRequest) -> Option<&'static routes::Operation> {
-    routes::find(&request.match_pattern()?, request.method())
+fn matched(request: &HttpRequest, state: &HttpState) -> Option<&'static Operation> {
+    operation::find(&state.api.operations, &request.match_pattern()?, request.method())
 }
 
 /// Returns what `request` may change.
-fn effect_of(request: &HttpRequest) -> Effect {
-    let operation = matched(request).filter(|operation| operation.writes);
+fn effect_of(request: &HttpRequest, state: &HttpState) -> Effect {
+    let operation = matched(request, state).filter(|operation| operation.writes);
     let Some(operation) = operation else { return Effect::ReadOnly };
-    if operation.name == txns::COMMIT {
+    if operation.name == TXNS_COMMIT {
         Effect::Commit
-    } else if operation.name == txns::OPS {
+    } else if operation.name == TXNS_OPS {
         Effect::Steps
-    } else if request.headers().contains_key(idempotency::NAME)
+    } else if request.headers().contains_key(IDEMPOTENCY_KEY)
         && !operation.rejects_idempotency_key()
     {
         Effect::KeyedWrite
@@ -297,7 +294,7 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
 
 /// Formats `Server-Timing` in milliseconds with three decimals. Uses integers, because formatting
 /// floats would cost more than all the other headers together.
-fn server_timing(admit: std::time::Duration, total: std::time::Duration) -> Bytes {
+fn server_timing(admit: Duration, total: Duration) -> Bytes {
     let mut text = Vec::with_capacity(64);
     let serve = total.saturating_sub(admit);
     for (name, part) in [("admit", admit), (", serve", serve), (", total", total)] {

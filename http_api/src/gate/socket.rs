@@ -10,7 +10,7 @@
 //!
 //! actix flushes once it has handled its input and written its output, so the need for input is
 //! checked only after a flush.
-use super::connection::Connection;
+use crate::limits::connection::Connection;
 use bytes::Bytes;
 use std::io;
 use std::pin::Pin;

@@ -1,5 +1,6 @@
 //! Checks the properties of the OpenAPI document that generating it does not already guarantee.
-use super::{described, document, shown_path};
+use super::{described, document};
+use crate::operation::shown_path;
 use crate::routes;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -151,9 +152,9 @@ fn fields_that_may_be_null_are_described() {
 #[test]
 fn every_body_has_its_schema() {
     for operation in routes::all() {
-        let writes = !matches!(operation.verb, routes::Verb::Get);
+        let writes = !matches!(operation.verb, crate::operation::Verb::Get);
         assert!(!operation.data || !operation.tag.is_empty());
-        if operation.body != crate::gate::body::BodyKind::None {
+        if operation.body != crate::operation::BodyKind::None {
             let takes = !matches!(operation.takes, routes::operation::Content::Nothing);
             assert!(writes && takes, "{}", operation.name);
         }

@@ -1,9 +1,9 @@
 //! `/v1/audit`: the latest events in the audit logs of all nodes.
 use super::live::{FIRST_NODE, ask_page};
-use super::operation::{Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, json_offloaded};
 use crate::gate::call::Call;
 use crate::json::auth::{AuditEventOut, AuditOut};
+use crate::operation::{Operation, ParamType, READ, Reply, query};
 use actix_web::web;
 use std::cmp::Reverse;
 use troupe_actors::runtime::observe::audit::AuditKind;

@@ -1,11 +1,8 @@
 //! `/v1/auth`: users, roles and tokens.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
 use super::{HandlerResult, json_offloaded, json_with, ok};
 use crate::error::Problem;
 use crate::gate::audit;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::Gateway;
 use crate::json::auth::{
@@ -13,7 +10,11 @@ use crate::json::auth::{
     UsersOut, WhoamiOut,
 };
 use crate::json::txn::when::WallTime;
-use crate::pd;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
+use crate::services::pd;
+use crate::state::recent::Publication;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use troupe_json::convert::Convert;
 use troupe_types::access::Role;
 use troupe_types::access::{Access, AccessChange, Token, User};
 use troupe_types::pd::access::{AccessReply, AccessRequest};
-use troupe_types::{Code, Moment, UnixMillis, to_millis};
+use troupe_types::{Code, UnixMillis, to_millis};
 
 /// How long a change waits for the other nodes to confirm it.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -176,13 +177,6 @@ async fn access_after(call: &Call, request: AccessRequest) -> Result<Arc<Access>
 async fn apply(call: &Call, change: AccessChange) -> Result<Vec<u64>, Problem> {
     let request = AccessRequest::Change(change, call.context.credential.author());
     Ok(publish(call, access_after(call, request).await?).await)
-}
-
-/// The last time that this node sent the users to all others.
-#[derive(Default)]
-pub(crate) struct Publication {
-    began: Moment,
-    pending_nodes: Vec<u64>,
 }
 
 /// Makes sure that every node is sent `access` or a later version. Returns those that have not confirmed.

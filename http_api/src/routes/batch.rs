@@ -2,13 +2,12 @@
 //!
 //! A transactional batch is one transaction. A raw batch is split by Region and can fail in part,
 //! in which case the response lists the keys that failed.
-use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::{ENC, IDEMPOTENCY, MAX_STALENESS};
 use super::txn::COMMIT_TS;
 use super::txn::TXN_ERRORS;
 use super::{HandlerResult, VERSION, decimal, json, json_rows, json_with};
 use crate::error::{Problem, worst};
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{
@@ -18,10 +17,11 @@ use crate::json::request::{KeysBody, KvTouchBody, PutBody, TouchBody};
 use crate::json::txn::request::KvGetBody;
 use crate::json::txn::row::{KvBatchDeleted, KvBatchWritten, KvItems, RowStyle};
 use crate::json::txn::when::WallTime;
-use crate::rows::{CheckedRow, checked_rows, expiry, new_ttl_ms, stored_keys};
-use crate::space::Space;
-use crate::txn::steps::leased;
-use crate::txn::{idempotency, moment};
+use crate::operation::{Audience, BodyKind, Content, Operation, READ, Reply, Verb, schema};
+use crate::services::rows::{CheckedRow, checked_rows, expiry, new_ttl_ms, stored_keys};
+use crate::services::space::Space;
+use crate::services::txn::steps::leased;
+use crate::services::txn::{idempotency, moment};
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde::Serialize;

@@ -1,20 +1,21 @@
 //! `/v1/boundaries` and `/v1/keep-together`: where Regions must end, and where they must not.
-use super::operation::{
-    Audience, Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
-};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, json_offloaded, json_rows, ok};
-use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::BytesIn;
 use crate::json::ranges::{BoundariesOut, BoundaryOut, KeepTogetherBody, RulesOut};
 use crate::json::strict::not_one_of;
-use crate::pd;
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, query,
+    schema,
+};
+use crate::services::pd;
+use crate::services::space::Space;
 use actix_web::{HttpResponse, web};
+use troupe_json::cursor::{ListingParams, flags};
 use troupe_types::access::{Level, Need};
 use troupe_types::key::successor;
 use troupe_types::pd::{KeepTogether, PdRequest};

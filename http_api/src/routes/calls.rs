@@ -1,9 +1,9 @@
 //! `/v1/requests/txn`: the slow calls of TiKV's clients, by transaction.
 use super::live::{all_nodes, ask, count};
-use super::operation::{Audience, Operation, Param, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, path_id};
 use crate::gate::call::Call;
 use crate::json::calls::TxnCallsOut;
+use crate::operation::{Audience, Operation, Param, ParamType, READ, Reply, path, query};
 use actix_web::{HttpRequest, web};
 use futures::future::join_all;
 use troupe_actors::runtime::observe::calls::CALLS_SHOWN;

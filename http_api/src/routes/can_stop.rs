@@ -1,9 +1,9 @@
 //! `/v1/nodes/can-stop`: whether the cluster can do without a node.
-use super::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use super::operators::wait_of;
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
 use crate::json::can_stop::{CanStopOut, MissingVoterOut, StopReasonOut};
+use crate::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use actix_web::web;
 use std::time::Duration;
 use troupe_actors::client::kv_service::CallOptions;

@@ -1,15 +1,15 @@
 //! `/v1/raw/cas`: compare-and-swap. The transactional space has `/v1/txn` for this.
-use super::operation::{Audience, Content, Operation, Reply, Verb, schema};
 use super::params::ENC;
 use super::{HandlerResult, json_rows, served_by};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesIn, BytesOut};
 use crate::json::reply::{SwappedOut, user_part};
 use crate::json::request::{CasBody, Expect};
-use crate::rows::{expiry, stored_key, ttl_ms, value};
-use crate::space::Space;
+use crate::operation::{Audience, BodyKind, Content, Operation, Reply, Verb, schema};
+use crate::services::rows::{expiry, stored_key, ttl_ms, value};
+use crate::services::space::Space;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use troupe_types::Code;

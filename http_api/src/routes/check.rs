@@ -1,9 +1,9 @@
 //! `/v1/regions/{id}/consistency-check`: compares the replicas of a Region.
-use super::operation::{Operation, ParamType, READ, Reply, Verb, path};
 use super::{HandlerResult, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::check::CheckOut;
+use crate::operation::{Operation, ParamType, READ, Reply, Verb, path};
 use actix_web::{HttpRequest, web};
 use troupe_types::{Code, RegionId};
 

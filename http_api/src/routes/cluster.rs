@@ -1,16 +1,17 @@
 //! `/v1/cluster`, `/v1/stores`, `/v1/lost-ranges`, `/v1/ts`: the cluster as the Placement Driver sees it.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
-};
 use super::{HandlerResult, json, ok, path_id};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::cluster::{ClusterOut, TimestampsOut};
 use crate::json::reply::Decimal;
 use crate::json::stores::{LossOut, StoreChanged, StoreOut, StorePatch, StoresOut, weight_in};
 use crate::json::strict::not_one_of;
-use crate::pd;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query,
+    schema,
+};
+use crate::services::pd;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
 use std::collections::BTreeSet;

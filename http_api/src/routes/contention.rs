@@ -1,11 +1,11 @@
 //! `/v1/contention`: the keys on which requests wait and conflict most.
 use super::live::{FIRST_NODE, NODES_PER_PAGE, all_nodes, ask, count};
-use super::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::contention::{ContendedKeyOut, ContentionOut};
 use crate::json::reply::{Decimal, user_part};
+use crate::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use actix_web::web;
 use futures::future::join_all;
 use std::cmp::Reverse;

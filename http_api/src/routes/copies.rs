@@ -1,17 +1,17 @@
 //! `/v1/backups`, `/v1/restores`, `/v1/feeds` and `/v1/flashbacks`: the requests that start jobs.
-use super::operation::{Content, MAX_KEYSPACE, Operation, READ, Reply, Verb, schema};
 use super::{HandlerResult, jobs, json_with, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::jobs::{
     BackupBody, BackupOut, BackupsOut, FeedBody, FlashbackBody, InspectBody, JobOut, JobRange,
     ListBackupsBody, ListedBackup, RestoreBody, VerifyBackupBody,
 };
 use crate::json::strict::{in_range, not_one_of};
-use crate::range::{Bounds, BoundsIn};
-use crate::space::Space;
-use crate::txn::moment;
+use crate::operation::{BodyKind, Content, MAX_KEYSPACE, Operation, READ, Reply, Verb, schema};
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::space::Space;
+use crate::services::txn::moment;
 use actix_web::http::header;
 use actix_web::{HttpResponse, web};
 use std::time::Duration;

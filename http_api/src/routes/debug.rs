@@ -1,10 +1,10 @@
 //! `/v1/actors/{id}/recording` and `/v1/profile`: material for finding a bug or a bottleneck.
 use super::live::{NODE, ask_one};
-use super::operation::{Content, Operation, ParamType, READ, Reply, Verb, path, query};
 use super::{HandlerResult, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::node::RecordingOut;
+use crate::operation::{Content, Operation, ParamType, READ, Reply, Verb, path, query};
 use crate::profile::{ProfileError, ProfileKind};
 use actix_web::http::header::ContentType;
 use actix_web::{HttpRequest, HttpResponse, web};

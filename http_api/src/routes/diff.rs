@@ -1,19 +1,20 @@
 //! `/v1/diff`: compares a range at two times.
 use super::HandlerResult;
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query, schema};
 use super::params::{ENC, END, KEYS_ONLY, PREFIX, QUERY_KENC, SPACE, START};
 use super::watch::selected_keys;
 use crate::error::{Effect, Problem};
-use crate::export::{error_line, line, ndjson};
 use crate::gate::answer;
 use crate::gate::call::Call;
 use crate::json::changes::EventStyle;
 use crate::json::lines::DiffLine;
-use crate::txn::moment;
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, query, schema};
+use crate::services::export::{error_line, ndjson};
+use crate::services::txn::moment;
 use actix_web::web;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde_json::json;
+use troupe_json::ndjson::line;
 use troupe_types::changes::Change;
 use troupe_types::command::SMALL_READ;
 use troupe_types::{Code, KeyRange, Timestamp};

@@ -1,13 +1,13 @@
 //! Offline documentation: the OpenAPI document, Swagger UI and a page for each error code.
 use super::HandlerResult;
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use crate::error::Problem;
-use crate::error_pages;
 use crate::gate::call::Call;
 use crate::json::strict::{not_one_of, shortened};
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use actix_web::http::header::{self, HeaderName};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use std::sync::Arc;
+use troupe_json::error_pages;
 use troupe_types::Code;
 
 /// Content security policy for our own pages: inline styles only.
@@ -106,7 +106,7 @@ pub const OPERATIONS: &[Operation] = &[
 async fn openapi(call: Call) -> HandlerResult {
     let parts = &call.state.parts;
     let build = || {
-        let document = crate::openapi::document(parts.node.release(), parts.tls.is_some());
+        let document = (call.state.api.document)(parts.node.release(), parts.tls.is_some());
         (document.to_json().expect("invariant: the document is plain data") + "\n").into()
     };
     let document = call.state.openapi.get_or_init(build).clone();

@@ -1,15 +1,17 @@
 //! `/v1/gc`: the safe points and barriers that control garbage collection.
-use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::reply::Decimal;
 use crate::json::txn::locks::GcOut;
 use crate::json::txn::request::{BarrierBody, GcBody};
 use crate::json::txn::when::When;
-use crate::pd;
-use crate::txn::moment;
+use crate::operation::{
+    BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
+use crate::services::pd;
+use crate::services::txn::moment;
 use actix_web::{HttpRequest, web};
 use troupe_types::pd::PdRequest;
 use troupe_types::txn::gc::GcBarrier;

@@ -1,17 +1,17 @@
 //! `/v1/homes`, `/v1/geo` and `/v1/what-if`: where data belongs, and what it survives.
-use super::operation::{
-    Audience, Content, KEYSPACE, Operation, ParamType, READ, Reply, Verb, query, schema,
-};
 use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::geo::{GeoOut, HomeBody, HomeOut, HomesOut, WhatIfLossOut};
 use crate::json::placement::constraints_in;
 use crate::json::strict::not_one_of;
-use crate::pd;
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, KEYSPACE, Operation, ParamType, READ, Reply, Verb, query, schema,
+};
+use crate::services::pd;
+use crate::services::space::Space;
 use actix_web::web;
 use troupe_types::pd::homes::{GeoReply, GeoRequest, GeoView, HomeGoal, Loss, Survive};
 use troupe_types::{Code, Key, KeyRange};

@@ -1,14 +1,14 @@
 //! `/v1/kv/history/{key}`: the versions and lock of a key. Raw keys have neither.
-use super::operation::{Audience, Operation, ParamType, READ, Reply, path};
 use super::pages::CURSOR;
 use super::params::{ENC, KENC};
 use super::{HandlerResult, json_rows};
-use crate::cursor::{self, ListingParams, Place, flags};
 use crate::gate::call::Call;
 use crate::json::txn::locks::HistoryOut;
-use crate::rows::{key_in_path, not_found};
-use crate::space::Space;
+use crate::operation::{Audience, Operation, ParamType, READ, Reply, path};
+use crate::services::rows::{key_in_path, not_found};
+use crate::services::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
+use troupe_json::cursor::{self, ListingParams, Place, flags};
 use troupe_types::key::successor;
 use troupe_types::txn::MvccHistory;
 use troupe_types::{Code, KeyRange, Timestamp};

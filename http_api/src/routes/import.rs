@@ -1,20 +1,20 @@
 //! `/v1/{kv,raw}/import`: streams rows in and progress lines out.
 use super::HandlerResult;
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
-};
 use super::params::QUERY_KENC;
 use crate::error::Effect;
 use crate::error::Problem;
-use crate::export::{error_line, ndjson};
 use crate::gate::audit;
-use crate::gate::body::{BodyKind, BodyStream};
+use crate::gate::body::BodyStream;
 use crate::gate::call::Call;
-use crate::import::{Finished, Import, Stopped, Summary};
 use crate::json::lines::ImportLine;
 use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
 use crate::json::request::ImportRow;
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
+use crate::services::export::{error_line, ndjson};
+use crate::services::import::{Finished, Import, Stopped, Summary};
+use crate::services::space::Space;
 use actix_web::HttpRequest;
 use actix_web::web;
 use bytes::Bytes;

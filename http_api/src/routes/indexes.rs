@@ -1,13 +1,13 @@
 //! `/v1/indexes`: secondary indexes over JSON documents.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
 use super::params::ENC;
 use super::{HandlerResult, ok};
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::indexes::{IndexBody, IndexOut, IndexesOut};
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
+use crate::services::space::Space;
 use actix_web::{HttpRequest, web};
 use troupe_types::Code;
 

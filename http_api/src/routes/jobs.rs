@@ -1,8 +1,8 @@
 //! `/v1/jobs`: follows and controls backups, restores, feeds and flashbacks.
-use super::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
 use crate::json::jobs::{JobOut, JobsOut};
+use crate::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
 use actix_web::{HttpRequest, web};
 use troupe_jobs::{Action, Job};
 use troupe_types::Code;

@@ -1,14 +1,15 @@
 //! `/v1/join-tokens` and `/v1/join`: how a new node gets its certificate.
 use super::auth::{created_secret, expiry};
-use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
 use crate::gate::audit;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::joining::{JoinBody, JoinToken, JoinTokenBody, JoinTokenOut, JoinedOut};
 use crate::json::txn::when::WallTime;
-use crate::pd;
+use crate::limits::MAX_JOINS;
+use crate::operation::{Audience, BodyKind, Content, Operation, READ, Reply, Verb, schema};
+use crate::services::pd;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::time::Duration;
 use troupe_actors::transport::tls::{authority, secrets};
@@ -17,8 +18,6 @@ use troupe_types::pd::{MAX_STORES_PER_NODE, NodeInfo};
 use troupe_types::{Code, NodeId};
 
 const MAX_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Anyone may ask to join, and each request keeps its connection for as long as PD is down.
-pub(crate) const MAX_JOINS: usize = 64;
 
 const CHANGE: Operation =
     Operation { verb: Verb::Post, path: "/v1/join-tokens", tag: "auth", writes: true, ..READ };

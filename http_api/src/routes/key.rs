@@ -1,23 +1,22 @@
-//! `/v1/{kv,raw}/keys/{key}`: a single key. The body is the value; see [`crate::rows::unquoted`].
+//! `/v1/{kv,raw}/keys/{key}`: a single key. The body is the value; see [`crate::services::rows::unquoted`].
 //!
 //! Both spaces share the handler in `read`. Writes have one file per space, `raw` and `kv`.
 mod kv;
 mod raw;
 mod read;
 
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path, query,
-    schema,
-};
 use super::params::{ENC, IDEMPOTENCY, KENC, MAX_STALENESS};
 use crate::error::Problem;
-use crate::gate::body::BodyKind;
 use crate::gate::call::Call;
 use crate::json::reply::{KeyWritten, RowOut};
 use crate::json::txn::patch::{KvPatched, PatchBody};
 use crate::json::txn::row::{KvRow, KvWritten};
-use crate::rows::{new_ttl_ms, ttl_ms};
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path,
+    query, schema,
+};
+use crate::services::rows::{new_ttl_ms, ttl_ms};
+use crate::services::space::Space;
 use actix_web::http::header;
 use actix_web::{HttpResponse, HttpResponseBuilder, web};
 use troupe_types::Code;
@@ -98,7 +97,7 @@ const PUT: Operation = Operation {
     verb: Verb::Put,
     summary: "Write a key",
     body: BodyKind::Value,
-    takes: Content::OneOf(&[Content::Bytes, Content::Text(crate::rows::QUOTED_TEXT)]),
+    takes: Content::OneOf(&[Content::Bytes, Content::Text(crate::services::rows::QUOTED_TEXT)]),
     writes: true,
     data: true,
     audience: Audience::Users,

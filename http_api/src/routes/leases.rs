@@ -1,23 +1,24 @@
 //! `/v1/leases`: groups of keys that expire together.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
-};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{ENC, KENC};
 use super::{HandlerResult, json_rows, json_with, ok};
-use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::BytesOut;
 use crate::json::reply::{Decimal, user_part};
 use crate::json::txn::lease::{self, LeaseKey, LeaseKeysOut, LeaseOut, LeasesOut, RevokedOut};
 use crate::json::txn::request::LeaseBody;
-use crate::rows::ttl_ms;
-use crate::space::Space;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query,
+    schema,
+};
+use crate::services::rows::ttl_ms;
+use crate::services::space::Space;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_actors::client::kv_service::Lease;
+use troupe_json::cursor::{ListingParams, flags};
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 const ID: Param = path("id", ParamType::Text, "Id of the lease.");

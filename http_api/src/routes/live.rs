@@ -1,12 +1,12 @@
 //! `/v1/nodes`, `/v1/requests`, `/v1/log` and `/v1/heatmap`: what the cluster is doing now.
-use super::operation::{Audience, Operation, Param, ParamType, READ, Reply, query};
 use super::params::ENC;
 use super::{HandlerResult, json_offloaded};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::heat::HeatOut;
 use crate::json::live::{LogLineOut, LogOut, NodesOut, RequestOut, RequestsOut};
-use crate::pd;
+use crate::operation::{Audience, Operation, Param, ParamType, READ, Reply, query};
+use crate::services::pd;
 use actix_web::web;
 use futures::future::join_all;
 use std::cmp::Reverse;

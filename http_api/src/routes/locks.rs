@@ -1,19 +1,21 @@
 //! `/v1/locks` and `/v1/deadlocks`: the locks that transactions hold and wait for.
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{END, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, json_rows, ok};
-use crate::cursor::{ListingParams, flags};
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::txn::locks::{
     DeadlockOut, DeadlocksOut, EdgeOut, LockOut, LocksOut, ResolvedOut, WaitOut,
 };
 use crate::json::txn::request::ResolveBody;
-use crate::range::{Bounds, BoundsIn};
-use crate::space::Space;
-use crate::txn::moment;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, ParamType, READ, Reply, Verb, query, schema,
+};
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::space::Space;
+use crate::services::txn::moment;
 use actix_web::{HttpResponse, web};
+use troupe_json::cursor::{ListingParams, flags};
 use troupe_types::Code;
 use troupe_types::txn::LockInfo;
 

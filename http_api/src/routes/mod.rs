@@ -2,11 +2,10 @@
 //! handler parses its input, makes one call to the service layer and renders the result.
 //!
 //! Most data resources exist in both key spaces. Their two operations extend one constant, and a
-//! handler that serves both takes a [`Space`](crate::space::Space) argument.
+//! handler that serves both takes a [`Space`](crate::services::space::Space) argument.
 //!
 //! | file | paths |
 //! |---|---|
-//! | [`operation`] | the types that describe an operation |
 //! | `params`, `pages` | shared parameters; pagination |
 //! | [`key`] | `/v1/{kv,raw}/keys/{key}` |
 //! | [`batch`] | `/v1/{kv,raw}/{get,put,delete,touch}` |
@@ -66,7 +65,6 @@ pub mod locks;
 pub mod modules;
 pub mod node;
 pub mod node_history;
-pub mod operation;
 pub mod operators;
 mod pages;
 mod params;
@@ -88,8 +86,6 @@ pub mod txns;
 pub mod ui;
 pub mod watch;
 
-pub use operation::{Audience, IndexedOp, Operation, Place, ResourceOps, Verb};
-
 use crate::error::Problem;
 use crate::gate::answer;
 use crate::gate::call::Call;
@@ -102,6 +98,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use troupe_actors::client::kv_service::ServedBy;
 use troupe_types::{Code, Footprint, Timestamp};
+
+// Earlier paths of items that have moved.
+pub use crate::operation::{self, Audience, IndexedOp, Operation, Place, ResourceOps, Verb};
 
 /// Identifies the replica that served the request.
 static SERVED_BY: HeaderName = HeaderName::from_static("kv-served-by");
@@ -172,7 +171,7 @@ pub fn all() -> Vec<&'static Operation> {
 /// Finds the operation for a method and a route pattern, as written in [`Operation::path`].
 #[must_use]
 pub fn find(path: &str, method: &Method) -> Option<&'static Operation> {
-    all().into_iter().find(|operation| operation.path == path && operation.verb.answers(method))
+    crate::operation::find(&all(), path, method)
 }
 
 /// Registers all routes with an app.

@@ -1,12 +1,12 @@
 //! `/v1/modules`: WebAssembly modules that queries can call.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query,
-};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::modules::{ModuleDeletedOut, ModuleOut, ModulesOut};
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query,
+};
 use actix_web::{HttpRequest, web};
 use troupe_coprocessor::wasm::Digest;
 use troupe_types::Code;

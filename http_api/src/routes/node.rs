@@ -1,11 +1,11 @@
 //! `/v1/actors` and `/v1/clocks`: the actors on this node, and its view of the time.
 use super::live::{NODE, ask_one};
-use super::operation::{Audience, Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::clock::ClocksOut;
 use crate::json::node::{ActorDetail, ActorsOut, RestartOut, RestartsOut};
+use crate::operation::{Audience, Operation, ParamType, READ, Reply, path, query};
 use actix_web::{HttpRequest, web};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;

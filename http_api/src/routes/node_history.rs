@@ -1,10 +1,10 @@
 //! `/v1/nodes/history`: the figures of the last 24 hours.
 use super::live::{FIRST_NODE, NODES_PER_PAGE, all_nodes, ask};
-use super::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, json_offloaded};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::node_history::{Absence, NodesHistoryOut};
+use crate::operation::{Audience, Operation, ParamType, READ, Reply, query};
 use actix_web::web;
 use futures::future::join_all;
 use troupe_actors::runtime::observe::history::{Grid, KEPT_FOR, NodeHistory};

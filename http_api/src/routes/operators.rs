@@ -1,11 +1,11 @@
 //! `/v1/operators`: running and recent changes to Regions.
-use super::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
 use super::pages::{LIMIT, limit};
 use super::{HandlerResult, json_offloaded, json_with, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::operators::{OperatorOut, OperatorsOut, STATE_NAMES, state_from_name};
-use crate::pd;
+use crate::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
+use crate::services::pd;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::time::Duration;

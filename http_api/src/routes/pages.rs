@@ -1,8 +1,8 @@
 //! Pagination for lists: `limit` and `cursor` in the request, `next_cursor` in the response.
-use super::operation::{Param, ParamType, query};
-use crate::cursor::{self, ListingParams, Place};
 use crate::error::Problem;
 use crate::gate::call::Call;
+use crate::operation::{Param, ParamType, query};
+use troupe_json::cursor::{self, ListingParams, Place};
 use troupe_types::{ClusterId, KeyRange};
 
 const DEFAULT_LIMIT: u64 = 100;

@@ -1,6 +1,6 @@
 //! Parameters that several resources share.
-use super::operation::{Param, ParamType, header_like, query};
 use crate::json::bytes::{ENCODINGS, KEY_ENCODINGS};
+use crate::operation::{Param, ParamType, header_like, query};
 
 pub(super) const ENC: Param = query(
     "enc",
@@ -37,7 +37,7 @@ pub(super) const IDEMPOTENCY: Param = header_like(
 );
 pub(super) const SPACE: Param = query(
     "space",
-    ParamType::Choice(crate::space::Space::NAMES),
+    ParamType::Choice(crate::services::space::Space::NAMES),
     "Key space. Default: kv. `raw` needs `cluster.raw-history`.",
 );
 pub(super) const KEYS_ONLY: Param =

@@ -1,13 +1,9 @@
 //! `/v1/placement`: placement rules, what they would move, and scattering.
-use super::operation::{
-    Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
 use super::pages::{CURSOR, Page};
 use super::params::ENC;
 use super::{HandlerResult, json, json_offloaded, ok};
-use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::placement::{
     MisfitOut, PlacementBody, PlacementOut, PlacementRemoved, PlacementsOut, ScatterBody,
@@ -15,11 +11,15 @@ use crate::json::placement::{
 };
 use crate::json::ranges::RangeOut;
 use crate::json::strict::not_one_of;
-use crate::pd;
-use crate::range::{Bounds, BoundsIn};
-use crate::space::Space;
+use crate::operation::{
+    BodyKind, Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
+use crate::services::pd;
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::space::Space;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
+use troupe_json::cursor::{ListingParams, flags};
 use troupe_types::pd::rules::{MAX_PLACEMENT_RULE_BYTES, PlacementRule, ReplicaSet, RuleName};
 use troupe_types::pd::schedule::{RuleCheck, ScheduleReply, ScheduleRequest};
 use troupe_types::{Code, KeyRange, codec};

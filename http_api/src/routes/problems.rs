@@ -1,12 +1,13 @@
 //! `/v1/problems` and `/v1/old-locks`: what needs attention.
-use super::operation::{Audience, Operation, READ, Reply};
 use super::{HandlerResult, json_offloaded};
 use crate::gate::call::Call;
 use crate::json::Gateway;
 use crate::json::problems::{FindingOut, OldLocksOut, ProblemsOut, UncheckedOut};
 use crate::json::txn::when::WallTime;
-use crate::problems::core::{Finding, Survey};
-use crate::problems::{self, core::old_lock_limit};
+use crate::operation::{Audience, Operation, READ, Reply};
+use crate::services::problems;
+use crate::services::problems::core::old_lock_limit;
+use crate::state::survey::{Finding, Survey};
 use actix_web::web;
 use troupe_json::convert::Convert;
 use troupe_types::Code;

@@ -5,13 +5,11 @@ mod slow;
 use self::paging::Paging;
 use self::slow::QueryText;
 use super::live::FIRST_NODE;
-use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::params::MAX_STALENESS;
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::error::{Effect, Problem};
-use crate::export::{NDJSON, error_line, line, ndjson};
 use crate::gate::answer;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::lines::QueryLine;
 use crate::json::query::{
@@ -20,10 +18,12 @@ use crate::json::query::{
 };
 use crate::json::reply::Decimal;
 use crate::json::txn::when::When;
-use crate::range::{Bounds, BoundsIn};
-use crate::scan::check_moment;
-use crate::space::Space;
-use crate::txn::moment;
+use crate::operation::{Audience, BodyKind, Content, Operation, READ, Reply, Verb, schema};
+use crate::services::export::{error_line, ndjson};
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::scan::check_moment;
+use crate::services::space::Space;
+use crate::services::txn::moment;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use futures::lock::Mutex;
@@ -31,6 +31,7 @@ use futures::{StreamExt, stream};
 use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, Query, ScanCost, ServiceError};
 use troupe_coprocessor::{Plan, Row, row_bytes};
+use troupe_json::ndjson::{NDJSON, line};
 use troupe_types::{Code, KeyRange, Timestamp};
 
 /// A stream reports progress after a round that ends this long after its last line. Only a write reveals that its client has gone.

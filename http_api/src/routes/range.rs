@@ -1,16 +1,16 @@
 //! `/v1/{kv,raw}/delete-range` and `/v1/raw/checksum`: operations on whole ranges.
 use super::batch::partial_reply;
-use super::operation::{Audience, Content, Operation, READ, Reply, Verb, schema};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::reply::{ChecksumOut, RangeDeletedOut};
 use crate::json::request::{DeleteRangeBody, RangeBody};
 use crate::json::txn::row::KvRangeDeleted;
-use crate::pd;
-use crate::range::{Bounds, BoundsIn};
-use crate::space::Space;
+use crate::operation::{Audience, BodyKind, Content, Operation, READ, Reply, Verb, schema};
+use crate::services::pd;
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::space::Space;
 use actix_web::web;
 use troupe_actors::client::kv_service::ScanOptions;
 use troupe_types::{Code, KeyRange};

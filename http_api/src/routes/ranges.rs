@@ -1,5 +1,4 @@
 //! `/v1/regions/{id}/{split,merge}` and `/v1/regions/history`: changing the ranges of Regions.
-use super::operation::{Content, KEYSPACE, Operation, ParamType, READ, Reply, query, schema};
 use super::operators::{added, wait_of};
 use super::params::ENC;
 use super::regions::{CHANGE, REGION, WAIT, region_id};
@@ -11,8 +10,9 @@ use crate::json::bytes::{BytesIn, display_key};
 use crate::json::ranges::{
     MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, keyspace_out, space_of,
 };
-use crate::pd;
-use crate::space::Space;
+use crate::operation::{Content, KEYSPACE, Operation, ParamType, READ, Reply, query, schema};
+use crate::services::pd;
+use crate::services::space::Space;
 use actix_web::{HttpRequest, web};
 use std::collections::BTreeSet;
 use troupe_types::key::PREFIX_LEN;

@@ -1,23 +1,24 @@
 //! `/v1/regions`: inspecting Regions and changing their replicas.
 use super::cluster::mark_dead;
-use super::operation::{
-    Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
-};
 use super::operators::{added, planned, wait_of};
 use super::pages::{CURSOR, LIMIT, Page, limit};
 use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, json_rows, ok, path_id};
-use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::cluster::{RegionDetail, RegionOut, RegionsOut, ReleasedOut, ReplicaOut};
 use crate::json::operators::OperatorOut;
 use crate::json::request::{AddPeerBody, MoveBody, ReleaseBody, StoreBody};
-use crate::pd;
-use crate::space::Space;
+use crate::operation::{
+    BodyKind, Content, KEYSPACE, Operation, Param, ParamType, READ, Reply, Verb, path, query,
+    schema,
+};
+use crate::services::pd;
+use crate::services::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures::future::join_all;
+use troupe_json::cursor::{ListingParams, flags};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{OperatorRequest, RegionRoute};
 use troupe_types::{Code, Key, KeyRange, RegionId, StoreId};

@@ -1,13 +1,9 @@
 //! `/v1/{kv,raw}/scan`: reads a range in pages or, with `Accept: application/x-ndjson`, as a single
 //! stream (an export).
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
-};
 use super::params::{ENC, END, KEYS_ONLY, MAX_STALENESS, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::error::Problem;
-use crate::export::{self, NDJSON};
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesIn, BytesOut, ENCODINGS, Enc};
 use crate::json::lines::ExportLine;
@@ -17,11 +13,16 @@ use crate::json::strict::{in_range, not_one_of};
 use crate::json::txn::request::KvScanBody;
 use crate::json::txn::row::{KvPage, KvRow, RowStyle};
 use crate::json::txn::when::When;
-use crate::range::{Bounds, BoundsIn};
-use crate::scan::{Scan, ScanParams};
-use crate::space::{Row, Space};
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
+use crate::services::export;
+use crate::services::range::{Bounds, BoundsIn};
+use crate::services::scan::{Scan, ScanParams};
+use crate::services::space::{Row, Space};
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_actors::client::kv_service::StoppedBy;
+use troupe_json::ndjson::NDJSON;
 use troupe_types::{Code, Key};
 
 const LIMIT: Param = query("limit", ParamType::Number, "Maximum number of rows.");

@@ -1,14 +1,14 @@
 //! `/v1/schedulers`: the Placement Driver's schedulers and checkers.
-use super::operation::{
-    Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
-};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::operators::{SchedulerBody, SchedulerOut, SchedulersOut};
 use crate::json::strict::shortened;
-use crate::pd;
+use crate::operation::{
+    BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
+};
+use crate::services::pd;
 use actix_web::{HttpRequest, web};
 use std::time::Duration;
 use troupe_types::Code;

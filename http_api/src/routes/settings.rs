@@ -1,12 +1,12 @@
 //! `/v1/config`: settings for the whole cluster, and the configuration of this node.
-use super::operation::{Content, Operation, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{LIMIT, limit};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::settings::{SettingChangesOut, SettingOut, SettingsBody, SettingsOut};
-use crate::pd;
+use crate::operation::{BodyKind, Content, Operation, ParamType, READ, Reply, Verb, query, schema};
+use crate::services::pd;
 use actix_web::web;
 use serde_json::json;
 use std::collections::BTreeMap;

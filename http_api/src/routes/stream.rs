@@ -3,7 +3,6 @@
 //!
 //! A topic runs the same handler as its request, so a dashboard cannot disagree with the API. Topics
 //! are fetched only as fast as the client reads, and no more once it has left.
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
 use super::{
     HandlerResult, cluster, live, locks, node, operators, placement, ranges, regions, schedulers,
     txns,
@@ -13,6 +12,7 @@ use crate::gate::auth;
 use crate::gate::call::Call;
 use crate::json::reply::{Hex64, to_json};
 use crate::json::strict::not_one_of;
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
 use crate::state::HttpState;
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::{Method, header};
@@ -27,11 +27,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use troupe_actors::client::access::{Caller, Credential};
 use troupe_types::{Code, RegionId};
 
-/// The most streams that a node serves at a time.
-pub const MAX_STREAMS: usize = 16;
-/// The limit for all streams together. It is separate from the memory for requests, which a client that
-/// stops reading must not use up.
-pub const MAX_UNREAD_BYTES: usize = 32 << 20;
+// Earlier paths of items that have moved.
+pub use crate::limits::{MAX_STREAMS, MAX_UNREAD_BYTES};
+
 const MAX_TOPICS: usize = 24;
 /// Lets the client notice a dead connection, and the node a client that has left.
 const HEARTBEAT: Duration = Duration::from_secs(2);

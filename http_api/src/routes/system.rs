@@ -1,9 +1,10 @@
 //! Health, metrics, limits and version endpoints.
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, accepts, ok, ui};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, SickOut, VersionOut};
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, query};
+use crate::services::scrapes;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::collections::BTreeMap;
@@ -143,7 +144,7 @@ async fn readyz(call: Call) -> HandlerResult {
 }
 
 async fn metrics(call: Call) -> HandlerResult {
-    let text = call.state.scrapes.text(&call).await?;
+    let text = scrapes::text(&call).await?;
     Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, PROMETHEUS)).body(text))
 }
 

@@ -2,12 +2,11 @@
 //!
 //! A waiting request holds no transaction. Each attempt is a new one, because a `take` sees only the rows that
 //! were committed before its transaction began.
-use super::operation::{Audience, Content, Operation, ParamType, Reply, Verb, query, schema};
 use super::params::{ENC, IDEMPOTENCY};
 use super::txn::TXN_ERRORS;
 use super::{HandlerResult, json_rows};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration, read_wait};
 use crate::json::bytes::BytesOut;
 use crate::json::reply::{Decimal, user_part};
@@ -15,13 +14,15 @@ use crate::json::take::{TakeBody, TakeOut};
 use crate::json::txn::id;
 use crate::json::txn::request::{StepIn, TakeStep};
 use crate::json::txn::row::{KvRow, RowStyle};
-use crate::txn::idempotency;
-use crate::txn::steps::{Steps, check_size};
+use crate::limits::max_waiting_takes;
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, ParamType, Reply, Verb, query, schema,
+};
+use crate::services::txn::idempotency;
+use crate::services::txn::steps::{Steps, check_size};
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::time::Duration;
 use troupe_actors::client::kv_service::Waiter;
-use troupe_actors::runtime::open_files;
-use troupe_config::Config;
 use troupe_config::units::duration;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{
@@ -61,12 +62,6 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     audience: Audience::Users,
     route: || web::to(take),
 }];
-
-/// Returns how many takes may wait on a node. They must leave room for the requests that they wait for.
-pub(crate) fn max_waiting(config: &Config) -> usize {
-    let connections = config.http.sockets(open_files::limit()).http;
-    connections.min(config.limits.in_flight_requests) / 2
-}
 
 /// What becomes of the rows.
 enum Mode {
@@ -159,7 +154,7 @@ impl<'a> Take<'a> {
             return Ok(taken);
         }
         let Ok(_place) = state.waiting_takes.try_acquire() else {
-            let max = max_waiting(&state.parts.config);
+            let max = max_waiting_takes(&state.parts.config);
             return Err(state.admission.refuse("waiting takes", max as u64));
         };
         let mut waiter = call.service().waiter(self.range.clone(), &call.options())?;

@@ -1,22 +1,22 @@
 //! `/v1/traces`: the messages and work that a request caused.
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path, query, schema};
 use super::{HandlerResult, accepts, json_body, json_offloaded, ui};
 use crate::error::Problem;
 use crate::gate::call::{Call, trace_id};
-use crate::gate::traceparent::TraceParent;
 use crate::json::reply::{Hex64, to_body};
 use crate::json::strict::hex64;
 use crate::json::trace::{TraceOut, TraceSummary, TracesOut};
-use crate::trace_view::mermaid::to_mermaid;
-use crate::trace_view::otlp::to_otlp;
-use crate::trace_view::perfetto::to_perfetto;
-use crate::trace_view::text::to_text;
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, path, query, schema};
+use crate::services::trace_view::mermaid::to_mermaid;
+use crate::services::trace_view::otlp::to_otlp;
+use crate::services::trace_view::perfetto::to_perfetto;
+use crate::services::trace_view::text::to_text;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::trace::traceparent::TraceParent;
 use troupe_actors::runtime::trace::{Span, Trace, assemble, micros};
 use troupe_types::Code;
 

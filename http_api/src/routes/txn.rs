@@ -1,15 +1,15 @@
 //! `/v1/txn`: single-request transactions.
-use super::operation::{Audience, Content, Operation, Reply, Verb, schema};
 use super::params::{ENC, IDEMPOTENCY};
 use super::{HandlerResult, READ_TS, VERSION, decimal, json_rows};
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::txn::outcome::{TxnOut, wrote};
 use crate::json::txn::request::TxnBody;
 use crate::json::txn::row::RowStyle;
-use crate::txn::idempotency;
-use crate::txn::settings::SettingsIn;
-use crate::txn::steps::{Steps, check_size, conditions};
+use crate::operation::{Audience, BodyKind, Content, Operation, Reply, Verb, schema};
+use crate::services::txn::idempotency;
+use crate::services::txn::settings::SettingsIn;
+use crate::services::txn::steps::{Steps, check_size, conditions};
 use actix_web::http::header::HeaderName;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;

@@ -1,35 +1,35 @@
 //! `/v1/txns`: interactive transactions. Each is owned by the node that began it; other nodes
 //! forward requests to the owner.
-use super::operation::{
-    Audience, Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
 use super::params::{ENC, IDEMPOTENCY};
 use super::txn::COMMIT_TS;
 use super::{HandlerResult, VERSION, decimal, json_rows, json_with, ok};
 use crate::error::Problem;
-use crate::gate::body::{Body, BodyKind};
+use crate::gate::body::Body;
 use crate::gate::call::{Call, read_duration};
 use crate::json::reply::Decimal;
 use crate::json::txn::id;
 use crate::json::txn::outcome::{OpsOut, SessionOut, SessionsOut, steps_out};
 use crate::json::txn::request::{BeginBody, OpsBody};
 use crate::json::txn::row::RowStyle;
-use crate::txn::idempotency;
-use crate::txn::settings::SettingsIn;
-use crate::txn::steps::{Steps, check_size};
+use crate::operation::{
+    Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, TXNS_COMMIT, TXNS_OPS,
+    Verb, path, schema,
+};
+use crate::services::txn::idempotency;
+use crate::services::txn::settings::SettingsIn;
+use crate::services::txn::steps::{Steps, check_size};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_config::units::duration;
 use troupe_types::txn::session::{SessionReply, SessionRequest, SessionState, TxnId};
 use troupe_types::{Code, Timestamp, to_millis};
 
+// Earlier paths of items that have moved.
+pub use crate::operation::{TXNS_COMMIT as COMMIT, TXNS_OPS as OPS};
+
 const ID: Param =
     path("id", ParamType::Like("^tx_[0-9]+-[0-9]+-[0-9a-z]+$"), "Id of the transaction.");
 const STATE: &[Reply] = &[Reply::json::<SessionOut>(200, "State of the transaction.")];
-/// Name of the commit operation.
-pub const COMMIT: &str = "txns_commit";
-/// Name of the operation that runs steps.
-pub const OPS: &str = "txns_ops";
 const GONE: &[Code] = &[
     Code::TxnNotFound,
     Code::TxnExpired,
@@ -123,7 +123,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
         path: "/v1/txns/{id}/ops",
-        name: OPS,
+        name: TXNS_OPS,
         tag: "txn",
         summary: "Run steps in a transaction",
         about: "Steps run in order, and each sees the effects of those before it. Writes take effect on commit. \
@@ -168,7 +168,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
         path: "/v1/txns/{id}/commit",
-        name: COMMIT,
+        name: TXNS_COMMIT,
         tag: "txn",
         summary: "Commit a transaction",
         about: "Safe to retry: the transaction commits only once.",

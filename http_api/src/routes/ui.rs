@@ -1,10 +1,10 @@
 //! `/ui/`: the dashboard, whose files are in `http_api/ui` and are compiled into the binary.
 use super::HandlerResult;
 use super::docs::page;
-use super::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::strict::shortened;
+use crate::operation::{Audience, Content, Operation, ParamType, READ, Reply, path};
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;

@@ -1,19 +1,19 @@
 //! `/v1/watch`: streams the changes of a key or range.
-use super::operation::{
-    Audience, Content, Operation, ParamType, READ, Reply, header, query, schema,
-};
 use super::params::{ENC, END, KEYS_ONLY, PREFIX, QUERY_KENC, SPACE, START};
 use super::{HandlerResult, accepts};
 use crate::error::{Effect, Problem};
-use crate::export::{NDJSON, error_line};
 use crate::gate::answer;
 use crate::gate::call::{Call, header_text, read_duration};
 use crate::json::changes::{EventStyle, KINDS, kind_name, position_after};
 use crate::json::lines::WatchLine;
 use crate::json::strict::not_one_of;
-use crate::range::Bounds;
-use crate::space::Space;
-use crate::txn::moment;
+use crate::operation::{
+    Audience, Content, Operation, ParamType, READ, Reply, header, query, schema,
+};
+use crate::services::export::error_line;
+use crate::services::range::Bounds;
+use crate::services::space::Space;
+use crate::services::txn::moment;
 use actix_web::http::Version;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use troupe_actors::client::kv_service::{Watch, WatchEvents, WatchOptions};
 use troupe_actors::client::memory::SMALL;
+use troupe_json::ndjson::NDJSON;
 use troupe_types::changes::ChangeId;
 use troupe_types::{Code, Footprint, KeyRange, Moment, Timestamp};
 

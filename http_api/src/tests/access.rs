@@ -1,7 +1,8 @@
 //! Who may send which operation, and what keeps users apart.
 use super::connections::{Client, server_over_fake, until};
 use super::fake::{TestResponse, app, gateway_with_sessions, parts, request, send, service};
-use crate::routes::{self, Audience};
+use crate::operation::Audience;
+use crate::routes;
 use crate::state::HttpState;
 use actix_web::http::Method;
 use actix_web::test::TestRequest;
@@ -382,7 +383,7 @@ async fn a_reader_cannot_hold_up_writers_with_a_condition() {
 async fn only_a_limited_number_of_requests_to_join_wait_for_pd() {
     let state = gateway_with_sessions(Config::default()).0;
     let gateway = Gateway::of(state.clone()).await;
-    let turns = state.joins.try_acquire_many(routes::joining::MAX_JOINS as u32).unwrap();
+    let turns = state.joins.try_acquire_many(crate::limits::MAX_JOINS as u32).unwrap();
     assert_eq!(gateway.send("", "POST /v1/join", super::cut::JOIN).await.code(), "SERVER_BUSY");
     drop(turns);
     gateway.ok("", "POST /v1/join", super::cut::JOIN).await;

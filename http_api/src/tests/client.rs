@@ -1,6 +1,7 @@
 //! Helpers for sending test requests and inspecting the responses.
 use super::schema;
-use crate::routes::{self, Operation};
+use crate::operation::Operation;
+use crate::routes;
 use actix_web::HttpRequest;
 use actix_web::body::MessageBody;
 use actix_web::dev::ServiceResponse;

@@ -1,7 +1,7 @@
 //! An in-memory cluster: one node, one Store, a PD, and two Regions per space, split at key `m`.
 pub(crate) use super::client::{TestResponse, app, request, send};
+use crate::metrics::{Sample, SampleKind};
 use crate::state::{HttpParts, HttpState};
-use crate::{Sample, SampleKind};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -11,7 +11,7 @@ use troupe_config::Config;
 
 /// Turns each operation's example into a request, once with a length and once in chunks.
 fn examples() -> Vec<String> {
-    let example = |operation: &routes::Operation| {
+    let example = |operation: &crate::operation::Operation| {
         let path = operation
             .curl
             .split_once("20180")?
@@ -33,7 +33,7 @@ fn examples() -> Vec<String> {
             ),
         ])
     };
-    let ends = |it: &&routes::Operation| {
+    let ends = |it: &&crate::operation::Operation| {
         !["stream", "watch"].contains(&it.name) && !it.curl.contains("wait=")
     };
     routes::all().into_iter().filter(ends).filter_map(example).flatten().collect()

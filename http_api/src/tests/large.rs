@@ -223,7 +223,7 @@ async fn only_a_few_lists_are_requested_from_pd_at_a_time() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let status = async |path| send!(app, request("GET", path)).status;
-    let others = state.pd_lists.acquire_many(crate::pd::MAX_LISTS.try_into().unwrap()).await;
+    let others = state.pd_lists.acquire_many(crate::limits::MAX_LISTS.try_into().unwrap()).await;
     for list in ["regions", "regions/history", "boundaries", "keep-together", "operators"] {
         let path = format!("/v1/{list}?timeout=50ms");
         assert_eq!(send!(app, request("GET", &path)).code(), "SERVER_BUSY", "{path}");

@@ -1,10 +1,9 @@
 //! Tests for live figures, the slow log, the event stream, the heat map and the dashboard's files.
 use super::fake::{app, gateway, request, send};
 use crate::gate::record::Finished;
-use crate::gate::traceparent::TraceParent;
 use crate::json::bytes::Enc;
 use crate::json::heat::HeatOut;
-use crate::routes::stream::MAX_STREAMS;
+use crate::limits::MAX_STREAMS;
 use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
 use actix_web::test::call_service;
@@ -14,6 +13,7 @@ use std::time::Duration;
 use troupe_actors::runtime::observe::calls::{LockMet, TxnCall};
 use troupe_actors::runtime::observe::log::Level;
 use troupe_actors::runtime::observe::requests::RequestRecord;
+use troupe_actors::runtime::trace::traceparent::TraceParent;
 use troupe_config::Config;
 use troupe_types::key::txn_key;
 use troupe_types::pd::schedule::HeatColumn;

@@ -4,7 +4,8 @@
 //! keys that the user may not read. The responses must be equal, and keys that it may not write must
 //! stay as they were.
 use super::access::{Gateway, text};
-use crate::routes::{self, Audience};
+use crate::operation::Audience;
+use crate::routes;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -66,7 +67,7 @@ fn step(&(a, b, form): &Draw) -> Value {
 }
 
 /// Returns the request for `operation`. `ID` stands for a new transaction or lease.
-fn sample(operation: &routes::Operation, draw: &Draw) -> (String, String) {
+fn sample(operation: &crate::operation::Operation, draw: &Draw) -> (String, String) {
     let &(a, b, form) = draw;
     let (low, high) = (a.min(b), format!("{}0", a.max(b)));
     let (range, query) = match form % 4 {
@@ -197,7 +198,7 @@ impl<'a> Cluster<'a> {
 
 #[test]
 fn no_request_reaches_beyond_its_permissions() {
-    let is_tested = |it: &&routes::Operation| {
+    let is_tested = |it: &&crate::operation::Operation| {
         matches!(it.audience, Audience::Users | Audience::KeyAdmins)
             && !WITHOUT_KEYS.contains(&it.name)
     };

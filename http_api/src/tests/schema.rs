@@ -2,8 +2,8 @@
 //! code and each field of the body.
 use super::client::TestResponse;
 use super::fake::{app, gateway, request, send};
-use crate::openapi::{document, problems, shown_path};
-use crate::routes::Operation;
+use crate::openapi::{document, problems};
+use crate::operation::{Operation, shown_path};
 use serde_json::{Map, Value};
 use std::sync::OnceLock;
 use troupe_config::Config;

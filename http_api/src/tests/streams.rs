@@ -311,7 +311,7 @@ async fn an_exported_document_is_json_whatever_its_whitespace_and_can_be_edited(
 async fn only_one_media_type_marks_a_value_as_a_json_string() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
-    let quoted = crate::rows::QUOTED_TEXT;
+    let quoted = crate::services::rows::QUOTED_TEXT;
     for path in ["/v1/kv/keys/k", "/v1/raw/keys/k"] {
         let put = |media: &'static str, body: &'static str| {
             request("PUT", path).insert_header(("content-type", media)).set_payload(body)

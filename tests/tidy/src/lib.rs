@@ -5,6 +5,7 @@
 //! | [`source`] | finds files; blanks comments and strings so that rules see only code |
 //! | [`rules`] | one function per rule: sources in, findings out |
 //! | [`manifest`] | rules for `Cargo.toml` and `cargo metadata` |
+//! | [`layers`] | the order of the modules inside a crate |
 //! | [`messages`] | `docs/reference/messages.md` from the sources |
 //! | [`codes`] | test coverage of transaction error codes |
 //! | [`documents`] | functions and tests mentioned in the documentation |
@@ -16,6 +17,7 @@
 pub mod codes;
 pub mod documents;
 pub mod formats;
+pub mod layers;
 pub mod links;
 pub mod manifest;
 pub mod messages;

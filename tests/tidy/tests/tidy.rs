@@ -2,7 +2,8 @@
 use std::process::Command;
 use troupe_tidy::source::{Source, root, sources, top_level_folders};
 use troupe_tidy::{
-    Finding, assert_none, codes, documents, formats, links, manifest, messages, rules, sizes,
+    Finding, assert_none, codes, documents, formats, layers, links, manifest, messages, rules,
+    sizes,
 };
 
 fn check(rule: fn(&Source) -> Vec<Finding>) {
@@ -70,6 +71,12 @@ fn nothing_is_marked_unfinished() {
 #[test]
 fn dependencies_point_down() {
     assert_none(&manifest::wrong_direction(&metadata()));
+}
+
+#[test]
+fn modules_use_only_the_layers_below_them() {
+    let all = sources(&root());
+    assert_none(&layers::LAYERS.iter().flat_map(|it| it.violations(&all)).collect::<Vec<_>>());
 }
 
 #[test]

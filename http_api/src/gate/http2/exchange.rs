@@ -1,5 +1,5 @@
 //! Converts the request of an HTTP/2 stream for actix, which uses older HTTP types, and sends its response.
-use crate::gate::connection::{Connection, RequestGuard};
+use crate::limits::connection::{Connection, RequestGuard};
 use actix_http::{BoxedPayloadStream, Payload};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::error::PayloadError;

@@ -7,8 +7,8 @@
 //! refuses strangers and users with limits, and their first request closes the connection.
 mod exchange;
 
-use super::connection::{Connection, Phase, RequestGuard};
-use crate::server::DISCONNECT_TIMEOUT;
+use crate::gate::DISCONNECT_TIMEOUT;
+use crate::limits::connection::{Connection, Phase, RequestGuard};
 use crate::state::HttpState;
 use actix_service::Service;
 use actix_web::body::MessageBody;

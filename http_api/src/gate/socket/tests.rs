@@ -1,6 +1,6 @@
 //! Tests of how much input is passed on, and how often.
 use super::*;
-use crate::gate::connection::{BodyWait, Connections, Phase, RequestGuard};
+use crate::limits::connection::{BodyWait, Connections, Phase, RequestGuard};
 use crate::tests::fake::parts;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

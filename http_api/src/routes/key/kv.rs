@@ -8,13 +8,13 @@ use crate::json::reply::Decimal;
 use crate::json::txn::patch::KvPatched;
 use crate::json::txn::row::KvWritten;
 use crate::json::txn::when::WallTime;
-use crate::precondition::Precondition;
 use crate::routes::txn::COMMIT_TS;
 use crate::routes::{HandlerResult, VERSION, decimal, json_rows, json_with};
-use crate::rows::{key_in_path, mismatch, new_ttl_ms, not_found};
-use crate::space::Space;
-use crate::txn::steps::{Steps, check_size, leased};
-use crate::txn::{idempotency, patch};
+use crate::services::precondition::Precondition;
+use crate::services::rows::{key_in_path, mismatch, new_ttl_ms, not_found};
+use crate::services::space::Space;
+use crate::services::txn::steps::{Steps, check_size, leased};
+use crate::services::txn::{idempotency, patch};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use troupe_types::txn::patch::Patch;
 use troupe_types::txn::session::{
@@ -23,7 +23,7 @@ use troupe_types::txn::session::{
 use troupe_types::{Key, Timestamp};
 
 pub(super) async fn kv_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let body = crate::rows::unquoted(&request, body)?;
+    let body = crate::services::rows::unquoted(&request, body)?;
     let key = key_in_path(&request, &call)?;
     let (stored, ttl_ms) = (Space::Txn.key(&call, &key), ttl(&call)?);
     let reads_first = call.query.switch("created")?;

@@ -5,10 +5,10 @@ use crate::gate::body::Body;
 use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{Hex64, KeyWritten};
-use crate::precondition::Precondition;
 use crate::routes::{HandlerResult, json_with, served_by};
-use crate::rows::{expiry, key_in_path, mismatch, not_found};
-use crate::space::Space;
+use crate::services::precondition::Precondition;
+use crate::services::rows::{expiry, key_in_path, mismatch, not_found};
+use crate::services::space::Space;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use troupe_actors::client::kv_service::ServedBy;
 use troupe_types::command::{RawChange, RawExpectation};
@@ -16,7 +16,7 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key};
 
 pub(super) async fn raw_put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let body = crate::rows::unquoted(&request, body)?;
+    let body = crate::services::rows::unquoted(&request, body)?;
     let key = key_in_path(&request, &call)?;
     let expires_at = ttl(&call)?.map(|ttl_ms| expiry(&call, ttl_ms));
     let expect = Precondition::of_write(Space::Raw, &request)?;

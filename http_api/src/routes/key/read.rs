@@ -3,11 +3,11 @@ use crate::gate::call::Call;
 use crate::json::reply::{Decimal, RowOut};
 use crate::json::txn::row::{KvRow, RowStyle};
 use crate::json::txn::when::WallTime;
-use crate::precondition::Precondition;
 use crate::routes::{HandlerResult, READ_TS, accepts, decimal, json_rows, served_by};
-use crate::rows::{key_in_path, not_found};
-use crate::space::{Row, Space};
-use crate::txn::moment;
+use crate::services::precondition::Precondition;
+use crate::services::rows::{key_in_path, not_found};
+use crate::services::space::{Row, Space};
+use crate::services::txn::moment;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse};
 

@@ -1,11 +1,11 @@
 //! The cursor of a query. It treats the result as a listing whose keys are bookmarks, under a prefix
 //! that identifies the query.
-use crate::cursor::{self, ListingParams, Place};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use std::num::NonZeroU64;
 use troupe_actors::client::kv_service::Query;
 use troupe_coprocessor::{Bookmark, IndexChoice, Page, Plan};
+use troupe_json::cursor::{self, ListingParams, Place};
 use troupe_types::raw_value::value_hash;
 use troupe_types::{ClusterId, Code, KeyRange, Timestamp, codec};
 

@@ -1,7 +1,7 @@
 //! Logs a lost majority, of PD or of some Regions, and its end. A survivor would otherwise say nothing.
 use std::time::Duration;
 use troupe_actors::client::kv_service::KvService;
-use troupe_http_api::problems::core::LAST_RESORT;
+use troupe_http_api::services::problems::core::LAST_RESORT;
 use troupe_types::Moment;
 use troupe_types::pd::schedule::lost::WithoutMajority;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};

@@ -1,0 +1,229 @@
+//! Decides when and how the batches of an import are written.
+//!
+//! An import starts with ordinary writes. Once it has proved large, it gathers its batches into runs.
+//! A write waits if any of its keys is in flight in an earlier one, so the last line for a key wins.
+use super::batch::{Batch, Outcome};
+use super::run::Run;
+use super::{IN_FLIGHT, Stopped};
+use crate::error::Problem;
+use crate::gate::answer::offload;
+use crate::gate::call::Call;
+use crate::services::space::Space;
+use futures::StreamExt;
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::client::access::Caller;
+use troupe_actors::client::memory::MemoryShare;
+use troupe_types::command::RawChecksum;
+use troupe_types::raw_value::value_hash;
+use troupe_types::{Class, Footprint, Moment};
+
+/// An import is large once its rows have taken this much memory.
+const LARGE_BYTES: u64 = 1 << 20;
+const RUN_BYTES: u64 = 4 << 20;
+const IN_FLIGHT_BYTES: u64 = 2 * RUN_BYTES;
+/// After a run was refused, this much is written in ordinary batches before the next try.
+const UNSUITABLE_BYTES: u64 = 16 * RUN_BYTES;
+/// How long batches wait for a slow client to fill their run.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Batches that wait to become a run.
+struct Gathered {
+    batches: Vec<Batch>,
+    memory: Arc<MemoryShare>,
+    due: Moment,
+}
+
+/// What a write occupies while it is in flight.
+pub(super) struct Slot {
+    bytes: u64,
+    hashes: Vec<u64>,
+}
+
+pub(super) enum Event {
+    Written(Slot, Outcome),
+    RunIsDue,
+}
+
+pub(super) struct Writer {
+    call: Rc<Call>,
+    space: Space,
+    gathered: Option<Gathered>,
+    /// The footprint of all batches so far.
+    received: u64,
+    /// Batches are gathered once `received` has reached this.
+    gather_from: u64,
+    in_flight: FuturesUnordered<LocalBoxFuture<'static, (Slot, Outcome)>>,
+    bytes_in_flight: u64,
+    keys_in_flight: HashSet<u64>,
+    done: Rc<Cell<RawChecksum>>,
+    /// Whether any rows were, or may have been, written.
+    pub(super) has_written: bool,
+}
+
+impl Writer {
+    /// Creates a writer that adds the acknowledged rows to `done`.
+    pub(super) fn new(call: Rc<Call>, space: Space, done: Rc<Cell<RawChecksum>>) -> Self {
+        Self {
+            call,
+            space,
+            gathered: None,
+            received: 0,
+            gather_from: LARGE_BYTES,
+            in_flight: FuturesUnordered::new(),
+            bytes_in_flight: 0,
+            keys_in_flight: HashSet::new(),
+            done,
+            has_written: false,
+        }
+    }
+
+    /// Takes the next batch, and waits while too much is in flight.
+    pub(super) async fn push(&mut self, batch: Batch) -> Result<(), Stopped> {
+        if batch.rows.is_empty() {
+            return Ok(());
+        }
+        let memory = self.call.context.memory.sibling();
+        memory.hold(batch.bytes as u64);
+        let (before, bytes) = (self.received, batch.rows.footprint());
+        self.received += bytes;
+        if before < self.gather_from || !self.call.service().can_ingest() || !self.has_room() {
+            self.start_run().await?;
+            return self.start_batch(batch, memory, before >= LARGE_BYTES).await;
+        }
+        if self.gathered.as_ref().is_some_and(|it| it.memory.bytes() + bytes > RUN_BYTES) {
+            self.start_run().await?;
+        }
+        memory.hold(0);
+        let due = self.call.state.parts.env.now().after(LINGER);
+        let gathered = self.gathered.get_or_insert(Gathered { batches: Vec::new(), memory, due });
+        gathered.memory.hold(gathered.memory.bytes() + bytes);
+        gathered.batches.push(batch);
+        Ok(())
+    }
+
+    /// Runs only save time, so they stay well away from the amounts of memory at which requests are
+    /// refused. For a user with limits, that is a quarter of the node's.
+    fn has_room(&self) -> bool {
+        let is_limited = matches!(self.call.caller(), Caller::User(it) if it.is_limited());
+        let limit = self.call.state.parts.config.limits.in_flight_bytes.bytes();
+        self.call.service().memory().bytes() < limit / if is_limited { 8 } else { 2 }
+    }
+
+    async fn start_batch(
+        &mut self,
+        batch: Batch,
+        memory: Arc<MemoryShare>,
+        is_bulk: bool,
+    ) -> Result<(), Stopped> {
+        let slot = self.reserve(std::slice::from_ref(&batch), memory.bytes()).await?;
+        let (call, space) = (self.call.clone(), self.space);
+        self.in_flight.push(Box::pin(async move {
+            if is_bulk {
+                (slot, batch.write_as_bulk(&call, space, memory).await)
+            } else {
+                (slot, batch.write(&call, space, memory).await)
+            }
+        }));
+        Ok(())
+    }
+
+    async fn start_run(&mut self) -> Result<(), Stopped> {
+        let Some(Gathered { batches, memory, .. }) = self.gathered.take() else { return Ok(()) };
+        let (slot, line) = (self.reserve(&batches, memory.bytes()).await?, batches[0].first_line);
+        let sorted = offload(&self.call, move || Ok(Run::sort(batches))).await;
+        let run = sorted.map_err(|problem| self.stopped(problem, line))?;
+        let (call, space) = (self.call.clone(), self.space);
+        self.in_flight.push(Box::pin(async move { (slot, run.write(&call, space, memory).await) }));
+        Ok(())
+    }
+
+    /// Waits until there is capacity for `batches` and none of their keys is in flight.
+    async fn reserve(&mut self, batches: &[Batch], bytes: u64) -> Result<Slot, Stopped> {
+        let rows = batches.iter().flat_map(|batch| &batch.rows);
+        let hashes = Vec::from_iter(rows.map(|row| value_hash(&row.key)));
+        if hashes.iter().any(|hash| self.keys_in_flight.contains(hash)) {
+            self.drain().await?;
+        }
+        while (self.in_flight.len() >= IN_FLIGHT || self.bytes_in_flight + bytes > IN_FLIGHT_BYTES)
+            && let Some((slot, outcome)) = self.in_flight.next().await
+        {
+            self.note(&slot, outcome)?;
+        }
+        self.bytes_in_flight += bytes;
+        self.keys_in_flight.extend(&hashes);
+        Ok(Slot { bytes, hashes })
+    }
+
+    /// Drives the writes until there is something to [handle](Self::handle). Cancel safe.
+    pub(super) async fn next_event(&mut self) -> Event {
+        if let Some((slot, outcome)) = self.in_flight.next().await {
+            return Event::Written(slot, outcome);
+        }
+        let Some(gathered) = &self.gathered else { return std::future::pending().await };
+        let env = &self.call.state.parts.env;
+        env.spawner.sleep(gathered.due.since(env.now())).await;
+        Event::RunIsDue
+    }
+
+    pub(super) async fn handle(&mut self, event: Event) -> Result<(), Stopped> {
+        match event {
+            Event::Written(slot, outcome) => self.note(&slot, outcome),
+            Event::RunIsDue => self.start_run().await,
+        }
+    }
+
+    /// Waits until every batch is written.
+    pub(super) async fn flush(&mut self) -> Result<(), Stopped> {
+        self.start_run().await?;
+        self.drain().await
+    }
+
+    /// Waits for the writes in flight, which can fail in any order. Returns the earliest failure, so
+    /// that all lines before it are written.
+    pub(super) async fn stop(&mut self, mut first: Stopped) -> Stopped {
+        while let Err(other) = self.drain().await {
+            if other.line < first.line {
+                first = other;
+            }
+        }
+        Stopped { has_written: self.has_written, ..first }
+    }
+
+    async fn drain(&mut self) -> Result<(), Stopped> {
+        while let Some((slot, outcome)) = self.in_flight.next().await {
+            self.note(&slot, outcome)?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, slot: &Slot, outcome: Outcome) -> Result<(), Stopped> {
+        self.bytes_in_flight -= slot.bytes;
+        for hash in &slot.hashes {
+            self.keys_in_flight.remove(hash);
+        }
+        if self.keys_in_flight.is_empty() {
+            // The table is not charged, and a silent client would keep it.
+            self.keys_in_flight.shrink_to_fit();
+        }
+        if outcome.was_unsuitable {
+            self.gather_from = self.received + UNSUITABLE_BYTES;
+        }
+        let failure = outcome.failed.as_ref().map(|(problem, _)| problem.code.class());
+        self.has_written |=
+            outcome.sum.rows > 0 || matches!(failure, Some(Class::Unknown | Class::Fatal));
+        let mut done = self.done.get();
+        done.merge(&outcome.sum);
+        self.done.set(done);
+        outcome.failed.map_or(Ok(()), |(problem, line)| Err(self.stopped(problem, line)))
+    }
+
+    fn stopped(&self, problem: Problem, line: u64) -> Stopped {
+        Stopped { problem, line, is_input: false, has_written: self.has_written }
+    }
+}
