@@ -49,7 +49,7 @@ MUTANTS := --features troupe-simulated/mutants
 INTEGRATION := cargo test --locked --workspace --profile dev --config .cargo/integration.toml $(MUTANTS)
 # With these two packages selected, dependencies get the same features as with --workspace. Neither has a library, so --lib adds no tests.
 SAME_FEATURES := --package troupe-simulated --package troupe-bench
-REAL_TIME_TESTS := --test tidy --test command_line --test starts --test real --test replace
+REAL_TIME_TESTS := --test tidy --test command_line --test starts --test rust_client --test real --test replace
 SIMULATED_TESTS := --test simulated --test sim_random
 
 # What `test` leaves to `test-long`: floods, large data, searches for planted bugs, and most random seeds.
@@ -173,7 +173,7 @@ lint-scripts: ## lint the shell, Python, Go and JavaScript files
 unit: ## run the unit tests, unoptimised: make unit [CRATE=pd_actor ARGS=lease]
 ifdef CRATE
 	@test -f "$(CRATE)/src/lib.rs" || { echo "CRATE must be the folder of a library, such as pd_actor" >&2; exit 1; }
-	cargo test --locked --package troupe-$(subst _,-,$(notdir $(CRATE:/=))) $(SAME_FEATURES) --lib -- $(ARGS)
+	cargo test --locked --package "$$(cargo pkgid --manifest-path "$(CRATE)/Cargo.toml")" $(SAME_FEATURES) --lib -- $(ARGS)
 else
 	$(UNIT) -- $(ARGS)
 	cargo test --locked --workspace --doc -- $(ARGS)

@@ -91,6 +91,20 @@ impl<'de> Deserialize<'de> for BytesIn {
     }
 }
 
+impl Serialize for BytesIn {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Text(text) => serializer.serialize_str(text),
+            Self::Base64(text) => tagged(serializer, "b64", text),
+            Self::Hex(text) => tagged(serializer, "hex", text),
+            Self::Json(text) => {
+                let value: &RawValue = serde_json::from_str(text).map_err(S::Error::custom)?;
+                tagged(serializer, "json", value)
+            }
+        }
+    }
+}
+
 struct BytesVisitor;
 
 impl<'de> Visitor<'de> for BytesVisitor {

@@ -8,7 +8,7 @@ use troupe_types::plain_json::field_name;
 use utoipa::ToSchema;
 
 /// The definition of an index.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IndexBody {
     /// The index covers the keys of `/v1/kv` with this prefix.

@@ -11,21 +11,24 @@ use troupe_types::report::query::{Executor, Notice, NoticeKind, QueryReport};
 use utoipa::ToSchema;
 
 /// A query. Expressions are CEL over `key`, `value` and `json`, the value as a document.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueryBody {
     /// The keys to read. Default: the whole transactional space.
     #[serde(default)]
     pub from: QueryRange,
     /// Look only at this fraction of the rows. The same keys are chosen every time.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(exclusive_minimum = 0, maximum = 1)]
     pub sample: Option<f64>,
     /// Keep the rows for which this expression is true.
-    #[serde(rename = "where")]
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
     /// The columns to return. Default: `key` and `value`. Cannot be combined with `group_by` or `agg`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub select: Option<Expressions>,
     /// Return one row for each combination of these values.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub group_by: Option<Expressions>,
     /// Aggregates, such as `{"count":{}}` or `{"sum":"json.total"}`: `count`, `distinct`, `sum`, `avg`,
     /// `var_pop`, `var_samp`, `min`, `max`, `first`, `bit_and`, `bit_or`, `bit_xor`, `checksum`, or a
@@ -33,21 +36,28 @@ pub struct QueryBody {
     #[serde(default)]
     pub agg: Vec<BTreeMap<String, Argument>>,
     /// How to sort. Default: by key, or by group.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub order_by: Option<SortOrder>,
     /// Maximum number of rows to return.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1)]
     pub limit: Option<u64>,
     /// Return the result in pages of at most this many rows. `limit` then applies to all pages together.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1)]
     pub page_size: Option<u64>,
     /// The `next_cursor` of the previous page of the same query. All pages read one snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
     /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Time>)]
     pub at: Option<String>,
     /// The name of the secondary index to use, or `false` for none. Default: the node decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<IndexHint>,
     /// Whether Stores may reuse results for data that has not changed. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<bool>,
     /// Also report what the query cost.
     #[serde(default)]
@@ -55,7 +65,7 @@ pub struct QueryBody {
 }
 
 /// The name of an index, or whether any may be used.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged, expecting = "must be the name of an index, or false")]
 pub enum IndexHint {
     Name(String),
@@ -63,19 +73,22 @@ pub enum IndexHint {
 }
 
 /// The keys that a query reads.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueryRange {
     /// Key prefix. Cannot be combined with `start` or `end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<BytesIn>,
     /// End of the range, exclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<BytesIn>,
 }
 
 /// One expression, or several.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged, expecting = "must be an expression or an array of expressions")]
 pub enum Expressions {
     One(String),
@@ -83,7 +96,7 @@ pub enum Expressions {
 }
 
 /// The argument of an aggregate function: an expression, or `{}` for none.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged, deny_unknown_fields, expecting = "must be an expression, or {} for none")]
 pub enum Argument {
     Expression(String),
@@ -91,7 +104,7 @@ pub enum Argument {
 }
 
 /// One column to sort by, or several.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(
     untagged,
     expecting = "must be a column, {\"desc\":COLUMN} for descending order, or an array of these"
@@ -102,7 +115,7 @@ pub enum SortOrder {
 }
 
 /// A column to sort by, such as `count` or `sum(json.total)`. Without groups, any expression is allowed.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged, deny_unknown_fields)]
 pub enum SortBy {
     Ascending(String),

@@ -8,19 +8,24 @@ use troupe_types::txn::session::TakeStop;
 use utoipa::ToSchema;
 
 /// Rows to take. Requires `prefix`, or both `start` and `end`.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TakeBody {
     /// Key prefix. Cannot be combined with `end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<BytesIn>,
     /// End of the range, exclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<BytesIn>,
     /// Maximum number of rows. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// Take the rows in a new interactive transaction with this idle time, e.g. `30s`. They come back
     /// unless it commits. Default: delete them at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Duration>)]
     pub hold: Option<String>,
 }

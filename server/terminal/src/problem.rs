@@ -51,22 +51,24 @@ impl Problem {
     /// Parses an error response, falling back to a generic problem if the body is not one.
     #[must_use]
     pub fn from_reply(status: u16, body: &[u8]) -> Self {
-        match serde_json::from_slice::<Self>(body) {
-            Ok(problem) => Self { status, ..problem },
-            Err(_) => Self {
-                status,
-                code: format!("HTTP_{status}"),
-                title: "The server returned an error that is not JSON".to_owned(),
-                detail: Some(String::from_utf8_lossy(&body[..body.len().min(500)]).into_owned())
-                    .filter(|text| !text.is_empty()),
-                outcome: None,
-                retryable: false,
-                retry: Map::new(),
-                context: Map::new(),
-                request_id: None,
-                node: None,
-                has_own_advice: false,
-            },
+        troupe::Problem::from_reply(status, body).into()
+    }
+}
+
+impl From<troupe::Problem> for Problem {
+    fn from(problem: troupe::Problem) -> Self {
+        Self {
+            status: problem.status,
+            code: problem.code,
+            title: problem.title,
+            detail: problem.detail,
+            outcome: problem.outcome,
+            retryable: problem.retryable,
+            retry: problem.retry,
+            context: problem.context,
+            request_id: problem.request_id,
+            node: None,
+            has_own_advice: false,
         }
     }
 }

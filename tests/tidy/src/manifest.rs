@@ -3,10 +3,12 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 28] = [
+const LAYERS: [&str; 30] = [
     "troupe-golden",
     "troupe-types",
     "troupe-json",
+    "troupe-certs",
+    "troupe",
     "troupe-tidy",
     "troupe-files",
     "troupe-tidb",
@@ -35,33 +37,26 @@ const LAYERS: [&str; 28] = [
 ];
 
 /// Pairs of crates that share a layer: neither may depend on the other, even for its tests.
-/// The demo does depend on `troupe-ctl`, whose client asks its nodes whether they are ready.
-const SIDE_BY_SIDE: [[&str; 2]; 4] = [
+const SIDE_BY_SIDE: [[&str; 2]; 5] = [
     ["troupe-replica", "troupe-client"],
     ["troupe-ctl", "troupe-node"],
     ["troupe-ctl", "troupe-repair"],
+    ["troupe-ctl", "troupe-demo"],
     ["troupe-repair", "troupe-demo"],
 ];
 
 /// Crates that build without the actors and RocksDB. Of Troupe's crates, they may depend only on
 /// each other, even for their tests.
-const LIGHT: [&str; 7] = [
+const LIGHT: [&str; 9] = [
     "troupe-golden",
     "troupe-types",
     "troupe-json",
+    "troupe-certs",
+    "troupe",
     "troupe-files",
     "troupe-config",
     "troupe-terminal",
     "troupe-ctl",
-];
-
-/// The dependencies that are exempt from the rule of [`LIGHT`].
-const HEAVY_EXCEPTIONS: [(&str, &str); 3] = [
-    // For the TLS configuration of `server/ctl/src/api/`.
-    ("troupe-ctl", "troupe-transport"),
-    // For the JSON types and the remedies of errors.
-    ("troupe-ctl", "troupe-http-api"),
-    ("troupe-terminal", "troupe-http-api"),
 ];
 
 /// Crates that must not depend on an async runtime or the actor library.
@@ -79,7 +74,27 @@ const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];
 
 /// Crates that a client builds, with all that each may need without optional features. Every addition
 /// lengthens the build of a user's program.
-const CLIENT_DEPENDENCIES: [(&str, &[&str]); 2] = [
+const CLIENT_DEPENDENCIES: [(&str, &[&str]); 4] = [
+    ("troupe-certs", &["rustls", "thiserror"]),
+    (
+        "troupe",
+        &[
+            "troupe-certs",
+            "troupe-json",
+            "troupe-types",
+            "base64",
+            "bytes",
+            "futures",
+            "hex",
+            "percent-encoding",
+            "reqwest",
+            "ring",
+            "serde",
+            "serde_json",
+            "thiserror",
+            "tokio",
+        ],
+    ),
     (
         "troupe-types",
         &["bytes", "humantime", "postcard", "serde", "serde_json", "thiserror", "xxhash-rust"],
@@ -114,9 +129,7 @@ pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
         let to = LAYERS.iter().position(|name| *name == dependency);
         let pair = (package.as_str(), dependency.as_str());
         let is_beside = SIDE_BY_SIDE.iter().any(|it| it.contains(&pair.0) && it.contains(&pair.1));
-        let is_too_heavy = LIGHT.contains(&pair.0)
-            && !LIGHT.contains(&pair.1)
-            && !HEAVY_EXCEPTIONS.contains(&pair);
+        let is_too_heavy = LIGHT.contains(&pair.0) && !LIGHT.contains(&pair.1);
         match (from, to) {
             (None, _) => findings.push(finding(&package, "this crate has no layer".to_owned())),
             (Some(from), Some(to)) if to >= from || is_beside || is_too_heavy => {

@@ -1,6 +1,5 @@
 //! Creates a certificate authority, and signs certificates with it.
 use super::Certificate;
-use super::errors::TlsError;
 use super::secrets::{digest, random};
 use bytes::Bytes;
 use rcgen::{
@@ -9,6 +8,7 @@ use rcgen::{
 };
 use std::path::Path;
 use std::time::Duration;
+use troupe_certs::TlsError;
 use troupe_types::pd::access::{Authority, NodeKey};
 use troupe_types::{UnixMillis, to_millis};
 

@@ -2,30 +2,27 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | `files` | reading and checking a directory of certificates |
+//! | `credentials` | checking the files that [`troupe_certs`] has read |
 //! | `stream`, `certificate` | a connection with or without TLS, and the certificate at its other end |
 //! | [`authority`], [`secrets`] | making keys, certificates and tokens |
 //! | `pinned` | trusting an authority by its fingerprint |
 //! | `short_chain` | a limit on the work that a stranger can cause |
-//! | `errors` | plain descriptions of what went wrong |
 pub mod authority;
 mod certificate;
-mod errors;
-mod files;
+mod credentials;
 mod pinned;
 pub mod secrets;
 mod short_chain;
 mod stream;
 
 pub use certificate::{Certificate, host_of};
-pub use errors::{TlsError, explain, is_rejection};
-pub use files::{client_config, owner_in};
 pub use pinned::pinned_config;
 pub use rustls::ClientConfig;
 pub use stream::{Stream, Traffic};
+pub use troupe_certs::{TlsError, client_config, explain, is_rejection, owner_in};
 
 use arc_swap::ArcSwap;
-use files::{Files, NodeCredentials};
+use credentials::{NodeCredentials, check_node};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
@@ -39,6 +36,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
+use troupe_certs::Files;
 use troupe_runtime::env::Clock;
 use troupe_runtime::real_env::SystemClock;
 use troupe_types::UnixMillis;
@@ -114,7 +112,7 @@ impl Tls {
     /// Fails unless others would accept the certificate from a node at `addresses`.
     pub fn load(folder: &Path, addresses: &[&str]) -> Result<Self, TlsError> {
         let addresses: Vec<_> = addresses.iter().map(|it| (*it).to_owned()).collect();
-        let current = ArcSwap::from_pointee(Files::of_node(folder)?.check_node(&addresses)?);
+        let current = ArcSwap::from_pointee(check_node(Files::of_node(folder)?, &addresses)?);
         let refusals = Mutex::new((Instant::now(), 0));
         let (folder, revoked_keys, accepted) =
             (folder.to_owned(), Mutex::default(), Mutex::default());
@@ -130,13 +128,13 @@ impl Tls {
         if files == self.0.current.load().files {
             return Ok(false);
         }
-        self.0.current.store(Arc::new(files.check_node(&self.0.addresses)?));
+        self.0.current.store(Arc::new(check_node(files, &self.0.addresses)?));
         Ok(true)
     }
 
     /// Checks that `chain` could replace this node's certificate.
     pub fn check_replacement(&self, chain: &str) -> Result<(), TlsError> {
-        Files::of_node(&self.0.folder)?.with_chain(chain).check_node(&self.0.addresses).map(drop)
+        check_node(Files::of_node(&self.0.folder)?.with_chain(chain), &self.0.addresses).map(drop)
     }
 
     /// Returns whether `offered` is an authority in `ca.crt`, with its key.

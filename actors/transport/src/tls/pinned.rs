@@ -1,5 +1,4 @@
 //! Lets a joining node verify a server when it knows only the fingerprint of the cluster's authority.
-use super::files::CRYPTO;
 use super::secrets::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -10,6 +9,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use std::sync::Arc;
+use troupe_certs::CRYPTO;
 use troupe_types::access::Digest;
 
 /// Returns settings for a client that trusts only the authority with this `fingerprint`.

@@ -110,7 +110,7 @@ async fn the_node_port_accepts_tls_1_2_but_only_with_a_certificate() {
     let folder = issued(&ours, Holder::Client, &[HOST]);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ours.pem.as_bytes()).unwrap()).unwrap();
-    let mut client = ClientConfig::builder_with_provider(files::CRYPTO.clone())
+    let mut client = ClientConfig::builder_with_provider(troupe_certs::CRYPTO.clone())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_root_certificates(roots)
@@ -312,5 +312,7 @@ fn handshakes_do_not_use_the_slow_curve() {
     for key in [authority::new_key(), authority::create(UnixMillis(1 << 40)).key] {
         assert_eq!(authority::public_key(&key).unwrap().len(), P256_PUBLIC_KEY_BYTES);
     }
-    assert!(files::CRYPTO.kx_groups.iter().all(|it| it.name() != rustls::NamedGroup::secp384r1));
+    assert!(
+        troupe_certs::CRYPTO.kx_groups.iter().all(|it| it.name() != rustls::NamedGroup::secp384r1)
+    );
 }

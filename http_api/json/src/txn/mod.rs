@@ -13,6 +13,7 @@
 //! | [`locks`] | locks, waits, history and safe points in replies |
 //! | [`refusal`] | messages and context for transaction errors |
 pub mod id;
+mod json_text;
 pub mod lease;
 pub mod locks;
 pub mod numbers;

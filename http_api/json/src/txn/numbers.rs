@@ -2,7 +2,7 @@
 //! conditions, given as a bare value or an object of comparisons.
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
@@ -11,11 +11,11 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 /// A number from 0 to 2^64 - 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct DecimalIn(pub u64);
 
 /// A number from -2^63 to 2^63 - 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct IntegerIn(pub i64);
 
 /// Parses a string that consists only of decimal digits.
@@ -83,7 +83,8 @@ impl<'de> Deserialize<'de> for IntegerIn {
 }
 
 /// Either a bare value, which tests for equality, or an object of comparisons.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
 pub enum BareOr<T> {
     Text(String),
     Number(u64),

@@ -1,10 +1,9 @@
 //! Formats a request as an equivalent curl command.
-use super::request::{ApiRequest, Body};
+use super::{ApiRequest, Body};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use troupe_terminal::cli::ClientArgs;
-use troupe_transport::tls;
 
 /// Returns a curl command that sends `request` to the first of the client's nodes.
 #[must_use]
@@ -12,7 +11,7 @@ pub fn curl_line(client: &ClientArgs, request: &ApiRequest) -> String {
     let mut words = vec!["curl".to_owned(), "-sS".to_owned()];
     if let Some(folder) = &client.certs {
         let mut files = vec![("--cacert", "ca.crt".to_owned())];
-        if let Some(owner) = tls::owner_in(folder) {
+        if let Some(owner) = troupe_certs::owner_in(folder) {
             files.extend([("--cert", format!("{owner}.crt")), ("--key", format!("{owner}.key"))]);
         }
         for (flag, file) in files {

@@ -39,7 +39,7 @@ pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
     let sender = Client::nearest(&ClientArgs { timeout, ..client.clone() }).await?;
     match &args.command {
         KvCommand::Import { .. } => return stream::import(&sender, &request, client.output).await,
-        KvCommand::Watch(_) => return changes::watch(&sender, request, client.output).await,
+        KvCommand::Watch(_) => return changes::watch(&sender, &request, client.output).await,
         KvCommand::Diff(_) => return changes::diff(&sender, &request, client.output).await,
         KvCommand::Export(export) => {
             return stream::export(&sender, &request, export.to.as_deref(), client.output).await;

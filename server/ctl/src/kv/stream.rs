@@ -1,20 +1,18 @@
 //! Streaming import and export, with progress reporting.
 use crate::api::{ApiRequest, Client, Problem};
-use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt, pin_mut};
+use bytes::Bytes;
+use futures::{Stream, StreamExt, pin_mut, stream};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
+use troupe::http::Lines;
 use troupe_terminal::CliError;
 use troupe_terminal::cli::OutputFormat;
 use troupe_terminal::output::{
     Cell, ExportFile, Progress, column, file_type, output_error, print_list, print_object,
 };
 use troupe_types::Code;
-
-/// Maximum length of a line from the server: a hex-encoded key and value, plus headroom.
-const MAX_LINE_BYTES: usize = 64 << 20;
 
 /// Without a closing line, there is no way to tell whether a file is complete.
 const UNVERIFIED: &str = "note: the file has no closing line. If it is an export, it may be truncated; --verify \
@@ -208,8 +206,7 @@ fn closing(line: &[u8]) -> Option<Closing> {
 }
 
 fn problem(error: &Value) -> Problem {
-    let status = error.get("status").and_then(Value::as_u64).unwrap_or(500);
-    Problem::from_reply(u16::try_from(status).unwrap_or(500), error.to_string().as_bytes())
+    troupe::Problem::from_line(error).into()
 }
 
 /// Converts a mid-stream problem to an error: a partial success if any rows were processed.
@@ -240,27 +237,15 @@ fn number(answer: &Value, name: &str) -> u64 {
 pub(crate) fn lines(
     chunks: impl Stream<Item = Result<Bytes, CliError>>,
 ) -> impl Stream<Item = Result<Bytes, CliError>> {
-    let start = (Box::pin(chunks), BytesMut::new(), false);
-    futures::stream::try_unfold(start, |(mut chunks, mut rest, mut ended)| async move {
+    // The last line may lack its line break.
+    let chunks = chunks.chain(stream::iter([Ok(Bytes::from_static(b"\n"))]));
+    stream::try_unfold((Box::pin(chunks), Lines::default()), |(mut chunks, mut lines)| async move {
         loop {
-            if let Some(at) = rest.iter().position(|byte| *byte == b'\n') {
-                let line = rest.split_to(at + 1).freeze().slice(..at);
-                if line.is_empty() {
-                    continue;
-                }
-                return Ok(Some((line, (chunks, rest, ended))));
+            if let Some(line) = lines.pop() {
+                return Ok(Some((line, (chunks, lines))));
             }
-            if ended {
-                let line = rest.split().freeze();
-                return Ok((!line.is_empty()).then_some((line, (chunks, rest, ended))));
-            }
-            if rest.len() > MAX_LINE_BYTES {
-                return Err(CliError::BadResponse("a line is too long".to_owned()));
-            }
-            match chunks.next().await {
-                Some(chunk) => rest.extend_from_slice(&chunk?),
-                None => ended = true,
-            }
+            let Some(chunk) = chunks.next().await else { return Ok(None) };
+            lines.push(&chunk?).map_err(|error| CliError::BadResponse(error.to_string()))?;
         }
     })
 }

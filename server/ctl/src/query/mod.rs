@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::io::{BufWriter, Write};
 use troupe_files::export::csv_line;
-use troupe_http_api::export::NDJSON;
+use troupe_json::ndjson::NDJSON;
 use troupe_terminal::CliError;
 use troupe_terminal::cli::{ClientArgs, OutputFormat};
 use troupe_terminal::output::{cell, grid, output_error, print_object, write_line, write_stdout};

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
-use troupe_http_api::json::txn::id::parse as parse_id;
+use troupe_json::txn::id::parse as parse_id;
 use troupe_terminal::CliError;
 
 /// Reads a whole file, or stdin if the name is `-`.

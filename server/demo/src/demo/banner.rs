@@ -3,6 +3,7 @@ use super::{DemoError, READY_TIMEOUT};
 use std::path::Path;
 use std::time::Duration;
 use troupe_config::{Config, TikvListener};
+use troupe_terminal::CliError;
 
 /// Polls `/readyz` at each of `urls` until all are ready.
 pub(super) async fn until_ready(urls: &[String], certs: Option<&Path>) -> Result<(), DemoError> {
@@ -41,7 +42,8 @@ pub(super) async fn until_listening(url: &str, certs: Option<&Path>) -> Result<(
 }
 
 fn client(certs: Option<&Path>) -> Result<reqwest::Client, DemoError> {
-    let client = troupe_ctl::api::http_client(certs)?.timeout(Duration::from_secs(2)).build();
+    let client = troupe::http::http_client(certs).map_err(|it| CliError::Usage(it.to_string()))?;
+    let client = client.timeout(Duration::from_secs(2)).build();
     client.map_err(|error| DemoError::NotReady { why: error.to_string() })
 }
 

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use troupe_ctl::api::{ApiRequest, Client};
+use troupe::http::{ApiRequest, http_client};
 use troupe_terminal::CliError;
-use troupe_terminal::cli::ClientArgs;
 use troupe_terminal::clock::now;
 
 /// How long a cluster may take to become ready.
@@ -161,15 +160,13 @@ impl Drop for Cluster {
 }
 
 async fn count_ready(urls: &[String], certs: Option<&Path>) -> usize {
+    let Ok(Ok(client)) = http_client(certs).map(|it| it.timeout(START_TIMEOUT).build()) else {
+        return 0;
+    };
     let mut ready = 0;
     for url in urls {
-        let args = ClientArgs {
-            urls: vec![url.clone()],
-            certs: certs.map(Path::to_owned),
-            ..ClientArgs::default()
-        };
-        let Ok(client) = Client::new(&args) else { continue };
-        ready += usize::from(client.send(&ApiRequest::get("/readyz")).await.is_ok());
+        let answer = client.get(ApiRequest::get("/readyz").url(url)).send().await;
+        ready += usize::from(answer.is_ok_and(|answer| answer.status().is_success()));
     }
     ready
 }

@@ -2,7 +2,7 @@
 use comfy_table::{Table, presets};
 use serde_json::Value;
 use troupe_config::ByteSize;
-use troupe_http_api::json::txn::when::WallTime;
+use troupe_json::txn::when::WallTime;
 use troupe_types::UnixMillis;
 
 /// How a value is formatted in a cell.

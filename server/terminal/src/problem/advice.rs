@@ -1,5 +1,5 @@
 //! What to do about an API error, in terms of commands and flags.
-use troupe_http_api::error_pages::remedy;
+use troupe_json::error_pages::remedy;
 use troupe_types::Code;
 
 /// Returns the API's remedy for `code`, reworded if it names requests, headers or fields.

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {problem}", path.display())]
 pub struct TlsError {
-    pub(super) path: PathBuf,
+    pub path: PathBuf,
     /// Continues a sentence that begins with the file's name.
-    pub(super) problem: String,
+    pub problem: String,
 }
 
 /// Describes the TLS failure among the causes of `error`, if there is one.
@@ -66,7 +66,8 @@ fn rejection(error: &rustls::Error) -> Option<String> {
 }
 
 /// Continues a sentence about a certificate that has failed a check.
-pub(super) fn defect(error: &rustls::Error) -> String {
+#[must_use]
+pub fn defect(error: &rustls::Error) -> String {
     use CertificateError as Defect;
     let text = match error {
         rustls::Error::InvalidCertificate(defect) => match defect {

@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
-use troupe_config::units::duration::to_text;
+use troupe_types::duration::to_text;
 
 /// Characters that are percent-encoded in a URL component.
 const ESCAPED: &AsciiSet =
@@ -140,7 +140,8 @@ impl ApiRequest {
     /// Returns whether the request is safe to send more than once.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
-        let is_keyed = || self.headers.iter().any(|(name, _)| name == "Idempotency-Key");
+        let is_keyed =
+            || self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("Idempotency-Key"));
         // On an open interactive transaction, everything but running steps is idempotent.
         let ends_txn = || self.path.starts_with("/v1/txns/") && !self.path.ends_with("/ops");
         !self.body.is_read_once() && (!self.is_write() || is_keyed() || ends_txn())

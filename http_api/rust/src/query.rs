@@ -1,0 +1,122 @@
+//! Queries over JSON documents.
+use crate::client::{Client, post};
+use crate::error::{Error, Result};
+use crate::http::Notice;
+use crate::row::bound;
+use crate::scan::{Items, PAGE_ROWS, paged};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use troupe_json::query::{Argument, Expressions, QueryBody, QueryRange, SortBy, SortOrder};
+
+/// A query. Its expressions are CEL over `key`, `value` and `json`; see `docs/using/queries.md`.
+#[derive(Debug)]
+#[must_use]
+pub struct Query(pub QueryBody);
+
+impl Query {
+    /// Reads the keys that begin with `prefix`. Without [`Query::select`], each row is the key and the value.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        let from = QueryRange { prefix: bound(prefix.as_ref()), ..QueryRange::default() };
+        Self(QueryBody { from, page_size: Some(PAGE_ROWS), ..QueryBody::default() })
+    }
+
+    /// Keeps the rows for which an expression such as `json.price < 10` is true. Several filters must all hold.
+    pub fn filter(self, expression: &str) -> Self {
+        let both = |earlier| format!("({earlier}) && ({expression})");
+        let filter = Some(self.0.filter.as_ref().map_or_else(|| expression.to_owned(), both));
+        Self(QueryBody { filter, ..self.0 })
+    }
+
+    /// Chooses the columns.
+    pub fn select(self, expressions: impl IntoIterator<Item: Into<String>>) -> Self {
+        Self(QueryBody { select: Some(many(expressions)), ..self.0 })
+    }
+
+    /// Returns one row for each combination of these values, followed by the aggregates.
+    pub fn group_by(self, expressions: impl IntoIterator<Item: Into<String>>) -> Self {
+        Self(QueryBody { group_by: Some(many(expressions)), ..self.0 })
+    }
+
+    /// Adds a column with the number of rows.
+    pub fn count(mut self) -> Self {
+        self.0.agg.push([("count".to_owned(), Argument::None {})].into());
+        self
+    }
+
+    /// Adds a column with an aggregate, such as `sum` of `json.total`.
+    pub fn aggregate(mut self, function: &str, expression: &str) -> Self {
+        let argument = Argument::Expression(expression.to_owned());
+        self.0.agg.push([(function.to_owned(), argument)].into());
+        self
+    }
+
+    /// Sorts by a column, after those that were given before.
+    pub fn ascending(self, column: &str) -> Self {
+        self.sort(SortBy::Ascending(column.to_owned()))
+    }
+
+    /// Like [`Query::ascending`], with the largest value first.
+    pub fn descending(self, column: &str) -> Self {
+        self.sort(SortBy::Descending { desc: column.to_owned() })
+    }
+
+    fn sort(self, by: SortBy) -> Self {
+        let mut order = match self.0.order_by {
+            Some(SortOrder::Many(earlier)) => earlier,
+            Some(SortOrder::One(earlier)) => vec![earlier],
+            None => Vec::new(),
+        };
+        order.push(by);
+        Self(QueryBody { order_by: Some(SortOrder::Many(order)), ..self.0 })
+    }
+
+    /// Stops after this many rows.
+    pub fn limit(self, rows: u64) -> Self {
+        Self(QueryBody { limit: Some(rows), ..self.0 })
+    }
+}
+
+fn many(expressions: impl IntoIterator<Item: Into<String>>) -> Expressions {
+    Expressions::Many(expressions.into_iter().map(Into::into).collect())
+}
+
+#[derive(Deserialize)]
+struct Page {
+    rows: Vec<Box<RawValue>>,
+    #[serde(default)]
+    notices: Vec<Warning>,
+    next_cursor: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Warning {
+    message: String,
+}
+
+impl Client {
+    /// Streams the result of a query, from one snapshot. `T` has one field for each column, in their order: it can
+    /// be a tuple, a struct or a `Vec<serde_json::Value>`.
+    #[must_use]
+    pub fn query<T: DeserializeOwned + Send + 'static>(&self, mut query: Query) -> Items<T> {
+        let client = self.clone();
+        let first = query.0.cursor.take();
+        paged(move |cursor| {
+            query.0.cursor = cursor.or_else(|| first.clone());
+            let (client, request) = (client.clone(), post("/v1/query", &query.0));
+            async move {
+                let page: Page = client.request(&request?).await?;
+                for Warning { message } in &page.notices {
+                    client.connection.notify(Notice::Query { message });
+                }
+                let rows = page.rows.iter().map(|row| columns(row)).collect::<Result<_>>()?;
+                Ok((rows, page.next_cursor))
+            }
+        })
+    }
+}
+
+fn columns<T: DeserializeOwned>(row: &RawValue) -> Result<T> {
+    serde_json::from_str(row.get())
+        .map_err(|error| Error::Decode(format!("cannot parse a row of the query: {error}")))
+}
