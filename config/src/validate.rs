@@ -279,7 +279,7 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
 fn cluster_and_raft(cluster: &ClusterConfig, raft: &RaftConfig, findings: &mut Findings) {
     let needed = 2 * u64::from(cluster.bootstrap_regions) * INITIAL_REGION_BYTES;
     let problem = format!(
-        "{} Regions in each key space do not fit into a Raft entry of {}; raise raft.max-entry-bytes",
+        "{} Regions in each space do not fit into a Raft entry of {}; raise raft.max-entry-bytes",
         cluster.bootstrap_regions, raft.max_entry_bytes
     );
     findings.require(needed <= raft.max_entry_bytes.bytes(), "cluster.bootstrap-regions", problem);

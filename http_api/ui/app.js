@@ -29,7 +29,7 @@ const PAGES = [
   ["overview", "Overview", "o", Overview],
   ["actors", "Actors", "a", Actors],
   ["traces", "Traces", "t", Traces],
-  ["keyspace", "Key space", "k", KeySpace],
+  ["keyspace", "Busy keys", "k", KeySpace],
   ["regions", "Regions", "r", Regions],
   ["placement", "Placement", "p", Placement],
   ["geo", "Geography", "w", Geography],

@@ -76,7 +76,7 @@ section! {
         /// Create the initial Regions once this many Stores have joined. Read at cluster creation.
         /// 1 to 1000.
         bootstrap_stores: u32 = 1,
-        /// Initial number of Regions in each of the two key spaces. Read at cluster creation.
+        /// Initial number of Regions in each of the two spaces. Read at cluster creation.
         /// 1 to 100000.
         bootstrap_regions: u32 = 1,
         /// Number of replicas per Region, unless a placement rule says otherwise. An odd number from 1 to

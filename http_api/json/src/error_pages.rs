@@ -92,7 +92,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::KeyNotFound => advice(
             "The key was never written, was deleted, or has expired.",
-            "If you expected the key to exist, check its encoding in the URL, and the key space: \
+            "If you expected the key to exist, check its encoding in the URL, and the space: \
              /v1/kv and /v1/raw share no keys.",
         ),
         Code::RegionNotFound => advice(

@@ -30,7 +30,7 @@ pub struct JobRange {
 pub struct BackupBody {
     /// An empty location: a folder below the node's `jobs.directory`, or an `s3://`, `gs://` or `az://` URL.
     pub to: String,
-    /// Default: all keys of both key spaces.
+    /// Default: all keys of both spaces.
     pub range: Option<JobRange>,
     /// The time of the snapshot. Default: now.
     #[schema(value_type = Option<formats::Time>)]
@@ -162,7 +162,7 @@ pub struct FlashbackBody {
     pub rate: Option<String>,
 }
 
-/// The keys that a job or backup covers in one key space.
+/// The keys that a job or backup covers in one space.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobRangeOut {
     pub space: &'static str,

@@ -102,7 +102,7 @@ pub struct PlacementBody {
 pub struct PlacementOut {
     /// `GROUP/ID`.
     pub name: String,
-    /// Its `space` is `all` if the rule covers every key space.
+    /// Its `space` is `all` if the rule covers every space.
     pub range: RangeOut,
     #[schema(format = Int64)]
     pub priority: u32,

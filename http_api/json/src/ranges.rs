@@ -35,7 +35,7 @@ pub fn key_out(stored: &Key, enc: Enc) -> BytesOut {
     BytesOut::key(user_key(stored).unwrap_or_default(), enc)
 }
 
-/// A range of keys in one key space.
+/// A range of keys in one space.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RangeOut {
     /// `kv` or `raw`. The database keeps its own rows in `system` (the Placement Driver) and
@@ -135,7 +135,7 @@ pub struct RangeEventOut {
     pub region: u64,
     /// Ids of the Regions that the split created, or of the one that the merge removed.
     pub others: Vec<u64>,
-    /// Key space of the Regions.
+    /// Space of the Regions.
     pub space: &'static str,
     /// Id of the keyspace of the first key; absent for keyspace 0.
     #[serde(skip_serializing_if = "Option::is_none")]

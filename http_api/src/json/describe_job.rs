@@ -6,7 +6,7 @@ use troupe_json::jobs::{INEXACT_RAW, JobOut, JobRangeOut, PointInTime, shown_key
 use troupe_types::UnixMillis;
 use troupe_types::pd::homes::Area;
 
-const NO_MATCH: &str = "no keys were restored: the backup has none in this range at this time; check the prefix, key space and keyspace";
+const NO_MATCH: &str = "no keys were restored: the backup has none in this range at this time; check the prefix, space and keyspace";
 
 const NO_RAW: &str = "without cluster.raw-history, raw keys are not sent";
 

@@ -21,7 +21,7 @@ use troupe_types::key::successor;
 use troupe_types::pd::{KeepTogether, PdRequest};
 use troupe_types::{Code, Key, KeyRange};
 
-const SPACE: Param = query("space", ParamType::Choice(Space::NAMES), "Key space. Default: kv.");
+const SPACE: Param = query("space", ParamType::Choice(Space::NAMES), "Space. Default: kv.");
 const RULES: &[Reply] = &[Reply::json::<RulesOut>(200, "All rules.")];
 
 pub const OPERATIONS: &[Operation] = &[
@@ -30,10 +30,10 @@ pub const OPERATIONS: &[Operation] = &[
         name: "boundaries",
         tag: "regions",
         summary: "List pinned boundaries",
-        about: "A split by hand pins its keys, and so does the initial division of a key space. Automatic \
+        about: "A split by hand pins its keys, and so does the initial division of a space. Automatic \
                 merges leave pinned boundaries in place.",
         params: &[
-            query("space", ParamType::Choice(Space::NAMES), "Only this key space."),
+            query("space", ParamType::Choice(Space::NAMES), "Only this space."),
             LIMIT,
             CURSOR,
             ENC,
@@ -172,7 +172,7 @@ async fn set_rule(call: Call, body: Body) -> HandlerResult {
     let prefix = body.prefix.key()?;
     let delimiter = body.delimiter.map(BytesIn::key).transpose()?.unwrap_or_default();
     if prefix.is_empty() && delimiter.is_empty() {
-        let detail = "a rule needs a prefix or a delimiter, or the key space could never split";
+        let detail = "a rule needs a prefix or a delimiter, or the space could never split";
         return Err(Problem::bad_parameter("prefix", detail));
     }
     let rule = KeepTogether { prefix: space.key(&call, &prefix), delimiter };

@@ -105,7 +105,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/kv/import",
         name: "kv_import",
         tag: "kv",
-        about: "Works like the raw import, and accepts exports from either key space. An import is not \
+        about: "Works like the raw import, and accepts exports from either space. An import is not \
                 atomic. A row that a later line replaces may get no version of its own.",
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],
         curl: "curl -T rows.ndjson -X POST localhost:20180/v1/kv/import",

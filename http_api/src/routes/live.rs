@@ -107,7 +107,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/heatmap",
         name: "heatmap",
         tag: "regions",
-        summary: "Get the load on the key space over time",
+        summary: "Get the load on the keys over time",
         about: "The Placement Driver samples the 128 busiest Regions every ten ticks, and keeps the last 360 \
                 samples until its leader changes. A response has at most 60 of them.",
         params: &[

@@ -177,9 +177,7 @@ async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
         (other.id, id)
     } else {
         let other = other.id;
-        return Err(conflict(format!(
-            "Regions {id} and {other} are not neighbours in a key space"
-        )));
+        return Err(conflict(format!("Regions {id} and {other} are not neighbours in a space")));
     };
     let operator = pd::add_operator(&call, target, OperatorRequest::Merge { source }).await?;
     added(&call, operator, wait).await

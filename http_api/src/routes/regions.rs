@@ -101,7 +101,7 @@ pub const OPERATIONS: &[Operation] = &[
             query(
                 "space",
                 ParamType::Choice(Space::NAMES),
-                "Key space of `key` and `start`. Default: kv.",
+                "Space of `key` and `start`. Default: kv.",
             ),
             KEYSPACE,
         ],

@@ -85,7 +85,7 @@ export function Data({ params }) {
   return html`
     <${Heading} title="Browse and change your data" lead="The kv space has transactions and versions. The raw space has neither, and is faster." />
     <div class="row toolbar">
-      <${Choice} label="Key space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ ...keyParams("key", null), space, cursor: null })} />
+      <${Choice} label="Space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ ...keyParams("key", null), space, cursor: null })} />
       <${Choice} label="Folders" options=${DELIMITERS} value=${by} onChange=${(by) => change({ by, cursor: null })} />
       <${Field} label="Key prefix" value=${keyText(prefix) ?? ""} onEnter=${(text) => (location.hash = folderLink(utf8(text)))} />
       <a class="button" href=${changed({ ...NO_PANEL, panel: "new" })}>New key</a>

@@ -82,7 +82,7 @@ export function KeySpace({ params }) {
   const [regions, history, { data: cluster }] = [useTopic(`regions?limit=${STRIP}`), useTopic("regions/history?limit=8"), useTopic("cluster")];
   const hottest = hot.data && ranked(hot.data.items, requests)[0];
   return html`
-    <${Heading} title=${hottest ? `Region ${hottest.id} is the busiest, with ${count(requests(hottest))} requests a second` : hot.data ? "No Region is hot" : "Key space"}
+    <${Heading} title=${hottest ? `Region ${hottest.id} is the busiest, with ${count(requests(hottest))} requests a second` : hot.data ? "No Region is hot" : "Busy keys"}
       lead=${hottest ? `It holds ${range(hottest.range)}. A Region that stays busy splits, and PD spreads the parts over the Stores.` : "Keys run from top to bottom, and time from left to right."} />
     <div class="split">
       <${Card} title="Load per second" note="Ranges without requests are left out">

@@ -25,7 +25,7 @@ export function Regions({ params: { start, kenc, store, cursor, space, keyspace 
   const next = topic.data?.next_cursor;
   return html`
     <${Heading} title=${store ? `Regions with a replica on Store ${store}` : cluster ? `The keys are divided into ${plural(cluster.regions, "Region")}` : "Regions"} lead="They are listed in key order.">
-      ${start && html`<${Choice} label="Key space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ space, cursor: null })} />`}
+      ${start && html`<${Choice} label="Space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ space, cursor: null })} />`}
       <${Field} label="Start at a key" value=${start} onEnter=${(start) => change({ start, kenc: null, cursor: null })} />
     <//>
     <${Card} footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>

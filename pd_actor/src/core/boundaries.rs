@@ -67,7 +67,7 @@ impl Serving {
 
     pub(super) fn on_set_rule(&mut self, rule: KeepTogether) -> PdResult {
         if !is_data_key(&rule.prefix) {
-            return refuse(Code::BadParameter, "the prefix does not belong to a key space");
+            return refuse(Code::BadParameter, "the prefix does not belong to a space");
         }
         if (rule.prefix.len() - PREFIX_LEN).max(rule.delimiter.len()) > MAX_RULE_BYTES {
             let detail = format!("a prefix or delimiter may have at most {MAX_RULE_BYTES} bytes");

@@ -130,7 +130,7 @@ impl Serving {
         let (left, right) = (self.last_report(target)?, self.last_report(source)?);
         if self.routes.right_of(&left.region).is_none_or(|it| it.region.id != source) {
             let detail = format!(
-                "Region {source} does not directly follow Region {target} in the same key space"
+                "Region {source} does not directly follow Region {target} in the same space"
             );
             return refuse(Code::OperatorConflict, detail);
         }

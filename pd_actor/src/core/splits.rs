@@ -80,7 +80,7 @@ fn check_keys(region: &Region, keys: &[Key]) -> Result<(), PdError> {
     } else if !(1..=MAX_SPLIT_KEYS).contains(&keys.len()) {
         format!("a split needs between 1 and {MAX_SPLIT_KEYS} keys")
     } else if !keys.iter().all(|key| is_data_key(key)) {
-        "a split key does not belong to a key space".to_owned()
+        "a split key does not belong to a space".to_owned()
     } else if !keys.is_sorted_by(|a, b| a < b) {
         "split keys must be distinct and in ascending order".to_owned()
     } else if !keys.iter().all(|key| region.range.contains(key)) {

@@ -79,7 +79,7 @@ pub enum OutputFormat {
     Csv,
 }
 
-/// One of the two independent key spaces.
+/// One of the two independent spaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum SpaceName {
     /// Transactional keys with versions, /v1/kv
@@ -100,7 +100,7 @@ impl SpaceName {
     }
 }
 
-/// A key range; by default, the whole key space.
+/// A key range; by default, the whole space.
 #[derive(Clone, Debug, Default, Args)]
 pub struct RangeArgs {
     /// Keys with this prefix

@@ -217,7 +217,7 @@ impl Serving {
             || !is_edge(&rule.range.start)
             || !is_edge(&rule.range.end)
         {
-            "the rule's range does not belong to a key space".to_owned()
+            "the rule's range does not belong to a space".to_owned()
         } else if !rule.replicas.iter().all(is_set) {
             "each entry in `replicas` needs at least one voter or learner".to_owned()
         } else if !(1..=most).contains(&rule.count(PeerRole::Voter)) {

@@ -474,7 +474,7 @@ impl Serving {
             range.end = prefix_end(&range.end[..MAX_PIN_BYTES]);
         }
         if is_empty || range.end.is_empty() || !is_edge(&range.start) {
-            return refuse(Code::BadParameter, "the range does not belong to a key space");
+            return refuse(Code::BadParameter, "the range does not belong to a space");
         }
         // TiKV's clients ask for one Region at a time, and a single Region is already spread evenly.
         if let Some((start, _)) = self.state.scatters.iter().find(|(_, end)| **end == range.start) {

@@ -471,7 +471,7 @@ pub enum RegionCommand {
 /// How to interpret the keys on the command line.
 #[derive(Debug, Args)]
 pub struct SpaceArgs {
-    /// Key space
+    /// Space
     #[arg(long, value_enum, default_value_t)]
     pub space: SpaceName,
     /// Use the keyspace with this id [default: 0]
@@ -487,7 +487,7 @@ pub struct SpaceArgs {
 pub enum BoundaryCommand {
     /// List pinned boundaries in key order
     List {
-        /// Only this key space
+        /// Only this space
         #[arg(long, value_enum)]
         space: Option<SpaceName>,
         /// Maximum number of boundaries

@@ -9,10 +9,10 @@ pub struct NewJobArgs {
     /// The keys to copy.
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Use only this key space [default: kv with a range or keyspace, otherwise both]
+    /// Use only this space [default: kv with a range or keyspace, otherwise both]
     #[arg(long, value_enum)]
     pub space: Option<SpaceName>,
-    /// Use only this keyspace [default: 0 with a range or key space, otherwise all]
+    /// Use only this keyspace [default: 0 with a range or space, otherwise all]
     #[arg(long, value_name = "ID")]
     pub keyspace: Option<u32>,
     /// Interpret keys on the command line as hexadecimal

@@ -11,11 +11,7 @@ fn only_in(space: SpaceName) -> Arg {
         .map(|name| PossibleValue::new(name.as_str()).hide(name != space));
     let parser =
         PossibleValuesParser::new(names).try_map(|name: String| SpaceName::from_str(&name, false));
-    Arg::new("space")
-        .long("space")
-        .value_name("SPACE")
-        .value_parser(parser)
-        .help("Key space to use")
+    Arg::new("space").long("space").value_name("SPACE").value_parser(parser).help("Space to use")
 }
 
 /// Read and write keys and values.
@@ -24,7 +20,7 @@ pub struct KvArgs {
     /// Interpret keys and values on the command line as hexadecimal
     #[arg(long, global = true)]
     pub hex: bool,
-    /// Key space to use: transactional, or raw (plain values without versions)
+    /// Space to use: transactional, or raw (plain values without versions)
     #[arg(long, global = true, value_enum, default_value_t)]
     pub space: SpaceName,
     /// Use the keyspace with this id [default: 0]

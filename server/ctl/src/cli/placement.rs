@@ -73,7 +73,7 @@ pub struct RuleArgs {
     /// GROUP/ID, e.g. shop/eu
     #[arg(value_parser = rule_name)]
     pub name: String,
-    /// Key space, all of it unless you give keys; system is the Placement Driver's Region
+    /// Space, all of it unless you give keys; system is the Placement Driver's Region
     #[arg(long, default_value = "kv", value_parser = ["kv", "raw", "system", "all"])]
     pub space: String,
     /// The keys that the rule applies to.

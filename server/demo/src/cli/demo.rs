@@ -13,7 +13,7 @@ pub struct DemoArgs {
     /// Number of nodes; with fewer than three, data is not replicated
     #[arg(long, default_value_t = 3, default_value_if("geo", "true", "5"), value_parser = clap::value_parser!(u32).range(1..=16))]
     pub nodes: u32,
-    /// Initial number of Regions in each of the two key spaces
+    /// Initial number of Regions in each of the two spaces
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub regions: u32,
     /// Do not split, merge or balance Regions automatically

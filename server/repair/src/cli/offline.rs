@@ -31,7 +31,7 @@ pub struct DataExportArgs {
     /// Data directory of a stopped node
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Key space to export
+    /// Space to export
     #[arg(long, value_enum, default_value_t)]
     pub space: SpaceName,
     /// Export the keyspace with this id
