@@ -36,8 +36,10 @@ async fn nothing_is_lost_or_repeated_when_the_node_in_use_dies() {
     db.delete("row/2000").await.unwrap();
 
     // On a busy machine, the first node is not always the first to answer.
-    let node: Value = db.request(&ApiRequest::get("/v1/node")).await.unwrap();
-    let address = node["http"].as_str().unwrap();
+    let actors: Value = db.request(&ApiRequest::get("/v1/actors")).await.unwrap();
+    let cluster: Value = db.request(&ApiRequest::get("/v1/cluster")).await.unwrap();
+    let node = cluster["nodes"].as_array().unwrap().iter().find(|it| it["id"] == actors["node"]);
+    let address = node.unwrap()["http"].as_str().unwrap();
     let in_use = nodes.cluster.urls().iter().position(|url| url.ends_with(address)).unwrap();
 
     let mut events = db.watch(Watch::key("acct/b")).await.unwrap();

@@ -14,8 +14,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// With an `Idempotency-Key`, a node calls nearly every outcome unknown, because it cannot rule out
 /// earlier attempts. Only these codes leave the outcome of the attempt itself open.
-const OPEN_CODES: [Code; 7] = [
-    Code::ActorCrashed,
+const OPEN_CODES: [Code; 6] = [
     Code::Corruption,
     Code::IdempotencyMismatch,
     Code::IdempotentInProgress,
