@@ -8,10 +8,12 @@
 //! On a port with a keyspace of its own, a call that names no keyspace is for that one. TiDB thus keeps
 //! as much history as it is set to, whatever other applications ask for.
 use super::records::text;
+use super::reports::Report;
 use super::{keyspaces, refusal};
 use crate::call::Call;
 use crate::proto::pdpb::*;
 use bytes::Bytes;
+use serde_json::json;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::pd::{PdReply, PdRequest};
@@ -100,6 +102,23 @@ fn barriers(call: &Call, state: &gc::GcState, prefix: &str) -> Vec<GcBarrierInfo
         Some(GcBarrierInfo { barrier_id: name.to_owned(), barrier_ts: it.ts.get(), ttl_seconds })
     };
     state.barriers.iter().filter_map(info).collect()
+}
+
+/// Lists the barriers that hold back the port's keyspace, for PD's HTTP API.
+pub(super) async fn report(call: &Call) -> Report {
+    let (scope, state) = (Scope::new(call, NO_KEYSPACE), ask(call, PdRequest::GcState).await?);
+    let prefix = scope.prefix();
+    let entry = |it: &GcBarrier| {
+        let own = it.service.strip_prefix(&prefix);
+        let name = own.or_else(|| it.holds_everything().then_some(&it.service))?;
+        let expired_at = it.expires_at.map_or(i64::MAX, |end| (end.get() / 1000).cast_signed());
+        Some(json!({ "service_id": name, "expired_at": expired_at, "safe_point": it.ts.get() }))
+    };
+    let all = Vec::from_iter(state.barriers.iter().filter_map(entry));
+    let oldest = all.iter().filter_map(|it| it["safe_point"].as_u64()).min().unwrap_or_default();
+    Ok(json!({
+        "service_gc_safe_points": all, "min_service_gc_safe_point": oldest, "gc_safe_point": state.gc_safe_point.get(),
+    }))
 }
 
 async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState, ServiceError> {

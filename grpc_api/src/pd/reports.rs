@@ -116,8 +116,16 @@ async fn all_stores(call: &Call) -> Result<Vec<Value>, Status> {
     Ok(all.collect())
 }
 
-pub(super) async fn stores(call: &Call) -> Report {
-    all_stores(call).await.map(|all| json!({ "count": all.len(), "stores": all }))
+/// Lists the Stores in some `states`, which are numbers as in gRPC. By default, removed ones are left out.
+pub(super) async fn stores(call: &Call, states: &[&str]) -> Report {
+    let states = if states.is_empty() { &["0", "1"] } else { states };
+    let state = |text: &&str| text.parse::<u8>().ok().filter(|state| *state <= 2);
+    let states: Vec<_> = states.iter().map(state).collect::<Option<_>>().ok_or_else(|| {
+        Status::invalid_argument("`state` must be 0 (Up), 1 (Offline) or 2 (Tombstone)")
+    })?;
+    let mut all = all_stores(call).await?;
+    all.retain(|it| states.iter().any(|state| it["store"]["state"] == *state));
+    Ok(json!({ "count": all.len(), "stores": all }))
 }
 
 pub(super) async fn one_store(call: &Call, id: u64) -> Report {

@@ -5,7 +5,8 @@ use super::records::text;
 use super::regions::Lookup;
 use super::reports::Report;
 use super::{
-    VERSION, affinity, labels, members, placement, region_reports, reports, rule_groups, schedulers,
+    VERSION, affinity, gc, labels, members, placement, region_reports, reports, rule_groups,
+    schedulers,
 };
 use crate::call::{Call, Client};
 use crate::proto::keyspacepb::{GetAllKeyspacesRequest, KeyspaceState};
@@ -90,9 +91,22 @@ fn unescape(text: &str) -> Bytes {
     percent_encoding::percent_decode_str(&text.replace('+', " ")).collect()
 }
 
+fn pairs(uri: &http::Uri) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = uri.query().unwrap_or_default().split('&').filter(|it| !it.is_empty());
+    pairs.map(|it| it.split_once('=').unwrap_or((it, "")))
+}
+
 fn parameter(uri: &http::Uri, name: &str) -> Option<Bytes> {
-    let mut pairs = uri.query()?.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
-    pairs.find(|(key, _)| *key == name).map(|(_, value)| unescape(value))
+    pairs(uri).find(|(key, _)| *key == name).map(|(_, value)| unescape(value))
+}
+
+/// Returns the values of a list's only filter. Ignoring another parameter could give a wrong list.
+fn filter<'a>(uri: &'a http::Uri, name: &str) -> Result<Vec<&'a str>, Status> {
+    let value = |(key, value)| {
+        let other = || Status::invalid_argument(format!("this path takes only `{name}`"));
+        (key == name).then_some(value).ok_or_else(other)
+    };
+    pairs(uri).map(value).collect()
 }
 
 fn number<T: std::str::FromStr>(text: &str) -> Result<T, Status> {
@@ -126,6 +140,9 @@ async fn answer(call: &Call, request: http::Request<Body>) -> Report {
             let seconds =
                 seconds.map_err(|_| Status::invalid_argument("`ttlSecond` must be a number"))?;
             schedulers::configure(call, parse(call, body).await?, seconds).await.map(done)
+        }
+        ("POST", ["pd", "api", "v1", "config", "schedule"]) => {
+            schedulers::confirm(call, parse(call, body).await?).await.map(done)
         }
         // BR goes on after this status.
         ("POST", ["pd", "api", "v1", "admin", "reset-ts"]) => Err(Status::permission_denied(
@@ -176,7 +193,7 @@ async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
         ["members"] => reports::all_members(call).await,
         ["leader"] => Ok(reports::all_members(call).await?["leader"].take()),
         ["health"] => reports::health(call).await,
-        ["stores"] => reports::stores(call).await,
+        ["stores"] => reports::stores(call, &filter(uri, "state")?).await,
         ["store", id] => reports::one_store(call, number(id)?).await,
         ["regions"] | ["regions", "key"] => {
             let limit = positive(uri, "limit").map(|it| it as usize);
@@ -200,7 +217,8 @@ async fn report(call: &Call, path: &[&str], uri: &http::Uri) -> Report {
         ["hotspot", "regions", "read"] => region_reports::hot(call, |it| it.reads).await,
         ["hotspot", "regions", "write"] => region_reports::hot(call, |it| it.writes).await,
         ["min-resolved-ts"] => reports::resolved_ts(call, &text(&key("scope"))).await,
-        ["schedulers"] => schedulers::list(call).await,
+        ["schedulers"] => schedulers::list(call, &filter(uri, "status")?).await,
+        ["gc", "safepoint"] => gc::report(call).await,
         ["replication_mode", "status"] => Ok(json!({ "mode": "majority" })),
         _ => Err(missing()),
     }

@@ -3,6 +3,7 @@ use super::reports::{Report, schedule};
 use crate::call::Call;
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -38,9 +39,15 @@ async fn all(call: &Call) -> Result<Vec<SchedulerView>, Status> {
     }
 }
 
-pub(super) async fn list(call: &Call) -> Report {
+pub(super) async fn list(call: &Call, status: &[&str]) -> Report {
+    let is_listed: fn(Switch) -> bool = match status {
+        [] | [""] => |switch| switch != Switch::Off,
+        ["paused"] => |switch| matches!(switch, Switch::PausedUntil(_)),
+        ["disabled"] => |switch| switch == Switch::Off,
+        _ => return Err(Status::invalid_argument("`status` must be `paused` or `disabled`")),
+    };
     let mut all = all(call).await?;
-    all.retain(|it| it.switch != Switch::Off);
+    all.retain(|it| is_listed(it.switch));
     let aliases =
         PD_NAMES.iter().filter(|(_, ours)| all.iter().any(|it| ours.contains(&it.scheduler)));
     Ok(all.iter().map(|it| it.scheduler.name()).chain(aliases.map(|(name, _)| *name)).collect())
@@ -53,6 +60,18 @@ pub(super) async fn config(call: &Call) -> Report {
     Ok(
         json!({ "merge-schedule-limit": if all(call).await?.iter().any(is_merging) { limit } else { 0 } }),
     )
+}
+
+/// Accepts settings only with the values that they have. TiDB takes a missing path for success, so its
+/// `FLASHBACK CLUSTER` stops in time only if the change is refused, and then restores what it has found.
+pub(super) async fn confirm(call: &Call, settings: BTreeMap<String, f64>) -> Result<(), Status> {
+    let current = config(call).await?;
+    if settings.iter().all(|(name, value)| current[name].as_f64() == Some(*value)) {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(
+        "Troupe does not support FLASHBACK CLUSTER or PD's settings; use `troupe ctl scheduler` and `troupe ctl config`",
+    ))
 }
 
 async fn pause_for(call: &Call, scheduler: Scheduler, seconds: u32) -> Result<(), Status> {

@@ -414,7 +414,12 @@ fn lightning_pauses_the_schedulers_by_their_names_in_pd() {
             assert_eq!(post(&format!("schedulers/{name}"), json!({ "delay": seconds })).await, 200);
             assert_eq!(post(&format!("config?ttlSecond={seconds}"), config).await, 200);
             assert_eq!(paused().await, expected);
+            let listed = wire.pd_report("schedulers?status=paused").await;
+            assert_eq!(listed.as_array().unwrap().contains(&name.into()), seconds > 0);
         }
+        // These are the first step of TiDB's `FLASHBACK CLUSTER`, and the step that undoes it.
+        assert_eq!(post("config/schedule", json!({ "merge-schedule-limit": 0 })).await, 400);
+        assert_eq!(post("config/schedule", wire.pd_report("config/schedule").await).await, 200);
         assert_eq!(post("schedulers/other", json!({ "delay": 1 })).await, 404);
         assert_eq!(post("config?ttlSecond=1", json!({ "schedule.other": 1 })).await, 400);
         assert!(wire.pd_report("regions/check/empty-region").await["count"].as_u64() > Some(0));

@@ -2,7 +2,9 @@
 use super::*;
 use serde_json::{Value, json};
 use troupe_grpc_api::proto::keyspacepb::*;
-use troupe_grpc_api::proto::pdpb::GetMembersResponse;
+use troupe_grpc_api::proto::pdpb::{
+    GetMembersResponse, UpdateServiceGcSafePointRequest, UpdateServiceGcSafePointResponse,
+};
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::request::Consistency;
@@ -62,6 +64,36 @@ fn the_http_paths_describe_the_cluster() {
         sleep(45 * SECOND).await;
         assert_eq!(get("health").await[1]["health"], false);
         assert_ne!(get("store/2").await["store"]["state_name"], "Up");
+    });
+}
+
+#[test]
+fn a_filter_is_honoured_or_refused() {
+    with_wire(async |wire| {
+        let count = async |path: &str| wire.pd_report(path).await["count"].take();
+        assert_eq!(count("stores?state=2").await, 0);
+        assert_eq!(count("stores?state=2&state=0").await, count("stores").await);
+        assert_eq!(wire.pd_report("schedulers?status=paused").await, json!([]));
+        for path in ["stores?state=3", "stores?label=a", "schedulers?status=idle"] {
+            assert_eq!(wire.pd_http("GET", &format!("v1/{path}"), b"").await.0, 400, "{path}");
+        }
+    });
+}
+
+#[test]
+fn the_safe_points_of_services_are_listed() {
+    with_wire(async |wire| {
+        let request = UpdateServiceGcSafePointRequest {
+            service_id: "ticdc".into(),
+            ttl: i64::MAX,
+            safe_point: 1 << 62,
+            ..Default::default()
+        };
+        wire.pd::<UpdateServiceGcSafePointResponse>("UpdateServiceGCSafePoint", request).await;
+        let expected =
+            json!({ "service_id": "ticdc", "expired_at": i64::MAX, "safe_point": 1_u64 << 62 });
+        let listed = wire.pd_report("gc/safepoint").await["service_gc_safe_points"].take();
+        assert!(listed.as_array().unwrap().contains(&expected), "{listed}");
     });
 }
 
