@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: An encrypted backup survives kill -9, and restores both key spaces into a cluster of another size
+# title: An encrypted backup survives kill -9, and restores both spaces into a cluster of another size
 # nodes: 3
 # regions: 4
 # options: --set cluster.raw-history=true
@@ -10,7 +10,7 @@ KEY=(--key-file "$TROUPE_SCRATCH/key")
 openssl rand -hex 32 >"$TROUPE_SCRATCH/key"
 everything() { echo "$(exported raw); $(exported kv); $(exported kv keyspace=7)"; }
 
-step "fill both key spaces"
+step "fill both spaces"
 import_rows 3000 1000
 post /v1/kv/put "$(jq -nc '{items: [range(500) | {key: "k\(.)", value: "confidential \(.)"}]}')"
 head -c 1000000 /dev/urandom | troupe kv put large -

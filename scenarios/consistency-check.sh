@@ -9,7 +9,7 @@ source "$(dirname "$0")/lib.sh"
 check() { request POST "/v1/regions/$1/consistency-check" && expect_status 200; }
 is_consistent() { check "$1" && expect_json .verdict consistent; }
 
-step "write short and long values to both key spaces"
+step "write short and long values to both spaces"
 rows=$(jq -cn '{items: [range(200) | {key: "row/\(.)", value: ("x" * (. * 5 + 1))}]}')
 declare -A region
 for space in kv raw; do

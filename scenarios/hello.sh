@@ -109,7 +109,7 @@ step "the raw space is separate and must be selected explicitly"
 "$TROUPE_BIN" kv put hello plain --space raw >/dev/null
 get /v1/raw/keys/hello
 expect_json .value plain
-[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "the key spaces are not isolated"
+[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "the spaces are not isolated"
 
 step "a deleted key is gone on every node"
 delete /v1/kv/keys/hello

@@ -40,7 +40,7 @@ is_removed() {
 }
 is_same() { [ "$(checksum)" = "$before" ]; }
 
-step "import $ROWS rows over the whole key space"
+step "import $ROWS rows over the whole space"
 import_rows "$ROWS" 100
 before=$(checksum)
 step "$before"

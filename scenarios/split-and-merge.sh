@@ -31,7 +31,7 @@ shows_entries() {
     expect '[.spans[] | select(.to.kind == "store") | .to.node] | unique | length == 3'
 }
 
-step "a new cluster has one Region for each key space"
+step "a new cluster has one Region for each space"
 for key in apple kiwi mango plum; do
     put "/v1/kv/keys/$key" fruit
     expect_status 200

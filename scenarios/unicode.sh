@@ -18,7 +18,7 @@ read -r rows digest < <(python3 "$UNICODE" rows "$TROUPE_SCRATCH/rows.ndjson")
 ((rows > 100000)) || fail "only $rows characters have names here"
 step "$rows rows, $(($(stat -c %s "$TROUPE_SCRATCH/rows.ndjson") >> 20)) MiB"
 
-step "the key space is divided into 32 Regions"
+step "the space is divided into 32 Regions"
 get '/v1/regions?limit=1000'
 expect '.items | length >= 32'
 

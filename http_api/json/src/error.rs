@@ -123,7 +123,7 @@ impl Problem {
     #[must_use]
     pub fn internal(detail: &'static str) -> Self {
         #[cfg(feature = "gateway")]
-        tracing::error!(detail, "internal error in the HTTP gateway");
+        tracing::error!(target: "troupe_http_api::error", detail, "internal error in the HTTP gateway");
         Self::new(Code::Internal, detail)
     }
 

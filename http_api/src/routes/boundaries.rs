@@ -21,7 +21,11 @@ use troupe_types::key::successor;
 use troupe_types::pd::{KeepTogether, PdRequest};
 use troupe_types::{Code, Key, KeyRange};
 
-const SPACE: Param = query("space", ParamType::Choice(Space::NAMES), "Space. Default: kv.");
+const SPACE: Param = query(
+    "space",
+    ParamType::Choice(Space::NAMES),
+    "Whether the keys are transactional or raw. Default: kv.",
+);
 const RULES: &[Reply] = &[Reply::json::<RulesOut>(200, "All rules.")];
 
 pub const OPERATIONS: &[Operation] = &[

@@ -38,7 +38,7 @@ pub(super) const IDEMPOTENCY: Param = header_like(
 pub(super) const SPACE: Param = query(
     "space",
     ParamType::Choice(crate::services::space::Space::NAMES),
-    "Space. Default: kv. `raw` needs `cluster.raw-history`.",
+    "Whether the keys are transactional or raw. Default: kv. `raw` needs `cluster.raw-history`.",
 );
 pub(super) const KEYS_ONLY: Param =
     query("keys_only", ParamType::Switch, "Return keys without values.");

@@ -10,7 +10,8 @@ use troupe_types::Code;
 /// Retry hint: the transaction has ended, but the same work may succeed in a new one.
 const NEW_TRANSACTION: &str = "new_transaction";
 
-/// A body of type `application/problem+json`.
+/// A [`troupe::Problem`] as a command shows it, with advice. Programs build it from these fields, so it
+/// cannot wrap that type.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Problem {
     /// HTTP status.

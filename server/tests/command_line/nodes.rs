@@ -98,3 +98,21 @@ fn a_curl_line_names_the_first_node() {
     let output = troupe(&["kv", "get", "k", "--url", "http://a:1,"]);
     assert_eq!(code(&output), 2, "{output:?}");
 }
+
+#[test]
+fn a_watch_moves_on_from_a_node_that_refuses_it_and_ends_at_a_lasting_fault() {
+    let event = "{\"type\":\"put\",\"key\":\"k\",\"value\":\"v\",\"ts\":\"7\",\"id\":\"7.aw\"}\n";
+    let first = Server::with("200 OK", event);
+    let limited = r#"{"code":"RATE_LIMITED","retryable":true}"#;
+    let full = Server::start("503 Service Unavailable", move |stream| {
+        respond(stream, "429 Too Many Requests", limited)
+    });
+    let fault = "{\"error\":{\"code\":\"CORRUPTION\",\"status\":500}}\n";
+    let damaged =
+        Server::start("503 Service Unavailable", move |stream| respond(stream, "200 OK", fault));
+    let urls = format!("{},{},{}", first.url, full.url, damaged.url);
+    let output = troupe(&["kv", "watch", "--prefix", "k", "--url", &urls]);
+    assert_eq!(code(&output), 74, "{output:?}");
+    assert!(!stderr(&output).contains("trying"), "a node was asked twice: {output:?}");
+    assert!(damaged.received().contains("last-event-id: 7.aw"));
+}

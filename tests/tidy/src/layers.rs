@@ -48,6 +48,12 @@ pub const LAYERS: &[Layers] = &[
             "trace_view",
         ],
     },
+    Layers {
+        folder: "server/node/src",
+        modules: &[
+            "doctor", "start", "boot", "node", "certs", "logs", "profile", "files", "sys", "cli",
+        ],
+    },
 ];
 
 impl Layers {

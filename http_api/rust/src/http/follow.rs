@@ -78,6 +78,8 @@ impl Follower {
             return None;
         }
         match self.connection.patience {
+            // Nothing else would end the retries of a fault such as corruption.
+            Patience::OneRound { .. } if cause.problem().is_some_and(|it| it.status == 500) => None,
             Patience::OneRound { .. } => Some(RECONNECT_PAUSE),
             Patience::Until { timeout, .. } => {
                 self.outage.get_or_insert_with(|| Backoff::new(timeout)).pause(cause)
@@ -112,6 +114,8 @@ impl Follower {
         self.request.headers.retain(|(name, _)| name != LAST_ID);
         self.request.headers.extend(self.position.clone().map(|id| (LAST_ID.to_owned(), id)));
         let opened = self.connection.open(&self.request, silence).await;
+        // Whatever keeps this node from serving the watch, such as a limit, may not hold for the next.
+        let opened = opened.inspect_err(|_| self.connection.skip_node());
         let (index, response) = opened.map_err(|gave_up| gave_up.last)?;
         Ok((index, response, Lines::default()))
     }

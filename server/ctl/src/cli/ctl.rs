@@ -471,7 +471,7 @@ pub enum RegionCommand {
 /// How to interpret the keys on the command line.
 #[derive(Debug, Args)]
 pub struct SpaceArgs {
-    /// Space
+    /// Space of the keys: transactional or raw
     #[arg(long, value_enum, default_value_t)]
     pub space: SpaceName,
     /// Use the keyspace with this id [default: 0]
