@@ -60,7 +60,7 @@ async fn stock_products(db: &Client, out: &mut impl Write) -> Outcome {
     db.put_json("product/pen", &Product { name: "Pen".into(), price: 3, stock: 10 }).await?;
     db.put_json("product/lamp", &Product { name: "Lamp".into(), price: 40, stock: 5 }).await?;
 
-    let pen: Product = db.patch("product/pen", [Change::set("/price", 4)]).await?.json()?;
+    let pen: Product = db.patch("product/pen", [Change::replace("/price", 4)]).await?.json()?;
     writeln!(out, "{} now costs {}", pen.name, pen.price)?;
 
     let cheap = Query::prefix("product/").filter("json.price < 10");

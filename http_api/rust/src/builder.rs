@@ -55,7 +55,8 @@ impl Builder {
         Self { timeout, ..self }
     }
 
-    /// Sets how long a node may work on a request before the next is tried. Default: 10 seconds.
+    /// Sets how long a node may work on a request before the next is tried. Default: 10 seconds. A node
+    /// gives up after a minute at most.
     pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
         Self { attempt_timeout, ..self }
     }

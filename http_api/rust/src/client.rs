@@ -2,9 +2,11 @@
 use crate::builder::Builder;
 use crate::error::{Error, Result};
 use crate::http::{ApiRequest, Body, Connection, GaveUp, Method, Reply, Safety};
+use crate::queue::LostHolds;
 use crate::row::{Row, encoded};
 use crate::step::{Change, Step, StepResult};
 use crate::txn::{Txn, TxnResult};
+use reqwest::header::{HeaderName, HeaderValue};
 use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,7 @@ pub struct Client {
     pub(crate) timeout: Duration,
     pub(crate) attempt_timeout: Duration,
     pub(crate) idempotency_key: Option<String>,
+    pub(crate) lost_holds: Arc<LostHolds>,
     chosen_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -42,12 +45,14 @@ impl Client {
     }
 
     pub(crate) fn on(connection: Connection, timeout: Duration, attempt_timeout: Duration) -> Self {
-        let (connection, chosen_at) = (Arc::new(connection), Arc::default());
-        Self { connection, timeout, attempt_timeout, idempotency_key: None, chosen_at }
+        let (connection, lost_holds, chosen_at) =
+            (Arc::new(connection), Arc::default(), Arc::default());
+        Self { connection, timeout, attempt_timeout, idempotency_key: None, lost_holds, chosen_at }
     }
 
     /// Returns a client for one write, which takes effect once even if other calls or processes repeat it with
-    /// the same `key` within 24 hours. This applies to `put`, `delete`, `patch`, `txn` and `take`.
+    /// the same `key` within 24 hours. The repetition must send exactly the same bytes. Interactive
+    /// transactions refuse such a key.
     #[must_use]
     pub fn with_idempotency_key(&self, key: impl Into<String>) -> Self {
         Self { idempotency_key: Some(key.into()), ..self.clone() }
@@ -118,8 +123,12 @@ impl Client {
     }
 
     /// Calls any endpoint that responds with JSON. After a lost response, a write is sent again only if it has
-    /// an `Idempotency-Key` header.
+    /// your own idempotency key. An endpoint that cannot honour one refuses it.
     pub async fn request<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<T> {
+        check_form(request)?;
+        if self.idempotency_key.is_some() && request.is_write() {
+            return self.send_keyed(request.clone()).await;
+        }
         let key = request.headers.iter().find(|it| it.0.eq_ignore_ascii_case(IDEMPOTENCY_KEY));
         let safety = if key.is_some() { Safety::UsersKey } else { Safety::of(request) };
         let sent = self.send(request, safety).await;
@@ -158,6 +167,17 @@ impl Client {
 }
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// Otherwise such a mistake would look like a node that cannot be reached, and be retried.
+fn check_form(request: &ApiRequest) -> Result<()> {
+    let is_valid = |(name, value): &(String, String)| {
+        HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok()
+    };
+    if request.path.starts_with('/') && request.headers.iter().all(is_valid) {
+        return Ok(());
+    }
+    Err(Error::Invalid("a request needs a path that begins with `/`, and valid headers".to_owned()))
+}
 
 fn checked(key: &str) -> Result<String> {
     let is_plain = key.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'"');

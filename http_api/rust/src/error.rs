@@ -50,7 +50,13 @@ impl Error {
         // Only a newer snapshot would help, and the caller must decide whether that will do.
         let is_final = !last.cause.is_transient() || last.cause.code() == Some(Code::SnapshotGone);
         match last.cause {
-            Cause::Refused(problem) if is_final => Self::Refused(problem),
+            Cause::Refused(mut problem) if is_final => {
+                // Unlike the node, the client knows that there was no earlier attempt.
+                if problem.outcome.as_deref() == Some("unknown") {
+                    problem.outcome = Some("not_applied".to_owned());
+                }
+                Self::Refused(problem)
+            }
             Cause::Unreadable { .. } => Self::Invalid(last.cause.to_string()),
             _ => Self::Unavailable(Box::new(last)),
         }

@@ -9,6 +9,9 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use troupe_json::query::{Argument, Expressions, QueryBody, QueryRange, SortBy, SortOrder};
 
+/// Each page of a sorted or grouped query reads the whole range again, so there should be few.
+const SORTED_PAGE_ROWS: u64 = 50_000;
+
 /// A query. Its expressions are CEL over `key`, `value` and `json`; see `docs/using/queries.md`.
 #[derive(Debug)]
 #[must_use]
@@ -18,7 +21,7 @@ impl Query {
     /// Reads the keys that begin with `prefix`. Without [`Query::select`], each row is the key and the value.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let from = QueryRange { prefix: bound(prefix.as_ref()), ..QueryRange::default() };
-        Self(QueryBody { from, page_size: Some(PAGE_ROWS), ..QueryBody::default() })
+        Self(QueryBody { from, ..QueryBody::default() })
     }
 
     /// Keeps the rows for which an expression such as `json.price < 10` is true. Several filters must all hold.
@@ -95,12 +98,14 @@ struct Warning {
 }
 
 impl Client {
-    /// Streams the result of a query, from one snapshot. `T` has one field for each column, in their order: it can
-    /// be a tuple, a struct or a `Vec<serde_json::Value>`.
+    /// Streams the result of a query, from one snapshot. `T` is a tuple with one element for each column, such as
+    /// `(u64,)` for a count, or a `Vec<serde_json::Value>`. A struct is filled by position too, not by name.
     #[must_use]
     pub fn query<T: DeserializeOwned + Send + 'static>(&self, mut query: Query) -> Items<T> {
         let client = self.clone();
         let first = query.0.cursor.take();
+        let is_sorted = query.0.order_by.is_some() || query.0.group_by.is_some();
+        query.0.page_size.get_or_insert(if is_sorted { SORTED_PAGE_ROWS } else { PAGE_ROWS });
         paged(move |cursor| {
             query.0.cursor = cursor.or_else(|| first.clone());
             let (client, request) = (client.clone(), post("/v1/query", &query.0));

@@ -1,14 +1,20 @@
 //! Queues: taking the first rows of a prefix.
 use crate::client::{Client, millis, parse, post};
 use crate::error::{Error, Result};
-use crate::http::{ApiRequest, Backoff, Safety};
+use crate::http::{ApiRequest, Backoff, GaveUp, Safety};
 use crate::row::{Decoded, Row, RowReply, encoded, rows};
 use crate::transaction::{Attempt, Transaction};
 use serde::Deserialize;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_json::bytes::BytesIn;
 use troupe_json::take::TakeBody;
+
+/// How long each request waits for rows that this client may have locked itself.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
+/// Half of the longest request that a node accepts by default.
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// The rows to take: the first with a prefix that no other worker holds.
 #[derive(Clone, Debug)]
@@ -47,6 +53,7 @@ impl Take {
 #[derive(Deserialize)]
 struct Taken {
     items: Vec<RowReply>,
+    stopped_by: String,
     next_start: Option<Decoded>,
     txn: Option<String>,
 }
@@ -57,13 +64,24 @@ impl Client {
     ///
     /// With your own idempotency key, the call waits for at most half of `attempt_timeout`.
     pub async fn take(&self, take: &Take) -> Result<Vec<Row>> {
-        Ok(rows(self.wait_for_rows(take, None, Instant::now()).await?.items))
+        let (began, mut start) = (Instant::now(), None);
+        loop {
+            let wait = take.wait.saturating_sub(began.elapsed());
+            let taken: Taken = self.send_keyed(self.take_request(take, None, start, wait)?).await?;
+            start = taken.next_start;
+            let may_go_on = start.is_some() || began.elapsed() < take.wait;
+            if !taken.items.is_empty() || !may_go_on || self.idempotency_key.is_some() {
+                return Ok(rows(taken.items));
+            }
+        }
     }
 
     /// Takes rows in a transaction, and calls `work` with both. The commit deletes the rows together with the
     /// writes of `work`. After an error or a crash, they return to the queue.
     ///
-    /// Returns `None` if there were no rows. As with [`Client::transact`], `work` may be called again.
+    /// Returns `None` if there were no rows, or other workers hold them all. As with [`Client::transact`], `work`
+    /// may be called again. If a failed attempt of this client may have left rows locked, the call waits for
+    /// up to their hold.
     pub async fn process<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         take: &Take,
@@ -71,46 +89,80 @@ impl Client {
     ) -> Result<Option<T>, E> {
         self.refuse_idempotency_key()?;
         let (began, mut backoff) = (Instant::now(), None);
-        loop {
-            let taken = self.wait_for_rows(take, Some(take.hold), began).await?;
-            let Some(id) = taken.txn else { return Ok(None) };
+        while let Some((id, rows)) = self.hold_rows(take, began).await? {
             let backoff = backoff.get_or_insert_with(|| Backoff::new(self.timeout));
             let attempt = Attempt::new(self, id);
-            let result = work(attempt.txn.clone(), rows(taken.items)).await;
+            let result = work(attempt.txn.clone(), rows).await;
             if let Some(done) = attempt.finish(result, backoff).await? {
                 return Ok(Some(done));
             }
+            self.note_lost_hold(take);
         }
+        Ok(None)
     }
 
-    async fn wait_for_rows(
-        &self,
-        take: &Take,
-        hold: Option<Duration>,
-        began: Instant,
-    ) -> Result<Taken> {
-        // A long wait is split up, so that a silent node is still noticed.
-        let longest = self.timeout.min(self.attempt_timeout) / 2;
-        let (prefix, limit) = (Some(take.prefix.clone()), Some(take.limit));
-        let mut body = TakeBody { prefix, start: None, end: None, limit, hold: hold.map(millis) };
+    /// Returns a new transaction, and the rows that it holds.
+    async fn hold_rows(&self, take: &Take, began: Instant) -> Result<Option<(String, Vec<Row>)>> {
+        let (mut start, mut may_be_own_lock, mut outage) = (None, false, None);
         loop {
-            let wait = take.wait.saturating_sub(began.elapsed()).min(longest);
-            let request = post("/v1/kv/take", &body)?.with_query("wait", millis(wait));
-            let taken = self.send_take(request, hold.is_some()).await?;
-            body.start = taken.next_start.as_ref().map(|start| encoded(&start.0));
-            let may_go_on = body.start.is_some() || began.elapsed() < take.wait;
-            if !taken.items.is_empty() || !may_go_on || self.idempotency_key.is_some() {
-                return Ok(taken);
+            let wait = take.wait.saturating_sub(began.elapsed());
+            let wait = if may_be_own_lock { wait.max(LOCK_WAIT) } else { wait };
+            let request = self.take_request(take, Some(take.hold), start.take(), wait)?;
+            let taken: Taken = match self.send(&request, Safety::Once).await {
+                Ok(reply) => parse(&reply)?,
+                Err(GaveUp { last, is_in_doubt: true, .. }) => {
+                    self.note_lost_hold(take);
+                    let outage = outage.get_or_insert_with(|| Backoff::new(self.timeout));
+                    let pause = outage.pause(&last.cause).filter(|_| last.cause.is_transient());
+                    // The rows return when the hold ends, so there is no lasting effect.
+                    tokio::time::sleep(pause.ok_or_else(|| Error::without_effect(last))?).await;
+                    continue;
+                }
+                Err(gave_up) => return Err(gave_up.into()),
+            };
+            if let Some(id) = taken.txn {
+                return Ok(Some((id, rows(taken.items))));
+            }
+            may_be_own_lock = taken.stopped_by == "locked" && self.lost_holds.may_exist();
+            (start, outage) = (taken.next_start, None);
+            if start.is_none() && !may_be_own_lock && began.elapsed() >= take.wait {
+                return Ok(None);
             }
         }
     }
 
-    async fn send_take(&self, request: ApiRequest, is_held: bool) -> Result<Taken> {
-        if is_held {
-            // If a response is lost, its rows return when the hold ends.
-            parse(&self.send(&request, Safety::Read).await?)
-        } else {
-            self.send_keyed(request).await
-        }
+    fn note_lost_hold(&self, take: &Take) {
+        // A request may be slow to take its rows.
+        self.lost_holds.add(take.hold.saturating_add(self.attempt_timeout));
+    }
+
+    fn take_request(
+        &self,
+        take: &Take,
+        hold: Option<Duration>,
+        start: Option<Decoded>,
+        wait: Duration,
+    ) -> Result<ApiRequest> {
+        let (prefix, start) = (Some(take.prefix.clone()), start.map(|start| encoded(start.0)));
+        let (limit, hold) = (Some(take.limit), hold.map(millis));
+        // A long wait is split up, so that a silent node is still noticed.
+        let wait = wait.min(self.timeout.min(self.attempt_timeout) / 2).min(LONGEST_WAIT);
+        let request = post("/v1/kv/take", &TakeBody { prefix, start, end: None, limit, hold })?;
+        Ok(request.with_query("wait", millis(wait)))
+    }
+}
+
+/// Until when a client's own failed attempts may keep rows locked. Such rows are not taken for another worker's.
+#[derive(Default)]
+pub(crate) struct LostHolds(Mutex<Option<Instant>>);
+
+impl LostHolds {
+    fn add(&self, length: Duration) {
+        let mut until = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *until = (*until).max(Instant::now().checked_add(length));
+    }
+
+    fn may_exist(&self) -> bool {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) > Some(Instant::now())
     }
 }

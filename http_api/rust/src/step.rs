@@ -85,8 +85,13 @@ fn write(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutStep {
 pub struct Change(pub PatchOpIn);
 
 impl Change {
+    /// Replaces a field or an element, which must exist.
+    pub fn replace(path: &str, value: impl Into<Value>) -> Self {
+        Self(operation("replace", path, Some(value.into())))
+    }
+
     /// Sets a field, or inserts an element into an array. The path `/sizes/-` appends one.
-    pub fn set(path: &str, value: impl Into<Value>) -> Self {
+    pub fn insert(path: &str, value: impl Into<Value>) -> Self {
         Self(operation("add", path, Some(value.into())))
     }
 

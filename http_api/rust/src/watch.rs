@@ -111,6 +111,8 @@ impl Stream for Events {
 
 impl Client {
     /// Starts a watch. It gets every change that commits after this call has returned.
+    ///
+    /// The stream connects when it is first polled, so that is when a position that is too old fails.
     pub async fn watch(&self, watch: Watch) -> Result<Events> {
         // With a fixed start, a connection that breaks before its first event leaves no gap.
         let start = match watch.after.clone() {

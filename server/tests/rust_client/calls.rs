@@ -87,7 +87,7 @@ async fn conditions_and_steps_mean_what_they_say() {
     let changes = [
         Change::test("/n", Is::Equal, 5),
         Change::increment("/n", 1),
-        Change::set("/null", Value::Null),
+        Change::insert("/null", Value::Null),
         Change::remove("/gone"),
         Change::merge(json!({"big": u64::MAX})),
     ];
@@ -208,5 +208,20 @@ async fn certificates_sign_in_and_mistakes_are_reported_at_once() {
     for mistake in mistakes {
         let Err(Error::Invalid(message)) = mistake.build() else { panic!("it was accepted") };
         assert!(!message.contains("secret"), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn any_request_honours_the_settings_of_its_client() {
+    let nodes = Nodes::one().await;
+    let long = Duration::from_secs(600);
+    let db = nodes.builder().timeout(long).attempt_timeout(long).build().unwrap();
+    let add = ApiRequest::post("/v1/txn", json!({"then": [{"add": {"key": "n", "by": 1}}]}));
+    for _ in 0..2 {
+        db.with_idempotency_key("once").request::<Value>(&add).await.unwrap();
+    }
+    assert_eq!(number(&db, "n").await, 1);
+    for malformed in [ApiRequest::get("v1/ts"), ApiRequest::get("/v1/ts").with_header("a", "\n")] {
+        assert!(matches!(db.request::<Value>(&malformed).await, Err(Error::Invalid(_))));
     }
 }

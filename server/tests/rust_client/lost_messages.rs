@@ -95,7 +95,8 @@ async fn a_queue_loses_and_repeats_no_row() {
 
     proxy.plan("/v1/kv/take", Fault::LoseReply);
     proxy.plan("/commit", Fault::LoseReply);
-    let next = next.hold(Duration::from_secs(3));
+    // Even without a wait, a row that a lost response has left locked is not taken for absent.
+    let next = Take::prefix("todo/").hold(Duration::from_secs(3));
     for _ in 0..2 {
         let counted = db.process(&next, |txn, _| async move { txn.add("done", 1).await });
         assert!(counted.await.unwrap().is_some());
@@ -120,4 +121,15 @@ async fn a_watch_resumes_within_a_transaction_and_within_a_line() {
         (seen, proxy.clear()),
         (["w/1", "w/2", "w/3", "w/4", "w/5"].map(Into::into).to_vec(), 0)
     );
+}
+
+#[tokio::test]
+async fn a_response_may_take_long_while_it_keeps_arriving() {
+    let (_nodes, proxy, db) = behind_a_proxy().await;
+    db.put("large", vec![b'v'; 100_000]).await.unwrap();
+    proxy.plan("/v1/kv/scan", Fault::Trickle);
+    proxy.plan("/v1/kv/scan", Fault::LoseRequest);
+    let hurried = Builder::new(&proxy.url).attempt_timeout(Duration::from_secs(1)).build().unwrap();
+    assert_eq!(keys(&hurried, Scan::prefix("")).await, ["large"]);
+    assert_eq!(proxy.clear(), 1, "the first attempt was given up");
 }

@@ -1,6 +1,7 @@
 //! A proxy in front of one node, which loses exactly the messages that a test names.
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -12,6 +13,8 @@ pub enum Fault {
     BadGateway,
     /// Keeps the connection open, without a reply.
     StaySilent,
+    /// Passes the reply on in eight parts, half a second apart.
+    Trickle,
     /// Breaks the connection right after this text in the reply.
     CutAfter(&'static str),
 }
@@ -78,6 +81,13 @@ async fn relay(mut client: BufReader<TcpStream>, node: String, faults: Faults) -
             match fault {
                 Fault::BadGateway => {
                     client.write_all(b"HTTP/1.1 502 Bad Gateway\r\nconnection: close\r\n\r\n").await
+                }
+                Fault::Trickle => {
+                    for part in reply.chunks(reply.len().div_ceil(8)) {
+                        client.write_all(part).await?;
+                        tokio::time::sleep(Duration::from_millis(500)).await;
+                    }
+                    Ok(())
                 }
                 Fault::StaySilent => client.read_u8().await.map(drop),
                 _ => Ok(()),

@@ -23,9 +23,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// Extra time beyond a request's timeout, so that the server can report the timeout itself.
 const GRACE: Duration = Duration::from_secs(5);
 /// The same for an attempt that can be followed by others.
-pub(super) const ATTEMPT_GRACE: Duration = Duration::from_secs(2);
+const ATTEMPT_GRACE: Duration = Duration::from_secs(2);
 /// A shorter attempt would do little but leave its outcome unknown.
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(100);
+/// By default, a node refuses a longer timeout.
+const LONGEST_WORK: Duration = Duration::from_secs(60);
 /// Nodes close idle connections after 15 s. A write that races with that has an unknown outcome.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 
@@ -135,9 +137,12 @@ impl Connection {
         let (mut attempts, mut pipe) = (self.attempts(request, safety), None);
         loop {
             let index = self.nodes.current();
-            let limit = Some(attempts.time_left());
-            let reply = match self.start(index, request, &mut pipe, limit).await {
-                Ok(response) => read(response).await,
+            let time_left = Some(attempts.time_left());
+            // A slow link may need long for a large response, so only silence ends such an attempt.
+            let silence = self.time_to_work(time_left).map_or(Duration::MAX, with_grace);
+            let started = self.start(index, request, &mut pipe, time_left);
+            let reply = match unless_silent(silence, started).await {
+                Ok(response) => read(response, silence).await,
                 Err(cause) => Err(cause),
             };
             match reply {
@@ -200,6 +205,12 @@ impl Connection {
         Ok(())
     }
 
+    /// Returns how long a node may work on an attempt that can be followed by others.
+    fn time_to_work(&self, time_left: Option<Duration>) -> Option<Duration> {
+        let Patience::Until { attempt_timeout, .. } = self.patience else { return None };
+        Some(time_left?.max(SHORTEST_ATTEMPT).min(attempt_timeout))
+    }
+
     /// Sends the request to one node, and waits for the response headers. `time_left` is `None` for a stream.
     async fn start(
         &self,
@@ -215,19 +226,12 @@ impl Connection {
         for (name, value) in &request.headers {
             attempt = attempt.header(name, value);
         }
-        match (time_left, self.patience) {
-            (None, _) => {}
-            (Some(_), Patience::OneRound { timeout }) => {
-                attempt = attempt.timeout(timeout.map_or(RESPONSE_TIMEOUT, |it| it + GRACE));
-            }
-            (Some(left), Patience::Until { attempt_timeout, .. }) => {
-                let limit = left.max(SHORTEST_ATTEMPT).min(attempt_timeout);
-                attempt = attempt.timeout(limit.saturating_add(ATTEMPT_GRACE));
-                if !has_header("Kv-Timeout") {
-                    attempt =
-                        attempt.header("Kv-Timeout", format!("{}ms", limit.as_millis().max(1)));
-                }
-            }
+        if let (Some(_), Patience::OneRound { timeout }) = (time_left, self.patience) {
+            attempt = attempt.timeout(timeout.map_or(RESPONSE_TIMEOUT, |it| it + GRACE));
+        }
+        if let Some(limit) = self.time_to_work(time_left).filter(|_| !has_header("Kv-Timeout")) {
+            let limit_ms = limit.min(LONGEST_WORK).as_millis().max(1);
+            attempt = attempt.header("Kv-Timeout", format!("{limit_ms}ms"));
         }
         let attempt = body::attach(attempt, &request.body, pipe).await?;
         let response = attempt.send().await.map_err(|error| Cause::of_transport(&error))?;
@@ -240,7 +244,7 @@ impl Connection {
         if response.status().as_u16() < 400 {
             return Ok(response);
         }
-        let Reply { status, body } = read(response).await?;
+        let Reply { status, body } = read(response, Duration::MAX).await?;
         let mut problem = Problem::from_reply(status, &body);
         // This probably came from a proxy, which may have lost the node's response.
         if problem.outcome.is_none() && status >= 500 && request.is_write() {
@@ -250,13 +254,27 @@ impl Connection {
     }
 }
 
-async fn read(response: Response) -> Result<Reply, Cause> {
-    let status = response.status().as_u16();
-    let body = response.bytes().await.map_err(|error| Cause::of_transport(&error))?;
-    Ok(Reply { status, body })
+async fn read(mut response: Response, silence: Duration) -> Result<Reply, Cause> {
+    let mut body = Vec::new();
+    while let Some(chunk) = next_chunk(&mut response, silence).await? {
+        body.extend_from_slice(&chunk);
+    }
+    Ok(Reply { status: response.status().as_u16(), body: body.into() })
 }
 
-pub(super) async fn unless_silent<T>(
+pub(super) async fn next_chunk(
+    response: &mut Response,
+    silence: Duration,
+) -> Result<Option<Bytes>, Cause> {
+    let chunk = async { response.chunk().await.map_err(|error| Cause::of_transport(&error)) };
+    unless_silent(silence, chunk).await
+}
+
+pub(super) fn with_grace(time_to_work: Duration) -> Duration {
+    time_to_work.saturating_add(ATTEMPT_GRACE)
+}
+
+async fn unless_silent<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Cause>>,
 ) -> Result<T, Cause> {

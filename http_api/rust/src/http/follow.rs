@@ -1,5 +1,5 @@
 //! Reads a watch, and resumes it on any node after the last event that it has delivered.
-use super::connection::{ATTEMPT_GRACE, Connection, Notice, unless_silent};
+use super::connection::{Connection, Notice, next_chunk, with_grace};
 use super::failure::{Cause, Failure, GaveUp, Problem};
 use super::lines::Lines;
 use super::request::ApiRequest;
@@ -90,9 +90,7 @@ impl Follower {
     async fn read(&mut self) -> Result<Option<Bytes>, Failure> {
         let silence = match self.connection.patience {
             Patience::OneRound { .. } => MAX_SILENCE,
-            Patience::Until { attempt_timeout, .. } => {
-                attempt_timeout.saturating_add(ATTEMPT_GRACE)
-            }
+            Patience::Until { attempt_timeout, .. } => with_grace(attempt_timeout),
         };
         let (index, mut response, mut lines) = match self.open.take() {
             Some(open) => open,
@@ -130,8 +128,7 @@ impl Follower {
             if let Some(text) = lines.pop() {
                 break text;
             }
-            let chunk = async { response.chunk().await.map_err(|it| Cause::of_transport(&it)) };
-            match unless_silent(silence, chunk).await? {
+            match next_chunk(response, silence).await? {
                 Some(chunk) => lines.push(&chunk).map_err(|it| Cause::NoReply(it.to_string()))?,
                 None if self.request.query.iter().any(|(name, _)| name == "until") => {
                     return Ok(None);
