@@ -36,9 +36,11 @@ step "a heap profile finds the writes that an open transaction holds in memory"
 post /v1/txns '{}'
 txn=$(jq -r .txn <<<"$BODY")
 debug profile heap --seconds 2 >"$TROUPE_SCRATCH/heap" &
-profile=$! value=$(printf '%0100000d' 0) key=0
+profile=$! key=0
 while kill -0 "$profile" 2>/dev/null && ((key++ < 60)); do
-    post "/v1/txns/$txn/ops" "{\"ops\":[{\"put\":{\"key\":\"$key\",\"value\":\"$value\"}}]}"
+    # Each value is larger than the interval between samples, so even a few on a busy machine show up.
+    printf '{"ops":[{"put":{"key":"%s","value":"%0530000d"}}]}' "$key" 0 >"$TROUPE_SCRATCH/put"
+    post "/v1/txns/$txn/ops" "@$TROUPE_SCRATCH/put"
     expect_status 200
 done
 wait "$profile"

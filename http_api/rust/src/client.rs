@@ -6,7 +6,6 @@ use crate::queue::LostHolds;
 use crate::row::{Row, encoded};
 use crate::step::{Change, Step, StepResult};
 use crate::txn::{Txn, TxnResult};
-use reqwest::header::{HeaderName, HeaderValue};
 use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -125,11 +124,15 @@ impl Client {
     /// Calls any endpoint that responds with JSON. After a lost response, a write is sent again only if it has
     /// your own idempotency key. An endpoint that cannot honour one refuses it.
     pub async fn request<T: DeserializeOwned>(&self, request: &ApiRequest) -> Result<T> {
-        check_form(request)?;
+        let key = request.headers.iter().find(|it| it.0.eq_ignore_ascii_case(IDEMPOTENCY_KEY));
+        if !request.path.starts_with('/') || (key.is_some() && self.idempotency_key.is_some()) {
+            let rule =
+                "a request needs a path that begins with `/`, and at most one idempotency key";
+            return Err(Error::Invalid(rule.to_owned()));
+        }
         if self.idempotency_key.is_some() && request.is_write() {
             return self.send_keyed(request.clone()).await;
         }
-        let key = request.headers.iter().find(|it| it.0.eq_ignore_ascii_case(IDEMPOTENCY_KEY));
         let safety = if key.is_some() { Safety::UsersKey } else { Safety::of(request) };
         let sent = self.send(request, safety).await;
         parse(&sent.map_err(|gave_up| Error::of_write(gave_up, key.map(|it| it.1.clone())))?)
@@ -167,17 +170,6 @@ impl Client {
 }
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-
-/// Otherwise such a mistake would look like a node that cannot be reached, and be retried.
-fn check_form(request: &ApiRequest) -> Result<()> {
-    let is_valid = |(name, value): &(String, String)| {
-        HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok()
-    };
-    if request.path.starts_with('/') && request.headers.iter().all(is_valid) {
-        return Ok(());
-    }
-    Err(Error::Invalid("a request needs a path that begins with `/`, and valid headers".to_owned()))
-}
 
 fn checked(key: &str) -> Result<String> {
     let is_plain = key.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'"');

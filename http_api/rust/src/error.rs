@@ -57,7 +57,7 @@ impl Error {
                 }
                 Self::Refused(problem)
             }
-            Cause::Unreadable { .. } => Self::Invalid(last.cause.to_string()),
+            Cause::Malformed(_) | Cause::Unreadable { .. } => Self::Invalid(last.cause.to_string()),
             _ => Self::Unavailable(Box::new(last)),
         }
     }

@@ -7,7 +7,10 @@ use crate::scan::{Items, PAGE_ROWS, paged};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use troupe_json::query::{Argument, Expressions, QueryBody, QueryRange, SortBy, SortOrder};
+use troupe_types::Code;
 
 /// Each page of a sorted or grouped query reads the whole range again, so there should be few.
 const SORTED_PAGE_ROWS: u64 = 50_000;
@@ -102,15 +105,29 @@ impl Client {
     /// `(u64,)` for a count, or a `Vec<serde_json::Value>`. A struct is filled by position too, not by name.
     #[must_use]
     pub fn query<T: DeserializeOwned + Send + 'static>(&self, mut query: Query) -> Items<T> {
-        let client = self.clone();
-        let first = query.0.cursor.take();
+        let (client, first, own_size) = (self.clone(), query.0.cursor.take(), query.0.page_size);
         let is_sorted = query.0.order_by.is_some() || query.0.group_by.is_some();
-        query.0.page_size.get_or_insert(if is_sorted { SORTED_PAGE_ROWS } else { PAGE_ROWS });
+        let tries_large_pages = Arc::new(AtomicBool::new(is_sorted && own_size.is_none()));
         paged(move |cursor| {
             query.0.cursor = cursor.or_else(|| first.clone());
-            let (client, request) = (client.clone(), post("/v1/query", &query.0));
+            let [large, usual] = [SORTED_PAGE_ROWS, own_size.unwrap_or(PAGE_ROWS)].map(|rows| {
+                query.0.page_size = Some(rows);
+                post("/v1/query", &query.0)
+            });
+            let (client, tries_large_pages) = (client.clone(), tries_large_pages.clone());
             async move {
-                let page: Page = client.request(&request?).await?;
+                let mut page = None;
+                if tries_large_pages.load(Relaxed) {
+                    match client.request::<Page>(&large?).await {
+                        // So many rows of this size do not fit into the node's memory.
+                        Err(error) if error.code() == Some(Code::PlanTooCostly) => {
+                            tries_large_pages.store(false, Relaxed);
+                        }
+                        other => page = Some(other?),
+                    }
+                }
+                let page =
+                    if let Some(page) = page { page } else { client.request(&usual?).await? };
                 for Warning { message } in &page.notices {
                     client.connection.notify(Notice::Query { message });
                 }

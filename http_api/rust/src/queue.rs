@@ -5,14 +5,16 @@ use crate::http::{ApiRequest, Backoff, GaveUp, Safety};
 use crate::row::{Decoded, Row, RowReply, encoded, rows};
 use crate::transaction::{Attempt, Transaction};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_json::bytes::BytesIn;
 use troupe_json::take::TakeBody;
 
 /// How long each request waits for rows that this client may have locked itself.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
+/// How long the locks of a transaction outlast the node that owned it, with a margin.
+const DEAD_OWNERS_LOCKS: Duration = Duration::from_secs(25);
 /// Half of the longest request that a node accepts by default.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
@@ -20,7 +22,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Take {
-    prefix: BytesIn,
+    prefix: Vec<u8>,
     limit: u64,
     wait: Duration,
     hold: Duration,
@@ -30,7 +32,7 @@ impl Take {
     /// Takes one row, if there is one.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let hold = Duration::from_secs(30);
-        Self { prefix: encoded(prefix), limit: 1, wait: Duration::ZERO, hold }
+        Self { prefix: prefix.as_ref().to_vec(), limit: 1, wait: Duration::ZERO, hold }
     }
 
     /// Takes up to this many rows.
@@ -81,7 +83,7 @@ impl Client {
     ///
     /// Returns `None` if there were no rows, or other workers hold them all. As with [`Client::transact`], `work`
     /// may be called again. If a failed attempt of this client may have left rows locked, the call waits for
-    /// up to their hold.
+    /// them to be freed.
     pub async fn process<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         take: &Take,
@@ -89,21 +91,30 @@ impl Client {
     ) -> Result<Option<T>, E> {
         self.refuse_idempotency_key()?;
         let (began, mut backoff) = (Instant::now(), None);
-        while let Some((id, rows)) = self.hold_rows(take, began).await? {
+        while let Some((id, rows)) = self.hold_rows(take, began, backoff.is_some()).await? {
             let backoff = backoff.get_or_insert_with(|| Backoff::new(self.timeout));
-            let attempt = Attempt::new(self, id);
+            let mut attempt = Attempt::new(self, id);
             let result = work(attempt.txn.clone(), rows).await;
-            if let Some(done) = attempt.finish(result, backoff).await? {
+            let finished = attempt.finish(result, backoff).await;
+            if attempt.may_leave_locks {
+                self.note_lost_hold(take);
+            }
+            if let Some(done) = finished? {
                 return Ok(Some(done));
             }
-            self.note_lost_hold(take);
         }
         Ok(None)
     }
 
     /// Returns a new transaction, and the rows that it holds.
-    async fn hold_rows(&self, take: &Take, began: Instant) -> Result<Option<(String, Vec<Row>)>> {
-        let (mut start, mut may_be_own_lock, mut outage) = (None, false, None);
+    async fn hold_rows(
+        &self,
+        take: &Take,
+        began: Instant,
+        is_retry: bool,
+    ) -> Result<Option<(String, Vec<Row>)>> {
+        // Even after a conflict, the last attempt frees its rows only a moment later.
+        let (mut start, mut may_be_own_lock, mut outage) = (None, is_retry, None);
         loop {
             let wait = take.wait.saturating_sub(began.elapsed());
             let wait = if may_be_own_lock { wait.max(LOCK_WAIT) } else { wait };
@@ -123,7 +134,8 @@ impl Client {
             if let Some(id) = taken.txn {
                 return Ok(Some((id, rows(taken.items))));
             }
-            may_be_own_lock = taken.stopped_by == "locked" && self.lost_holds.may_exist();
+            may_be_own_lock =
+                taken.stopped_by == "locked" && self.lost_holds.may_exist(&take.prefix);
             (start, outage) = (taken.next_start, None);
             if start.is_none() && !may_be_own_lock && began.elapsed() >= take.wait {
                 return Ok(None);
@@ -133,7 +145,8 @@ impl Client {
 
     fn note_lost_hold(&self, take: &Take) {
         // A request may be slow to take its rows.
-        self.lost_holds.add(take.hold.saturating_add(self.attempt_timeout));
+        let length = take.hold.max(DEAD_OWNERS_LOCKS).saturating_add(self.attempt_timeout);
+        self.lost_holds.add(&take.prefix, length);
     }
 
     fn take_request(
@@ -143,7 +156,7 @@ impl Client {
         start: Option<Decoded>,
         wait: Duration,
     ) -> Result<ApiRequest> {
-        let (prefix, start) = (Some(take.prefix.clone()), start.map(|start| encoded(start.0)));
+        let (prefix, start) = (Some(encoded(&take.prefix)), start.map(|start| encoded(start.0)));
         let (limit, hold) = (Some(take.limit), hold.map(millis));
         // A long wait is split up, so that a silent node is still noticed.
         let wait = wait.min(self.timeout.min(self.attempt_timeout) / 2).min(LONGEST_WAIT);
@@ -152,17 +165,21 @@ impl Client {
     }
 }
 
-/// Until when a client's own failed attempts may keep rows locked. Such rows are not taken for another worker's.
+/// Until when a client's own failed attempts may keep rows locked, by prefix.
 #[derive(Default)]
-pub(crate) struct LostHolds(Mutex<Option<Instant>>);
+pub(crate) struct LostHolds(Mutex<BTreeMap<Vec<u8>, Instant>>);
 
 impl LostHolds {
-    fn add(&self, length: Duration) {
-        let mut until = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *until = (*until).max(Instant::now().checked_add(length));
+    fn add(&self, prefix: &[u8], length: Duration) {
+        let (now, mut all) =
+            (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        all.retain(|_, until| *until > now);
+        let until = all.entry(prefix.to_vec()).or_insert(now);
+        *until = now.checked_add(length).unwrap_or(now).max(*until);
     }
 
-    fn may_exist(&self) -> bool {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) > Some(Instant::now())
+    fn may_exist(&self, prefix: &[u8]) -> bool {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.get(prefix).is_some_and(|until| *until > Instant::now())
     }
 }

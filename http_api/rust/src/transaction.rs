@@ -172,7 +172,7 @@ impl Client {
         loop {
             // If a response is lost, the extra transaction holds no locks, and expires.
             let begun = self.send(&begin, Safety::Read).await.map_err(Error::from)?;
-            let attempt = Attempt::new(self, parse::<Begun>(&begun)?.txn);
+            let mut attempt = Attempt::new(self, parse::<Begun>(&begun)?.txn);
             let result = work(attempt.txn.clone()).await;
             if let Some(done) = attempt.finish(result, &mut backoff).await? {
                 return Ok(done);
@@ -212,17 +212,20 @@ pub(crate) struct Attempt {
     pub(crate) txn: Transaction,
     /// `None` once nothing is left to roll back.
     id: Option<String>,
+    /// Whether the node that owns the transaction may have failed, so that its locks have to expire.
+    pub(crate) may_leave_locks: bool,
 }
 
 impl Attempt {
     pub(crate) fn new(client: &Client, id: String) -> Self {
         let (path, state) = (path_of(&id).into(), Arc::new(Mutex::new(State::Open)));
-        Self { txn: Transaction { client: client.clone(), path, state }, id: Some(id) }
+        let txn = Transaction { client: client.clone(), path, state };
+        Self { txn, id: Some(id), may_leave_locks: false }
     }
 
     /// Commits or rolls back. Returns `None` if the transaction will never commit, and the work should start over.
     pub(crate) async fn finish<T, E: From<Error>>(
-        mut self,
+        &mut self,
         result: Result<T, E>,
         backoff: &mut Backoff,
     ) -> Result<Option<T>, E> {
@@ -240,6 +243,8 @@ impl Attempt {
                 return result.and_then(|_| Ok(state.check_open().map(|()| None)?));
             }
         };
+        self.may_leave_locks |=
+            !matches!(failure.cause.code(), Some(Code::WriteConflict | Code::Deadlock));
         self.roll_back().await;
         let Some(pause) = backoff.pause(&failure.cause) else {
             return Err(Error::Unavailable(Box::new(failure)).into());
@@ -258,6 +263,7 @@ impl Attempt {
             return Ok(None);
         };
         if gave_up.is_in_doubt {
+            self.may_leave_locks = true;
             let has_committed = client.settle(self.id.as_deref().unwrap_or_default()).await;
             self.id = None;
             Ok((!has_committed?).then_some(gave_up.last))

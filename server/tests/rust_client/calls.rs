@@ -2,6 +2,7 @@
 use crate::{Nodes, keys, number};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use troupe::http::ApiRequest;
 use troupe::{
@@ -150,7 +151,7 @@ async fn a_transaction_commits_only_if_its_work_has_finished_well() {
             std::future::pending::<troupe::Result<()>>().await
         }
     });
-    tokio::select! { _ = dropped => unreachable!(), _ = is_locked.recv() => {} }
+    tokio::select! { ended = dropped => panic!("{ended:?}"), _ = is_locked.recv() => {} }
 
     db.put("text", "x").await.unwrap();
     let continued = db.transact(|txn| async move {
@@ -221,7 +222,44 @@ async fn any_request_honours_the_settings_of_its_client() {
         db.with_idempotency_key("once").request::<Value>(&add).await.unwrap();
     }
     assert_eq!(number(&db, "n").await, 1);
+    let mut events = db.watch(Watch::key("n").after("1.a\n")).await.unwrap();
+    assert!(matches!(events.try_next().await, Err(Error::Invalid(_))));
     for malformed in [ApiRequest::get("v1/ts"), ApiRequest::get("/v1/ts").with_header("a", "\n")] {
         assert!(matches!(db.request::<Value>(&malformed).await, Err(Error::Invalid(_))));
     }
+}
+
+#[tokio::test]
+async fn large_rows_are_sorted_in_smaller_pages() {
+    let nodes = Nodes::one().await;
+    let db = nodes.client();
+    let put = |n: u64| Step::put(format!("r/{n:05}"), "v".repeat(4096));
+    for first in (0..10_000).step_by(500) {
+        db.txn(&(first..first + 500).map(put).fold(Txn::new(), Txn::then)).await.unwrap();
+    }
+    let mut rows =
+        db.query::<(String, String)>(Query::prefix("r/").ascending("value").descending("key"));
+    assert_eq!(rows.try_next().await.unwrap().unwrap().0, "r/09999");
+}
+
+#[tokio::test]
+async fn a_conflict_does_not_make_a_worker_wait_for_the_rows_of_others() {
+    let nodes = Nodes::one().await;
+    let (db, other) = (&nodes.client(), nodes.client());
+    db.txn(&Txn::new().then(Step::put("q/1", "")).then(Step::put("q/2", ""))).await.unwrap();
+    let hold = ApiRequest::post("/v1/kv/take", json!({"prefix": "q/", "hold": "10m"}));
+    other.request::<Value>(&hold).await.unwrap();
+    let (next, calls) = (Take::prefix("q/").hold(Duration::from_secs(600)), &AtomicU32::new(0));
+    let work = |txn: troupe::Transaction, _| async move {
+        txn.get_for_update("n").await?;
+        if calls.fetch_add(1, Relaxed) == 0 {
+            db.put("n", "changed").await?;
+        }
+        txn.put("n", "mine").await
+    };
+    // The first attempt's row may be free only a moment later.
+    let patient = next.clone().wait(Duration::from_secs(60));
+    assert_eq!((db.process(&patient, work).await.unwrap(), calls.load(Relaxed)), (Some(()), 2));
+    let idle = tokio::time::timeout(Duration::from_secs(60), db.process(&next, work)).await;
+    assert_eq!(idle.expect("it waits for the other worker").unwrap(), None);
 }

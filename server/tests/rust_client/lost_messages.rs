@@ -132,4 +132,7 @@ async fn a_response_may_take_long_while_it_keeps_arriving() {
     let hurried = Builder::new(&proxy.url).attempt_timeout(Duration::from_secs(1)).build().unwrap();
     assert_eq!(keys(&hurried, Scan::prefix("")).await, ["large"]);
     assert_eq!(proxy.clear(), 1, "the first attempt was given up");
+
+    proxy.plan("/v1/kv/get", Fault::NeverEnd);
+    assert!(hurried.get("large").await.unwrap().is_some());
 }

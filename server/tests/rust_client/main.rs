@@ -10,6 +10,7 @@ mod shop;
 
 use futures::TryStreamExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use tempfile::TempDir;
 use troupe::{Builder, Client, Scan};
 use troupe_server::scenario::Cluster;
@@ -24,7 +25,12 @@ impl Nodes {
     async fn start(count: u32, options: &[String]) -> Self {
         let program = Path::new(env!("CARGO_BIN_EXE_troupe")).canonicalize().unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster::start(program, (count, 1), options, folder.path()).unwrap();
+        // Two demos that start together could choose the same free port.
+        static STARTED: AtomicU16 = AtomicU16::new(0);
+        let first = 26_000 + 20 * STARTED.fetch_add(1, Relaxed);
+        let ports = [format!("--http-port={first}"), format!("--grpc-port={}", first + 10)];
+        let options = [options, &ports].concat();
+        let mut cluster = Cluster::start(program, (count, 1), &options, folder.path()).unwrap();
         cluster.ready().await.unwrap();
         Self { cluster, _folder: folder }
     }

@@ -15,6 +15,8 @@ pub enum Fault {
     StaySilent,
     /// Passes the reply on in eight parts, half a second apart.
     Trickle,
+    /// Begins a reply, and adds a byte now and then for ever.
+    NeverEnd,
     /// Breaks the connection right after this text in the reply.
     CutAfter(&'static str),
 }
@@ -88,6 +90,13 @@ async fn relay(mut client: BufReader<TcpStream>, node: String, faults: Faults) -
                         tokio::time::sleep(Duration::from_millis(500)).await;
                     }
                     Ok(())
+                }
+                Fault::NeverEnd => {
+                    client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
+                    loop {
+                        client.write_all(b" ").await?;
+                        tokio::time::sleep(Duration::from_millis(200)).await;
+                    }
                 }
                 Fault::StaySilent => client.read_u8().await.map(drop),
                 _ => Ok(()),

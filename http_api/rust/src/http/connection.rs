@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::fs::File;
+use tokio::time::Instant;
 
 /// How long to wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +29,8 @@ const ATTEMPT_GRACE: Duration = Duration::from_secs(2);
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(100);
 /// By default, a node refuses a longer timeout.
 const LONGEST_WORK: Duration = Duration::from_secs(60);
+/// A response that arrives more slowly may never end.
+const MIN_BYTES_PER_MS: u64 = 10;
 /// Nodes close idle connections after 15 s. A write that races with that has an unknown outcome.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 
@@ -138,7 +141,7 @@ impl Connection {
         loop {
             let index = self.nodes.current();
             let time_left = Some(attempts.time_left());
-            // A slow link may need long for a large response, so only silence ends such an attempt.
+            // A slow link may need long for a large response, so the attempt as a whole has no limit.
             let silence = self.time_to_work(time_left).map_or(Duration::MAX, with_grace);
             let started = self.start(index, request, &mut pipe, time_left);
             let reply = match unless_silent(silence, started).await {
@@ -255,9 +258,13 @@ impl Connection {
 }
 
 async fn read(mut response: Response, silence: Duration) -> Result<Reply, Cause> {
-    let mut body = Vec::new();
+    let (began, mut body) = (Instant::now(), Vec::new());
     while let Some(chunk) = next_chunk(&mut response, silence).await? {
         body.extend_from_slice(&chunk);
+        let earned = Duration::from_millis(body.len() as u64 / MIN_BYTES_PER_MS);
+        if began.elapsed() > silence.saturating_add(earned) {
+            return Err(Cause::NoReply("the response arrives too slowly".to_owned()));
+        }
     }
     Ok(Reply { status: response.status().as_u16(), body: body.into() })
 }

@@ -77,6 +77,9 @@ pub enum Cause {
     /// The node, or a proxy before it, has returned an error.
     #[error("{0}")]
     Refused(Box<Problem>),
+    /// The request's URL or one of its headers is not valid, so nothing was sent.
+    #[error("the request is malformed: {0}")]
+    Malformed(String),
     /// The file with the request's body cannot be opened.
     #[error("cannot read {name}: {reason}")]
     Unreadable { name: String, reason: String },
@@ -98,19 +101,26 @@ impl Cause {
         match self {
             Self::Unreachable(_) | Self::Insecure(_) | Self::NoReply(_) => true,
             Self::Refused(it) => it.retryable || matches!(it.status, 500 | 502..=504),
-            Self::Unreadable { .. } => false,
+            Self::Malformed(_) | Self::Unreadable { .. } => false,
         }
     }
 
     /// Returns whether another node would probably do better.
     pub(super) fn blames_node(&self) -> bool {
-        self.is_transient() && self.problem().is_none_or(|problem| problem.status >= 500)
+        match self {
+            Self::Refused(problem) => self.is_transient() && problem.status >= 500,
+            Self::Unreadable { .. } => false,
+            // The malformed part may be the node's address.
+            Self::Unreachable(_) | Self::Insecure(_) | Self::NoReply(_) | Self::Malformed(_) => {
+                true
+            }
+        }
     }
 
     pub(super) fn of_transport(error: &reqwest::Error) -> Self {
-        let is_sent =
-            !error.is_connect() && !error.is_builder() && !troupe_certs::is_rejection(error);
+        let is_sent = !error.is_connect() && !troupe_certs::is_rejection(error);
         match troupe_certs::explain(error) {
+            _ if error.is_builder() => Self::Malformed(root_cause(error)),
             reason if is_sent => Self::NoReply(reason.unwrap_or_else(|| root_cause(error))),
             Some(reason) => Self::Insecure(reason),
             None => Self::Unreachable(root_cause(error)),

@@ -59,7 +59,8 @@ impl Safety {
     fn may_have_run(self, cause: &Cause) -> bool {
         match cause {
             _ if self == Self::Read => false,
-            Cause::Unreachable(_) | Cause::Insecure(_) | Cause::Unreadable { .. } => false,
+            Cause::Unreachable(_) | Cause::Insecure(_) => false,
+            Cause::Malformed(_) | Cause::Unreadable { .. } => false,
             Cause::NoReply(_) => true,
             Cause::Refused(problem) => match problem.outcome.as_deref() {
                 Some("unknown") if self == Self::FreshKey => {

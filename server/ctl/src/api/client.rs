@@ -114,7 +114,7 @@ impl Client {
             Cause::Insecure(reason) => {
                 unsent(format!("cannot connect securely to {node} (see --certs)"), reason)
             }
-            Cause::Unreachable(reason) => {
+            Cause::Unreachable(reason) | Cause::Malformed(reason) => {
                 let hint = match node.starts_with("https:") {
                     _ if self.has_several_nodes => "",
                     true => " (see --url)",
@@ -152,7 +152,7 @@ fn brief(Failure { node, cause }: &Failure) -> String {
         Cause::Unreachable(reason) | Cause::Insecure(reason) | Cause::NoReply(reason) => {
             reason.clone()
         }
-        Cause::Unreadable { .. } => cause.to_string(),
+        Cause::Malformed(_) | Cause::Unreadable { .. } => cause.to_string(),
     };
     format!("{node}: {}", what.lines().next().unwrap_or_default())
 }
