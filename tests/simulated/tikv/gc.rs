@@ -181,6 +181,9 @@ fn a_service_holds_back_the_safe_point_of_the_cluster() {
         assert!(wire.hold("backup", middle, 60).await <= middle);
         assert_eq!(wire.hold("gc_worker", late, i64::MAX).await, middle);
         assert_eq!(wire.hold("too-late", early, 60).await, middle);
+        let listed = wire.pd_report("gc/safepoint").await["service_gc_safe_points"].take();
+        let backup = listed.as_array().unwrap().iter().find(|it| it["service_id"] == "backup");
+        assert_eq!(backup.unwrap()["safe_point"], middle, "{listed}");
         assert_eq!(wire.pd::<SafePointResponse>("GetGCSafePoint", ()).await.safe_point, middle);
         wire.hold("backup", 0, 0).await;
         for safe_point in [late, early] {

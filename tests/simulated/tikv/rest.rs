@@ -2,9 +2,7 @@
 use super::*;
 use serde_json::{Value, json};
 use troupe_grpc_api::proto::keyspacepb::*;
-use troupe_grpc_api::proto::pdpb::{
-    GetMembersResponse, UpdateServiceGcSafePointRequest, UpdateServiceGcSafePointResponse,
-};
+use troupe_grpc_api::proto::pdpb::GetMembersResponse;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::request::Consistency;
@@ -77,23 +75,6 @@ fn a_filter_is_honoured_or_refused() {
         for path in ["stores?state=3", "stores?label=a", "schedulers?status=idle"] {
             assert_eq!(wire.pd_http("GET", &format!("v1/{path}"), b"").await.0, 400, "{path}");
         }
-    });
-}
-
-#[test]
-fn the_safe_points_of_services_are_listed() {
-    with_wire(async |wire| {
-        let request = UpdateServiceGcSafePointRequest {
-            service_id: "ticdc".into(),
-            ttl: i64::MAX,
-            safe_point: 1 << 62,
-            ..Default::default()
-        };
-        wire.pd::<UpdateServiceGcSafePointResponse>("UpdateServiceGCSafePoint", request).await;
-        let expected =
-            json!({ "service_id": "ticdc", "expired_at": i64::MAX, "safe_point": 1_u64 << 62 });
-        let listed = wire.pd_report("gc/safepoint").await["service_gc_safe_points"].take();
-        assert!(listed.as_array().unwrap().contains(&expected), "{listed}");
     });
 }
 
