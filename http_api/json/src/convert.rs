@@ -12,6 +12,5 @@
 /// `Via` is a type of the implementing crate. Without it, the orphan rule would forbid an
 /// implementation in which both `Self` and `Source` come from other crates.
 pub trait Convert<Source, Via> {
-    /// Converts `source`.
     fn convert(source: Source) -> Self;
 }
