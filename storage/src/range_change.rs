@@ -14,7 +14,12 @@ pub fn refusal(region: &Region, change: &RangeChange) -> Option<&'static str> {
         return Some("a membership change is in progress");
     }
     match (change, region.merge) {
-        (RangeChange::Split { children }, Merge::None) => split_refusal(region, children),
+        (RangeChange::Split { children }, Merge::None | Merge::Fenced(_)) => {
+            split_refusal(region, children)
+        }
+        (RangeChange::Fence(_), Merge::None) | (RangeChange::Unfence, Merge::Fenced(_)) => None,
+        (RangeChange::Unfence, _) => Some("no flashback is in progress"),
+        (_, Merge::Fenced(_)) => Some("a flashback is in progress"),
         (RangeChange::Absorb { source }, Merge::Expecting { .. }) => {
             let is_ready = matches!(source.merge, Merge::Sealed(_)) && is_for(source, region);
             (!is_ready).then_some("the source is not sealed for this Region")
@@ -60,6 +65,8 @@ pub fn merge_refusal(target: &Region, source: &Region) -> Option<&'static str> {
         && target.peers.iter().all(|peer| source.peer_on(peer.store).is_some());
     if !target.precedes(source) {
         Some("the source is not the Region's right neighbour")
+    } else if source.merge.fence().is_some() {
+        Some("a flashback is in progress in the source")
     } else if source.merge != Merge::None {
         Some("the source is already being merged")
     } else if !is_aligned {
@@ -115,7 +122,10 @@ pub fn apply(before: &Region, change: &RangeChange, index: LogIndex) -> (Region,
             region.epoch.version = region.epoch.version.max(source.epoch.version + 1);
             region.merge = Merge::None;
         }
-        RangeChange::Cancel | RangeChange::Release => region.merge = Merge::None,
+        &RangeChange::Fence(start_ts) => region.merge = Merge::Fenced(start_ts),
+        RangeChange::Cancel | RangeChange::Release | RangeChange::Unfence => {
+            region.merge = Merge::None;
+        }
     }
     (region, Vec::new())
 }
@@ -133,7 +143,7 @@ fn split(mut parent: Region, children: &[Child]) -> (Region, Vec<Region>) {
             range,
             epoch: parent.epoch,
             peers,
-            merge: Merge::None,
+            merge: parent.merge,
         });
     }
     regions.reverse();

@@ -23,6 +23,7 @@
 //! | `turn` | waiting for a busy key without locking it |
 //! | `flush` | transactions larger than memory |
 //! | `ingest` | sorted rows in bulk |
+//! | `fence` | what a flashback's fence lets through |
 //! | `account` | a summary of a key's records for one transaction |
 //! | `draft` | a command's pending output |
 use crate::engine::KvSnapshot;
@@ -37,6 +38,7 @@ use troupe_types::{Key, Timestamp};
 mod account;
 mod commit;
 mod draft;
+pub mod fence;
 mod flush;
 mod formulas;
 mod ingest;

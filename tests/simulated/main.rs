@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 mod clocks;
 mod cluster;
+mod model;
 mod ranges;
 mod recovery;
 mod transactions;

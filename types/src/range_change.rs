@@ -3,7 +3,7 @@
 //! A *parent* keeps the leftmost part of its range and splits off *children*. A *target* absorbs its
 //! right neighbour, the *source*. A Region therefore keeps its start key for life. The protocol is
 //! described in `docs/internals/regions.md`.
-use crate::ids::{LogIndex, PeerId, RegionId};
+use crate::ids::{LogIndex, PeerId, RegionId, Timestamp};
 use crate::key::Key;
 use crate::region::{Region, RegionEpoch};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub struct Child {
     pub peers: Vec<PeerId>,
 }
 
-/// One step of a split or merge. Each step raises the Region's version.
+/// One step of a split or merge, or a change of the Region's [fence](Merge::Fenced). Each step raises the Region's version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeChange {
     /// Splits off `children`, which are sorted by start key.
@@ -37,9 +37,13 @@ pub enum RangeChange {
     Cancel,
     /// Target: stop expecting a source that can no longer be sealed.
     Release,
+    /// Raises the fence of the flashback that started at this timestamp.
+    Fence(Timestamp),
+    /// Lifts the fence.
+    Unfence,
 }
 
-/// A Region's part in a merge.
+/// A Region's part in a merge, or the fence that keeps it out of any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Merge {
     #[default]
@@ -50,6 +54,9 @@ pub enum Merge {
     Frozen(Handover),
     /// A source that will be absorbed.
     Sealed(Handover),
+    /// Only the flashback that started at this timestamp may take locks. Children inherit the fence.
+    /// See ADR 42. Needs [`crate::version::Feature::Fences`].
+    Fenced(Timestamp),
 }
 
 /// The target that a source was frozen for.
@@ -68,8 +75,20 @@ impl Merge {
     pub fn handover(self) -> Option<Handover> {
         match self {
             Self::Frozen(handover) | Self::Sealed(handover) => Some(handover),
-            Self::None | Self::Expecting { .. } => None,
+            Self::None | Self::Expecting { .. } | Self::Fenced(_) => None,
         }
+    }
+
+    /// Returns whether the Region is the target or the source of a merge.
+    #[must_use]
+    pub const fn is_under_way(self) -> bool {
+        !matches!(self, Self::None | Self::Fenced(_))
+    }
+
+    /// Returns the start timestamp of the flashback that has fenced the Region.
+    #[must_use]
+    pub const fn fence(self) -> Option<Timestamp> {
+        if let Self::Fenced(start_ts) = self { Some(start_ts) } else { None }
     }
 }
 

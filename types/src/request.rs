@@ -166,6 +166,9 @@ pub enum AdminCommand {
     /// Makes a follower send a snapshot for its leader. Replies with [`RegionReply::Donor`]. Needs
     /// [`crate::version::Feature::Donors`].
     Donate(Box<crate::donor::DonorOrder>),
+    /// Raises the [fence](crate::Merge::Fenced) of a flashback, or lifts it, if the Region still has the
+    /// request's epoch. Replies once that is applied. Needs [`crate::version::Feature::Fences`].
+    SetFence(Option<Timestamp>),
 }
 
 /// One step of a membership change.

@@ -60,6 +60,8 @@ pub enum Feature {
     Homes,
     /// A follower sends a snapshot to a replica that is far from the leader.
     Donors,
+    /// A flashback keeps other writers out of a Region.
+    Fences,
 }
 
 impl Feature {
@@ -72,7 +74,7 @@ impl Feature {
             Self::NodeHistory => ClusterVersion(3),
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
-            Self::TxnUsers | Self::DropTimes | Self::Donors => ClusterVersion(4),
+            Self::TxnUsers | Self::DropTimes | Self::Donors | Self::Fences => ClusterVersion(4),
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
             Self::Compression | Self::WholeRequests | Self::Labels | Self::Homes => {
                 ClusterVersion(4)

@@ -22,6 +22,8 @@ pub(crate) struct RegionCall {
     /// The keys that the method may use at all.
     space: KeyRange,
     pub(super) region: KeyRange,
+    /// Whether the route shows a flashback in progress.
+    pub(super) seems_fenced: bool,
 }
 
 impl Deref for RegionCall {
@@ -147,8 +149,10 @@ impl RegionCall {
             call.options.consistency = Consistency::Follower;
         }
         let (region_id, epoch) = (context.region_id, context.region_epoch.unwrap_or_default());
-        let error = match call.service().locate(target_of(&context), &call.options).await? {
-            Location::Here(range) => {
+        let location = call.service().locate(target_of(&context), &call.options).await?;
+        let seems_fenced = matches!(location, Location::Fenced(_));
+        let error = match location {
+            Location::Here(range) | Location::Fenced(range) => {
                 // Checked last, because the Java client probes for leaders with requests that are not valid.
                 let space = check_api(&call, &context, space)?;
                 if call.view().api == TikvApi::V2 && context.keyspace_id != 0 {
@@ -159,6 +163,7 @@ impl RegionCall {
                     call,
                     context,
                     space,
+                    seems_fenced,
                 });
             }
             Location::Elsewhere(leader) => errorpb::Error {

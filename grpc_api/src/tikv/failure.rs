@@ -124,7 +124,8 @@ fallible!(errors = |error| vec![error], <[_]>::first; PrewriteResponse, FlushRes
     PessimisticRollbackResponse);
 fallible!(error = text, |_| None; RawGetResponse, RawGetKeyTtlResponse, RawChecksumResponse, RawPutResponse,
     RawBatchPutResponse, RawDeleteResponse, RawBatchDeleteResponse, RawDeleteRangeResponse, RawCasResponse,
-    MvccGetByKeyResponse, MvccGetByStartTsResponse, DeleteRangeResponse, UnsafeDestroyRangeResponse, Unsupported);
+    MvccGetByKeyResponse, MvccGetByStartTsResponse, DeleteRangeResponse, UnsafeDestroyRangeResponse,
+    FlashbackToVersionResponse, Unsupported);
 fallible!(region_error = final_region_error, |_| None; RawBatchGetResponse, RawScanResponse, RawBatchScanResponse,
     SplitRegionResponse);
 

@@ -107,7 +107,7 @@ fn read_group(
     let mut call = client.try_begin(None).ok()?;
     let record = Record::begin(&mut call, gets[0].subject());
     let entered = RegionCall::enter(call, gets[0].context.clone(), GetRequest::KIND);
-    let call = entered.now_or_never()?.ok()?;
+    let call = entered.now_or_never()?.ok().filter(|it| !it.seems_fenced)?;
     let stored = |get: &Get<'_>| Some((call.keys(get.keys.to_vec()).ok()?, Timestamp(get.version)));
     let reads = gets.iter().map(stored).collect::<Option<_>>()?;
     let found =

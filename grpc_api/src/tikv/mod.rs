@@ -10,12 +10,13 @@
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |
 //! | `record` | metrics, traces, slow requests and what they waited for |
-//! | `raw`, `read`, `write`, `locks`, `store` | the methods |
+//! | `raw`, `read`, `write`, `locks`, `flashback`, `store` | the methods |
 //! | `coprocessor` | TiDB's pushed-down requests |
 mod batch;
 mod context;
 mod coprocessor;
 mod failure;
+mod flashback;
 mod gets;
 mod health;
 mod locks;
@@ -139,6 +140,8 @@ methods! {
     "KvCleanup" Cleanup (CleanupRequest) => Txn Write locks::clean_up,
     "KvResolveLock" ResolveLock (ResolveLockRequest) => Txn Write locks::resolve,
     "KvScanLock" ScanLock (ScanLockRequest) => Txn Read locks::scan,
+    "KvPrepareFlashbackToVersion" PrepareFlashbackToVersion (PrepareFlashbackToVersionRequest, start_ts) => Txn Write flashback::prepare,
+    "KvFlashbackToVersion" FlashbackToVersion (FlashbackToVersionRequest, start_ts) => Txn Write flashback::commit,
     "Coprocessor" Coprocessor (crate::proto::coprocessor::Request, start_ts) => Txn Query coprocessor::unary | coprocessor::backlog::admit,
 }
 
@@ -202,11 +205,18 @@ async fn run_as<Q: Method, R: Fallible>(
     serve: impl AsyncFnOnce(&RegionCall, Q) -> Result<R, ServiceError>,
 ) -> Result<R, Failure> {
     let mut call = call?;
+    let read_ts = subject.start_ts;
     let record = Record::begin(&mut call, subject);
     let _place = request.admit(&mut call).inspect_err(|_| record.refuse())?;
     let context = request.take_context();
     let region = context.region_id;
-    let call = match RegionCall::enter(call, context, Q::KIND).await {
+    let entered = match RegionCall::enter(call, context, Q::KIND).await {
+        Ok(call) if call.seems_fenced && Q::KIND.1 != Access::Write => {
+            Box::pin(flashback::admit_read(call, read_ts)).await
+        }
+        entered => entered,
+    };
+    let call = match entered {
         Ok(call) => call,
         Err(failure) => {
             record.turn_away(region, &failure);

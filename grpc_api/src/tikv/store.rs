@@ -43,10 +43,6 @@ pub(super) fn answer(request: Request) -> Result<Response, Status> {
         Request::Gc(_) => Response::Gc(failure.into_response()?),
         Request::Import(_) => Response::Import(failure.into_response()?),
         Request::RawCoprocessor(_) => Response::RawCoprocessor(failure.into_response()?),
-        Request::FlashbackToVersion(_) => Response::FlashbackToVersion(failure.into_response()?),
-        Request::PrepareFlashbackToVersion(_) => {
-            Response::PrepareFlashbackToVersion(failure.into_response()?)
-        }
         _ => return Err(unimplemented()),
     })
 }

@@ -94,7 +94,7 @@ impl MergeOut {
     #[must_use]
     pub fn new(merge: Merge) -> Option<Self> {
         let (state, with) = match merge {
-            Merge::None => return None,
+            Merge::None | Merge::Fenced(_) => return None,
             Merge::Expecting { source, .. } => ("expecting", source),
             Merge::Frozen(handover) => ("frozen", handover.target),
             Merge::Sealed(handover) => ("sealed", handover.target),

@@ -234,7 +234,7 @@ impl Serving {
     ) -> Option<AdminCommand> {
         let region = &report.region;
         let source = match region.merge {
-            Merge::Frozen(_) | Merge::Sealed(_) => return None,
+            Merge::Frozen(_) | Merge::Sealed(_) | Merge::Fenced(_) => return None,
             Merge::Expecting { source, .. } => self.routes.get(source)?,
             Merge::None if self.must_cancel(self.routes.get(region.id)?, turn.now) => {
                 return Some(AdminCommand::CancelMerge);

@@ -292,7 +292,7 @@ pub fn influence(
 pub fn check_settled(region: &Region) -> Result<(), PlanError> {
     match region.merge {
         _ if region.is_joint() => Err(PlanError::Joint),
-        Merge::None => Ok(()),
+        Merge::None | Merge::Fenced(_) => Ok(()),
         _ => Err(PlanError::Merging),
     }
 }

@@ -3,6 +3,7 @@ mod br;
 mod calls;
 mod coprocessor;
 mod etcd;
+mod flashback;
 mod fuzz;
 mod gc;
 mod gets;

@@ -88,7 +88,7 @@ impl RangeMap {
         self.remove(id);
         let other = self.overlapping(holder.keys()).next();
         assert!(other.is_none() || planted!(OverlapUnchecked), "{holder:?} overlaps {other:?}");
-        if holder.region.merge != Merge::None {
+        if holder.region.merge.is_under_way() {
             self.merging.insert(id);
         }
         for peer in &holder.region.peers {
@@ -213,7 +213,7 @@ impl RangeMap {
     pub fn merging(&self) -> BTreeSet<RegionId> {
         let expected = |id: &RegionId| match self.get(*id)?.region.merge {
             Merge::Expecting { source, .. } => Some(source),
-            Merge::None | Merge::Frozen(_) | Merge::Sealed(_) => None,
+            Merge::None | Merge::Frozen(_) | Merge::Sealed(_) | Merge::Fenced(_) => None,
         };
         self.merging.iter().filter_map(expected).chain(self.merging.iter().copied()).collect()
     }

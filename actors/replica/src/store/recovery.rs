@@ -113,7 +113,7 @@ pub fn unrecovered(
     let leader = log.pledge.filter(|it| it.term == term).and_then(|it| region.peer(it.leader.id));
     let has_led = leader.is_some_and(|leader| leader.id == me);
     let is_quiet =
-        applied == Some(log.last_index) && region.merge == Merge::None && !region.is_joint();
+        applied == Some(log.last_index) && !region.merge.is_under_way() && !region.is_joint();
     let leader = leader.filter(|_| is_quiet && !has_led);
     let must_replay = applied.is_none_or(|applied| applied.get() < log.hard_state.commit);
     let stored = Sleeper::Stored { since: now, has_led, must_replay };

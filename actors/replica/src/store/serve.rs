@@ -299,8 +299,10 @@ impl StoreHandle {
             let query = |waiter| PeerMessage::AppliedQuery { index: order.floor, deadline, waiter };
             self.ask(&handle, deadline, Outcome::NoEffect, query).await?;
         }
-        // A late duplicate of a split could reuse the id of a Region that has been merged since.
-        let planned_for = matches!(command, AdminCommand::Split { .. }).then_some(target.epoch);
+        // A late duplicate of a split could reuse the id of a Region that has been merged since, and
+        // nobody would lift a fence that was raised late.
+        let planned_for = matches!(command, AdminCommand::Split { .. } | AdminCommand::SetFence(_))
+            .then_some(target.epoch);
         let request = |waiter| PeerMessage::AdminRequest { command, planned_for, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }

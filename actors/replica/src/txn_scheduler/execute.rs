@@ -33,7 +33,7 @@ use troupe_runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_storage::error::StorageError;
 use troupe_storage::failure;
-use troupe_storage::txn::{Executed, TxnContext};
+use troupe_storage::txn::{Executed, TxnContext, fence};
 use troupe_types::command::SMALL_VALUE;
 use troupe_types::error::NotReadyReason;
 use troupe_types::request::{RegionReply, RegionResult};
@@ -237,7 +237,7 @@ impl Executor {
         let handle = self.router.get(target.region);
         let handle = handle
             .ok_or(RegionError::RegionNotFound { region: target.region, store: self.store })?;
-        let tenure = self.admit(&handle, &job.task)?;
+        let (tenure, fence) = self.admit(&handle, &job.task)?;
         let term = tenure.term;
         if chooses_commit_ts(command) && !may_choose_commit_ts(job.memory.synced, tenure) {
             return Err(Refusal::NotSynced(tenure));
@@ -258,7 +258,12 @@ impl Executor {
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),
             gc_safe_point: self.safe_point.gc(),
         };
-        let mut executed = match (self.execute)(command, &context) {
+        let execute = |command: &TxnCommand| (self.execute)(command, &context);
+        let executed = match fence {
+            Some(fence) => fence::execute(fence, command, execute),
+            None => execute(command),
+        };
+        let mut executed = match executed {
             Err(StorageError::NotInMemory) if reach == Reach::Memory => {
                 return Err(Refusal::NotInMemory);
             }
@@ -283,13 +288,17 @@ impl Executor {
         Ok(Attempt { leader, executed, publication, built: None })
     }
 
-    /// Checks leadership, epoch and key range, and returns the leader's tenure.
-    fn admit(&self, handle: &PeerHandle, task: &Task<Waiter>) -> Result<Tenure, RegionError> {
+    /// Checks leadership, epoch and key range, and returns the leader's tenure and the Region's fence.
+    fn admit(
+        &self,
+        handle: &PeerHandle,
+        task: &Task<Waiter>,
+    ) -> Result<(Tenure, Option<Timestamp>), RegionError> {
         let delegate = self.serving(handle, task.target.epoch.version)?;
         if !task.command.is_inside(&delegate.region.range) {
             return Err(RegionError::KeyNotInRegion { region: handle.region });
         }
-        Ok(Tenure::of(&delegate.region, delegate.term))
+        Ok((Tenure::of(&delegate.region, delegate.term), delegate.region.merge.fence()))
     }
 
     /// Checks that the replica still serves in `tenure`.

@@ -480,16 +480,29 @@ impl Serving {
         if let Some((start, _)) = self.state.scatters.iter().find(|(_, end)| **end == range.start) {
             range.start = start.clone();
         }
-        if self.state.scatters.len() >= MAX_SCATTERS
-            && !self.state.scatters.contains_key(&range.start)
-        {
-            return refuse(
-                Code::ServerBusy,
-                format!("{MAX_SCATTERS} ranges are being scattered; try again"),
-            );
-        }
         self.put_scatter(range);
+        if self.state.scatters.len() > MAX_SCATTERS {
+            self.join_nearest_scatters();
+        }
         Ok(())
+    }
+
+    /// Makes room by scattering the keys between two ranges as well, which only costs some moves.
+    fn join_nearest_scatters(&mut self) {
+        let scatters = &self.state.scatters;
+        let nearness = |end: &Key, next: &Key| {
+            (end >= next, end.iter().zip(next).take_while(|(a, b)| a == b).count())
+        };
+        let pairs = scatters.iter().zip(scatters.iter().skip(1));
+        let Some(((start, _), (next, end))) =
+            pairs.max_by_key(|((_, end), (next, _))| nearness(end, next))
+        else {
+            return;
+        };
+        let (joined, next) = (KeyRange::new(start.clone(), end.clone()), next.clone());
+        self.state.scatters.remove(&next);
+        self.writer.stage((scatter_key(&next), None));
+        self.put_scatter(joined);
     }
 
     fn put_scatter(&mut self, KeyRange { start, end }: KeyRange) {

@@ -146,6 +146,24 @@ fn a_client_does_not_repeat_an_order_with_other_keys() {
 }
 
 #[test]
+fn any_number_of_ranges_can_be_scattered_and_far_ones_stay_apart() {
+    let mut world = World::new();
+    let range = |name: String| KeyRange::new(key(&name), key(&format!("{name}~")));
+    let near = (0..500).map(|number| range(format!("t{:03}", number * 7 % 500)));
+    let asked = Vec::from_iter([range("a".to_owned())].into_iter().chain(near));
+    for range in &asked {
+        world.pd.ask(ScheduleRequest::Scatter(range.clone()).into()).unwrap();
+    }
+    let rows = world.pd.rows.scan(&KeyRange::prefix(b"s/scatter/"));
+    let stored = Vec::from_iter(rows.iter().map(|(row, end)| {
+        let end: Key = troupe_types::codec::decode(end).unwrap();
+        KeyRange::new(row.slice("s/scatter/".len()..), end)
+    }));
+    assert_eq!((stored.len(), &stored[0]), (64, &asked[0]));
+    assert!(asked.iter().all(|range| stored.iter().any(|it| it.covers(range))));
+}
+
+#[test]
 fn a_range_with_long_bounds_is_widened_and_scattered() {
     let mut world = World::new();
     let range = KeyRange::new(key(&"g".repeat(8192)), key(&"p".repeat(8192)));

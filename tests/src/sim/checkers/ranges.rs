@@ -44,6 +44,7 @@ impl Step {
             return Some(if old.range.covers(&new.range) { Self::Split } else { Self::Absorb });
         }
         Some(match (old.merge, new.merge) {
+            (_, Merge::Fenced(_)) | (Merge::Fenced(_), Merge::None) => return None,
             (_, Merge::Expecting { .. }) => Self::Expect,
             (_, Merge::Frozen(_)) => Self::Freeze,
             (_, Merge::Sealed(_)) => Self::Seal,

@@ -130,6 +130,7 @@ fn trace_of_step(change: &RangeChange, region: &Region) -> Option<(&'static str,
         RangeChange::Seal => ("Seal", merge_trace(region.id)),
         RangeChange::Absorb { source } => ("Absorb", merge_trace(source.id)),
         RangeChange::Cancel => ("Cancel", merge_trace(region.id)),
+        RangeChange::Fence(_) | RangeChange::Unfence => return None,
         RangeChange::Release => {
             let Merge::Expecting { source, .. } = region.merge else { return None };
             ("Release", merge_trace(source))

@@ -4,7 +4,7 @@ use super::{Output, RegionCore};
 use std::time::Duration;
 use troupe_types::range_change::RangeChange;
 use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
-use troupe_types::{Merge, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
+use troupe_types::{Peer, PeerId, PeerRole, RegionEpoch, RegionError};
 
 /// How long a stopping node takes, at most, to transfer its leaders and exit.
 const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(10);
@@ -39,6 +39,9 @@ impl<W> RegionCore<W> {
             AdminCommand::Merge { source } => self.merge(&source, out),
             AdminCommand::Check => return self.propose_check(waiter, out),
             AdminCommand::Donate(_) => Some("only a follower can be a donor"),
+            AdminCommand::SetFence(start_ts) => {
+                self.propose_step(start_ts.map_or(RangeChange::Unfence, RangeChange::Fence), out)
+            }
             AdminCommand::CancelMerge => self.propose_step(RangeChange::Cancel, out),
         };
         let result = match refused {
@@ -55,7 +58,7 @@ impl<W> RegionCore<W> {
         if let Some(why) = refusal(self.region(), changes) {
             return Some(why);
         }
-        if self.region().merge != Merge::None {
+        if self.region().merge.is_under_way() {
             return Some("a merge is in progress");
         }
         let demotes_me = changes.iter().any(|change| match change {

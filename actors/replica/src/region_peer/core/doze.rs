@@ -10,7 +10,7 @@
 use super::RegionCore;
 use raft::StateRole;
 use serde::{Deserialize, Serialize};
-use troupe_types::{Merge, Moment, Peer, SYSTEM_REGION};
+use troupe_types::{Moment, Peer, SYSTEM_REGION};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Doze {
@@ -78,7 +78,7 @@ impl<W> RegionCore<W> {
             && !promise.is_missed
             && !self.pledged.has_doubts
             && region.id != SYSTEM_REGION
-            && region.merge == Merge::None
+            && !region.merge.is_under_way()
             && !self.has_left()
             && !self.halted
             && self.reads.is_empty()

@@ -16,7 +16,7 @@ use troupe_types::census::Standing;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::support::{Pledge, PledgeNote, SupportEpoch};
-use troupe_types::{LogIndex, Merge, Moment, Peer, PeerId, Region, SYSTEM_REGION, StoreId, Term};
+use troupe_types::{LogIndex, Moment, Peer, PeerId, Region, SYSTEM_REGION, StoreId, Term};
 
 /// What remains in memory of a sleeping replica, besides its [`Delegate`] and its lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,7 +225,7 @@ impl<W> RegionCore<W> {
         (log.committed == last || may_lag)
             && (log.persisted, self.applied.get()) == (last, log.committed)
             && region.id != SYSTEM_REGION
-            && region.merge == Merge::None
+            && !region.merge.is_under_way()
             && !region.is_joint()
             && !self.halted
             && self.unpersisted.is_empty()

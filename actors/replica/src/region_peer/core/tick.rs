@@ -1,6 +1,5 @@
 //! What a replica does with each tick.
 use super::{Output, RegionCore};
-use troupe_types::Merge;
 
 impl<W> RegionCore<W> {
     pub(super) fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
@@ -43,7 +42,7 @@ impl<W> RegionCore<W> {
     fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
         self.tick_donors(out);
         // PD's replies drive the steps of a merge.
-        let is_merging = self.region().merge != Merge::None;
+        let is_merging = self.region().merge.is_under_way();
         if is_merging || self.now.since(self.last_report) >= self.options.report_interval {
             self.report_due = true;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use troupe_runtime::cell::ReplyTo;
 use troupe_runtime::env::Worker;
 use troupe_runtime::trace;
-use troupe_storage::txn::{Executed, IngestPlan, TxnContext};
+use troupe_storage::txn::{Executed, IngestPlan, TxnContext, fence};
 use troupe_storage::{StorageError, failure};
 use troupe_transport::node::PdCaller;
 use troupe_types::error::{BusyReason, NotReadyReason};
@@ -51,7 +51,10 @@ impl Executor {
         }
         let handle =
             self.router.get(region).ok_or(RegionError::RegionNotFound { region, store })?;
-        let tenure = self.admit(&handle, &job.task)?;
+        let (tenure, fence) = self.admit(&handle, &job.task)?;
+        if let Some(start_ts) = fence {
+            return Err(Refusal::Txn(fence::conflict(start_ts, command, &piece.span.start)));
+        }
         if !is_raw && !may_choose_commit_ts(job.memory.synced, tenure) {
             return Err(Refusal::NotSynced(tenure));
         }

@@ -17,7 +17,7 @@ use super::report::{Position, Replica, Report};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_storage::region_state::StoreIdent;
-use troupe_types::{Key, KeyRange, Merge, Peer, PeerRole, Region, RegionId, StoreId, Timestamp};
+use troupe_types::{Key, KeyRange, Peer, PeerRole, Region, RegionId, StoreId, Timestamp};
 
 /// Which acknowledged writes a range may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ impl Span<'_> {
         let region = &self.winner?.1.region;
         let is_agreed = self.holders.iter().all(|(_, it)| it.is_settled && it.region == *region);
         // A merge needs another Region, which may be rebuilt.
-        (is_agreed && region.merge == Merge::None && self.loss() == Loss::Nothing)
+        (is_agreed && !region.merge.is_under_way() && self.loss() == Loss::Nothing)
             .then_some(region.id)
     }
 

@@ -10,8 +10,10 @@
 //! | `pessimistic` | locks before the prewrite, and their values |
 //! | `validate` | what a step must satisfy before a Store sees it |
 //! | `rollback` | asks the primary before other keys are rolled back |
+//! | `flashback` | puts back the rows of an earlier timestamp, behind a fence |
 //! | `indexes` | refuses writes that would bypass a secondary index |
 mod command;
+mod flashback;
 mod indexes;
 mod local_scan;
 mod pessimistic;
@@ -38,6 +40,8 @@ pub enum Location {
     /// Its range has another version.
     Changed(Box<Region>),
     Unknown,
+    /// Like [`Self::Here`], but a flashback seems to be in progress. [`KvService::fence_of`] knows for sure.
+    Fenced(KeyRange),
 }
 
 impl KvService {
@@ -66,7 +70,10 @@ impl KvService {
                 return Ok(Location::Elsewhere(region.peer_on(leader.store)));
             }
         }
-        Ok(Location::Here(region.range.clone()))
+        Ok(match region.merge.fence() {
+            Some(_) => Location::Fenced(region.range.clone()),
+            None => Location::Here(region.range.clone()),
+        })
     }
 
     /// Returns the leader of `region` once it has responded. This waits out an election, and starts
