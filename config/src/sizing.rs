@@ -2,12 +2,14 @@
 //!
 //! Buffers hold work in progress, so they shrink on a node with little memory, and grow only if it
 //! has both the memory and the cores. The block cache takes what they leave, up to its own share.
-use crate::sections::Config;
+use crate::sections::{Config, LimitsConfig};
 use crate::units::ByteSize;
 
 /// With less memory, the largest request would not fit.
 pub(crate) const MIN_MEMORY: ByteSize = ByteSize::mib(256);
 pub(crate) const MAX_CORES: usize = 4096;
+/// Two of this size, such as a key's old and new value, fit into a message between nodes.
+pub(crate) const MAX_ENTRY: ByteSize = ByteSize::mib(128);
 /// Buffers have their default size with this much memory.
 const USUAL_MEMORY: ByteSize = ByteSize::mib(2048);
 /// Buffers grow by their default size for each so many MiB and cores.
@@ -101,6 +103,7 @@ impl Config {
         }
         self.size_threads(&mut keys);
         self.size_buffers(&mut keys);
+        self.make_room_for_values(&mut keys);
         let memory = mib(self.node.memory);
         let left = (memory * BUDGETS_PERCENT / 100).saturating_sub(self.buffer_bytes() >> 20);
         let cache = left.min(memory * CACHE_PERCENT / 100) / self.stores();
@@ -145,6 +148,34 @@ impl Config {
         let usual = default.actors.recorder_bytes;
         let recorder = node.scale(usual, ByteSize(0)).min(usual);
         keys.choose("actors.recorder-bytes", &mut actors.recorder_bytes, recorder);
+    }
+
+    /// Raises every limit that a value must pass, so that `limits.value` alone allows larger ones.
+    fn make_room_for_values(&mut self, keys: &mut Keys<'_>) {
+        let Self { raft, limits, .. } = self;
+        if limits.value <= LimitsConfig::default().value {
+            return;
+        }
+        // Beside the value, an entry holds its key and a transaction's small rows.
+        let entry = (mib(limits.value) + 2).min(mib(MAX_ENTRY));
+        for (key, field, least) in [
+            ("raft.max-entry-bytes", &mut raft.max_entry_bytes, entry),
+            ("raft.max-uncommitted-bytes", &mut raft.max_uncommitted_bytes, 2 * entry),
+            ("raft.log-keep-bytes", &mut raft.log_keep_bytes, 2 * entry),
+            ("raft.log-memory", &mut raft.log_memory, 2 * entry),
+            ("limits.batch-bytes", &mut limits.batch_bytes, entry),
+            ("limits.read-bytes", &mut limits.read_bytes, entry),
+            ("limits.txn-bytes", &mut limits.txn_bytes, entry),
+            ("limits.txn-session-bytes", &mut limits.txn_session_bytes, entry),
+            ("limits.txn-open-bytes", &mut limits.txn_open_bytes, entry),
+            ("limits.body", &mut limits.body, entry * 3 / 2),
+            ("limits.import-line", &mut limits.import_line, 2 * entry),
+            ("limits.in-flight-bytes", &mut limits.in_flight_bytes, 4 * entry),
+        ] {
+            if *field < ByteSize::mib(least) {
+                keys.choose(key, field, ByteSize::mib(least));
+            }
+        }
     }
 }
 

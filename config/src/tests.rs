@@ -180,12 +180,12 @@ const BROKEN: &[Broken] = &[
         (c.limits.body, c.limits.batch_bytes, c.limits.txn_bytes) = (tiny, tiny, ByteSize(10));
     }),
     ("limits.read-bytes", |c| c.limits.read_bytes = ByteSize::mib(5)),
-    ("limits.read-bytes", |c| c.limits.read_bytes = ByteSize::mib(65)),
+    ("limits.read-bytes", |c| c.limits.read_bytes = ByteSize::mib(129)),
     ("limits.txn-ops", |c| c.limits.txn_ops = 0),
     ("limits.txn-bytes", |c| {
-        c.limits.body = ByteSize::mib(100);
-        c.limits.txn_session_bytes = ByteSize::mib(65);
-        c.limits.txn_bytes = ByteSize::mib(65);
+        c.limits.body = ByteSize::mib(200);
+        c.limits.txn_session_bytes = ByteSize::mib(129);
+        c.limits.txn_bytes = ByteSize::mib(129);
     }),
     ("limits.txn-session-bytes", |c| c.limits.txn_session_bytes = ByteSize::mib(15)),
     ("limits.txn-idle-max", |c| c.limits.txn_idle_max = Duration::from_secs(29)),

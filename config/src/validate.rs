@@ -7,7 +7,7 @@ use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
     RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
-use crate::sizing::{MAX_CORES, MIN_MEMORY};
+use crate::sizing::{MAX_CORES, MAX_ENTRY, MIN_MEMORY};
 use crate::units::ByteSize;
 use crate::units::duration::to_text;
 use std::collections::BTreeSet;
@@ -252,7 +252,7 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
         Duration::from_millis(100)..=Duration::from_secs(60),
     );
     findings.timer("raft.sleep-after", raft.sleep_after);
-    let entry = ByteSize::kib(64)..=ByteSize::mib(64);
+    let entry = ByteSize::kib(64)..=MAX_ENTRY;
     findings.size("raft.max-entry-bytes", raft.max_entry_bytes, entry);
     let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";
     let fits = raft.max_uncommitted_bytes >= raft.max_entry_bytes;
@@ -316,10 +316,8 @@ fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Fi
 fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.size("limits.key", limits.key, ByteSize(1)..=ByteSize::kib(64));
     findings.count("limits.batch-keys", limits.batch_keys);
-    // Anything larger would not fit in a message between nodes.
-    let largest = ByteSize::mib(64);
-    findings.size("limits.read-bytes", limits.read_bytes, limits.value..=largest);
-    findings.size("limits.txn-bytes", limits.txn_bytes, ByteSize(1)..=largest);
+    findings.size("limits.read-bytes", limits.read_bytes, limits.value..=MAX_ENTRY);
+    findings.size("limits.txn-bytes", limits.txn_bytes, ByteSize(1)..=MAX_ENTRY);
     findings.count("limits.scan-rows-default", limits.scan_rows_default);
     let problem = "must be at least limits.scan-rows-default";
     let fits = limits.scan_rows_max >= limits.scan_rows_default;

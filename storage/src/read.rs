@@ -27,7 +27,7 @@ pub const MAX_CHECKSUM_BYTES: usize = 8 << 20;
 
 /// Maximum total size of the values in a point read's reply, regardless of the requested limit. No
 /// single value is larger, since it must fit in a Raft entry.
-pub const MAX_GET_BYTES: u64 = 64 << 20;
+pub const MAX_GET_BYTES: u64 = 128 << 20;
 
 /// Longest trailer of a stored raw value: expiry and flags (see [`troupe_types::raw_value`]).
 const MAX_TRAILER_BYTES: usize = 9;

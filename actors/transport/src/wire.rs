@@ -17,9 +17,10 @@ pub mod proto {
 
 /// Maximum size of a gRPC message. A larger one closes the connection, including the Raft stream.
 ///
-/// The configuration allows up to 64 MiB for a Raft entry or a transaction's request or response.
-/// The rest is headroom for encoding and for smaller items in the same frame.
-pub const MAX_MESSAGE_BYTES: usize = 96 << 20;
+/// The configuration allows up to 128 MiB for a Raft entry or a transaction's request or response, and a
+/// change may have two values of that size. The rest is headroom for encoding and for smaller items in the
+/// same frame.
+pub const MAX_MESSAGE_BYTES: usize = 272 << 20;
 
 /// Maximum size of a forwarded request or response. Leaves space for small ones in the same frame.
 pub const MAX_CALL_BYTES: usize = MAX_MESSAGE_BYTES - (4 << 20);

@@ -8,7 +8,7 @@ section! {
     LimitsConfig as "limits" {
         /// Maximum size of a key. Up to 64KiB.
         key: ByteSize = ByteSize::kib(8),
-        /// Maximum size of a value.
+        /// Maximum size of a value. Up to 127MiB. The limits that must be larger rise with it, unless you set them.
         value: ByteSize = ByteSize::mib(6),
         /// Maximum number of keys or items in a batch.
         batch_keys: usize = 1024,
@@ -16,7 +16,7 @@ section! {
         batch_bytes: ByteSize = ByteSize::mib(8),
         /// Maximum size of the keys and values that a batch or a transaction's steps may read. In a
         /// transaction, each row counts an extra 128 bytes. Scans are paginated instead. Also the
-        /// memory in which a query may sort or group. Between `value` and 64MiB.
+        /// memory in which a query may sort or group. Between `value` and 128MiB.
         /// Over TiKV's protocol, it applies only to users with limits.
         read_bytes: ByteSize = ByteSize::mib(32),
         /// Default number of rows per scan page.
@@ -32,7 +32,7 @@ section! {
         query_bytes: ByteSize = ByteSize::mib(32 << 10),
         /// Maximum number of transaction conditions and steps per request.
         txn_ops: usize = 4096,
-        /// Maximum size of a transaction's keys and values per request. Up to 64MiB.
+        /// Maximum size of a transaction's keys and values per request. Up to 128MiB.
         txn_bytes: ByteSize = ByteSize::mib(16),
         /// Maximum size of the keys and values that an interactive transaction writes, and of the keys that a
         /// serializable one reads.

@@ -30,7 +30,7 @@ section! {
         /// `tick` times `election-ticks`, because clock rates may differ by up to 10%.
         #[serde(with = "crate::units::duration")]
         lease: Duration = Duration::from_secs(9),
-        /// Maximum size of a Raft log entry. 64KiB to 64MiB, more than `limits.value`.
+        /// Maximum size of a Raft log entry. 64KiB to 128MiB, more than `limits.value`.
         max_entry_bytes: ByteSize = ByteSize::mib(8),
         /// Maximum size of the entries in one message to a follower; a single entry may be larger.
         max_message_bytes: ByteSize = ByteSize::mib(1),

@@ -116,6 +116,17 @@ fn a_small_node_keeps_the_budgets_that_its_limits_need() {
 }
 
 #[test]
+fn one_setting_allows_larger_values() {
+    for (memory, value) in [(256, "7MiB"), (GIB, "33000000"), (GIB, "120MiB"), (64 * GIB, "127MiB")]
+    {
+        sized(2, memory, &format!("limits.value = '{value}'")).validate().unwrap();
+    }
+    assert!(sized(2, GIB, "limits.value = '128MiB'").validate().is_err());
+    let capped = sized(2, GIB, "limits = { value = '120MiB', body = '24MiB' }");
+    assert!(capped.validate().unwrap_err().to_string().contains("limits.body"));
+}
+
+#[test]
 fn absurd_values_are_refused_without_overflow() {
     let huge = "'18446744073709551615'";
     let file = format!("storage.write-buffer = {huge}\nlimits.read-bytes = {huge}");

@@ -1,8 +1,8 @@
 //! Splits a streamed response into lines.
 use bytes::{Bytes, BytesMut};
 
-/// Maximum length of a line from the server: a hex-encoded key and value, plus headroom.
-const MAX_LINE_BYTES: usize = 64 << 20;
+/// Maximum length of a line from the server: a change with the largest old and new values in hex, plus headroom.
+const MAX_LINE_BYTES: usize = 520 << 20;
 
 /// The error for a stream that is probably not Troupe's.
 #[derive(Clone, Copy, Debug, thiserror::Error)]

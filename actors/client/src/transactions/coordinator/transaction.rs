@@ -16,7 +16,7 @@ use troupe_types::{Code, Key, Moment, Timestamp, UnixMillis, to_millis};
 
 /// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
 /// limit on writes.
-const MAX_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 128 << 20;
 
 /// Prefetched committed rows, by key.
 pub(super) type Prefetched = BTreeMap<Key, Option<TxnRow>>;
