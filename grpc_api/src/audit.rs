@@ -5,14 +5,10 @@ use prost_types::FileDescriptorSet;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-/// The fixed words of the HTTP paths in `pd::rest`. `key` is left out, because a key follows it.
-const WORDS: &str = "admin affinity-groups api batch check cluster cluster-version config empty-region \
-    group health hotspot id keyspaces leader members min-resolved-ts pd placement-rule read region \
-    region-label regions replicate replicated replication_mode reset-ts rule rule_group rule_groups \
-    rules schedule schedulers stats status store stores v1 v2 version write";
-
 static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let mut known = BTreeSet::from_iter(WORDS.split_whitespace().map(str::to_owned));
+    // A key follows this word, and may itself be one of the others.
+    let words = crate::pd::path_words().filter(|it| *it != "key");
+    let mut known = BTreeSet::from_iter(words.map(str::to_owned));
     for file in FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file {
         for service in &file.service {
             known.insert(format!("{}.{}", file.package(), service.name()));

@@ -19,7 +19,7 @@ use troupe_actors::client::access::SharedAccess;
 use troupe_actors::client::kv_service::{EtcdJob, KvService};
 use troupe_actors::runtime::real_env::keep_blocking_thread;
 use troupe_actors::transport::clients::{ClientApi, Remote};
-use troupe_config::{Config, TikvApi, TikvListener};
+use troupe_config::{Config, Layers, TikvApi, TikvListener};
 use troupe_types::{ClusterId, NodeId};
 
 /// Maximum number of requests that wait for one thread.
@@ -32,6 +32,8 @@ const MAX_REFLECTION_BYTES: usize = 4 << 10;
 pub struct GatewayParts {
     pub service: KvService,
     pub config: Arc<Config>,
+    /// The node's own configuration, without the cluster's settings.
+    pub layers: Arc<Layers>,
     pub access: SharedAccess,
     pub cluster: ClusterId,
     pub node: NodeId,

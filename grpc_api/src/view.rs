@@ -69,7 +69,7 @@ impl View {
     }
 
     /// Returns the range from the first to the last stored key that clients may use.
-    fn all(self) -> KeyRange {
+    pub(crate) fn all(self) -> KeyRange {
         let spaces = [Space::Raw, Space::Txn].into_iter().filter_map(|space| self.keys(space));
         spaces.reduce(|raw, txn| KeyRange::new(raw.start, txn.end)).unwrap_or_default()
     }

@@ -43,8 +43,11 @@ fn report(groups: impl IntoIterator<Item = (String, Group)>) -> Value {
     json!({ "affinity_groups": Value::from_iter(states) })
 }
 
-pub(super) async fn list(call: &Call) -> Result<Value, Status> {
-    let stored = call.with_meta(|draft| draft.list(GROUPS)).await?;
+/// Returns the groups with these `ids`, or all.
+pub(super) async fn list(call: &Call, ids: &[String]) -> Result<Value, Status> {
+    let ids = BTreeSet::from_iter(ids.iter().map(String::as_bytes));
+    let mut stored = call.with_meta(|draft| draft.list(GROUPS)).await?;
+    stored.retain(|it| ids.is_empty() || ids.contains(&it.key[GROUPS.len()..]));
     Ok(report(stored.iter().filter_map(|it| {
         Some((text(&it.key[GROUPS.len()..]), serde_json::from_slice(&it.value).ok()?))
     })))

@@ -121,6 +121,22 @@ pub(super) async fn report(call: &Call) -> Report {
     }))
 }
 
+/// Removes a barrier by its name in [`report`].
+pub(super) async fn remove_listed(call: &Call, name: &str) -> Result<()> {
+    call.administer()?;
+    let own = barrier_service(&Scope::new(call, NO_KEYSPACE).prefix(), name).map_err(|_| {
+        Status::invalid_argument(
+            "this barrier belongs to a collector or a job; see `troupe ctl gc barrier remove` and `troupe job`",
+        )
+    })?;
+    let all = ask(call, PdRequest::GcState).await?.barriers;
+    let found = (all.iter().find(|it| it.service == own))
+        .or_else(|| all.iter().find(|it| it.service == name && it.holds_everything()));
+    let service =
+        found.ok_or_else(|| Status::not_found("there is no such barrier"))?.service.clone();
+    Ok(ask(call, PdRequest::RemoveGcBarrier { service }).await.map(drop)?)
+}
+
 async fn ask(call: &Call, request: PdRequest) -> Result<gc::GcState, ServiceError> {
     match call.pd(request).await? {
         PdReply::Gc(state) => Ok(state),

@@ -1,5 +1,5 @@
 //! Nodes, Stores, ids and timestamps.
-use super::{VERSION, refusal};
+use super::{VERSION, processes, refusal};
 use crate::call::Call;
 use crate::proto::metapb;
 use crate::proto::pdpb::*;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::pd::{ClusterView, MAX_TIMESTAMPS, NodeInfo, PdReply, PdRequest, StoreState};
-use troupe_types::{Moment, to_millis};
+use troupe_types::{Moment, NodeId, to_millis};
 
 /// Minimum interval between large batches of timestamps, so that they cannot push the oracle ahead of its clock.
 const LARGE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
@@ -23,6 +23,10 @@ pub(crate) async fn cluster(call: &Call) -> Result<ClusterView, ServiceError> {
     }
 }
 
+pub(super) fn name(node: NodeId) -> String {
+    format!("node-{node}")
+}
+
 pub(super) fn member(call: &Call, node: &NodeInfo) -> Member {
     let urls = vec![format!(
         "{}://{}",
@@ -30,7 +34,7 @@ pub(super) fn member(call: &Call, node: &NodeInfo) -> Member {
         call.client.address_of(&node.grpc_address)
     )];
     Member {
-        name: format!("node-{}", node.id),
+        name: name(node.id),
         member_id: node.id.get(),
         peer_urls: urls.clone(),
         client_urls: urls,
@@ -75,8 +79,9 @@ pub(super) async fn cluster_config(
     })
 }
 
-pub(super) async fn stores(call: &Call) -> Result<Vec<metapb::Store>, Status> {
-    Ok(stores_at_grpc_ports(call).await?.into_iter().map(|it| at_callers_port(call, it)).collect())
+pub(super) async fn stores(call: &Call, view: &ClusterView) -> Vec<metapb::Store> {
+    let all = stores_at_grpc_ports(call, view, &processes::start_times(call, view).await);
+    all.into_iter().map(|it| at_callers_port(call, it)).collect()
 }
 
 fn at_callers_port(call: &Call, store: metapb::Store) -> metapb::Store {
@@ -86,11 +91,14 @@ fn at_callers_port(call: &Call, store: metapb::Store) -> metapb::Store {
     metapb::Store { status_address, address, ..store }
 }
 
-async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status> {
-    let view = cluster(call).await?;
+fn stores_at_grpc_ports(
+    call: &Call,
+    view: &ClusterView,
+    start_times: &BTreeMap<NodeId, u64>,
+) -> Vec<metapb::Store> {
     let nodes = BTreeMap::from_iter(view.nodes.iter().map(|node| (node.id, node)));
     let silent_after_ms = to_millis(call.shared().parts.config.pd.store_silent_after);
-    let stores = view.stores.into_iter().filter_map(|store| {
+    let stores = view.stores.iter().cloned().filter_map(|store| {
         let (state, node_state) = match store.info.state {
             StoreState::Up => (metapb::StoreState::Up, metapb::NodeState::Serving),
             StoreState::Leaving => (metapb::StoreState::Offline, metapb::NodeState::Removing),
@@ -117,17 +125,18 @@ async fn stores_at_grpc_ports(call: &Call) -> Result<Vec<metapb::Store>, Status>
                 .map(|(key, value)| metapb::StoreLabel { key, value })
                 .collect(),
             version: VERSION.to_owned(),
+            start_timestamp: start_times.get(&store.info.node).map_or(0, |it| it.cast_signed()),
             last_heartbeat: heard_at_ms.saturating_mul(1_000_000).cast_signed(),
         })
     });
-    Ok(stores.collect())
+    stores.collect()
 }
 
 pub(super) async fn all_stores(
     call: &Call,
     _: PlainRequest,
 ) -> Result<GetAllStoresResponse, Status> {
-    Ok(GetAllStoresResponse { header: None, stores: stores(call).await? })
+    Ok(GetAllStoresResponse { header: None, stores: stores(call, &cluster(call).await?).await })
 }
 
 pub(super) async fn store(
@@ -141,7 +150,8 @@ pub(super) async fn store(
     };
     let mut store = find(&recent.lock());
     if store.is_none() {
-        let fresh = (now, stores_at_grpc_ports(call).await?);
+        // Requests wait for this answer, so it does without the start times.
+        let fresh = (now, stores_at_grpc_ports(call, &cluster(call).await?, &BTreeMap::new()));
         store = find(&fresh);
         *recent.lock() = fresh;
     }

@@ -11,36 +11,47 @@
 //! | `records` | the global configuration and the external timestamp |
 //! | `meta_storage`, `resource_groups` | two more services that TiDB needs |
 //! | `diagnostics` | the node's machine and log |
-//! | `schedulers` | pauses during imports |
-//! | `rest`, `reports`, `region_reports` | PD's HTTP paths, and the JSON that they return |
-//! | `placement`, `bundles`, `rule_groups`, `labels`, `affinity` | the rules behind those paths |
+//! | `processes` | the nodes' start times, and their metrics under TiKV's names |
+//! | `rest`, `paths`, `request`, `refusals` | PD's HTTP API: its table of paths, and the advice for those that it lacks |
+//! | `reports`, `region_reports`, `region_checks` | the JSON about the cluster and its Regions |
+//! | `stores`, `operators`, `schedulers`, `evictions`, `settings` | what pd-ctl shows and changes |
+//! | `placement`, `bundles`, `rule_groups`, `labels`, `affinity` | the rules behind PD's HTTP API |
 //! | `registry` | keyspaces, labels and groups for Troupe's backups |
 mod affinity;
 mod bundles;
 mod diagnostics;
+mod evictions;
 mod gc;
 mod keyspaces;
 mod labels;
 mod members;
 pub(crate) mod meta_storage;
+mod operators;
+mod paths;
 mod placement;
+mod processes;
 mod records;
+mod refusals;
+mod region_checks;
 mod region_reports;
 mod regions;
 mod registry;
 mod reports;
+mod request;
 pub(crate) mod resource_groups;
 mod rest;
 mod rule_groups;
 mod schedulers;
+mod settings;
 mod splits;
 mod state;
+mod stores;
 
 pub(crate) use keyspaces::check_keyspace;
 pub(crate) use members::{cluster, members};
 pub(crate) use regions::{route_of, scan_regions};
 pub use registry::PdRegistry;
-pub(crate) use rest::serve_http;
+pub(crate) use rest::{path_words, serve_http};
 pub(crate) use splits::split;
 pub(crate) use state::PdState;
 

@@ -1,9 +1,9 @@
 //! Shows and changes placement rules in the form of TiKV's PD, which `bundles` explains.
 use super::bundles::{self, Bundle, DEFAULT_GROUP, group_prefix};
-use super::members;
 use super::regions::MAX_REGIONS;
 use super::reports::schedule;
 use super::rule_groups::{self, RuleGroup};
+use super::{members, settings};
 use crate::call::Call;
 use crate::view::{Space, View};
 use serde::Deserialize;
@@ -11,17 +11,17 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
-use troupe_types::PeerRole;
 use troupe_types::pd::rules::{
     Constraint, MAX_PLACEMENT_RULES, PlacementRule, ReplicaSet, RuleName,
 };
-use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
+use troupe_types::pd::schedule::{RuleCheck, ScheduleReply, ScheduleRequest};
 use troupe_types::plain_json::PlainJson;
+use troupe_types::{KeyRange, PeerRole};
 
 /// The prefix of TiDB's group ids.
 const TABLE_GROUP: &str = "TiDB_DDL_";
 
-async fn stored_rules(call: &Call) -> Result<Vec<PlacementRule>, Status> {
+pub(super) async fn stored_rules(call: &Call) -> Result<Vec<PlacementRule>, Status> {
     match schedule(call, ScheduleRequest::Rules).await? {
         ScheduleReply::Rules(all) => Ok(all),
         other => Err(ServiceError::unexpected(&other).into()),
@@ -101,17 +101,6 @@ fn constraint(constraint: &Constraint) -> Value {
     json!({ "key": constraint.label, "op": op, "values": constraint.values })
 }
 
-pub(super) async fn location_labels(call: &Call) -> Result<Vec<String>, Status> {
-    let settings = match schedule(call, ScheduleRequest::Settings).await? {
-        ScheduleReply::Settings(settings) => settings.values,
-        other => return Err(ServiceError::unexpected(&other).into()),
-    };
-    Ok(match settings.get("schedule.location-labels") {
-        Some(list) => list.split(',').map(|it| it.trim().to_owned()).collect(),
-        None => call.shared().parts.config.schedule.location_labels.clone(),
-    })
-}
-
 /// Refuses a rule that would be accepted but never met.
 async fn check_stores(call: &Call, rules: &[PlacementRule]) -> Result<(), Status> {
     let stores = members::cluster(call).await?.stores;
@@ -160,13 +149,13 @@ fn changes(
 
 /// Converts `bundles`. Those without an index take their group's.
 async fn convert(call: &Call, mut bundles: Vec<Bundle>) -> Result<Vec<PlacementRule>, Status> {
-    let settings = rule_groups::all(call).await?;
+    let groups = rule_groups::all(call).await?;
     for bundle in &mut bundles {
-        let index = settings.get(&bundle.group_id).map(|it| it.index);
+        let index = groups.get(&bundle.group_id).map(|it| it.index);
         bundle.group_index = bundle.group_index.filter(|it| *it > 0).or(index);
     }
-    bundles::convert(&bundles, &location_labels(call).await?, call.view())
-        .map_err(Status::invalid_argument)
+    let levels = settings::current(call).await?.schedule.location_labels;
+    bundles::convert(&bundles, &levels, call.view()).map_err(Status::invalid_argument)
 }
 
 /// Replaces the rules of each bundle's group.
@@ -274,6 +263,14 @@ async fn replace(
     Ok(())
 }
 
+/// Compares the first Regions in `range` with their rules.
+pub(super) async fn check(call: &Call, range: KeyRange) -> Result<RuleCheck, Status> {
+    match schedule(call, ScheduleRequest::CheckRules { range, set: None, remove: None }).await? {
+        ScheduleReply::RuleCheck(check) => Ok(check),
+        other => Err(ServiceError::unexpected(&other).into()),
+    }
+}
+
 /// Returns how far the Regions between two bounds are from meeting their rules, for `SHOW PLACEMENT`.
 pub(super) async fn progress(
     call: &Call,
@@ -288,13 +285,7 @@ pub(super) async fn progress(
                 "the range has more than {MAX_REGIONS} Regions"
             )));
         }
-        let check =
-            match schedule(call, ScheduleRequest::CheckRules { range, set: None, remove: None })
-                .await?
-            {
-                ScheduleReply::RuleCheck(check) => check,
-                other => return Err(ServiceError::unexpected(&other).into()),
-            };
+        let check = check(call, range).await?;
         if let Some(misfit) = check.misfits.first() {
             return Ok(if misfit.obstacle.is_some() { "PENDING" } else { "INPROGRESS" });
         }

@@ -1,12 +1,14 @@
 //! The JSON about Regions that PD's HTTP paths return. Sizes are in MiB.
 use super::regions::{self, Lookup};
 use super::reports::{Report, schedule};
+use super::request::invalid;
 use crate::call::Call;
 use crate::proto::metapb::{Peer, PeerRole, Region};
 use crate::view;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -16,6 +18,7 @@ use troupe_types::range_change::RegionLoad;
 use troupe_types::{Code, PeerId};
 
 const HOT_REGIONS: u32 = 100;
+const DEFAULT_TOP_REGIONS: usize = 16;
 /// Estimated memory for a Region as JSON, apart from its keys.
 const REGION_BYTES: u64 = 6 << 10;
 
@@ -45,12 +48,55 @@ fn region(region: &Region, route: &RegionRoute) -> Value {
         "pending_peers": among(&route.pending),
         "approximate_size": mebibytes(route.approximate_bytes),
         "approximate_keys": route.approximate_keys,
+        "read_query": route.load.reads,
+        "write_query": route.load.writes,
     })
 }
 
 pub(super) async fn one(call: &Call, lookup: Lookup) -> Report {
     let found = lookup.run(call).await?.map(|(it, route)| region(&it, &route));
-    found.ok_or_else(|| Status::not_found("there is no such Region"))
+    found.ok_or_else(no_region)
+}
+
+fn no_region() -> Status {
+    Status::not_found("there is no such Region")
+}
+
+fn counted(regions: Vec<Value>) -> Value {
+    Value::from_iter([("count", Value::from(regions.len())), ("regions", regions.into())])
+}
+
+/// Lists the Regions before and after one. At either end of the keys, there is only one.
+pub(super) async fn siblings(call: &Call, id: u64) -> Report {
+    let found = Lookup::Id(id).run(call).await?;
+    let (Region { start_key, end_key, .. }, _) = found.ok_or_else(no_region)?;
+    let left = Lookup::Before(start_key).run(call).await?;
+    let right = if end_key.is_empty() { None } else { Lookup::Key(end_key).run(call).await? };
+    Ok(counted(left.iter().chain(&right).map(|(it, route)| region(it, route)).collect()))
+}
+
+/// Lists the Regions with the highest `figure`.
+pub(super) async fn top(
+    call: &Call,
+    limit: Option<usize>,
+    figure: fn(&RegionRoute) -> u64,
+) -> Report {
+    let limit = limit.unwrap_or(DEFAULT_TOP_REGIONS);
+    if limit > regions::MAX_REGIONS {
+        return Err(invalid(format!("`limit` must be at most {}", regions::MAX_REGIONS)));
+    }
+    let (mut best, mut bytes) = (BTreeMap::new(), 0);
+    let memory = |it: &Region| REGION_BYTES + 4 * it.encoded_len() as u64;
+    let mut add = |found: Region, route: &RegionRoute| {
+        bytes += memory(&found);
+        best.insert((Reverse(figure(route)), found.id), (found, route.clone()));
+        if best.len() > limit {
+            bytes -= best.pop_last().map_or(0, |(_, (it, _))| memory(&it));
+        }
+        call.options.memory.grow(bytes).map_err(|full| ServiceError::new(Code::ServerBusy, full))
+    };
+    regions::walk(call, (Bytes::new(), &Bytes::new()), usize::MAX, &mut add).await?;
+    Ok(counted(best.values().map(|(it, route)| region(it, route)).collect()))
 }
 
 pub(super) async fn all(call: &Call, is_wanted: &dyn Fn(&RegionRoute) -> bool) -> Report {
@@ -78,7 +124,7 @@ pub(super) async fn list(
         Ok(())
     };
     regions::walk(call, bounds, limit.unwrap_or(usize::MAX), &mut add).await?;
-    Ok(Value::from_iter([("count", Value::from(all.len())), ("regions", all.into())]))
+    Ok(counted(all))
 }
 
 #[derive(Default)]
@@ -129,8 +175,16 @@ pub(super) async fn totals(call: &Call, start: Bytes, end: &Bytes) -> Report {
     }))
 }
 
-/// Lists the busiest Regions by their leader's Store. `rate` selects reads or writes.
-pub(super) async fn hot(call: &Call, rate: fn(&RegionLoad) -> u64) -> Report {
+/// Returns the reads and writes that each Store serves in a second.
+pub(super) async fn store_rates(call: &Call) -> Report {
+    let totals = totals(call, Bytes::new(), &Bytes::new()).await?;
+    Ok(json!({
+        "query-read-rate": totals["store_leader_read_query"], "query-write-rate": totals["store_write_query"],
+    }))
+}
+
+/// Lists the busiest Regions by their leader's Store, for some `stores` or all. `rate` selects reads or writes.
+pub(super) async fn hot(call: &Call, stores: &[u64], rate: fn(&RegionLoad) -> u64) -> Report {
     let reply = schedule(call, ScheduleRequest::HotRegions { limit: HOT_REGIONS }).await?;
     let ScheduleReply::HotRegions(routes) = reply else {
         return Err(ServiceError::unexpected(&reply).into());
@@ -146,6 +200,7 @@ pub(super) async fn hot(call: &Call, rate: fn(&RegionLoad) -> u64) -> Report {
             "flow_query": rate(&route.load), "flow_bytes": route.load.bytes,
         }));
     }
+    by_store.retain(|store, _| stores.is_empty() || stores.contains(store));
     let stores = by_store.into_iter().map(|(store, regions)| {
         (store.to_string(), json!({ "regions_count": regions.len(), "statistics": regions }))
     });

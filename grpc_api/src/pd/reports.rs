@@ -1,9 +1,9 @@
 //! The JSON about the cluster that PD's HTTP paths return, with the fields that Troupe has a value for.
+use super::members;
 use super::region_reports::mebibytes;
-use super::{VERSION, members, placement};
+use super::stores::is_reporting;
 use crate::call::Call;
 use crate::proto::keyspacepb::KeyspaceMeta;
-use crate::proto::metapb::Store;
 use crate::proto::pdpb::Member;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +11,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_config::TikvApi;
-use troupe_types::pd::schedule::{DEFAULT_WEIGHT, ScheduleReply, ScheduleRequest, StoreScore};
-use troupe_types::pd::{PdReply, PdRequest, StoreState, StoreView};
-use troupe_types::to_millis;
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
+use troupe_types::pd::{PdReply, PdRequest, StoreView};
 
 pub(super) type Report = Result<Value, Status>;
 
@@ -27,13 +26,26 @@ pub(super) async fn schedule(
     }
 }
 
-pub(super) async fn config(call: &Call) -> Report {
-    let replicas = members::cluster(call).await?.replicas;
-    let labels = placement::location_labels(call).await?.join(",");
-    Ok(json!({
-        "cluster-version": VERSION,
-        "replication": { "max-replicas": replicas, "location-labels": labels, "enable-placement-rules": "true" },
-    }))
+pub(super) fn date(unix_ms: u64) -> String {
+    // The year 9999 is the last that can be shown.
+    let since_epoch = Duration::from_secs((unix_ms / 1000).min(253_402_300_799));
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
+}
+
+/// Formats a duration as Go does, which knows no days.
+pub(super) fn go_duration(duration: Duration) -> String {
+    let minutes = duration.as_secs() / 60;
+    let seconds = (duration.as_millis() % 60_000) as f64 / 1000.0;
+    match (minutes / 60, minutes % 60) {
+        (0, 0) => format!("{seconds}s"),
+        (0, minutes) => format!("{minutes}m{seconds}s"),
+        (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
+    }
+}
+
+pub(super) async fn cluster(call: &Call) -> Report {
+    let view = members::cluster(call).await?;
+    Ok(json!({ "id": view.cluster, "max_peer_count": view.replicas }))
 }
 
 /// TiDB checks the engine before it deletes a dropped table's data, and clients read the API version.
@@ -54,11 +66,6 @@ pub(super) fn store_config(call: &Call) -> Value {
         "import": { "num-threads": 1 },
         "log-backup": { "enable": false },
     })
-}
-
-fn is_reporting(call: &Call, store: &StoreView) -> bool {
-    let limit_ms = to_millis(call.shared().parts.config.pd.store_silent_after);
-    store.silent_ms.is_some_and(|ms| ms < limit_ms)
 }
 
 /// Reports the oldest timestamp that the live Stores have promised to this node. `scope` is empty,
@@ -103,66 +110,8 @@ pub(super) async fn health(call: &Call) -> Report {
     Ok(all.collect())
 }
 
-async fn all_stores(call: &Call) -> Result<Vec<Value>, Status> {
-    let reply = schedule(call, ScheduleRequest::Scores).await?;
-    let ScheduleReply::Scores(scores) = reply else {
-        return Err(ServiceError::unexpected(&reply).into());
-    };
-    let views = members::cluster(call).await?.stores;
-    let all = members::stores(call).await?.into_iter().filter_map(|meta| {
-        let view = views.iter().find(|it| it.info.id.get() == meta.id)?;
-        Some(store(call, &meta, view, scores.iter().find(|it| it.store == view.info.id)?))
-    });
-    Ok(all.collect())
-}
-
-/// Lists the Stores in some `states`, which are numbers as in gRPC. By default, removed ones are left out.
-pub(super) async fn stores(call: &Call, states: &[&str]) -> Report {
-    let states = if states.is_empty() { &["0", "1"] } else { states };
-    let state = |text: &&str| text.parse::<u8>().ok().filter(|state| *state <= 2);
-    let states: Vec<_> = states.iter().map(state).collect::<Option<_>>().ok_or_else(|| {
-        Status::invalid_argument("`state` must be 0 (Up), 1 (Offline) or 2 (Tombstone)")
-    })?;
-    let mut all = all_stores(call).await?;
-    all.retain(|it| states.iter().any(|state| it["store"]["state"] == *state));
-    Ok(json!({ "count": all.len(), "stores": all }))
-}
-
-pub(super) async fn one_store(call: &Call, id: u64) -> Report {
-    let found = all_stores(call).await?.into_iter().find(|it| it["store"]["id"] == id);
-    found.ok_or_else(|| Status::not_found(format!("there is no Store {id}")))
-}
-
 fn member(member: Member) -> Value {
     json!({ "name": member.name, "member_id": member.member_id, "client_urls": member.client_urls, "peer_urls": member.peer_urls })
-}
-
-fn store(call: &Call, store: &Store, view: &StoreView, score: &StoreScore) -> Value {
-    let labels =
-        Vec::from_iter(store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })));
-    let state = match view.info.state {
-        StoreState::Up if score.is_down => "Down",
-        StoreState::Up if view.silent_ms.is_some() && !is_reporting(call, view) => "Disconnected",
-        _ => store.state().as_str_name(),
-    };
-    let heard_at = view.silent_ms.map(|ago| {
-        let at = Duration::from_millis(call.service().cluster_time().get().saturating_sub(ago));
-        humantime::format_rfc3339_seconds(UNIX_EPOCH + at).to_string()
-    });
-    let size = |bytes: u64| format!("{:.2}GiB", bytes as f64 / f64::from(1 << 30));
-    let weight = |it: u32| f64::from(it) / f64::from(DEFAULT_WEIGHT);
-    let status = json!({
-        "capacity": size(view.stats.capacity_bytes), "available": size(view.stats.available_bytes),
-        "leader_count": view.stats.leaders, "leader_weight": weight(score.tuning.leader_weight),
-        "leader_score": score.leader_score as f64 / 100.0,
-        "region_count": view.stats.regions, "region_weight": weight(score.tuning.region_weight),
-        "region_score": score.region_score, "region_size": mebibytes(score.bytes),
-        "last_heartbeat_ts": heard_at,
-    });
-    json!({ "status": status, "store": {
-        "id": store.id, "address": store.address, "status_address": store.status_address,
-        "labels": labels, "version": store.version, "state": store.state, "state_name": state,
-    } })
 }
 
 pub(super) fn keyspace(it: KeyspaceMeta) -> Value {

@@ -1,5 +1,6 @@
 //! What PD's services keep on this node between requests. None of it survives a restart.
 use super::keyspaces::EnabledKeyspaces;
+use super::processes::StartTimes;
 use super::resource_groups::Budgets;
 use crate::proto::metapb::Store;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ pub(crate) struct PdState {
     pub(super) recent_stores: Mutex<(Moment, Vec<Store>)>,
     /// When the latest request to scatter arrived, and the ranges of its series.
     pub(super) recent_scatters: Mutex<(Moment, Vec<KeyRange>)>,
+    pub(super) start_times: tokio::sync::Mutex<StartTimes>,
     pub(super) budgets: Mutex<Budgets>,
     pub(super) enabled_keyspaces: EnabledKeyspaces,
 }
@@ -28,6 +30,7 @@ impl PdState {
             large_timestamp_batches: tokio::sync::Mutex::default(),
             recent_stores: Mutex::default(),
             recent_scatters: Mutex::default(),
+            start_times: tokio::sync::Mutex::default(),
             budgets: Mutex::default(),
             enabled_keyspaces: EnabledKeyspaces::default(),
         }

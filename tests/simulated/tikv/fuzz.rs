@@ -21,7 +21,9 @@ const NUMBERS: &str = "0 1 2 9 -1 +5 4294967295 18446744073709551615 99999999999
 pub(super) const HTTP_PATHS: &str = "v1/status v1/version v1/config v1/members v1/health v1/stores
     v1/store/1 v1/regions v1/regions/key v1/regions/store/1 v1/region/id/2 v1/stats/region
     v1/hotspot/regions/read v1/hotspot/regions/write v1/min-resolved-ts v1/schedulers
-    v1/config/schedule v1/regions/check/empty-region
+    v1/config/schedule v1/regions/check/empty-region v1/regions/check/miss-peer v1/regions/size
+    v1/regions/sibling/2 v1/stores/check v1/stores/limit v1/labels/stores v1/hotspot/stores
+    v1/operators v1/operators/records v1/gc/safepoint v1/schedulers/diagnostic/learners
     v1/replication_mode/status v1/config/rules v1/config/rules/group/default
     v1/config/rule/default/data v1/config/rule_groups v1/config/rule_group/default
     v1/config/placement-rule v1/config/placement-rule/default v1/config/region-label/rules
@@ -300,9 +302,15 @@ fn fuzz_the_http_paths_of_pd() {
             }
             _ => (generator.pick(&["GET"], &["POST", "DELETE"]), generator.word(HTTP_PATHS)),
         };
-        for (name, values) in
-            [("?key=", KEYS), ("&start_key=", KEYS), ("&end_key=", KEYS), ("&limit=", NUMBERS)]
-        {
+        // Any other parameter would end the request at once.
+        let parameters: &[_] = match &path[..] {
+            b"v1/regions/key" => &[("?key=", KEYS), ("&end_key=", KEYS), ("&limit=", NUMBERS)],
+            b"v1/stats/region" => &[("?start_key=", KEYS), ("&end_key=", KEYS)],
+            b"v1/regions/size" | b"v2/keyspaces" if method == "GET" => &[("?limit=", NUMBERS)],
+            b"v1/labels/stores" => &[("?name=", KEYS), ("&value=", KEYS)],
+            _ => &[],
+        };
+        for (name, values) in parameters {
             path.extend(name.bytes().chain(generator.word(values)));
         }
         let name = generator.word(NAMES).repeat(generator.pick(&[1], &[400, 5000]));

@@ -417,11 +417,47 @@ fn lightning_pauses_the_schedulers_by_their_names_in_pd() {
             let listed = wire.pd_report("schedulers?status=paused").await;
             assert_eq!(listed.as_array().unwrap().contains(&name.into()), seconds > 0);
         }
-        // These are the first step of TiDB's `FLASHBACK CLUSTER`, and the step that undoes it.
-        assert_eq!(post("config/schedule", json!({ "merge-schedule-limit": 0 })).await, 400);
-        assert_eq!(post("config/schedule", wire.pd_report("config/schedule").await).await, 200);
         assert_eq!(post("schedulers/other", json!({ "delay": 1 })).await, 404);
         assert_eq!(post("config?ttlSecond=1", json!({ "schedule.other": 1 })).await, 400);
         assert!(wire.pd_report("regions/check/empty-region").await["count"].as_u64() > Some(0));
+    });
+}
+
+#[test]
+fn a_flashback_stops_merges_and_leaves_them_as_they_were() {
+    use troupe_types::pd::PdReply;
+    use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler, Switch};
+    let mut plan = plan(1);
+    plan.reshaping.is_automatic = true;
+    in_cluster(plan, |cluster| async move {
+        let (wire, scheduler) = (Wire::new(&cluster, TikvApi::V2), Scheduler::MergeRegions);
+        let merges_after = async |request: ScheduleRequest| {
+            let deadline = wire.options(N1, 5 * SECOND).deadline;
+            let reply = wire.service(N1).pd(request.into(), deadline).await;
+            let Ok(PdReply::Schedule(ScheduleReply::Schedulers(all))) = reply else { panic!() };
+            all.into_iter().find(|it| it.scheduler == scheduler).unwrap().switch
+        };
+        let set = async |config| {
+            assert_eq!(wire.pd_json("POST", "v1/config/schedule", config).await.0, 200);
+            merges_after(ScheduleRequest::Schedulers).await
+        };
+        for request in [
+            ScheduleRequest::PauseScheduler { scheduler, length: 600 * SECOND },
+            ScheduleRequest::SwitchScheduler { scheduler, is_on: false },
+            ScheduleRequest::SwitchScheduler { scheduler, is_on: true },
+        ] {
+            let before = merges_after(request).await;
+            let limit = wire.pd_report("config/schedule").await["merge-schedule-limit"].take();
+            // TiDB repeats this step if its DDL owner changes.
+            for _ in 0..2 {
+                assert_eq!(set(json!({ "merge-schedule-limit": 0 })).await, Switch::Off);
+            }
+            match (before, set(json!({ "merge-schedule-limit": limit })).await) {
+                (Switch::PausedUntil(old), Switch::PausedUntil(new)) => {
+                    assert!(old.get().abs_diff(new.get()) < 60_000, "{old:?}, {new:?}");
+                }
+                (before, after) => assert_eq!(before, after),
+            }
+        }
     });
 }

@@ -121,6 +121,7 @@ impl Wire {
         let parts = GatewayParts {
             service: self.service(node),
             config: self.config.clone(),
+            layers: Arc::default(),
             access: self.access.clone(),
             cluster: ClusterId(7),
             node,

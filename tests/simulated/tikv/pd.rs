@@ -1,4 +1,5 @@
 //! PD's calls that the tested clients rarely make, and health checks.
+mod ctl;
 mod diagnostics;
 mod keyspaces;
 mod rules;

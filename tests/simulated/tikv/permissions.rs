@@ -241,6 +241,7 @@ fn start_auditing(wire: &Wire) -> Arc<Events> {
     let parts = GatewayParts {
         service: KvService::new(service.unwrap()),
         config: wire.config.clone(),
+        layers: Arc::default(),
         access: wire.access.clone(),
         cluster: ClusterId(7),
         node: N1,

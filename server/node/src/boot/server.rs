@@ -116,7 +116,7 @@ impl Server {
         }
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
         let search = network.search(&node, &boot, &parts.info);
-        let gateway = network.start_gateway(&node, &config);
+        let gateway = network.start_gateway(&node, &boot);
         let grpc = network.serve(&node, &config, gateway.clone(), listeners.grpc)?;
         let tikv_ports = Rc::new(RefCell::new(TikvPorts::new(&grpc, gateway.clone())));
         tikv_ports.borrow_mut().configure(&config.cluster);
@@ -316,10 +316,15 @@ impl Network {
         }
     }
 
-    fn start_gateway(&self, node: &Node, config: &Arc<Config>) -> Arc<Gateway> {
+    fn start_gateway(
+        &self,
+        node: &Node,
+        BootConfig { config, layers, .. }: &BootConfig,
+    ) -> Arc<Gateway> {
         let parts = GatewayParts {
             service: node.service.clone(),
             config: config.clone(),
+            layers: layers.clone(),
             access: self.access.clone(),
             cluster: self.identity.cluster(),
             node: self.identity.node(),

@@ -14,9 +14,6 @@ use troupe_types::pd::{OperatorRequest, RegionReport, RegionRoute};
 use troupe_types::range_change::RegionLoad;
 use troupe_types::{Merge, RegionId, SYSTEM_REGION};
 
-/// Maximum number of automatic merges under way.
-const MAX_AUTOMATIC: usize = 16;
-
 /// The most that two Regions may hold and serve together in order to be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergeLimits {
@@ -32,6 +29,9 @@ pub struct MergeLimits {
 }
 
 impl MergeLimits {
+    /// Maximum number of automatic merges under way.
+    pub const AT_A_TIME: usize = 16;
+
     /// Returns limits so far below the split thresholds that a merged Region does not soon split
     /// again, or `None` if automatic merges are off.
     #[must_use]
@@ -105,7 +105,7 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, regions: &[RegionId
     let view = draft.view;
     let running =
         view.operators.automatic_range_changes().filter(|it| it.source().is_some()).count();
-    let mut slots = MAX_AUTOMATIC.saturating_sub(running);
+    let mut slots = MergeLimits::AT_A_TIME.saturating_sub(running);
     for (at, &region) in regions.iter().enumerate() {
         if draft.is_spent() {
             return draft.pass_on(&regions[at..]);
@@ -117,7 +117,10 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, regions: &[RegionId
             continue;
         };
         if slots == 0 {
-            draft.postpone(target.region.id, &format!("{MAX_AUTOMATIC} merges are under way"));
+            draft.postpone(
+                target.region.id,
+                &format!("{MergeLimits::AT_A_TIME} merges are under way"),
+            );
         } else if let Err(error) = view.check_merge(&target, &source) {
             draft.explain(|| error.to_string());
         } else {
