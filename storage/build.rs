@@ -43,10 +43,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     for name in COMPILER_VARIABLES {
         println!("cargo:rerun-if-env-changed={name}");
     }
-    if env::var("ROCKSDB_LIB_DIR").as_deref() != Ok(BUILT_HERE) {
+    println!("cargo:rustc-check-cfg=cfg(foreign_rocksdb)");
+    let library = env::var("ROCKSDB_LIB_DIR").ok();
+    if library.as_ref().is_some_and(|it| it != BUILT_HERE) {
+        println!("cargo:rustc-cfg=foreign_rocksdb");
         return Ok(());
     }
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
+    compile_file_system(&sources)?;
+    if library.is_none() {
+        return Ok(());
+    }
     let output = output_directory(&sources)?;
     fs::create_dir_all(&output)?;
     // Cargo locks each profile separately, so two builds can get here at once.
@@ -63,6 +70,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo:rustc-link-lib={library}");
     }
     Ok(())
+}
+
+/// Compiles Troupe's own C++, apart from RocksDB so that a change to it takes only seconds.
+fn compile_file_system(sources: &Path) -> Result<(), Box<dyn Error>> {
+    const FILE: &str = "src/engine/rocks/encrypted/file_system.cc";
+    println!("cargo:rerun-if-changed={FILE}");
+    let mut build = cc::Build::new();
+    build.cpp(true).debug(false).warnings(false).file(FILE).flags(FLAGS);
+    Ok(build.include(sources.join("rocksdb/include")).try_compile("troupe_file_system")?)
 }
 
 /// Returns `<target>/rocksdb/<hash>`. `OUT_DIR` itself differs between profiles, `build`, `check`

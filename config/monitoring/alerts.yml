@@ -91,6 +91,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The storage engine of Store {{ $labels.store }} has stopped writes.
+      - alert: TroupeKeysUnavailable
+        expr: troupe_encryption_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Store {{ $labels.store }} cannot check or rotate its encryption keys, and may not start again.
       - alert: TroupeOverloaded
         expr: rate(troupe_http_admission_refused_total[5m]) > 0
         for: 10m

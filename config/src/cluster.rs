@@ -30,7 +30,7 @@ impl Scope {
             ("raft", "tick" | "heartbeat-ticks" | "election-ticks" | "lease" | "support")
             | ("gc", "safe-point-trust")
             | ("jobs", "directory")
-            | ("node" | "cluster", _) => Self::Node,
+            | ("node" | "cluster" | "encryption", _) => Self::Node,
             _ => Self::Restart,
         }
     }

@@ -47,9 +47,9 @@ pub use layers::{Explained, Layers, Loaded, Origin};
 pub use listeners::TikvListener;
 pub use open_files::Sockets;
 pub use sections::{
-    ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
-    NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
-    TikvApi,
+    ActorsConfig, ClusterConfig, Config, EncryptionConfig, HttpConfig, LimitsConfig, LogConfig,
+    LogFormat, NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig,
+    StorageConfig, TikvApi,
 };
 pub use sizing::{Machine, Threads};
 pub use table::{KeyInfo, Kind, SectionInfo};

@@ -4,8 +4,8 @@ mod text;
 
 use crate::error::{ConfigError, Finding};
 use crate::sections::{
-    ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
-    RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
+    ActorsConfig, ClusterConfig, Config, EncryptionConfig, GcConfig, HttpConfig, LimitsConfig,
+    NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
 use crate::sizing::{MAX_CORES, MAX_ENTRY, MIN_MEMORY};
 use crate::units::ByteSize;
@@ -109,6 +109,7 @@ impl Config {
         raft(&self.raft, &mut findings);
         raft_and_limits(&self.raft, &self.limits, &mut findings);
         storage(&self.storage, &self.snapshot, &mut findings);
+        encryption(&self.encryption, &mut findings);
         limits(&self.limits, &mut findings);
         actors(&self.actors, &mut findings);
         pd(&self.pd, &mut findings);
@@ -311,6 +312,15 @@ fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Fi
     findings.count("snapshot.concurrent-send", snapshot.concurrent_send);
     findings.count("snapshot.concurrent-receive", snapshot.concurrent_receive);
     findings.timer("snapshot.stale-after", snapshot.stale_after);
+}
+
+fn encryption(encryption: &EncryptionConfig, findings: &mut Findings) {
+    let has_both = encryption.master_key_file.is_some() && encryption.master_key_command.is_some();
+    let problem = "cannot be combined with encryption.master-key-file";
+    findings.require(!has_both, "encryption.master-key-command", problem);
+    // Data keys are kept for good.
+    let hour = Duration::from_secs(3600);
+    findings.at_least("encryption.data-key-lifetime", encryption.data_key_lifetime, hour);
 }
 
 fn limits(limits: &LimitsConfig, findings: &mut Findings) {

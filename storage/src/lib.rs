@@ -15,6 +15,7 @@
 //! | [`checksum`] | pure: the checksum that the replicas of a Region compare |
 //! | [`txn`] | pure: transaction command + snapshot → changes + reply |
 //! | [`region_state`] | persistent replica metadata and its keys |
+//! | [`encryption`] | keys, and the format of encrypted files |
 //! | [`space`] | free disk space |
 //! | [`failure`] | the panic hook and abort rules for storage failures |
 /// Returns whether the given mutant is planted. See `mutants.rs`.
@@ -28,6 +29,7 @@ macro_rules! planted {
 pub mod apply;
 pub mod changes;
 pub mod checksum;
+pub mod encryption;
 pub mod engine;
 pub mod error;
 pub mod expiry;

@@ -271,6 +271,11 @@ pub trait RaftInbox: Send + Sync + 'static {
     /// Returns a directory for an incoming snapshot, on the same file system as Store `to`.
     fn snapshot_folder(&self, to: StoreId) -> Option<std::path::PathBuf>;
 
+    /// Returns how the snapshot files of this node's `store` are encrypted on its disk.
+    fn encryption(&self, _store: StoreId) -> troupe_storage::encryption::Encryption {
+        troupe_storage::encryption::Encryption::default()
+    }
+
     /// Passes a request for support to Store `to`, which answers `None` if it gives no support at
     /// all. The channel closes if the Store cannot answer.
     fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply;

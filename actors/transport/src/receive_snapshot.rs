@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Status, Streaming};
+use troupe_storage::encryption::Encryption;
 use troupe_storage::engine::BYTES_PER_SYNC;
 use troupe_types::StoreId;
 use troupe_types::codec;
@@ -82,8 +83,9 @@ pub(super) async fn receive(
     });
     let folder = reserved.await.map_err(std::io::Error::other).flatten();
     let folder = folder.map_err(|e| disk("reserve disk space", &e))?;
+    let encryption = parts.inbox.encryption(to);
     for (number, meta) in manifest.files.iter().enumerate() {
-        write_file(folder.path(), number, meta, &mut chunks, stall).await?;
+        write_file((folder.path(), &encryption), number, meta, &mut chunks, stall).await?;
     }
     if next(&mut chunks, stall).await?.is_some() {
         return Err(Status::invalid_argument("more data than the manifest lists"));
@@ -120,7 +122,7 @@ fn check(parts: &ServerParts, head: proto::SnapshotHead) -> Result<Incoming, Sta
 }
 
 async fn write_file(
-    folder: &Path,
+    (folder, encryption): (&Path, &Encryption),
     number: usize,
     meta: &SnapshotFile,
     chunks: &mut Streaming<proto::SnapshotChunk>,
@@ -129,6 +131,8 @@ async fn write_file(
     let path = folder.join(number.to_string());
     let opened = tokio::fs::OpenOptions::new().write(true).open(&path).await;
     let mut file = opened.map_err(|e| disk("open a file", &e))?;
+    let (header, cipher) = encryption.begin_file();
+    file.write_all(&header).await.map_err(|e| disk("write a file", &e))?;
     let (mut bytes, mut synced, mut crc) = (0_u64, 0_u64, 0_u32);
     while bytes < meta.bytes {
         let chunk = next(chunks, stall).await?;
@@ -141,7 +145,13 @@ async fn write_file(
             return Err(Status::data_loss("a file is longer than its manifest says"));
         }
         crc = crc32c::crc32c_append(crc, &chunk.data);
-        file.write_all(&chunk.data).await.map_err(|e| disk("write a file", &e))?;
+        let mut data = chunk.data;
+        if !cipher.is_plain() {
+            let mut encrypted = Vec::from(data);
+            cipher.apply(bytes - encrypted.len() as u64, &mut encrypted);
+            data = encrypted.into();
+        }
+        file.write_all(&data).await.map_err(|e| disk("write a file", &e))?;
         if bytes >= synced + BYTES_PER_SYNC {
             file.sync_data().await.map_err(|e| disk("sync a file", &e))?;
             synced = bytes;

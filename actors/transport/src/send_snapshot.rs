@@ -7,18 +7,22 @@ use super::port::{OutgoingSnapshot, TransportError};
 use super::runtime::Identity;
 use super::wire::{self, proto};
 use crate::limiter::TokenBucket;
+use crate::node::RaftInbox;
 use bytes::{Bytes, BytesMut};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use std::future::Future;
+use std::io::SeekFrom;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use troupe_runtime::env::Env;
+use troupe_storage::encryption::{Cipher, Encryption, HEADER_BYTES};
 use troupe_types::StoreId;
 
 /// Overall timeout for a transfer, however slow the network. A stalled one is aborted much sooner.
@@ -34,6 +38,7 @@ const LAST_CHUNKS: u32 = 10;
 pub(super) struct SnapshotSender {
     env: Env,
     identity: Identity,
+    inbox: Arc<dyn RaftInbox>,
     options: TransportOptions,
     counters: Arc<NetCounters>,
     pub(super) channels: Arc<Channels>,
@@ -47,6 +52,7 @@ impl SnapshotSender {
         Self {
             env: parts.env.clone(),
             identity: parts.identity.clone(),
+            inbox: parts.inbox.clone(),
             options: parts.options,
             counters: parts.counters.clone(),
             channels,
@@ -103,6 +109,7 @@ impl SnapshotSender {
         chunks: mpsc::Sender<proto::SnapshotChunk>,
     ) -> Result<(), TransportError> {
         let OutgoingSnapshot { envelope, manifest, folder } = snapshot;
+        let encryption = self.inbox.encryption(envelope.from.store);
         let head = proto::SnapshotHead {
             cluster: self.identity.cluster().get(),
             to_store: to.get(),
@@ -118,13 +125,16 @@ impl SnapshotSender {
             let unreadable = |error: std::io::Error| TransportError::Unreachable {
                 why: format!("cannot read {}: {error}", path.display()),
             };
-            let mut file = tokio::fs::File::open(&path).await.map_err(unreadable)?;
+            let (mut file, cipher) = open(&path, &encryption).await.map_err(unreadable)?;
+            let mut offset = 0;
             loop {
                 let mut data = BytesMut::with_capacity(self.options.snapshot_chunk_bytes);
                 read_chunk(&mut file, &mut data).await.map_err(unreadable)?;
                 if data.is_empty() {
                     break;
                 }
+                cipher.apply(offset, &mut data);
+                offset += data.len() as u64;
                 self.pace(data.len()).await;
                 let file = u32::try_from(number).unwrap_or(u32::MAX);
                 let chunk = proto::SnapshotChunk { head: None, file, data: data.freeze() };
@@ -161,6 +171,18 @@ impl SnapshotSender {
             self.env.spawner.sleep(wait).await;
         }
     }
+}
+
+/// Opens a file at the start of its content. The receiver has other keys, so it gets plain bytes.
+async fn open(path: &Path, encryption: &Encryption) -> std::io::Result<(tokio::fs::File, Cipher)> {
+    let (mut file, mut cipher) = (tokio::fs::File::open(path).await?, Cipher::default());
+    if encryption.is_on() {
+        let mut head = BytesMut::with_capacity(HEADER_BYTES);
+        read_chunk(&mut file, &mut head).await?;
+        cipher = encryption.cipher_of(&head)?;
+        file.seek(SeekFrom::Start(cipher.header_bytes())).await?;
+    }
+    Ok((file, cipher))
 }
 
 /// Fills `data` up to its capacity, or to the end of the file.

@@ -22,6 +22,7 @@ use troupe_runtime::cell::ReplyTo;
 use troupe_runtime::env::{CellOptions, Env};
 use troupe_runtime::real_env::real_env;
 use troupe_runtime::registry::ActorId;
+use troupe_storage::encryption::Encryption;
 use troupe_types::command::{RawChange, RawExpectation, RawRow, ReadCommand, SMALL_READ};
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::raft_message::{DiskRoom, RaftEnvelope};
@@ -63,6 +64,7 @@ struct Probe {
     served: AtomicU64,
     serving: Arc<()>,
     folder: Option<PathBuf>,
+    encryption: Mutex<Encryption>,
 }
 
 impl RaftInbox for Probe {
@@ -76,6 +78,10 @@ impl RaftInbox for Probe {
 
     fn snapshot_folder(&self, _: StoreId) -> Option<PathBuf> {
         self.folder.clone()
+    }
+
+    fn encryption(&self, _: StoreId) -> Encryption {
+        self.encryption.lock().unwrap().clone()
     }
 
     fn answer_support(&self, _: StoreId, request: SupportRequest) -> SupportReply {

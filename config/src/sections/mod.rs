@@ -1,6 +1,7 @@
 //! All keys, by section. To add a key, declare it here: the sample file, suggestions, environment
 //! variables and `explain` pick it up automatically.
 mod actors;
+mod encryption;
 mod gc;
 mod jobs;
 mod limits;
@@ -12,6 +13,7 @@ mod schedule;
 mod storage;
 
 pub use actors::ActorsConfig;
+pub use encryption::EncryptionConfig;
 pub use gc::GcConfig;
 pub use jobs::JobsConfig;
 pub use limits::{HttpConfig, LimitsConfig};
@@ -33,6 +35,7 @@ pub struct Config {
     pub cluster: ClusterConfig,
     pub raft: RaftConfig,
     pub storage: StorageConfig,
+    pub encryption: EncryptionConfig,
     pub snapshot: SnapshotConfig,
     pub limits: LimitsConfig,
     pub actors: ActorsConfig,
@@ -47,11 +50,12 @@ pub struct Config {
 
 impl Config {
     /// All sections, in the order of the sample file.
-    pub const SECTIONS: [SectionInfo; 14] = [
+    pub const SECTIONS: [SectionInfo; 15] = [
         NodeConfig::INFO,
         ClusterConfig::INFO,
         RaftConfig::INFO,
         StorageConfig::INFO,
+        EncryptionConfig::INFO,
         SnapshotConfig::INFO,
         LimitsConfig::INFO,
         ActorsConfig::INFO,

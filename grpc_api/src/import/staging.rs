@@ -1,7 +1,8 @@
 //! The files that wait for `Ingest`.
 //!
 //! They lie on the disk of the first data directory, and have no name. So the system frees one as soon
-//! as nothing refers to it, even after `kill -9`.
+//! as nothing refers to it, even after `kill -9`. On a node with encryption, each has a key that is
+//! never stored.
 use super::blocking;
 use crate::br::Download;
 use crate::call::Call;
@@ -13,7 +14,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +23,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use troupe_actors::client::kv_service::{Location, ServiceError};
 use troupe_config::Config;
+use troupe_storage::encryption::Cipher;
 use troupe_storage::space::space_of;
 use troupe_types::request::RegionTarget;
 use troupe_types::{Code, RegionEpoch};
@@ -67,6 +70,7 @@ pub(super) struct Staging {
 
 struct Disk {
     folder: PathBuf,
+    is_encrypted: bool,
     reserve_bytes: u64,
     staged_bytes: AtomicU64,
 }
@@ -76,6 +80,7 @@ impl Staging {
         Self {
             disk: Arc::new(Disk {
                 folder: config.node.data.first().cloned().unwrap_or_default(),
+                is_encrypted: config.encryption.is_on(),
                 reserve_bytes: config.storage.reserve.bytes(),
                 staged_bytes: AtomicU64::new(0),
             }),
@@ -116,9 +121,39 @@ fn cannot_stage(error: io::Error) -> ServiceError {
     ServiceError::new(code, format!("cannot stage the upload: {error}"))
 }
 
+/// A file without a name. No offset may be written twice.
+struct Unnamed {
+    file: File,
+    cipher: Cipher,
+}
+
+impl Unnamed {
+    fn create(disk: &Disk) -> io::Result<Self> {
+        let cipher = if disk.is_encrypted { Cipher::ephemeral() } else { Cipher::default() };
+        Ok(Self { file: tempfile::tempfile_in(&disk.folder)?, cipher })
+    }
+}
+
+impl FileExt for Unnamed {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, offset)?;
+        self.cipher.apply(offset, &mut buffer[..read]);
+        Ok(read)
+    }
+
+    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<usize> {
+        if self.cipher.is_plain() {
+            return self.file.write_at(data, offset);
+        }
+        let mut encrypted = data.to_vec();
+        self.cipher.apply(offset, &mut encrypted);
+        self.file.write_at(&encrypted, offset)
+    }
+}
+
 /// A file that counts towards the limits until it is dropped.
 pub(crate) struct StagedFile {
-    file: File,
+    file: Unnamed,
     bytes: AtomicU64,
     disk: Arc<Disk>,
     _place: Arc<OwnedSemaphorePermit>,
@@ -126,7 +161,7 @@ pub(crate) struct StagedFile {
 
 impl StagedFile {
     /// Several readers may share the file, so they must name their offsets.
-    pub(crate) fn file(&self) -> &File {
+    pub(crate) fn file(&self) -> &impl FileExt {
         &self.file
     }
 
@@ -141,7 +176,7 @@ impl StagedFile {
         if let Some(space) = space_of(&self.disk.folder) {
             check_room(space, self.disk.reserve_bytes, staged, own)?;
         }
-        self.file().write_all(data).map_err(cannot_stage)
+        self.file.write_all_at(data, own - more).map_err(cannot_stage)
     }
 }
 
@@ -234,7 +269,7 @@ impl Upload {
             let file = match file {
                 Some(file) => file,
                 None => {
-                    let file = tempfile::tempfile_in(&disk.folder).map_err(cannot_stage)?;
+                    let file = Unnamed::create(&disk).map_err(cannot_stage)?;
                     Arc::new(StagedFile { file, bytes: AtomicU64::new(0), disk, _place: place })
                 }
             };

@@ -111,8 +111,7 @@ fn is_local(address: &str) -> bool {
 pub fn run(client: &ClientArgs, command: &CertCommand) -> Result<(), CliError> {
     let missing =
         || CliError::Usage("pass --certs with the directory that holds ca.key".to_owned());
-    let authority = authority::read(client.certs.as_deref().ok_or_else(missing)?);
-    let authority = authority.map_err(|error| CliError::Usage(error.to_string()))?;
+    let authority = read_authority(client.certs.as_deref().ok_or_else(missing)?)?;
     let out = match command {
         CertCommand::Node { hosts, out } => {
             check_hosts(hosts).and_then(|()| issue_node(&authority, hosts, out)).map(|()| out)?
@@ -124,6 +123,18 @@ pub fn run(client: &ClientArgs, command: &CertCommand) -> Result<(), CliError> {
     };
     eprintln!("troupe: wrote the certificate to {}", out.display());
     Ok(())
+}
+
+/// A node with encryption keeps its own `ca.key` encrypted.
+fn read_authority(folder: &Path) -> Result<Authority, CliError> {
+    let path = folder.join("ca.key");
+    let key = crate::keys::decrypt(&path, std::fs::read(&path).unwrap_or_default())?;
+    let certificates = std::fs::read_to_string(folder.join("ca.crt")).unwrap_or_default();
+    match authority::find(&certificates, &String::from_utf8_lossy(&key)) {
+        Some(authority) => Ok(authority),
+        // This says what is wrong with the files.
+        None => authority::read(folder).map_err(|error| CliError::Usage(error.to_string())),
+    }
 }
 
 fn check_client(user: &str, ttl: Duration, out: &Path) -> Result<(), CliError> {

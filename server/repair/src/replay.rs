@@ -17,6 +17,7 @@ pub fn run(file: &Path, shows_data: bool) -> Result<(), CliError> {
     std::fs::File::open(file)
         .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes))
         .map_err(|source| CliError::io(format!("cannot read {}", file.display()), source))?;
+    let bytes = troupe_node::keys::decrypt(file, bytes)?;
     // The default hook would print the message, which may contain a key.
     std::panic::set_hook(Box::new(|info| {
         info.location().inspect(|place| eprintln!("panic at {place}"));

@@ -1,5 +1,6 @@
 //! Names, describes and verifies Region snapshot files. Shared by both engines.
 use super::{Cf, ExportedFile};
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use std::fs::File;
 use std::io::Read;
@@ -26,8 +27,13 @@ pub(super) fn file_path(dir: &Path, cf: Cf, number: usize) -> PathBuf {
 }
 
 /// Describes a file that was just written with `keys` keys.
-pub(super) fn describe(path: PathBuf, cf: Cf, keys: u64) -> Result<ExportedFile, StorageError> {
-    let (bytes, crc32c) = sum(&path)?;
+pub(super) fn describe(
+    path: PathBuf,
+    cf: Cf,
+    keys: u64,
+    encryption: &Encryption,
+) -> Result<ExportedFile, StorageError> {
+    let (bytes, crc32c) = sum(&path, encryption)?;
     Ok(ExportedFile { path, meta: SnapshotFile { cf: cf.name().to_owned(), bytes, crc32c, keys } })
 }
 
@@ -37,12 +43,20 @@ pub(super) fn describe(path: PathBuf, cf: Cf, keys: u64) -> Result<ExportedFile,
 /// # Errors
 /// Returns the error for the first file that fails a check.
 pub fn verify_files(files: &[ExportedFile]) -> Result<(), StorageError> {
-    files.iter().try_for_each(verify_one)
+    verify_files_with(files, &Encryption::default())
 }
 
-fn verify_one(file: &ExportedFile) -> Result<(), StorageError> {
+/// Like [`verify_files`], for files that may be encrypted.
+pub fn verify_files_with(
+    files: &[ExportedFile],
+    encryption: &Encryption,
+) -> Result<(), StorageError> {
+    files.iter().try_for_each(|file| verify_one(file, encryption))
+}
+
+fn verify_one(file: &ExportedFile, encryption: &Encryption) -> Result<(), StorageError> {
     family(file)?;
-    let (bytes, actual) = sum(&file.path)?;
+    let (bytes, actual) = sum(&file.path, encryption)?;
     if bytes != file.meta.bytes {
         let (path, expected) = (file.path.display(), file.meta.bytes);
         return Err(StorageError::Inconsistent {
@@ -64,9 +78,9 @@ pub(super) fn family(file: &ExportedFile) -> Result<Cf, StorageError> {
     })
 }
 
-/// Returns the length and CRC-32C of a file.
-fn sum(path: &Path) -> Result<(u64, u32), StorageError> {
-    let mut file = File::open(path).map_err(|e| StorageError::io("opening", path, e))?;
+/// Returns the length and CRC-32C of a file's content.
+fn sum(path: &Path, encryption: &Encryption) -> Result<(u64, u32), StorageError> {
+    let mut file = encryption.open(path).map_err(|e| StorageError::io("opening", path, e))?;
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     let (mut bytes, mut crc32c) = (0, 0);
     loop {

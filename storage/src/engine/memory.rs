@@ -260,7 +260,7 @@ impl KvEngine for MemoryEngine {
                 let path = files::file_path(dir, cf, 0);
                 std::fs::write(&path, content)
                     .map_err(|e| StorageError::io("writing", &path, e))?;
-                exported.push(files::describe(path, cf, keys)?);
+                exported.push(files::describe(path, cf, keys, &self.encryption())?);
             }
         }
         Ok(exported)

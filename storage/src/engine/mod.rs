@@ -7,6 +7,7 @@
 //!
 //! Any write or sync error is fatal for the Store: the caller aborts the process (see
 //! [`crate::failure`]).
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use crate::mvcc::keys::{Ordered, rows_of};
 use bytes::Bytes;
@@ -28,7 +29,7 @@ mod survey;
 pub use dead::DeadView;
 pub(crate) use dead::{DeadRun, without};
 pub(crate) use files::copy_content;
-pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
+pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files, verify_files_with};
 pub use seek::{Move, Seeker};
 pub use sorted::{AddRow, FileRows, StagedFile};
 pub use survey::{RangeSize, Survey};
@@ -438,6 +439,11 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Any error except [`StorageError::DiskFull`] is fatal for the Store.
     fn reclaim_space(&self) -> Result<bool, StorageError> {
         Ok(false)
+    }
+
+    /// Returns how the engine's files are encrypted, including those that it exports and ingests.
+    fn encryption(&self) -> Encryption {
+        Encryption::default()
     }
 
     /// Returns how far compactions are behind. At 100, the engine slows all writes.

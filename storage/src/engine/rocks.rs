@@ -25,6 +25,7 @@ use super::{
     Cf, Collected, Durability, ExportedFile, FileRows, KvEngine, KvSnapshot, Modify, StagedFile,
     Survey, WriteBatch,
 };
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use crate::failure::StorageCall;
 use bytes::Bytes;
@@ -45,6 +46,7 @@ mod collect;
 mod cursor;
 mod debt;
 mod dropped;
+mod encrypted;
 mod files;
 mod ingest;
 mod layout;
@@ -67,6 +69,7 @@ const AFTER_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 pub struct RocksEngine {
     db: Arc<DB>,
     options: RocksOptions,
+    encryption: Encryption,
     garbage: Arc<Garbage>,
     dead: Arc<DeadSpans>,
     /// Number of background errors that RocksDB has recovered from.
@@ -88,17 +91,28 @@ impl RocksEngine {
     /// # Errors
     /// Fails if the directory cannot be created, or the database is corrupt or already in use.
     pub fn open(path: &Path, options: &RocksOptions) -> Result<Self, StorageError> {
-        Self::open_with(path, options, true)
+        Self::open_encrypted(path, options, &Encryption::default())
+    }
+
+    /// Like [`RocksEngine::open`], but new files are encrypted if `encryption` is on. Plain table
+    /// files stay readable; see [`RocksEngine::rewrite_table`].
+    pub fn open_encrypted(
+        path: &Path,
+        options: &RocksOptions,
+        encryption: &Encryption,
+    ) -> Result<Self, StorageError> {
+        Self::open_with(path, options, encryption, true)
     }
 
     fn open_with(
         path: &Path,
         options: &RocksOptions,
+        encryption: &Encryption,
         compacts: bool,
     ) -> Result<Self, StorageError> {
         std::fs::create_dir_all(path)
             .map_err(|e| StorageError::io("creating the directory", path, e))?;
-        let mut database = options.database().map_err(StorageError::engine)?;
+        let mut database = options.database(encryption)?;
         let garbage = Arc::new(Garbage::new());
         garbage.costs.count_compactions(&mut database);
         let db =
@@ -107,6 +121,7 @@ impl RocksEngine {
         let engine = Self {
             db: Arc::new(db),
             options: options.clone(),
+            encryption: encryption.clone(),
             garbage,
             dead: Arc::default(),
             survived_errors: AtomicU64::new(0),
@@ -115,7 +130,7 @@ impl RocksEngine {
             records_lock: Mutex::default(),
             listings: AtomicU64::new(0),
         };
-        engine.remove_staged()?;
+        engine.remove_leftovers()?;
         engine.adapt_stalls()?;
         Ok(engine)
     }
@@ -417,6 +432,10 @@ impl KvEngine for RocksEngine {
         let _call = StorageCall::enter();
         let has_queued = self.garbage.queue_all();
         Ok(self.reclaim()? || has_queued)
+    }
+
+    fn encryption(&self) -> Encryption {
+        self.encryption.clone()
     }
 
     fn debt_percent(&self) -> Result<u64, StorageError> {

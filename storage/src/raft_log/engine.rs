@@ -18,6 +18,7 @@
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
 use super::{Cut, LogBatch, LogState, LogStats, RaftLog, RegionLogWrite, check_contiguous};
+use crate::encryption::Encryption;
 use crate::error::{SEE_DAMAGED, StorageError};
 use crate::failure::{StorageCall, fatal};
 use cache::CacheOwner;
@@ -140,10 +141,28 @@ impl EngineRaftLog {
         Self::open_watched(dir, options, Arc::default())
     }
 
+    /// Like [`EngineRaftLog::open`]. If `encryption` is on, it first encrypts the files that are plain.
+    pub fn open_encrypted(
+        dir: &Path,
+        options: &RaftLogOptions,
+        encryption: &Encryption,
+    ) -> Result<Self, StorageError> {
+        Self::open_with(dir, options, encryption, Arc::default())
+    }
+
     /// Like [`EngineRaftLog::open`], but lets a test inject disk failures through `watch`.
     pub fn open_watched(
         dir: &Path,
         options: &RaftLogOptions,
+        watch: Arc<DiskWatch>,
+    ) -> Result<Self, StorageError> {
+        Self::open_with(dir, options, &Encryption::default(), watch)
+    }
+
+    fn open_with(
+        dir: &Path,
+        options: &RaftLogOptions,
+        encryption: &Encryption,
         watch: Arc<DiskWatch>,
     ) -> Result<Self, StorageError> {
         std::fs::create_dir_all(dir)
@@ -158,7 +177,7 @@ impl EngineRaftLog {
             );
             return Err(StorageError::Inconsistent { detail });
         }
-        let files = Arc::new(files);
+        let files = Arc::new(files.with_encryption(encryption));
         let engine = Engine::open_with_file_system(options.to_config(dir)?, files.clone())
             .map_err(StorageError::Log)?;
         files.end_recovery();

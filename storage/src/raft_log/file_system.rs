@@ -12,12 +12,14 @@
 //! corruption. A file without a header is therefore removed immediately.
 //!
 //! This layer also prevents recovery from truncating synced data (see [`super::synced`]), and from
-//! keeping a torn write (see [`super::torn`]).
-use super::synced::SyncedEnds;
+//! keeping a torn write (see [`super::torn`]). Encryption lies below all of that (see [`encrypted`]).
+use super::synced::{SyncedEnds, place_of};
 use super::torn::first_torn_block;
+use crate::encryption::Encryption;
 use crate::error::{SEE_DAMAGED, is_disk_full};
 use crate::failure::abort_process;
 use descriptor::Descriptor;
+use encrypted::{Content, Segments};
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use std::io::{Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 mod descriptor;
+mod encrypted;
 
 type InnerHandle = <DefaultFileSystem as FileSystem>::Handle;
 type InnerReader = <DefaultFileSystem as FileSystem>::Reader;
@@ -91,6 +94,7 @@ pub struct AbortingFileSystem {
     inner: DefaultFileSystem,
     watch: Arc<DiskWatch>,
     synced: Arc<SyncedEnds>,
+    encryption: Encryption,
     /// True until the log is open. After that, raft-engine opens a file only to recycle it.
     is_recovering: AtomicBool,
 }
@@ -101,8 +105,14 @@ impl AbortingFileSystem {
     /// # Errors
     /// Fails if the `SYNCED` file cannot be opened.
     pub fn new(dir: &Path, watch: Arc<DiskWatch>) -> Result<Self> {
-        let synced = Arc::new(SyncedEnds::open(dir)?);
-        Ok(Self { inner: DefaultFileSystem, watch, synced, is_recovering: true.into() })
+        let (synced, encryption) = (Arc::new(SyncedEnds::open(dir)?), Encryption::default());
+        Ok(Self { inner: DefaultFileSystem, watch, synced, encryption, is_recovering: true.into() })
+    }
+
+    /// Makes it encrypt new files, and plain ones when it opens them, if `encryption` is on.
+    #[must_use]
+    pub(super) fn with_encryption(self, encryption: &Encryption) -> Self {
+        Self { encryption: encryption.clone(), ..self }
     }
 
     /// Call once raft-engine has opened the log.
@@ -114,10 +124,16 @@ impl AbortingFileSystem {
         self.synced.clone()
     }
 
-    fn wrap(&self, inner: InnerHandle, path: &Path, permission: Permission) -> WatchedHandle {
+    fn wrap(
+        &self,
+        inner: InnerHandle,
+        segments: Segments,
+        path: &Path,
+        permission: Permission,
+    ) -> WatchedHandle {
         let (watch, synced) = (Arc::clone(&self.watch), Arc::clone(&self.synced));
         let file = WatchedFile { path: path.to_path_buf(), watch, synced, end: Arc::default() };
-        WatchedHandle { descriptor: Descriptor::new(inner), file, permission }
+        WatchedHandle { descriptor: Descriptor::new(inner), segments, file, permission }
     }
 }
 
@@ -129,12 +145,22 @@ impl FileSystem for AbortingFileSystem {
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<Self::Handle> {
         self.synced.forget(path.as_ref());
         let inner = self.inner.create(&path)?;
-        Ok(self.wrap(inner, path.as_ref(), Permission::ReadWrite))
+        Ok(self.wrap(
+            inner,
+            Segments::empty(&self.encryption),
+            path.as_ref(),
+            Permission::ReadWrite,
+        ))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<Self::Handle> {
+        // Any other file is a spare one, which raft-engine is about to delete.
+        let segments = match place_of(path.as_ref()) {
+            Some(_) => Segments::load(path.as_ref(), &self.encryption)?,
+            None => Segments::empty(&self.encryption),
+        };
         let inner = self.inner.open(&path, permission)?;
-        let handle = self.wrap(inner, path.as_ref(), permission);
+        let handle = self.wrap(inner, segments, path.as_ref(), permission);
         handle.file.check_end(handle.file_size()?)?;
         if permission == Permission::ReadWrite {
             if self.is_recovering.load(Ordering::SeqCst) {
@@ -159,12 +185,12 @@ impl FileSystem for AbortingFileSystem {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> Result<Self::Reader> {
-        let inner = self.inner.new_reader(handle.inner()?)?;
+        let inner = handle.segments.content(self.inner.new_reader(handle.inner()?)?)?;
         Ok(WatchedReader { inner, watch: Arc::clone(&handle.file.watch) })
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> Result<Self::Writer> {
-        let inner = self.inner.new_writer(handle.inner()?)?;
+        let inner = handle.segments.content(self.inner.new_writer(handle.inner()?)?)?;
         Ok(WatchedWriter { inner, file: handle.file.clone(), position: 0 })
     }
 }
@@ -211,6 +237,7 @@ impl WatchedFile {
 /// An open file of the Raft log.
 pub struct WatchedHandle {
     descriptor: Descriptor,
+    segments: Segments,
     file: WatchedFile,
     permission: Permission,
 }
@@ -223,7 +250,8 @@ impl WatchedHandle {
     /// Truncates the file at the first block with damaged entries that is not known to be synced.
     fn drop_torn_write(&self) -> Result<()> {
         let WatchedFile { path, synced, .. } = &self.file;
-        let torn = first_torn_block(&std::fs::File::open(path)?, synced.end_of(path))?;
+        let mut content = self.segments.content(std::fs::File::open(path)?)?;
+        let torn = first_torn_block(&mut content, synced.end_of(path))?;
         let Some(offset) = torn else { return Ok(()) };
         tracing::warn!(path = %path.display(), offset, "dropping a torn write from the Raft log");
         self.truncate(offset as usize)
@@ -243,12 +271,12 @@ impl Handle for WatchedHandle {
         }
         self.file.check_end(offset)?;
         self.inner()?
-            .truncate(offset)
+            .truncate(self.segments.header_bytes() + offset)
             .or_else(|error| self.file.abort_process("truncation", &error))
     }
 
     fn file_size(&self) -> Result<usize> {
-        self.inner()?.file_size()
+        Ok(self.inner()?.file_size()?.saturating_sub(self.segments.header_bytes()))
     }
 
     fn sync(&self) -> Result<()> {
@@ -273,7 +301,7 @@ impl Handle for WatchedHandle {
 
 /// Reads a file of the Raft log.
 pub struct WatchedReader {
-    inner: InnerReader,
+    inner: Content<InnerReader>,
     watch: Arc<DiskWatch>,
 }
 
@@ -293,7 +321,7 @@ impl Seek for WatchedReader {
 
 /// Writes a file of the Raft log.
 pub struct WatchedWriter {
-    inner: InnerWriter,
+    inner: Content<InnerWriter>,
     file: WatchedFile,
     /// Offset of the next write. 0 means that the file has no header yet.
     position: u64,

@@ -156,7 +156,7 @@ impl SyncedEnds {
 /// A log file's queue and number.
 pub(super) type Place = (usize, u64);
 
-fn place_of(path: &Path) -> Option<Place> {
+pub(super) fn place_of(path: &Path) -> Option<Place> {
     let extension = path.extension()?;
     let queue = QUEUES.iter().position(|known| extension == *known)?;
     Some((queue, path.file_stem()?.to_str().filter(|stem| stem.len() == 16)?.parse().ok()?))

@@ -13,6 +13,8 @@ pub enum TargetName {
     Troupe,
     /// The same with TLS on every connection, and a client certificate
     TroupeTls,
+    /// A fresh Troupe cluster with encryption at rest
+    TroupeEncrypted,
     /// A fresh Troupe cluster, through JSON over HTTP/2
     TroupeHttp2,
     /// A fresh Troupe cluster, through TiKV's unary gRPC calls (raw workloads only)
@@ -44,6 +46,7 @@ impl TargetName {
         match self {
             Self::Troupe => "troupe",
             Self::TroupeTls => "troupe-tls",
+            Self::TroupeEncrypted => "troupe-encrypted",
             Self::TroupeHttp2 => "troupe-http2",
             Self::TroupeGrpc => "troupe-grpc",
             Self::TroupeBatch => "troupe-batch",
@@ -60,7 +63,14 @@ impl TargetName {
     /// Returns whether the clients use Troupe's JSON API.
     #[must_use]
     pub fn is_json(self) -> bool {
-        matches!(self, Self::Troupe | Self::TroupeTls | Self::TroupeHttp2 | Self::Running)
+        matches!(
+            self,
+            Self::Troupe
+                | Self::TroupeTls
+                | Self::TroupeEncrypted
+                | Self::TroupeHttp2
+                | Self::Running
+        )
     }
 }
 
@@ -214,6 +224,7 @@ impl Workload {
         match target {
             TargetName::Troupe
             | TargetName::TroupeTls
+            | TargetName::TroupeEncrypted
             | TargetName::TroupeHttp2
             | TargetName::Running => true,
             TargetName::TroupeGrpc | TargetName::TroupeBatch | TargetName::Tikv => {

@@ -51,7 +51,8 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         folder: "server/node/src",
         modules: &[
-            "doctor", "start", "boot", "node", "certs", "logs", "profile", "files", "sys", "cli",
+            "doctor", "start", "boot", "node", "certs", "keys", "logs", "profile", "files", "sys",
+            "cli",
         ],
     },
 ];

@@ -27,7 +27,7 @@
 use super::executor::SharedExecutor;
 use crate::snapshot::folders;
 use std::path::{Path, PathBuf};
-use troupe_storage::engine::{Cf, ExportedFile, KvEngine, Modify, verify_files};
+use troupe_storage::engine::{Cf, ExportedFile, KvEngine, Modify, verify_files_with};
 use troupe_storage::region_state::{
     ApplyState, ReplicaState, apply_key, may_expire_key, read_replica_state, replica_row,
 };
@@ -64,7 +64,7 @@ pub fn install(
     let files = task.files();
     let is_promised = task.is_promised(engine);
     if !planted!(FilesUnchecked)
-        && let Err(why) = check(&files, &task.folder, is_promised)
+        && let Err(why) = check(engine, &files, &task.folder, is_promised)
     {
         if !is_promised {
             folders::remove(&task.folder);
@@ -98,8 +98,13 @@ pub fn replace(
 }
 
 /// Step 1. The files are linked into the engine, not copied, so only a reserve must be free.
-fn check(files: &[ExportedFile], folder: &Path, is_promised: bool) -> Result<(), String> {
-    verify_files(files).map_err(|error| describe(&error))?;
+fn check(
+    engine: &dyn KvEngine,
+    files: &[ExportedFile],
+    folder: &Path,
+    is_promised: bool,
+) -> Result<(), String> {
+    verify_files_with(files, &engine.encryption()).map_err(|error| describe(&error))?;
     // After step 2, wait for free space instead of failing.
     if is_promised || folders::has_room_to_install(folder) {
         Ok(())

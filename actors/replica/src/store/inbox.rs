@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use troupe_runtime::cell::ReplyTo;
 use troupe_runtime::trace;
+use troupe_storage::encryption::Encryption;
 use troupe_transport::OutgoingSnapshot;
 use troupe_transport::node::{RaftInbox, SessionService, SupportReply};
 use troupe_types::census::Census;
@@ -178,6 +179,10 @@ impl RaftInbox for LocalStores {
 
     fn snapshot_folder(&self, to: StoreId) -> Option<PathBuf> {
         self.0.stores.get(&to).map(|store| store.snapshot_folder.clone())
+    }
+
+    fn encryption(&self, store: StoreId) -> Encryption {
+        self.0.stores.get(&store).map(|store| store.engine.encryption()).unwrap_or_default()
     }
 
     fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply {

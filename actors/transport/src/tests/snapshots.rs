@@ -1,6 +1,7 @@
 //! Tests of snapshot transfer between two nodes.
 use super::*;
 use std::path::Path;
+use troupe_storage::encryption::MasterKeys;
 use troupe_types::Term;
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 
@@ -40,6 +41,27 @@ async fn snapshot_files_arrive_intact() {
     for (number, content) in [&large[..], b"", b"small"].into_iter().enumerate() {
         let file = std::fs::read(got.folder.join(number.to_string())).unwrap();
         assert!(file == content, "file {number} differs");
+    }
+}
+
+#[actix::test]
+async fn each_node_encrypts_snapshot_files_with_its_own_keys() {
+    let (net, masters) = (Net::start(), MasterKeys::parse(&"7".repeat(64)).unwrap());
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [here, there] = folders
+        .each_ref()
+        .map(|it| Encryption::create(it.path(), &masters, UnixMillis(0)).unwrap());
+    *net.here.encryption.lock().unwrap() = here.clone();
+    *net.there.encryption.lock().unwrap() = there.clone();
+    let contents = [&b"secret".repeat(200_000)[..], b"", b"a secret from before the conversion"];
+    let sent = snapshot(folders[0].path(), &contents);
+    ["0", "1"].iter().for_each(|name| here.encrypt_file(&sent.folder.join(name)).unwrap());
+    assert_eq!(net.transport.send_snapshot(REMOTE, sent).await, Ok(()));
+    let got = net.there.snapshots.lock().unwrap().pop().unwrap();
+    for (number, content) in contents.into_iter().enumerate() {
+        let file = got.folder.join(number.to_string());
+        assert!(there.read(&file).unwrap() == content, "file {number} differs");
+        assert!(!String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains("secret"));
     }
 }
 

@@ -12,3 +12,21 @@ fn uploads_leave_room_for_their_rows_and_the_reserve() {
     // The reserve is at most 2% of the disk.
     assert_eq!(check(5000, 60, 60), Ok(()));
 }
+
+#[test]
+fn a_node_with_encryption_stages_no_plain_text() {
+    let (folder, mut config) = (tempfile::tempdir().unwrap(), Config::default());
+    config.node.data = vec![folder.path().into()];
+    for source in [None, Some("master.key".to_owned())] {
+        config.encryption.master_key_file = source;
+        let staged = Unnamed::create(&Staging::new(&config).disk).unwrap();
+        staged.write_all_at(b"a planted ", 0).and(staged.write_all_at(b"secret", 10)).unwrap();
+        let (mut content, mut on_disk) = ([0; 14], [0; 14]);
+        staged
+            .read_exact_at(&mut content, 2)
+            .and(staged.file.read_exact_at(&mut on_disk, 2))
+            .unwrap();
+        assert_eq!(&content, b"planted secret");
+        assert_eq!(on_disk != content, config.encryption.is_on());
+    }
+}

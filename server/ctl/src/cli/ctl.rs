@@ -27,6 +27,10 @@ pub enum CtlCommand {
     Node(NodeCommand),
     /// List all Stores
     Stores,
+    /// Show how much of each Store is encrypted, and under which master key
+    ///
+    /// Reads every node's /metrics. Exits with 1 if a node cannot check its keys, and with 6 if one did not answer.
+    Encryption,
     /// Show, drain or remove a Store, or set its weights or labels
     #[command(subcommand)]
     Store(StoreCommand),

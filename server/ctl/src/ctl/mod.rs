@@ -1,9 +1,11 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
 //! except `config check` and `config explain`, which do not contact a server, `traces ID`,
-//! which sends a second request for the longest delay, and those that wait by asking again.
+//! which sends a second request for the longest delay, `encryption`, which also asks each node, and
+//! those that wait by asking again.
 mod can_stop;
 mod check;
 mod config;
+mod encryption;
 mod geo;
 pub mod give_up;
 mod placement;
@@ -68,6 +70,9 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
         return print_trace(&Client::new(client)?, request).await;
     }
     let answer = fetch(client, &request).await?;
+    if let CtlCommand::Encryption = args.command {
+        return encryption::run(client, &answer).await;
+    }
     print(client.output, &args.command, &answer)?;
     if let Some(note) = safe_point_note(&answer).or_else(|| next_step(&args.command)) {
         eprintln!("{note}");
@@ -145,6 +150,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         )
         | CtlCommand::Cluster
         | CtlCommand::Problems
+        | CtlCommand::Encryption
         | CtlCommand::Node(_)
         | CtlCommand::Stores
         | CtlCommand::Regions(_)

@@ -15,7 +15,7 @@ use troupe_terminal::cli::{RangeArgs, SpaceName};
 #[must_use]
 pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
     Some(match command {
-        CtlCommand::Cluster => ApiRequest::get("/v1/cluster"),
+        CtlCommand::Cluster | CtlCommand::Encryption => ApiRequest::get("/v1/cluster"),
         CtlCommand::Problems => ApiRequest::get("/v1/problems"),
         CtlCommand::Node(NodeCommand::CanStop { id, .. }) => {
             ApiRequest::get("/v1/nodes/can-stop").with_optional("node", *id)

@@ -299,6 +299,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         }
         CtlCommand::Cluster
         | CtlCommand::Problems
+        | CtlCommand::Encryption
         | CtlCommand::Node(_)
         | CtlCommand::Store(_)
         | CtlCommand::Region(_)

@@ -4,34 +4,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use troupe_actors::runtime::observe::recording::{Archive, Recording};
+use troupe_storage::encryption::Encryption;
 
 /// The number of files that are kept for each cause, so that requests never displace a crash.
 const FILES_KEPT: usize = 16;
 
 pub(super) struct FileArchive {
     folder: PathBuf,
+    encryption: Encryption,
     /// Limits the recordings that wait for a slow disk.
     writers: Arc<Semaphore>,
 }
 
 impl FileArchive {
-    pub(super) fn new(data: &Path) -> Self {
+    pub(super) fn new(data: &Path, encryption: Encryption) -> Self {
         let folder = std::path::absolute(data).unwrap_or_else(|_| data.into()).join("recordings");
-        Self { folder, writers: Arc::new(Semaphore::new(FILES_KEPT)) }
+        Self { folder, encryption, writers: Arc::new(Semaphore::new(FILES_KEPT)) }
     }
 }
 
 impl Archive for FileArchive {
     fn save(&self, recording: Recording) -> io::Result<PathBuf> {
-        write(&self.folder, &recording)
+        write(&self.folder, &self.encryption, &recording)
     }
 
     fn save_later(&self, recording: Recording) {
         let Ok(permit) = self.writers.clone().try_acquire_owned() else { return };
-        let folder = self.folder.clone();
+        let (folder, encryption) = (self.folder.clone(), self.encryption.clone());
         let _ = std::thread::Builder::new().name("recording".to_owned()).spawn(move || {
             let (actor, _permit) = (&recording.actor, permit);
-            match write(&folder, &recording) {
+            match write(&folder, &encryption, &recording) {
                 Ok(file) => tracing::warn!(actor, file = %file.display(), "saved a recording for `troupe debug replay`"),
                 Err(error) => tracing::warn!(actor, %error, "cannot save a recording"),
             }
@@ -39,14 +41,14 @@ impl Archive for FileArchive {
     }
 }
 
-fn write(folder: &Path, recording: &Recording) -> io::Result<PathBuf> {
+fn write(folder: &Path, encryption: &Encryption, recording: &Recording) -> io::Result<PathBuf> {
     let suffix = format!("-{}.rec", recording.cause.name());
     let name = format!("{:013}-{}{suffix}", recording.at.get(), recording.actor.replace('/', "-"));
     std::fs::create_dir_all(folder)?;
     make_room(folder, &suffix)?;
     // Only its owner can read a temporary file, and a recording holds keys and values.
     let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    file.write_all(&recording.encode())?;
+    file.write_all(&encryption.seal(&recording.encode()))?;
     file.persist(folder.join(&name))?;
     Ok(folder.join(name))
 }

@@ -2,10 +2,11 @@
 use super::options;
 use super::{BootError, identity};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use troupe_actors::replica::store::{StoreDisks, space};
 use troupe_actors::runtime::env::Env;
 use troupe_config::Config;
+use troupe_storage::encryption::Encryption;
 use troupe_storage::engine::rocks::RocksEngine;
 use troupe_storage::failure;
 use troupe_storage::raft_log::engine::EngineRaftLog;
@@ -14,6 +15,8 @@ use troupe_storage::region_state::{StoreIdent, read_store_ident};
 /// An open data directory, with its Store's identity if it has one.
 pub(super) struct Disk {
     pub disks: StoreDisks,
+    /// The engine in `disks`.
+    pub engine: Weak<RocksEngine>,
     pub ident: Option<StoreIdent>,
     /// See [`identity::may_have_served`].
     pub may_have_served: bool,
@@ -30,7 +33,11 @@ pub(super) fn snapshot_folder(folder: &Path) -> PathBuf {
 
 /// Opens all data directories. After three fatal failures in ten minutes, a node does not start
 /// until an operator intervenes.
-pub(super) fn open(config: &Config, env: &Env) -> Result<Vec<Disk>, BootError> {
+pub(super) fn open(
+    config: &Config,
+    keys: &[Encryption],
+    env: &Env,
+) -> Result<Vec<Disk>, BootError> {
     let folders: Vec<PathBuf> = config.node.data.clone();
     for folder in &folders {
         std::fs::create_dir_all(folder)
@@ -40,7 +47,7 @@ pub(super) fn open(config: &Config, env: &Env) -> Result<Vec<Disk>, BootError> {
         failure::set_mark_dir(first.clone());
         check_marks(first, env)?;
     }
-    folders.iter().map(|folder| open_one(config, folder)).collect()
+    folders.iter().zip(keys).map(|(folder, keys)| open_one(config, folder, keys)).collect()
 }
 
 fn check_marks(folder: &Path, env: &Env) -> Result<(), BootError> {
@@ -70,7 +77,7 @@ fn check_complete(folder: &Path) -> Result<(), BootError> {
     }
 }
 
-fn open_one(config: &Config, folder: &Path) -> Result<Disk, BootError> {
+fn open_one(config: &Config, folder: &Path, keys: &Encryption) -> Result<Disk, BootError> {
     let may_have_served = identity::may_have_served(folder)?;
     if may_have_served {
         check_complete(folder)?;
@@ -78,17 +85,19 @@ fn open_one(config: &Config, folder: &Path) -> Result<Disk, BootError> {
     space::make_room(folder)
         .map_err(|source| BootError::Folder { folder: folder.to_owned(), source })?;
     let unopened = |source| BootError::Unopened { folder: folder.to_owned(), source };
-    let engine = RocksEngine::open(&folder.join(DATABASE), &options::rocks(config));
-    let engine = engine.map_err(unopened)?;
-    let log = EngineRaftLog::open(&folder.join(RAFT_LOG), &options::raft_log(config));
+    let engine = RocksEngine::open_encrypted(&folder.join(DATABASE), &options::rocks(config), keys);
+    let engine = Arc::new(engine.map_err(unopened)?);
+    // Only now that the engine is encrypted, an older build stops before it takes the log for damaged.
+    let log =
+        EngineRaftLog::open_encrypted(&folder.join(RAFT_LOG), &options::raft_log(config), keys);
     let log = log.map_err(unopened)?;
     let snapshots = snapshot_folder(folder);
     std::fs::create_dir_all(&snapshots)
         .map_err(|source| BootError::Folder { folder: snapshots.clone(), source })?;
-    let ident = read_store_ident(&engine)?;
+    let ident = read_store_ident(&*engine)?;
     let disks =
-        StoreDisks { folder: folder.to_owned(), engine: Arc::new(engine), log: Arc::new(log) };
-    Ok(Disk { disks, ident, may_have_served })
+        StoreDisks { folder: folder.to_owned(), engine: engine.clone(), log: Arc::new(log) };
+    Ok(Disk { disks, engine: Arc::downgrade(&engine), ident, may_have_served })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Readiness checks and metrics of a node.
+use super::encryption::Report;
 use crate::node::Node;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -214,14 +215,16 @@ fn certificate_expiry(tls: &Tls) -> Sample {
     Sample { labels: Vec::new(), ..sample("", metric, tls.certificate().valid_until.get() / 1000) }
 }
 
-/// Returns the GC, certificate and Store metrics for `/metrics`.
+/// Returns the GC, certificate, encryption and Store metrics for `/metrics`.
 pub(super) fn figures(
     stores: &LocalStores,
     collector: &GcHandle,
     tls: Option<&Tls>,
+    keys: &Report,
 ) -> Vec<Sample> {
     let mut samples = collection(collector);
     samples.extend(tls.map(certificate_expiry));
+    samples.extend(keys.samples());
     for store in stores.iter() {
         let id = store.id.to_string();
         let log = store.log.figures();

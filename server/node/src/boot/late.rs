@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use troupe_actors::node::{RaftInbox, SupportReply};
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::transport::OutgoingSnapshot;
+use troupe_storage::encryption::Encryption;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::SupportRequest;
 use troupe_types::{StoreId, TraceTags};
@@ -33,6 +34,10 @@ impl RaftInbox for LateStores {
 
     fn snapshot_folder(&self, to: StoreId) -> Option<PathBuf> {
         self.0.get().and_then(|stores| stores.snapshot_folder(to))
+    }
+
+    fn encryption(&self, store: StoreId) -> Encryption {
+        self.0.get().map(|stores| stores.encryption(store)).unwrap_or_default()
     }
 
     fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply {

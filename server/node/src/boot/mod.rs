@@ -1,13 +1,13 @@
 //! Runs a [`Node`](crate::node::Node) in this process, on real disks and sockets.
 //!
 //! ```text
-//! disks ─► network ─► identity (disk, join, or a new cluster) ─► node ─► gRPC ─► HTTP
+//! keys ─► disks ─► network ─► identity (disk, join, or a new cluster) ─► node ─► gRPC ─► HTTP
 //! ```
 //!
 //! | file | subject |
 //! |---|---|
 //! | `server.rs`, `server/search.rs` | the steps above; finding nodes that have moved |
-//! | `disks.rs` | data directories |
+//! | `disks.rs`, `encryption.rs` | data directories, and their keys |
 //! | `identity.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `strays.rs` | refusing to run as a copy, an old image or a second cluster |
@@ -22,6 +22,7 @@ mod access;
 mod archive;
 mod audit;
 mod disks;
+mod encryption;
 mod enrol;
 mod health;
 mod identity;
@@ -55,6 +56,7 @@ use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::open_files;
 use troupe_actors::runtime::real_env::{ThreadSpawner, real_env};
 use troupe_config::Config;
+use troupe_storage::encryption::{Encryption, KeyError};
 use troupe_storage::error::with_causes;
 use troupe_storage::{StorageError, failure};
 use troupe_terminal::output::print_lossy;
@@ -84,6 +86,9 @@ pub enum BootError {
     /// The engine or the Raft log failed after opening.
     #[error("cannot read or write the data directories: {}", with_causes(.0))]
     Storage(#[from] StorageError),
+    /// The keys of a data directory are not available.
+    #[error("{0}. {see}", see = crate::keys::SEE_MANUAL)]
+    Keys(#[from] KeyError),
     /// An address cannot be bound.
     #[error("cannot listen on {address}: {source}; choose another with --http or --grpc")]
     Listen {
@@ -174,9 +179,9 @@ pub fn run(boot: BootConfig) -> ExitCode {
         seeds::wait_for_own_names(&boot).await;
         // Early, so that a node that cannot listen does not use up its token.
         let listeners = listen(&boot.config).map_err(|error| boot.explain(error))?;
-        let boot = boot.enrol_if_needed().await?.fetch_if_missing().await?;
+        let boot = boot.unlock()?.enrol_if_needed().await?.fetch_if_missing().await?;
         let config = boot.config.clone();
-        let env = environment(&config);
+        let env = environment_with(&config, boot.keys.first().cloned());
         let url = boot.url(config.node.reachable_http());
         let marks = config.node.data.first().cloned();
         strays::check_not_expected(&env, &boot, &listeners.grpc).await?;
@@ -193,9 +198,11 @@ pub fn run(boot: BootConfig) -> ExitCode {
         Err(error) => {
             print_lossy(&format!("troupe: {error}"));
             match error {
-                BootError::Folder { .. } | BootError::Unopened { .. } | BootError::Storage(_) => {
-                    ExitCode::from(74)
-                }
+                BootError::Folder { .. }
+                | BootError::Unopened { .. }
+                | BootError::Storage(_)
+                | BootError::Keys(KeyError::Lost(_) | KeyError::Io { .. }) => ExitCode::from(74),
+                BootError::Keys(_) => ExitCode::from(78),
                 BootError::Network(_)
                 | BootError::Listen { .. }
                 | BootError::NewDirectoryOnExistingNode
@@ -242,12 +249,18 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
 }
 
 /// Creates the environment for one node, and starts its actor threads in the current actix system.
+/// It has no keys, so on a node with encryption it saves no recordings.
 #[must_use]
 pub fn environment(config: &Config) -> Env {
+    environment_with(config, (!config.encryption.is_on()).then(Encryption::default))
+}
+
+/// `keys` are those of the first data directory.
+fn environment_with(config: &Config, keys: Option<Encryption>) -> Env {
     let spawner = ThreadSpawner::new(sizing::threads(config).actors);
     let spawner = Arc::new(spawner.with_cores(sizing::cores(config)));
-    let archive =
-        config.node.data.first().map(|data| Arc::new(archive::FileArchive::new(data)) as _);
+    let place = config.node.data.first().zip(keys);
+    let archive = place.map(|(data, keys)| Arc::new(archive::FileArchive::new(data, keys)) as _);
     let mut observer = Observer::new(crate::logs::recent(), archive);
     observer.audit =
         config.node.data.first().map(|data| Arc::new(audit::FileAuditLog::new(data)) as _);

@@ -1,6 +1,7 @@
 //! Connects a [`Node`] to real disks and sockets.
 use super::access::{self, AccessTasks};
 use super::disks::{self, Disk};
+use super::encryption::Keeper;
 use super::identity::{self, Membership};
 use super::late::LateStores;
 use super::raw_history;
@@ -51,6 +52,7 @@ pub struct Server {
     id: NodeId,
     node: Node,
     guarded: Guarded,
+    keeper: Keeper,
     progress: Arc<health::Progress>,
     http: HttpServer,
     grpc: ServerHandle,
@@ -71,6 +73,7 @@ impl Server {
         boot: BootConfig,
         listeners: Listeners,
     ) -> Result<Self, BootError> {
+        let boot = boot.unlock()?;
         let BootConfig { config, layers, tls, authority, .. } = boot.clone();
         let (threads, budgets) =
             (sizing::describe_threads(&config), sizing::describe_budgets(&config));
@@ -79,7 +82,7 @@ impl Server {
         for thread in 0..env.spawner.actor_threads() {
             env.spawner.spawn_at(thread, Box::new(|| Box::pin(keep_blocking_thread())));
         }
-        let disks = disks::open(&config, &env)?;
+        let disks = disks::open(&config, &boot.keys, &env)?;
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::unless_joining(&config, &disks)? {
             Some(known) => known,
@@ -131,6 +134,8 @@ impl Server {
 
         let progress = health::watch(&node);
         let (stores, gc) = (node.stores.clone(), node.gc.clone());
+        let keeper = Keeper::start(&boot, &disks, &membership.stores());
+        let keys = keeper.report.clone();
         let (jobs, job_runner) = start_jobs(&node, membership.node, &config);
         let http = HttpParts {
             jobs,
@@ -148,7 +153,7 @@ impl Server {
                 tls.is_some().then(|| access.clone()),
             ),
             access,
-            extra_metrics: Arc::new(move || health::figures(&stores, &gc, tls.as_ref())),
+            extra_metrics: Arc::new(move || health::figures(&stores, &gc, tls.as_ref(), &keys)),
             exporter: otlp::exporter(),
             profiler: crate::profile::take,
         };
@@ -159,6 +164,7 @@ impl Server {
             settings: settings::watch(boot, &node, Rc::downgrade(&tikv_ports)),
             history: usage::start_history(&node.env),
             outages: actix_rt::spawn(outage::watch(node.service.clone())),
+            keeper,
             tikv_ports,
             node,
             progress,
@@ -185,6 +191,7 @@ impl Server {
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.
     pub async fn stop(self, timeout: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
+        drop(self.keeper);
         self.settings.stop();
         self.history.stop();
         self.job_runner.stop();

@@ -1,6 +1,6 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
 use super::tikv_ports::TikvPorts;
-use super::{BootError, identity, options, seeds};
+use super::{BootError, encryption, identity, options, seeds};
 use crate::files::Saver;
 use crate::logs;
 use crate::node::{Node, ROOT};
@@ -15,6 +15,7 @@ use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::tls::{Tls, TlsError, authority};
 use troupe_config::{Combined, Config, ConfigError, Finding, Layers, Origin, TikvApi};
 use troupe_http_api::json::joining::JoinToken;
+use troupe_storage::encryption::Encryption;
 use troupe_types::pd::access::Authority;
 use troupe_types::pd::settings::Settings;
 
@@ -29,6 +30,8 @@ pub struct BootConfig {
     pub(super) tls: Option<Tls>,
     /// Set if `ca.key` lies beside the node's certificate.
     pub(super) authority: Option<Authority>,
+    /// One for each data directory. Empty until they are unlocked.
+    pub(super) keys: Vec<Encryption>,
     pub(super) token: Option<JoinToken>,
     /// The node may be a cluster of its own, even if another expects a member at its addresses.
     pub(crate) is_intended: bool,
@@ -52,6 +55,7 @@ impl BootConfig {
             layers: Arc::new(layers),
             tls: certificates(&own).or_else(|error| token.as_ref().map(|_| None).ok_or(error))?,
             authority: own_authority(&own)?,
+            keys: Vec::new(),
             token,
             is_intended: true,
         })
@@ -145,6 +149,7 @@ fn check_not_downgraded(config: &Config) -> Result<(), ConfigError> {
 
 fn own_authority(config: &Config) -> Result<Option<Authority>, ConfigError> {
     let folder = config.node.certs.as_ref().map(Path::new).filter(|it| it.join("ca.key").exists());
+    let folder = folder.filter(|it| !encryption::is_locked(&it.join("ca.key")));
     folder.map(authority::read).transpose().map_err(invalid_certs)
 }
 

@@ -65,7 +65,7 @@ fn migrate(folder: &Path, after_write: AfterWrite<'_>) -> Result<bool, CliError>
         return migration.remove_staging().map(|()| false);
     };
     let ident: StoreIdent = translate::decode(body).map_err(|e| damaged("the identity", &e))?;
-    let log = open_log(folder)?;
+    let log = open_log(folder, &engine.encryption())?;
     if *version == OLD_FORMAT {
         migration.prepare(&log)?;
         let row = [&[UNFINISHED][..], body].concat();
@@ -74,7 +74,7 @@ fn migrate(folder: &Path, after_write: AfterWrite<'_>) -> Result<bool, CliError>
     }
     migration.install_snapshots(Pass::Write)?;
     migration.translate_rows(Pass::Write)?;
-    migration.translate_log(&open_log(&folder.join(STAGING))?, &log)?;
+    migration.translate_log(&open_log(&folder.join(STAGING), &engine.encryption())?, &log)?;
     migration.mark_as_member(&ident)?;
     migration.write(vec![ident_row(&ident)], Durability::Synced)?;
     migration.remove_staging().map(|()| true)
@@ -99,7 +99,8 @@ impl Migration<'_> {
         // The old build may have run since an earlier attempt.
         self.remove_staging()?;
         let path = self.folder.join(STAGING).join(RAFT_LOG);
-        self.translate_log(log, &EngineRaftLog::open(&path, &RaftLogOptions::default())?)?;
+        let (options, keys) = (RaftLogOptions::default(), self.engine.encryption());
+        self.translate_log(log, &EngineRaftLog::open_encrypted(&path, &options, &keys)?)?;
         let synced =
             path.ancestors().take(3).try_for_each(|it| std::fs::File::open(it)?.sync_all());
         synced.map_err(|source| CliError::io(format!("cannot sync {}", path.display()), source))

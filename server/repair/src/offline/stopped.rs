@@ -8,8 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
 use troupe_actors::replica::store::{StoreDisks, space};
+use troupe_node::keys;
 use troupe_node::node::DataDirectory;
 use troupe_storage::StorageError;
+use troupe_storage::encryption::Encryption;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
 use troupe_storage::engine::{Cf, KvEngine};
 use troupe_storage::error::{SEE_DAMAGED, with_causes};
@@ -47,7 +49,8 @@ impl Stopped {
     /// Opens the data directory `folder`.
     ///
     /// # Errors
-    /// Fails if its node is running, if it holds no Store, or if it has another version.
+    /// Fails if its node is running, if it holds no Store, if it has another version, or if it is
+    /// encrypted and the master key is not available (see [`keys::unlock`]).
     pub fn open(folder: &Path, access: Access) -> Result<Self, CliError> {
         if access != Access::Write {
             return Self::open_shadow(folder, access);
@@ -55,7 +58,8 @@ impl Stopped {
         let engine = open_engine(folder)?;
         let ident = read_store_ident(&engine).map_err(|error| unopened(folder, &error))?;
         let ident = ident.ok_or_else(|| no_store(folder))?;
-        let (engine, log) = (Arc::new(engine), Arc::new(open_log(folder)?));
+        let log = Arc::new(open_log(folder, &engine.encryption())?);
+        let engine = Arc::new(engine);
         let disks = StoreDisks { folder: folder.to_owned(), engine, log };
         Ok(Self { disks, ident, damage: Vec::new(), _shadow: None })
     }
@@ -67,6 +71,7 @@ impl Stopped {
             return Err(no_store(folder));
         }
         let (lock, scratch) = (lock_for_reading(folder)?, scratch_folder()?);
+        let keys = keys::unlock(folder)?;
         let (shadow, mut damage) = (scratch.path().to_owned(), Vec::new());
         let mut tolerate = |error: StorageError, effect: &str| {
             if access != Access::Salvage || !is_damage(&error) {
@@ -77,16 +82,17 @@ impl Stopped {
             damage.push(format!("{effect}: {}", why.trim_end()));
             Ok(())
         };
-        let opened = RocksEngine::open_shadow(&kv, &shadow.join(DATABASE), &options());
+        let opened = RocksEngine::open_shadow(&kv, &shadow.join(DATABASE), &options(), &keys);
         let (ident, engine) = match opened.and_then(|it| Ok((checked_ident(&it)?, it))) {
             Ok((ident, engine)) => (ident.ok_or_else(|| no_store(folder))?, engine),
             Err(error) => {
                 tolerate(error, "any key may be missing, outdated or back from deletion")?;
-                let engine = RocksEngine::salvage(&kv, &shadow.join("salvaged-kv"), &options())?;
+                let engine =
+                    RocksEngine::salvage(&kv, &shadow.join("salvaged-kv"), &options(), &keys)?;
                 (salvaged_ident(&engine)?, engine)
             }
         };
-        let log = match EngineRaftLog::open_shadow(&raft, &shadow.join(RAFT_LOG)) {
+        let log = match EngineRaftLog::open_shadow(&raft, &shadow.join(RAFT_LOG), &keys) {
             Ok(log) => log,
             Err(error) => {
                 tolerate(error, "the latest writes may be missing")?;
@@ -206,19 +212,22 @@ pub(crate) fn open_engine(folder: &Path) -> Result<RocksEngine, CliError> {
     }
     // RocksDB would rotate a running node's info log before it noticed the lock.
     drop(lock_for_reading(folder)?);
+    let keys = keys::unlock(folder)?;
     space::make_room(folder).map_err(|source| unreadable(folder, source))?;
-    RocksEngine::open(&folder.join(DATABASE), &options()).map_err(|error| unopened(folder, &error))
+    RocksEngine::open_encrypted(&folder.join(DATABASE), &options(), &keys)
+        .map_err(|error| unopened(folder, &error))
 }
 
 /// Opens the Raft log in `folder` for writing. Never creates one.
-pub(crate) fn open_log(folder: &Path) -> Result<EngineRaftLog, CliError> {
+pub(crate) fn open_log(folder: &Path, keys: &Encryption) -> Result<EngineRaftLog, CliError> {
     let path = folder.join(RAFT_LOG);
     let mut files = std::fs::read_dir(&path).into_iter().flatten().flatten();
     if !files.any(|file| file.path().extension().is_some_and(|it| it == "raftlog")) {
         let path = path.display();
         return Err(CliError::Corrupt(format!("the Raft log in {path} is missing. {SEE_DAMAGED}")));
     }
-    EngineRaftLog::open(&path, &RaftLogOptions::default()).map_err(|error| unopened(folder, &error))
+    EngineRaftLog::open_encrypted(&path, &RaftLogOptions::default(), keys)
+        .map_err(|error| unopened(folder, &error))
 }
 
 fn unopened(folder: &Path, error: &StorageError) -> CliError {

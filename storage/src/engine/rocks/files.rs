@@ -2,6 +2,7 @@
 use super::super::files::{self, BYTES_PER_SYNC, family};
 use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify};
 use super::{RocksEngine, end_of};
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use rocksdb::{
     CompactOptions, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties,
@@ -23,6 +24,7 @@ struct Export<'a> {
     cf: Cf,
     dir: &'a Path,
     options: &'a Options,
+    encryption: &'a Encryption,
     max_bytes: u64,
     open: Option<OpenFile<'a>>,
     written: Vec<ExportedFile>,
@@ -56,10 +58,18 @@ pub(super) fn export_cf(
     (cf, range): (Cf, &KeyRange),
     dir: &Path,
 ) -> Result<Vec<ExportedFile>, StorageError> {
-    let options = super::options::sst_file(cf);
+    let encryption = &engine.encryption;
+    let options = super::options::sst_file(cf, encryption)?;
     let max_bytes = engine.options.export_file_bytes;
-    let mut export =
-        Export { cf, dir, options: &options, max_bytes, open: None, written: Vec::new() };
+    let mut export = Export {
+        cf,
+        dir,
+        options: &options,
+        encryption,
+        max_bytes,
+        open: None,
+        written: Vec::new(),
+    };
     let mut failure = None;
     // Avoid evicting the cached blocks that clients are reading.
     let uncached = snapshot.uncached();
@@ -101,7 +111,7 @@ impl<'a> Export<'a> {
     fn close(&mut self) -> Result<(), StorageError> {
         if let Some(mut file) = self.open.take() {
             file.writer.finish().map_err(StorageError::engine)?;
-            self.written.push(files::describe(file.path, self.cf, file.keys)?);
+            self.written.push(files::describe(file.path, self.cf, file.keys, self.encryption)?);
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Builds, stages and ingests the SST files that travel in Raft entries.
 use super::super::{Cf, FileRows, StagedFile};
 use super::{RocksEngine, options, retry_while_disk_full};
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use bytes::Bytes;
 use rocksdb::{ErrorKind, IngestExternalFileOptions, SstFileWriter};
@@ -18,12 +19,15 @@ impl RocksEngine {
         self.db.path().join(format!("{STAGED_PREFIX}{}.tmp", NEXT.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// Removes the staged files that a crash has left behind.
-    pub(super) fn remove_staged(&self) -> Result<(), StorageError> {
-        let failed = |e| StorageError::io("removing staged files", self.db.path(), e);
+    /// Removes the staged files that a crash has left behind. With encryption, it also removes old
+    /// info logs, which may name keys.
+    pub(super) fn remove_leftovers(&self) -> Result<(), StorageError> {
+        let failed = |e| StorageError::io("removing leftover files", self.db.path(), e);
         for entry in std::fs::read_dir(self.db.path()).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            if entry.file_name().to_string_lossy().starts_with(STAGED_PREFIX) {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_old_log = self.encryption.is_on() && name.starts_with("LOG.old");
+            if name.starts_with(STAGED_PREFIX) || is_old_log {
                 std::fs::remove_file(entry.path()).map_err(failed)?;
             }
         }
@@ -33,10 +37,10 @@ impl RocksEngine {
     pub(super) fn build_sst(&self, cf: Cf, rows: &FileRows<'_>) -> Result<Bytes, StorageError> {
         // RocksDB writes only to a path, and syncs it. A file in memory spares the disk.
         if let Some((_open, path)) = memory_file() {
-            return write_sst(&path, cf, rows);
+            return write_sst(&path, cf, rows, &Encryption::default());
         }
         let path = self.staging_path();
-        let built = write_sst(&path, cf, rows);
+        let built = write_sst(&path, cf, rows, &self.encryption);
         let _ = std::fs::remove_file(path);
         built
     }
@@ -44,8 +48,9 @@ impl RocksEngine {
     pub(super) fn stage_sst(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {
         let path = self.staging_path();
         retry_while_disk_full(|| {
-            let written = File::create(&path)
-                .and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_data()));
+            let written = File::create(&path).and_then(|mut file| {
+                file.write_all(&self.encryption.seal(&content)).and_then(|()| file.sync_data())
+            });
             written.map_err(|error| {
                 // A flush may need the space more.
                 let _ = std::fs::remove_file(&path);
@@ -74,8 +79,13 @@ impl RocksEngine {
     }
 }
 
-fn write_sst(path: &Path, cf: Cf, rows: &FileRows<'_>) -> Result<Bytes, StorageError> {
-    let options = options::sst_file(cf);
+fn write_sst(
+    path: &Path,
+    cf: Cf,
+    rows: &FileRows<'_>,
+    encryption: &Encryption,
+) -> Result<Bytes, StorageError> {
+    let options = options::sst_file(cf, encryption)?;
     let mut writer = SstFileWriter::create(&options);
     writer.open(path).map_err(StorageError::engine)?;
     rows(&mut |key, value| {
@@ -86,7 +96,7 @@ fn write_sst(path: &Path, cf: Cf, rows: &FileRows<'_>) -> Result<Bytes, StorageE
         added.map_err(StorageError::engine)
     })?;
     writer.finish().map_err(StorageError::engine)?;
-    std::fs::read(path).map(Bytes::from).map_err(|e| StorageError::io("reading", path, e))
+    encryption.read(path).map(Bytes::from).map_err(|e| StorageError::io("reading", path, e))
 }
 
 /// Returns an anonymous file, and a path that names it for as long as it is open.

@@ -2,10 +2,13 @@
 use super::super::Cf;
 use super::collect::{FilterFactory, Garbage};
 use super::layout::BULKY;
+use crate::encryption::Encryption;
+use crate::error::StorageError;
 use crate::mvcc::keys::TS_LEN;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
-    ColumnFamilyDescriptor, DBCompressionType, Env, Options, SliceTransform, WriteBufferManager,
+    ColumnFamilyDescriptor, DBCompressionType, LogLevel, Options, SliceTransform,
+    WriteBufferManager,
 };
 use std::sync::Arc;
 
@@ -76,8 +79,8 @@ impl RocksOptions {
     }
 
     /// Returns the database-wide options.
-    pub(super) fn database(&self) -> Result<Options, rocksdb::Error> {
-        let mut env = Env::new()?;
+    pub(super) fn database(&self, encryption: &Encryption) -> Result<Options, StorageError> {
+        let mut env = super::encrypted::env(encryption)?;
         // Compaction yields to requests; flushes keep their priority, as writes wait for them.
         env.lower_thread_pool_cpu_priority();
         // Use prefix filters only on request, or a scan would skip the files that lack its first key.
@@ -104,6 +107,10 @@ impl RocksOptions {
         options.set_max_manifest_file_size(usize_of(MANIFEST_BYTES));
         options.set_max_log_file_size(usize_of(INFO_LOG_BYTES));
         options.set_keep_log_file_num(INFO_LOG_FILES);
+        if encryption.is_on() {
+            // The info log is plain, and any message but the list of options may name keys.
+            options.set_log_level(LogLevel::Header);
+        }
         options.set_stats_dump_period_sec(0);
         Ok(options)
     }
@@ -154,11 +161,12 @@ impl RocksOptions {
 }
 
 /// Returns the options for the exported files of `cf`. They use LZ4, which every build reads.
-pub(super) fn sst_file(cf: Cf) -> Options {
+pub(super) fn sst_file(cf: Cf, encryption: &Encryption) -> Result<Options, StorageError> {
     let (mut options, mut table) = (Options::default(), BlockBasedOptions::default());
     table.disable_cache();
     set_file_format(&mut options, cf, table);
-    options
+    options.set_env(&super::encrypted::env(encryption)?);
+    Ok(options)
 }
 
 /// Returns the defaults plus `setting`, for which the binding has no method.

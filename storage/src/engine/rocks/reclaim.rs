@@ -15,9 +15,11 @@ use super::stalls::{Levels, largest_compaction};
 use super::{Cf, RocksEngine};
 use crate::engine::{KvEngine, KvSnapshot};
 use crate::error::StorageError;
+use crate::failure::StorageCall;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, properties};
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::time::Duration;
 use troupe_types::KeyRange;
 
@@ -91,6 +93,27 @@ impl RocksEngine {
             }
         }
         Ok(has_compacted && self.has_tombstones()?)
+    }
+
+    /// Compacts the table file at `path`, so that its rows end up in new files. Returns `false`
+    /// without doing so if it is not one of the engine's tables, or if the disk is short of space.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot list its files.
+    pub fn rewrite_table(&self, path: &Path) -> Result<bool, StorageError> {
+        let _call = StorageCall::enter();
+        let files = self.list_files()?;
+        for cf in Cf::ALL {
+            let tables = Table::all_of(cf, &files);
+            let Some(table) = tables.iter().find(|it| path.ends_with(&it.name)) else { continue };
+            let (group, ..) = overlapping(&tables, table);
+            let fits = self.fits_compaction(bytes_to_move_down(&group, &table.first))?;
+            if fits {
+                self.compact_to_last_level(cf, &table.first, &table.first);
+            }
+            return Ok(fits);
+        }
+        Ok(false)
     }
 
     fn is_compacting(&self) -> Result<bool, StorageError> {

@@ -3,6 +3,7 @@
 //! RocksDB never modifies a table file. A *shadow* is a scratch directory with links to those files
 //! and copies of the few others. Unlike RocksDB's read-only mode, it accepts the writes of a replay.
 use super::{RocksEngine, RocksOptions};
+use crate::encryption::Encryption;
 use crate::error::StorageError;
 use std::path::Path;
 
@@ -12,12 +13,13 @@ impl RocksEngine {
         origin: &Path,
         scratch: &Path,
         options: &RocksOptions,
+        encryption: &Encryption,
     ) -> Result<Self, StorageError> {
         let current = origin.join("CURRENT");
         current.metadata().map_err(|e| StorageError::io("reading", &current, e))?;
         mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
         // A compaction would copy the data to the scratch disk.
-        Self::open_with(scratch, options, false)
+        Self::open_with(scratch, options, encryption, false)
     }
 
     /// Like [`RocksEngine::open_shadow`], but rebuilds the database from its readable table files.
@@ -26,11 +28,12 @@ impl RocksEngine {
         origin: &Path,
         scratch: &Path,
         options: &RocksOptions,
+        encryption: &Encryption,
     ) -> Result<Self, StorageError> {
         mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
-        let database = options.database().map_err(StorageError::engine)?;
+        let database = options.database(encryption)?;
         rocksdb::DB::repair(&database, scratch).map_err(StorageError::engine)?;
-        Self::open_with(scratch, options, false)
+        Self::open_with(scratch, options, encryption, false)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::region_state::{ApplyState, apply_key, read_apply_state, read_durable_
 use std::time::Duration;
 use troupe_types::{LogIndex, RegionId, Term, codec};
 
+mod encrypted;
 mod filters;
 mod full_disk;
 
@@ -250,7 +251,10 @@ fn rows_that_were_deleted_one_by_one_stay_deleted() {
     engine.db.set_options_cf(default, &levels).unwrap();
     buffered(&engine, vec![put(Cf::Default, "a", "1")]);
     engine.make_durable().unwrap();
-    let (deletes, options) = (dir.path().join("deletes"), options::sst_file(Cf::Default));
+    let (deletes, options) = (
+        dir.path().join("deletes"),
+        options::sst_file(Cf::Default, &Encryption::default()).unwrap(),
+    );
     let mut writer = rocksdb::SstFileWriter::create(&options);
     writer.open(&deletes).unwrap();
     (5_000..15_000).for_each(|i| writer.delete(key(i)).unwrap());

@@ -1,6 +1,8 @@
 //! Opens a stopped log without changing it, or salvages the entries of a damaged one.
+use super::super::file_system::AbortingFileSystem;
 use super::super::synced::{SYNCED, name_of, places_in};
 use super::{CacheOwner, EngineRaftLog, HARD_STATE_KEY, RaftEntry, RaftLogOptions, STORE_GROUP};
+use crate::encryption::Encryption;
 use crate::engine::{KvEngine, copy_content};
 use crate::error::StorageError;
 use crate::raft_log::{Entry, LogBatch, RaftLog, RegionLogWrite};
@@ -8,16 +10,21 @@ use crate::region_state::read_apply_state;
 use raft_engine::Engine;
 use std::cmp::Reverse;
 use std::path::Path;
+use std::sync::Arc;
 use troupe_types::{LogIndex, RAFT_INIT_INDEX, RAFT_INIT_TERM, RegionId};
 
 impl EngineRaftLog {
     /// Opens the log at the absolute path `origin` through the new directory `scratch`, which gets
     /// copies of the files that raft-engine writes to, and links to the others.
-    pub fn open_shadow(origin: &Path, scratch: &Path) -> Result<Self, StorageError> {
+    pub fn open_shadow(
+        origin: &Path,
+        scratch: &Path,
+        encryption: &Encryption,
+    ) -> Result<Self, StorageError> {
         mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
         // A purge would recycle a linked file, and so overwrite the original.
         let never_purges = RaftLogOptions { purge_threshold_bytes: 1 << 50, ..Default::default() };
-        Self::open(scratch, &never_purges)
+        Self::open_encrypted(scratch, &never_purges, encryption)
     }
 
     /// Builds a log in `scratch` from the readable entries in `origin` that follow the state of
@@ -28,7 +35,8 @@ impl EngineRaftLog {
         applied: &dyn KvEngine,
     ) -> Result<Self, StorageError> {
         let (options, alone) = (RaftLogOptions::default(), scratch.join("alone"));
-        let log = Self::open(scratch, &options)?;
+        let encryption = applied.encryption();
+        let log = Self::open_encrypted(scratch, &options, &encryption)?;
         let mut places = Vec::from_iter(places_in(origin).unwrap_or_default());
         // The rewrite queue holds the oldest entries.
         places.sort_by_key(|(queue, number)| (Reverse(*queue), *number));
@@ -38,7 +46,12 @@ impl EngineRaftLog {
             if let Err(error) = copy_content(&origin.join(&name), &alone.join(&name)) {
                 tracing::warn!(%error, name, "cannot copy all of a Raft log file");
             }
-            match Engine::open(options.to_config(&alone)?) {
+            let files = AbortingFileSystem::new(&alone, Arc::default());
+            let files = files.map_err(|e| StorageError::io("writing to", &alone, e))?;
+            // Keep the entries that follow a damaged one.
+            files.end_recovery();
+            let files = Arc::new(files.with_encryption(&encryption));
+            match Engine::open_with_file_system(options.to_config(&alone)?, files) {
                 Ok(file) => log.take_from((&file, &alone), applied)?,
                 Err(error) => tracing::warn!(%error, name, "skipping a Raft log file"),
             }
@@ -49,7 +62,7 @@ impl EngineRaftLog {
 
     fn take_from(
         &self,
-        (file, dir): (&Engine, &Path),
+        (file, dir): (&Engine<AbortingFileSystem>, &Path),
         applied: &dyn KvEngine,
     ) -> Result<(), StorageError> {
         for group in file.raft_groups().into_iter().filter(|group| *group != STORE_GROUP) {

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use std::path::PathBuf;
 use tempfile::TempDir;
 
+mod encrypted;
 mod lost_files;
 
 fn small() -> RaftLogOptions {

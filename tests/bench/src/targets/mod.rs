@@ -75,6 +75,7 @@ impl Servers {
         let size = (start.args.nodes, start.args.regions);
         let servers = match name {
             TargetName::Troupe
+            | TargetName::TroupeEncrypted
             | TargetName::TroupeHttp2
             | TargetName::TroupeGrpc
             | TargetName::TroupeBatch => {

@@ -20,6 +20,9 @@ pub(super) async fn start(
         vec!["--fixed-regions".to_owned(), "--set=storage.block-cache=64MiB".to_owned()];
     options.extend(settings.iter().map(|setting| format!("--set={setting}")));
     options.extend((name == TargetName::TroupeTls).then(|| "--tls".to_owned()));
+    if name == TargetName::TroupeEncrypted {
+        options.push(format!("--set=encryption.master-key-command=echo {}", "42".repeat(32)));
+    }
     let mut cluster =
         Cluster::start(binary.map_or_else(program, Ok)?, (nodes, regions), &options, folder)?;
     cluster.ready().await?;

@@ -1,5 +1,6 @@
 //! A cluster of real node processes that can be killed, paused, stopped and restarted.
 use super::disk::{self, FaultyDisk};
+use super::keys;
 use super::links::{Links, source_address};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use troupe_actors::replica::snapshot::core::RECEIVED;
 use troupe_actors::replica::snapshot::folders;
 use troupe_config::{ByteSize, Config};
+use troupe_storage::encryption::Encryption;
 
 /// Polling interval.
 pub const POLL: Duration = Duration::from_millis(10);
@@ -150,6 +152,17 @@ impl Cluster {
         }
     }
 
+    /// Gives every node the master keys in `file`, from its next start on.
+    pub fn encrypt_after_restart(&mut self, file: &Path) {
+        self.plan.config.encryption.master_key_file = Some(file.display().to_string());
+    }
+
+    /// Returns the keys of a stopped node.
+    #[must_use]
+    pub fn encryption(&self, node: usize) -> Encryption {
+        keys::unlock(self.data(node), self.plan.config.encryption.master_key_file.as_ref())
+    }
+
     /// Returns the number of nodes.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -232,6 +245,9 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log file"))
             .stderr(log);
+        if let Some(file) = &self.plan.config.encryption.master_key_file {
+            command.arg(format!("--set=encryption.master-key-file={file}"));
+        }
         node.disk.attach(&mut command, &self.library, &node.data);
         node.life = Some(command.spawn().expect("the node starts"));
     }

@@ -17,6 +17,7 @@
 //! | [`load`] | clients and history windows |
 //! | [`txn_api`], [`txns`] | transactional clients and their history |
 //! | [`reshape`] | splits and merges throughout a run |
+//! | [`keys`] | encryption, and rotations throughout a run |
 //! | [`event`] | fault events, generated from the seed |
 //! | [`inject`] | injecting and healing faults |
 //! | [`sickness`], [`lasting`] | faults that last; what the clients of the other nodes get meanwhile |
@@ -34,6 +35,7 @@ pub mod cluster;
 pub mod disk;
 pub mod event;
 pub mod inject;
+pub mod keys;
 pub mod lasting;
 pub mod links;
 pub mod load;

@@ -1,6 +1,7 @@
 //! The `nemesis` command line.
 use super::cluster::built_troupe;
 use super::event::Kind;
+use super::keys::Mode;
 use super::report::{Judgement, Report};
 use super::run::{RunOptions, run};
 use clap::Parser;
@@ -26,6 +27,9 @@ pub struct Options {
     /// Require only progress while a fault lasts, not the promised time. For a busy machine.
     #[arg(long)]
     untimed: bool,
+    /// Encrypt the nodes' files.
+    #[arg(long, value_enum, default_value_t, value_name = "MODE")]
+    encryption: Mode,
     /// Write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -56,6 +60,7 @@ pub fn main() -> ExitCode {
         events: options.events,
         kinds: options.kinds.clone(),
         is_timed: !options.untimed,
+        encryption: options.encryption,
         troupe: options.troupe.clone().unwrap_or_else(built_troupe),
         folder,
     };

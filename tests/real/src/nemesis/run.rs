@@ -1,6 +1,7 @@
 //! One run, from cluster creation to verdict.
 use super::cluster::{Cluster, Plan};
 use super::event::{Event, Events, Kind};
+use super::keys::{self, Mode};
 use super::load::{KEYS, Load, Window};
 use super::recovery::{LIVENESS, read_all, until_level, until_serving};
 use super::regions::until_caught_up;
@@ -39,6 +40,7 @@ pub struct RunOptions {
     /// Whether clients must be back to normal in the promised time while a fault lasts. If not, they
     /// must only make progress, which holds on an overloaded machine too.
     pub is_timed: bool,
+    pub encryption: Mode,
     /// Path to the node binary.
     pub troupe: PathBuf,
     /// Directory for data, configuration and logs. Must be empty.
@@ -64,7 +66,16 @@ pub async fn run(options: RunOptions) -> Report {
         // A sick engine stops writes only once the clients have filled its buffers.
         plan.config.storage.write_buffer = ByteSize::mib(2);
     }
-    let cluster = Cluster::found(plan).await;
+    let master_keys = keys::write(&options.folder, 0);
+    if matches!(options.encryption, Mode::On | Mode::Rotating) {
+        plan.config.encryption.master_key_file = Some(master_keys.display().to_string());
+    }
+    let mut cluster = Cluster::found(plan).await;
+    if options.encryption == Mode::Converting {
+        cluster.encrypt_after_restart(&master_keys);
+    }
+    let rotates = matches!(options.encryption, Mode::Rotating | Mode::Converting);
+    let rotation = rotates.then(|| tokio::spawn(keys::keep_rotating(options.folder.clone())));
     let load = Load::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
     let txns = TxnLoad::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
     let report = Report::new(options.seed, options.folder.clone());
@@ -72,6 +83,10 @@ pub async fn run(options: RunOptions) -> Report {
     let started = Instant::now();
     let mut run = Run { options, cluster, load, txns, windows: Vec::new(), report, started };
     run.everything().await;
+    if let Some(rotation) = rotation {
+        rotation.abort();
+        run.check_rotations();
+    }
     run.report
 }
 
@@ -230,6 +245,16 @@ impl Run {
         let judged = tokio::task::spawn_blocking(move || txns.verdict()).await;
         let verdict = judged.expect("the checkers do not panic");
         self.report.add_transactions(self.txns.counts(), verdict, self.txns.api().nodes.codes());
+    }
+
+    /// Checks that the faults have met rotations at all.
+    fn check_rotations(&mut self) {
+        let count = |node| self.cluster.logged(node, "rotated the keys", 0);
+        let rotations: Vec<usize> = (0..NODES).map(count).collect();
+        println!("rotations of keys, by node: {rotations:?}");
+        if rotations.iter().all(|count| *count == 0) {
+            self.report.wrong.push("no node has rotated its keys".to_owned());
+        }
     }
 
     async fn compare_stores(&mut self) {

@@ -76,7 +76,11 @@ fn is_large_write(record: &Record) -> bool {
 pub fn stored(cluster: &Cluster) -> BTreeMap<RegionId, Vec<Replica>> {
     let open = |node| {
         let folder = cluster.data(node).join("kv");
-        let engine = RocksEngine::open(&folder, &RocksOptions::default());
+        let engine = RocksEngine::open_encrypted(
+            &folder,
+            &RocksOptions::default(),
+            &cluster.encryption(node),
+        );
         (StoreId(node as u64 + 1), engine.expect("a stopped Store opens"))
     };
     let engines: Vec<_> = (0..cluster.size()).map(open).collect();

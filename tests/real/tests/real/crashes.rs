@@ -7,6 +7,7 @@ use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_real::nemesis::api::Freshness;
 use troupe_real::nemesis::cluster::{Cluster, Plan, built_troupe};
 use troupe_real::nemesis::event::Kind;
+use troupe_real::nemesis::keys::Mode;
 use troupe_real::nemesis::links::Flow;
 use troupe_real::nemesis::load::{KEYS, Load, PROBER, PROBES};
 use troupe_real::nemesis::recovery::until_serving;
@@ -86,6 +87,7 @@ fn every_kind_of_event_once() {
         events: Kind::ROUND.len(),
         kinds: Kind::ROUND.iter().map(|(kind, _)| *kind).collect(),
         is_timed: false,
+        encryption: Mode::Off,
         troupe: built_troupe(),
         folder: folder.path().join("run"),
     }));
@@ -99,6 +101,25 @@ fn every_kind_of_event_once() {
     assert!(report.answered > 1_000, "too few requests completed");
     assert!(report.reshaped.merges > 0, "no Region was split and merged again");
     assert!(report.replicas >= 3 * 7, "three replicas of each Region were compared");
+}
+
+#[test]
+fn nodes_are_killed_while_they_are_encrypted_and_their_keys_rotate() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let report = block_on(run(RunOptions {
+        seed: 21,
+        events: 4,
+        kinds: vec![Kind::KillAll, Kind::SnapshotKill],
+        is_timed: false,
+        encryption: Mode::Converting,
+        troupe: built_troupe(),
+        folder: folder.path().join("run"),
+    }));
+    println!("{report}");
+    if report.judgement() == Judgement::Violated {
+        panic!("data and logs: {}", folder.keep().display());
+    }
+    assert_eq!((report.events.len(), report.history.lost), (4, 0));
 }
 
 /// tikv#964, etcd#20418: a leader paused for longer than its lease still served lease reads.

@@ -7,7 +7,7 @@ use troupe_types::{Generation, UnixMillis};
 #[test]
 fn requests_displace_older_requests_but_no_crash() {
     let data = tempfile::tempdir().unwrap();
-    let archive = FileArchive::new(data.path());
+    let archive = FileArchive::new(data.path(), Encryption::default());
     let save = |at, cause| {
         let (version, actor) = ("1".to_owned(), "store-1/region-7".to_owned());
         let (at, generation) = (UnixMillis(at), Generation(1));

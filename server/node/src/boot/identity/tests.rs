@@ -28,7 +28,7 @@ impl Machine {
             let ident = read_store_ident(&**engine).unwrap();
             let may_have_served = may_have_served(&folder).unwrap();
             let disks = StoreDisks { folder, engine: engine.clone(), log: log.clone() };
-            Disk { disks, ident, may_have_served }
+            Disk { disks, engine: std::sync::Weak::new(), ident, may_have_served }
         };
         self.0.iter().map(disk).collect()
     }

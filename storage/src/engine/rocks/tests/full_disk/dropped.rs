@@ -60,7 +60,8 @@ fn a_dropped_range_is_freed_on_a_full_disk() {
 #[test]
 fn debt_grows_with_level_0() {
     let folder = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open_with(folder.path(), &small(), false).unwrap();
+    let engine =
+        RocksEngine::open_with(folder.path(), &small(), &Encryption::default(), false).unwrap();
     (0..16).for_each(|_| engine.write(rows(0, 1), Durability::Synced).unwrap());
     assert_eq!(engine.debt_percent().unwrap(), 80);
     engine.db.compact_range_cf(engine.cf(Cf::Default), None::<&[u8]>, None::<&[u8]>);

@@ -1,0 +1,186 @@
+//! Rotates a running node's keys, rewrites the files that are still plain, and reports on both.
+//!
+//! All of that blocks, on a command or on the disk, so it has a thread of its own.
+use super::super::BootConfig;
+use super::super::disks::Disk;
+use crate::keys;
+use std::path::{Path, PathBuf};
+use std::sync::Weak;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+use tokio::sync::watch;
+use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::real_env::SystemClock;
+use troupe_http_api::{Sample, SampleKind};
+use troupe_storage::encryption::{Encryption, KeyError, KeySource, KeyStatus, Usage};
+use troupe_storage::engine::rocks::RocksEngine;
+use troupe_types::StoreId;
+
+/// A command runs, and a converted directory is surveyed, only in one of this many rounds.
+const RARELY: u64 = 30;
+/// A round rewrites files for at most this many times the pause between rounds.
+const WORK_IN_PAUSES: u32 = 3;
+
+/// Dropping it ends the thread.
+pub(in super::super) struct Keeper {
+    _stop: Sender<()>,
+    pub report: Report,
+}
+
+/// The latest state of each encrypted Store.
+#[derive(Clone)]
+pub(in super::super) struct Report(watch::Receiver<Vec<State>>);
+
+#[derive(Clone)]
+struct State {
+    store: StoreId,
+    keys: KeyStatus,
+    usage: Usage,
+    /// Why the last check of the keys failed.
+    failure: Option<String>,
+}
+
+struct Directory {
+    folder: PathBuf,
+    encryption: Encryption,
+    engine: Weak<RocksEngine>,
+    state: State,
+}
+
+struct Work {
+    source: KeySource,
+    lifetime: Duration,
+    pause: Duration,
+    directories: Vec<Directory>,
+    stop: Receiver<()>,
+    report: watch::Sender<Vec<State>>,
+}
+
+impl Keeper {
+    /// Starts the thread if encryption is on. `stores` are those in `disks`.
+    pub(in super::super) fn start(boot: &BootConfig, disks: &[Disk], stores: &[StoreId]) -> Self {
+        let ((stopper, stop), (report, latest)) = (channel(), watch::channel(Vec::new()));
+        let directory = |(disk, &store): (&Disk, _)| {
+            let (folder, encryption) = (disk.disks.folder.clone(), disk.disks.engine.encryption());
+            let state =
+                State { store, keys: encryption.status()?, usage: Usage::default(), failure: None };
+            Some(Directory { folder, encryption, engine: disk.engine.clone(), state })
+        };
+        if let Some(source) = keys::source(&boot.config.encryption) {
+            let directories = disks.iter().zip(stores).filter_map(directory).collect();
+            let (lifetime, pause) =
+                (boot.config.encryption.data_key_lifetime, boot.poll_interval());
+            let work = Work { source, lifetime, pause, directories, stop, report };
+            std::thread::spawn(move || work.run());
+        }
+        Self { _stop: stopper, report: Report(latest) }
+    }
+}
+
+impl Work {
+    fn run(mut self) {
+        for round in 0.. {
+            let is_rare = round % RARELY == 0;
+            if is_rare || matches!(self.source, KeySource::File(_)) {
+                let masters = self.source.read();
+                for directory in &mut self.directories {
+                    let (keys, now) = (&directory.encryption, SystemClock.unix());
+                    let rotated = masters.as_ref().map(|it| keys.rotate(it, now, self.lifetime));
+                    directory
+                        .note(rotated.as_ref().map_or_else(|it| Some(*it), |it| it.as_ref().err()));
+                }
+            }
+            self.directories.iter_mut().for_each(|directory| directory.survey(is_rare));
+            self.report.send_replace(self.directories.iter().map(|it| it.state.clone()).collect());
+            if !self.directories.iter().all(|it| self.convert(it)) || !self.wait(self.pause) {
+                return;
+            }
+        }
+    }
+
+    /// Rewrites some plain files. Returns `false` if the node has stopped.
+    fn convert(&self, directory: &Directory) -> bool {
+        let end = SystemClock.now().after(self.pause * WORK_IN_PAUSES);
+        let files = directory.state.usage.plain_files.iter();
+        files.take_while(|_| SystemClock.now() < end).all(|file| {
+            directory.rewrite(file);
+            self.wait(Duration::ZERO)
+        })
+    }
+
+    /// Returns `false` if the node has stopped.
+    fn wait(&self, time: Duration) -> bool {
+        self.stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+    }
+}
+
+impl Directory {
+    fn note(&mut self, failure: Option<&KeyError>) {
+        let (store, failure) = (self.state.store, failure.map(ToString::to_string));
+        if let Some(why) = failure.as_ref().filter(|_| failure != self.state.failure) {
+            tracing::error!(%store, why, "cannot check or rotate the keys; the next start may fail");
+        }
+        self.state.failure = failure;
+    }
+
+    fn survey(&mut self, is_due: bool) {
+        let State { store, keys, usage, .. } = &mut self.state;
+        let (rotated, was_plain) =
+            (self.encryption.status().filter(|it| it != keys), usage.plain_bytes > 0);
+        if is_due || was_plain || rotated.is_some() {
+            *usage = self.encryption.usage(&self.folder);
+        }
+        if was_plain && usage.plain_bytes == 0 {
+            tracing::info!(%store, "all of the Store's data is encrypted");
+        }
+        if let Some(rotated) = rotated {
+            tracing::info!(%store, master_key = rotated.master_key, "rotated the keys");
+            *keys = rotated;
+        }
+    }
+
+    /// A plain snapshot needs nothing: it is soon installed or removed.
+    fn rewrite(&self, file: &Path) {
+        let result = if file.starts_with(self.folder.join("recordings")) {
+            self.encryption.encrypt_file(file).map_err(|error| error.to_string())
+        } else if let Some(engine) = self.engine.upgrade().filter(|_| file.exists()) {
+            engine.rewrite_table(file).map(drop).map_err(|error| error.to_string())
+        } else {
+            Ok(())
+        };
+        if let Err(why) = result {
+            tracing::warn!(why, file = %file.display(), "cannot encrypt a file");
+        }
+    }
+}
+
+impl Report {
+    /// Returns the metrics, from which `troupe ctl encryption` reads too.
+    pub(in super::super) fn samples(&self) -> Vec<Sample> {
+        let mut samples = Vec::new();
+        for State { store, keys, usage, failure } in self.0.borrow().iter() {
+            let mut add = |(name, help), label: Option<(&'static str, &str)>, value: u64| {
+                let mut labels = vec![("store", store.to_string())];
+                labels.extend(label.map(|(name, value)| (name, value.to_owned())));
+                #[expect(
+                    clippy::cast_precision_loss,
+                    reason = "a metric is a floating point number"
+                )]
+                let value = value as f64;
+                samples.push(Sample { name, help, kind: SampleKind::Gauge, labels, value });
+            };
+            let bytes =
+                ("troupe_encryption_bytes", "Size of the files with users' data, by their key.");
+            add(bytes, Some(("key", "none")), usage.plain_bytes);
+            add(bytes, Some(("key", "earlier")), usage.earlier_key_bytes);
+            add(bytes, Some(("key", "current")), usage.current_key_bytes);
+            let help =
+                "When the Store's data key was created, as Unix time, and its master key's id.";
+            let master = Some(("master_key", &*keys.master_key));
+            add(("troupe_encryption_rotated_seconds", help), master, keys.rotated_at.get() / 1000);
+            let help = "Whether the last check or rotation of the Store's keys failed.";
+            add(("troupe_encryption_failed", help), None, failure.is_some().into());
+        }
+        samples
+    }
+}
