@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "etcdserverpb.proto",
         "diagnosticspb.proto",
         "brpb.proto",
+        "cdcpb.proto",
         "import_sstpb.proto",
         "health.proto",
         "meta.proto",

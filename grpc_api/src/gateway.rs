@@ -4,7 +4,7 @@ use crate::exchange::{Exchange, Responder};
 use crate::proto::grpc::health::v1::health_check_response::ServingStatus;
 use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::shared::Shared;
-use crate::{br, etcd, import, pd, proto, tikv};
+use crate::{br, cdc, etcd, import, pd, proto, tikv};
 use actix_rt::Arbiter;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -225,6 +225,7 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
         }
         ("/import_sstpb.ImportSST", method) => Box::pin(import::serve(method, exchange)).await,
         ("/backup.Backup", "backup") => Box::pin(br::backup(exchange)).await,
+        ("/cdcpb.ChangeData", method) => Box::pin(cdc::serve(method, exchange)).await,
         ("/meta_storagepb.MetaStorage", method) => {
             Box::pin(pd::meta_storage::serve(method, exchange)).await
         }

@@ -15,11 +15,12 @@
 //! | `audit` | how a request appears in the audit log |
 //! | `shared` | the way from a request to the state of each service |
 //! | `view` | keys and Regions as clients see them |
-//! | `tikv`, `pd`, `etcd`, `import`, `br` | the services |
+//! | `tikv`, `pd`, `etcd`, `import`, `br`, `cdc` | the services |
 mod admission;
 mod audit;
 mod br;
 mod call;
+mod cdc;
 mod connection;
 mod etcd;
 mod exchange;

@@ -2,6 +2,7 @@
 //! fields of its state.
 use crate::admission::Admission;
 use crate::br::BrState;
+use crate::cdc::CdcState;
 use crate::etcd::EtcdState;
 use crate::gateway::GatewayParts;
 use crate::import::ImportState;
@@ -22,6 +23,7 @@ pub(crate) struct Shared {
     pub(crate) tikv: TikvState,
     pub(crate) pd: PdState,
     pub(crate) etcd: EtcdState,
+    pub(crate) cdc: CdcState,
     pub(crate) import: ImportState,
     pub(crate) br: BrState,
 }
@@ -34,6 +36,7 @@ impl Shared {
             tikv: TikvState::new(parts.service.env(), &parts.config.limits),
             pd: PdState::new(),
             etcd: EtcdState::new(),
+            cdc: CdcState::default(),
             import: ImportState::new(&parts.config),
             br: BrState::default(),
             parts,

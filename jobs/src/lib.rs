@@ -18,6 +18,7 @@
 //! | `plan`, `parts` | sharing a job among the nodes |
 //! | `definitions` | the indexes, modules, users, rules and keyspaces in a backup |
 //! | `fence` | keeping a paused or deleted job from writing |
+//! | `foreign` | the work of other programs, which is only listed |
 //! | `inherited` | the jobs that a clone must not run |
 //! | `source`, `sink`, `shrink` | the two ends; smaller batches for a sink that needs them |
 //! | `write` | applying changes to this cluster |
@@ -35,6 +36,7 @@ mod create;
 mod definitions;
 mod fence;
 mod folder;
+mod foreign;
 mod format;
 mod homes;
 mod http;
@@ -60,6 +62,7 @@ pub use archive::BackupInfo;
 pub use buckets::{is_refusal, unavailable};
 pub use create::NewJob;
 pub use definitions::{Records, Registry, Report, Takeover};
+pub use foreign::{ForeignJob, Program};
 pub use http::Connector;
 pub use job::{Checkpoint, Destination, Job, Position, Remote, Rename, Secret, State, Task};
 pub use listing::{BackupSummary, FoundBackup};

@@ -8,7 +8,9 @@ use crate::{StorageError, undo};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
-use troupe_types::changes::{Change, ChangeId, HistoryQuery, HistoryRead, HistoryReply, Listing};
+use troupe_types::changes::{
+    Change, ChangeId, HistoryQuery, HistoryRead, HistoryReply, Listing, TxnChange,
+};
 use troupe_types::key::RAW_PREFIX;
 use troupe_types::raw_value::RawValue;
 use troupe_types::txn::{LockInfo, ReadView, WriteKind};
@@ -41,6 +43,15 @@ pub fn read_dated(
 ) -> Result<HistoryReply, StorageError> {
     let reply = match (&read.query, known) {
         (HistoryQuery::Fetch { ids, with_old }, _) => {
+            return Ok(match fetch(snapshot, ids, *with_old, read.max_bytes, date_of)? {
+                HistoryReply::TxnChanges(found) => {
+                    let changes = found.into_iter().map(|it| it.change).collect();
+                    HistoryReply::Changes { changes, rest: None }
+                }
+                other => other,
+            });
+        }
+        (HistoryQuery::FetchWithTxns { ids, with_old }, _) => {
             return fetch(snapshot, ids, *with_old, read.max_bytes, date_of);
         }
         (HistoryQuery::List(_), Some(listing)) => HistoryReply::Listed { listing, rest: None },
@@ -245,9 +256,12 @@ fn fetch(
     let (mut changes, mut bytes) = (Vec::new(), 0);
     for id in ids {
         let Some(stored) = snapshot.get(Cf::Write, &versioned(&id.key, id.ts))? else { break };
-        let new = match id.key.first() {
-            Some(&RAW_PREFIX) => undo::value_at(snapshot, &id.key, id.ts)?,
-            _ => value_of(snapshot, &id.key, &WriteRecord::decode(&stored)?, true)?,
+        let (new, start_ts) = match id.key.first() {
+            Some(&RAW_PREFIX) => (undo::value_at(snapshot, &id.key, id.ts)?, None),
+            _ => {
+                let record = WriteRecord::decode(&stored)?;
+                (value_of(snapshot, &id.key, &record, true)?, Some(record.start_ts))
+            }
         };
         let mut old = if with_old || new.is_none() {
             value_at(snapshot, &id.key, id.resolved(), with_old)?
@@ -265,10 +279,10 @@ fn fetch(
         match bytes > max_bytes {
             true if changes.is_empty() => return Ok(HistoryReply::TooLong(bytes)),
             true => break,
-            false => changes.push(change),
+            false => changes.push(TxnChange { change, start_ts }),
         }
     }
-    Ok(HistoryReply::Changes { changes, rest: None })
+    Ok(HistoryReply::TxnChanges(changes))
 }
 
 /// Returns the value of `key` at `ts`, even if it has expired.

@@ -103,6 +103,27 @@ impl Footprint for Change {
     }
 }
 
+/// A change, and the transaction that made it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnChange {
+    pub change: Change,
+    /// `None` for a raw key, for an initial row, and until the cluster allows
+    /// [`ChangeCapture`](crate::version::Feature::ChangeCapture).
+    pub start_ts: Option<Timestamp>,
+}
+
+impl From<Change> for TxnChange {
+    fn from(change: Change) -> Self {
+        Self { change, start_ts: None }
+    }
+}
+
+impl Footprint for TxnChange {
+    fn footprint(&self) -> u64 {
+        self.change.footprint()
+    }
+}
+
 /// The ids in a window, which may be added in any order. If they do not fit, the window ends earlier.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
@@ -221,6 +242,8 @@ pub enum HistoryQuery {
     Diff { from: Timestamp },
     /// One change for each raw key that has a value.
     RawRows,
+    /// Like [`Self::Fetch`], but the reply is [`HistoryReply::TxnChanges`].
+    FetchWithTxns { ids: Vec<ChangeId>, with_old: bool },
 }
 
 impl HistoryRead {
@@ -229,7 +252,9 @@ impl HistoryRead {
     pub fn oldest(&self) -> Timestamp {
         match &self.query {
             HistoryQuery::List(window) => window.start.resolved(),
-            HistoryQuery::Fetch { ids, .. } => ids.first().map_or(self.view.ts, ChangeId::resolved),
+            HistoryQuery::Fetch { ids, .. } | HistoryQuery::FetchWithTxns { ids, .. } => {
+                ids.first().map_or(self.view.ts, ChangeId::resolved)
+            }
             HistoryQuery::Diff { from } => *from,
             HistoryQuery::RawRows => self.view.ts,
         }
@@ -252,6 +277,8 @@ pub enum HistoryReply {
     Locked(Vec<LockInfo>),
     /// The first change needs this many bytes.
     TooLong(u64),
+    /// As many changes as fit.
+    TxnChanges(Vec<TxnChange>),
 }
 
 /// Asks a Store for the changes in all Regions that it leads.

@@ -62,6 +62,8 @@ pub enum Feature {
     Donors,
     /// A flashback keeps other writers out of a Region.
     Fences,
+    /// Changes come with the start of their transaction, and etcd's store may exceed 4 MiB.
+    ChangeCapture,
 }
 
 impl Feature {
@@ -74,7 +76,8 @@ impl Feature {
             Self::NodeHistory => ClusterVersion(3),
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
-            Self::TxnUsers | Self::DropTimes | Self::Donors | Self::Fences => ClusterVersion(4),
+            Self::Fences | Self::ChangeCapture => ClusterVersion(4),
+            Self::TxnUsers | Self::DropTimes | Self::Donors => ClusterVersion(4),
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
             Self::Compression | Self::WholeRequests | Self::Labels | Self::Homes => {
                 ClusterVersion(4)

@@ -11,7 +11,7 @@ const MAX_CHANGES: usize = 256;
 pub(super) struct Batch {
     pub(super) changes: Vec<Change>,
     bytes: usize,
-    /// The state after `changes`. Most batches have one change, and never need this copy.
+    /// The state after `changes`. Most batches have one change, and never need this clone.
     after: Option<State>,
 }
 
@@ -20,9 +20,14 @@ impl Batch {
     pub(super) fn state_after(&mut self, committed: &State) -> &State {
         self.after.get_or_insert_with(|| {
             let mut state = committed.clone();
-            self.changes.iter().for_each(|change| state.apply(change.clone()));
+            self.changes.iter().for_each(|change| state.apply(change));
             state
         })
+    }
+
+    /// Returns the changes, and drops the clone, which would keep the state from being changed in place.
+    pub(super) fn into_changes(self) -> Vec<Change> {
+        self.changes
     }
 
     /// Adds `change`, and returns whether there was room for it.
@@ -32,7 +37,7 @@ impl Batch {
             return false;
         }
         if let Some(state) = &mut self.after {
-            state.apply(change.clone());
+            state.apply(&change);
         }
         self.bytes = bytes;
         self.changes.push(change);

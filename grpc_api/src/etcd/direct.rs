@@ -23,7 +23,12 @@ impl Direct {
 
     /// Returns all current records.
     pub(crate) async fn records(&self) -> Result<Vec<KeyValue>, Status> {
-        self.0.records(self.0.service.timestamp(&self.0.options).await?).await
+        self.records_under("").await
+    }
+
+    /// Returns the current records whose keys start with `prefix`.
+    pub(crate) async fn records_under(&self, prefix: &str) -> Result<Vec<KeyValue>, Status> {
+        self.0.records(prefix.as_bytes(), self.0.service.timestamp(&self.0.options).await?).await
     }
 
     /// Commits what `work` changes, and repeats it until it changes nothing more.
@@ -34,11 +39,13 @@ impl Direct {
         let mut state = State::default();
         loop {
             let news = self.0.read(state.next_change().number).await?;
-            state = news.reloaded.unwrap_or(state);
-            news.log.into_iter().for_each(|change| state.apply(change));
+            if news.has_gap {
+                state = self.0.load(news.now).await?;
+            }
+            news.log.iter().for_each(|change| state.apply(change));
             let mut draft = Draft::new(&state, news.now, ResponseHeader::default());
             let result = work(&mut draft)?;
-            let Some(change) = draft.finish()? else { return Ok(result) };
+            let Some(change) = draft.finish(self.0.capacity())? else { return Ok(result) };
             // Whichever node wins, the next read shows its change.
             self.0.append(&state.next_change(), &[change], false).await?;
         }

@@ -1,6 +1,7 @@
 //! Runs etcd's requests for keys against a state, and collects what they change. Clients match the
 //! texts that start with `etcdserver:`.
-use super::state::{MAX_STATE_BYTES, State, is_in, record_bytes};
+use super::keys::is_in;
+use super::state::{MAX_STATE_BYTES, State, record_bytes};
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -12,14 +13,14 @@ use crate::proto::troupe::meta::Change;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use tonic::Status;
 use troupe_types::Timestamp;
+use troupe_types::key::prefix_end;
 
 const MAX_KEY_LENGTH: usize = 4 << 10;
 /// Limits for one request, including nested transactions.
 const MAX_LOOKUPS: usize = 512;
-const MAX_READ_BYTES: usize = 4 * MAX_STATE_BYTES;
+const MAX_READ_BYTES: usize = 2 * MAX_STATE_BYTES;
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// TiDB never deletes the keys here that belong to a DDL job that was rolled back.
@@ -49,14 +50,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the change to commit, if there is one.
-    pub(super) fn finish(self) -> Result<Option<Change>> {
+    /// Returns the change to commit, if there is one. It may not grow the state beyond `capacity` bytes.
+    pub(super) fn finish(self, capacity: usize) -> Result<Option<Change>> {
         let mut change = Change { revision: self.revision(), ..self.change };
         let added: usize = change.events.iter().filter_map(Event::after).map(record_bytes).sum();
-        let removed: usize =
-            change.events.iter().flat_map(|it| &it.prev_kv).map(record_bytes).sum();
-        if self.state.key_bytes + added - removed > MAX_STATE_BYTES {
-            return Err(no_space(self.state));
+        let growth = added.saturating_sub(change.removed_bytes());
+        if growth > 0 && self.state.key_bytes + growth > capacity {
+            return Err(no_space(self.state, capacity));
         } else if change == self.state.next_change() {
             return Ok(None);
         }
@@ -98,10 +98,7 @@ impl<'a> Draft<'a> {
         } else if self.lookups.get() > MAX_LOOKUPS || self.read_bytes.get() > MAX_READ_BYTES {
             return Err(Status::invalid_argument("etcdserver: too many operations in txn request"));
         }
-        let current = self.state.keys.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        let current = current
-            .map(|(key, record)| (&key[..], Some(record)))
-            .take_while(|it| is_in(it.0, start, end));
+        let current = self.state.keys.within(start, end).map(|it| (&it.key[..], Some(it)));
         let undone = self
             .state
             .since(revision + 1)
@@ -275,11 +272,9 @@ impl<'a> Draft<'a> {
 }
 
 /// Keeps etcd's exact text, unless TiDB's keys take most of the room. TiDB only logs the text.
-fn no_space(state: &State) -> Status {
-    let prefix = DDL_JOB_KEYS.as_bytes();
-    let records = state.keys.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-    let leaked = records.take_while(|(key, _)| key.starts_with(prefix));
-    if leaked.map(|(_, record)| record_bytes(record)).sum::<usize>() <= MAX_STATE_BYTES / 2 {
+fn no_space(state: &State, capacity: usize) -> Status {
+    let (start, end) = (DDL_JOB_KEYS.as_bytes(), prefix_end(DDL_JOB_KEYS.as_bytes()));
+    if state.keys.within(start, &end).map(record_bytes).sum::<usize>() <= capacity / 2 {
         return Status::resource_exhausted(NO_SPACE);
     }
     Status::resource_exhausted(format!(

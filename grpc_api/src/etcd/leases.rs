@@ -32,7 +32,7 @@ impl Draft<'_> {
         let state = self.state;
         state
             .keys
-            .values()
+            .all()
             .filter(|it| ids.contains(&it.lease))
             .for_each(|record| self.remove(record));
         ids.iter().for_each(|id| self.extend(*id, 0));
@@ -103,7 +103,7 @@ impl Draft<'_> {
         let keys = self
             .state
             .keys
-            .values()
+            .all()
             .filter(|it| keys && id != 0 && it.lease == id)
             .map(|it| it.key.clone())
             .collect();

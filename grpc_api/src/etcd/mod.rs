@@ -1,22 +1,25 @@
-//! The part of etcd's API that clients expect at PD's address. It is meant for a few megabytes of
-//! metadata, and is separate from all other keys.
+//! The part of etcd's API that clients expect at PD's address. It is meant for metadata, which each
+//! node keeps in memory, and is separate from all other keys.
 //!
 //! | file | subject |
 //! |---|---|
 //! | this one | the methods |
-//! | `state` | pure: keys, leases and the log of recent changes |
+//! | `state`, `keys` | pure: keys, leases and the log of recent changes |
 //! | `draft`, `leases` | pure: what a request reads and would change |
 //! | `batch` | pure: changes that commit together |
 //! | `rows`, `store` | the state in transactional rows; its copy on each node |
 //! | `round` | runs requests against the copy, and commits their changes |
 //! | `far` | runs a call on the node that leads the rows, if that is far away |
-//! | `direct` | the same without a client, for backups |
+//! | `direct` | the same without a client, for backups and the list of jobs |
+//! | `foreign` | the changefeeds and log backups that other programs keep here |
 //! | `watch`, `user_watch` | streams of changes: of these keys; of the users' keys |
 //! | `wake` | tells watchers that there are changes |
 mod batch;
 mod direct;
 mod draft;
 mod far;
+mod foreign;
+mod keys;
 mod leases;
 mod round;
 mod rows;
@@ -29,6 +32,7 @@ mod watch;
 pub(crate) use direct::Direct;
 pub(crate) use draft::Draft;
 pub(crate) use far::serve_far_gateway;
+pub(crate) use foreign::foreign_jobs;
 pub(crate) use store::EtcdState;
 pub(crate) use watch::{watch_one, watch_one_of};
 
@@ -42,7 +46,8 @@ use tonic::Status;
 
 /// The release of etcd whose protocol this is.
 const VERSION: &str = "3.5.0";
-/// etcd's default. A change of this size that also deletes all keys still fits in a Raft entry.
+/// etcd's default. A change of this size still fits in a Raft entry, with all that the log keeps of the
+/// records that it deletes.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1536 << 10;
 /// Every transactional Go client polls a key with this suffix.
 const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";

@@ -12,12 +12,13 @@
 //! a ticket, and while there are tickets, only the oldest commits. Safety does not depend on them.
 use super::Draft;
 use super::batch::Batch;
-use super::rows::{Rows, TICKET_TTL_MS, Ticket};
-use super::state::State;
+use super::rows::{News, Rows, TICKET_TTL_MS, Ticket};
+use super::state::{State, capacity};
 use super::store::MetaCopy;
 use super::wake::announce;
 use crate::gateway::unavailable;
 use crate::proto::etcdserverpb::ResponseHeader;
+use crate::proto::troupe::meta::Change;
 use crate::shared::Shared;
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -34,16 +35,21 @@ type Work<'a> = &'a mut dyn FnMut(&mut Draft<'_>) -> Result<(), Status>;
 /// Whether a batch has committed.
 type Outcome = futures::future::Shared<oneshot::Receiver<Result<bool, Status>>>;
 
+type Load = futures::future::Shared<oneshot::Receiver<Result<(), Status>>>;
+
 /// What the one task that may update a copy holds.
 #[derive(Default)]
 pub(super) struct Turn {
     round: Option<Round>,
     has_lost: bool,
+    /// Replaces the copy. No round begins until it has ended.
+    load: Option<Load>,
 }
 
 struct Round {
     began: Moment,
     now: Timestamp,
+    capacity: usize,
     queue: Vec<Ticket>,
     batch: Batch,
     /// Set once a commit is waiting for the turn. Only that commit then ends the round.
@@ -61,7 +67,7 @@ impl Round {
         let mut draft = Draft::new(committed, self.now, header);
         let is_expiry = draft.expire();
         let done = if is_expiry { Ok(()) } else { work(&mut draft) };
-        let mut change = match done.and_then(|()| draft.finish()) {
+        let mut change = match done.and_then(|()| draft.finish(self.capacity)) {
             Ok(Some(change)) => change,
             other => return Answer::Final(other.map(drop)),
         };
@@ -70,7 +76,7 @@ impl Round {
                 return Answer::NextRound;
             }
             let mut draft = Draft::new(self.batch.state_after(committed), self.now, header);
-            change = match work(&mut draft).and_then(|()| draft.finish()) {
+            change = match work(&mut draft).and_then(|()| draft.finish(self.capacity)) {
                 Ok(Some(change)) => change,
                 other => return Answer::IfCommitted(other.map(drop)),
             };
@@ -108,7 +114,7 @@ impl Rounds<'_> {
             let (round, is_fresh) = match turn.round.take() {
                 Some(round) if round.began > arrived => (round, true),
                 Some(round) if round.outcome.is_some() => (round, false),
-                _ => (self.begin_round(copy).await?, true),
+                _ => (self.begin_round(copy, &mut turn).await?, true),
             };
             let round = turn.round.insert(round);
             let answer = if is_fresh {
@@ -142,7 +148,7 @@ impl Rounds<'_> {
                 }
             }
         }
-        Err(Status::unavailable("etcdserver: request timed out"))
+        Err(timed_out())
     }
 
     fn rows(&self, copy: &MetaCopy) -> Rows {
@@ -153,18 +159,42 @@ impl Rounds<'_> {
     }
 
     /// Brings the copy up to a fresh timestamp.
-    async fn begin_round(&self, copy: &MetaCopy) -> Result<Round, Status> {
-        let began = self.shared.env().now();
-        let next = copy.state.read().next_change().number;
-        let news = self.rows(copy).read(next).await?;
-        copy.apply(news.reloaded, news.log);
-        Ok(Round {
-            began,
-            now: news.now,
-            queue: news.queue,
-            batch: Batch::default(),
-            outcome: None,
-        })
+    async fn begin_round(&self, copy: &Arc<MetaCopy>, turn: &mut Turn) -> Result<Round, Status> {
+        let env = self.shared.env();
+        loop {
+            if let Some(load) = turn.load.clone() {
+                let loaded = env.within(self.options.deadline, load).await.ok_or_else(timed_out)?;
+                turn.load = None;
+                loaded.map_err(|_| unavailable())??;
+            }
+            let (began, next) = (env.now(), copy.state.read().next_change().number);
+            let news = self.rows(copy).read(next).await?;
+            if news.has_gap {
+                turn.load = Some(self.start_load(copy.clone(), news));
+                continue;
+            }
+            copy.apply(None, news.log);
+            return Ok(Round {
+                began,
+                now: news.now,
+                capacity: capacity(self.shared.parts.service.cluster_version()),
+                queue: news.queue,
+                batch: Batch::default(),
+                outcome: None,
+            });
+        }
+    }
+
+    /// Loads the whole state. That outlives its callers, or those with short deadlines would never get a large one.
+    fn start_load(&self, copy: Arc<MetaCopy>, news: News) -> Load {
+        let ((sender, receiver), mut rows) = (oneshot::channel(), self.rows(&copy));
+        let env = self.shared.env();
+        rows.options.deadline = env.now().after(self.shared.parts.config.limits.deadline_max);
+        env.spawner.spawn_local(Box::pin(async move {
+            let loaded = rows.load(news.now).await;
+            let _ = sender.send(loaded.map(|state| _ = copy.apply(Some(state), news.log)));
+        }));
+        receiver.shared()
     }
 
     /// Commits the batch after the requests that already wait for the turn have joined it. The commit
@@ -177,15 +207,23 @@ impl Rounds<'_> {
         self.shared.env().spawner.spawn_local(Box::pin(async move {
             let mut turn = copy.turn.lock().await;
             let round = turn.round.take().expect("invariant: only its commit ends this round");
+            if round.batch.changes.iter().any(Change::is_bulky) {
+                rows.options.deadline =
+                    shared.env().now().after(shared.parts.config.limits.deadline_max);
+            }
             let outcome = commit(&round, &copy, &rows, turn.has_lost).await;
             turn.has_lost = matches!(outcome, Ok(false));
-            if matches!(outcome, Ok(true)) && copy.apply(None, round.batch.changes) {
+            if matches!(outcome, Ok(true)) && copy.apply(None, round.batch.into_changes()) {
                 announce(&shared);
             }
             let _ = sender.send(outcome);
         }));
         receiver.shared()
     }
+}
+
+fn timed_out() -> Status {
+    Status::unavailable("etcdserver: request timed out")
 }
 
 /// Commits the round's batch, or keeps this node's place in the queue and returns false.

@@ -6,7 +6,7 @@
 //! | `log` | the recent changes, by number |
 //! | `head` | the number of the last change. A commit checks it, so the changes form one sequence |
 //! | `log_queue` | a [`Ticket`] for each node that waits to commit. One scan reads it with the end of `log` |
-use super::state::State;
+use super::state::{State, capacity};
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::troupe::meta::{Change, Lease};
 use bytes::Bytes;
@@ -35,8 +35,8 @@ pub(super) struct Ticket {
 pub(super) struct News {
     /// The fresh timestamp at which it was read.
     pub(super) now: Timestamp,
-    /// Replaces a copy that has missed changes which the log no longer has.
-    pub(super) reloaded: Option<State>,
+    /// Whether the copy has missed changes that the log does not have. It must then be [loaded](Rows::load).
+    pub(super) has_gap: bool,
     pub(super) log: Vec<Change>,
     /// Oldest first.
     pub(super) queue: Vec<Ticket>,
@@ -82,7 +82,7 @@ impl Rows {
         if let Some(rest) = first.rest {
             rows.extend(self.scan(rest, now).await?);
         }
-        let mut news = News { now, reloaded: None, log: Vec::new(), queue: Vec::new() };
+        let mut news = News { now, has_gap: false, log: Vec::new(), queue: Vec::new() };
         for row in rows {
             if row.key < tickets {
                 news.log.push(decode(&row)?);
@@ -92,21 +92,33 @@ impl Rows {
             }
         }
         news.queue.sort();
-        if news.log.first().is_some_and(|first| first.number != next) {
-            let state = news.reloaded.insert(State::default());
-            for record in self.records(now).await? {
-                state.insert(record);
-            }
-            for row in self.scan(KeyRange::prefix(&self.key("lease", b"")), now).await? {
-                let lease: Lease = decode(&row)?;
-                state.leases.insert(lease.id, lease);
-            }
-        }
+        news.has_gap = news.log.first().is_some_and(|first| first.number != next);
         Ok(news)
     }
 
-    pub(super) async fn records(&self, ts: Timestamp) -> Result<Vec<KeyValue>, Status> {
-        self.scan(KeyRange::prefix(&self.key("key", b"")), ts).await?.iter().map(decode).collect()
+    /// Returns the keys and leases at `ts`, without the log.
+    pub(super) async fn load(&self, ts: Timestamp) -> Result<State, Status> {
+        let mut state = State::default();
+        self.records(b"", ts).await?.into_iter().for_each(|record| state.insert(record));
+        for row in self.scan(KeyRange::prefix(&self.key("lease", b"")), ts).await? {
+            let lease: Lease = decode(&row)?;
+            state.leases.insert(lease.id, lease);
+        }
+        Ok(state)
+    }
+
+    pub(super) async fn records(
+        &self,
+        prefix: &[u8],
+        ts: Timestamp,
+    ) -> Result<Vec<KeyValue>, Status> {
+        let range = KeyRange::prefix(&self.key("key", prefix));
+        self.scan(range, ts).await?.into_iter().map(|row| decode(&row)).collect()
+    }
+
+    /// Returns the limit on the size of the state.
+    pub(super) fn capacity(&self) -> usize {
+        capacity(self.service.cluster_version())
     }
 
     async fn scan(&self, range: KeyRange, ts: Timestamp) -> Result<Vec<TxnRow>, Status> {
@@ -136,7 +148,7 @@ impl Rows {
             });
         };
         for change in changes {
-            set("log", &change.number.to_be_bytes(), Some(change.encode_to_vec()));
+            set("log", &change.number.to_be_bytes(), Some(change.entry().encode_to_vec()));
             for event in &change.events {
                 set("key", event.key(), event.after().map(Message::encode_to_vec));
             }

@@ -64,7 +64,7 @@ impl MetaCopy {
         if let Some(reloaded) = reloaded {
             *state = reloaded;
         }
-        log.into_iter().for_each(|change| state.apply(change));
+        log.iter().for_each(|change| state.apply(change));
         let new = state.next_change().revision;
         self.revision.send_if_modified(|it| std::mem::replace(it, new) != new)
     }

@@ -3,13 +3,15 @@ use super::state::State;
 use super::*;
 use troupe_types::Timestamp;
 
+const CAPACITY: usize = 4 << 20;
+
 fn run<T>(
     state: &mut State,
     work: impl FnOnce(&mut Draft<'_>) -> Result<T, Status>,
 ) -> Result<T, Status> {
     let mut draft = Draft::new(state, Timestamp(1), ResponseHeader::default());
     let result = work(&mut draft)?;
-    draft.finish()?.into_iter().for_each(|change| state.apply(change));
+    draft.finish(CAPACITY)?.iter().for_each(|change| state.apply(change));
     Ok(result)
 }
 
@@ -59,6 +61,41 @@ fn the_error_names_a_remedy_only_if_tidb_has_filled_the_store() {
     let delete = DeleteRangeRequest { key: prefix.into(), range_end, ..Default::default() };
     assert!(run(state, |draft| draft.delete(&delete)).unwrap().deleted > 11_000);
     report(state, 20_000).unwrap();
+}
+
+#[test]
+fn a_store_above_its_capacity_still_renews_leases_and_shrinks() {
+    let state = &mut State::default();
+    run(state, |draft| draft.grant(&LeaseGrantRequest { ttl: 9, id: 1 })).unwrap();
+    for key in [1, 2] {
+        let PutRequest { key, value, .. } = put(key, CAPACITY);
+        state.insert(crate::proto::mvccpb::KeyValue { key, value, ..Default::default() });
+    }
+    run(state, |draft| Ok(draft.renew(&LeaseKeepAliveRequest { id: 1 }))).unwrap();
+    run(state, |draft| draft.put(&put(1, 1))).unwrap();
+    run(state, |draft| draft.put(&put(3, 1))).unwrap_err();
+}
+
+#[test]
+fn a_clone_and_its_original_do_not_see_each_others_changes() {
+    let keys = |state: &State| {
+        let mut all = Vec::from_iter(state.keys.all().map(|it| (it.key[0], it.value.len())));
+        all.sort_unstable();
+        all
+    };
+    let original = &mut State::default();
+    for key in [1, 2, 3] {
+        run(original, |draft| draft.put(&put(key, 1))).unwrap();
+    }
+    let mut clone = original.clone();
+    let delete = DeleteRangeRequest { key: vec![1].into(), ..Default::default() };
+    run(&mut clone, |draft| draft.delete(&delete)).unwrap();
+    run(&mut clone, |draft| draft.put(&put(2, 5))).unwrap();
+    run(original, |draft| draft.put(&put(4, 1))).unwrap();
+    assert_eq!(keys(&clone), [(2, 5), (3, 1)]);
+    drop(clone);
+    run(original, |draft| draft.put(&put(4, 7))).unwrap();
+    assert_eq!(keys(original), [(1, 1), (2, 1), (3, 1), (4, 7)]);
 }
 
 #[test]

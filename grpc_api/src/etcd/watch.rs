@@ -1,6 +1,6 @@
 //! Watchers read this node's copy of the log. One that falls behind it is cancelled, as in etcd.
 use super::draft::COMPACTED;
-use super::state::is_in;
+use super::keys::is_in;
 use super::store::MetaCopy;
 use super::user_watch::{Update, UserWatch, user_keys};
 use super::wake::Follower;

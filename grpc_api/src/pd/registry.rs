@@ -2,7 +2,7 @@
 use super::keyspaces::{DETAILS, IDS};
 use super::labels;
 use super::records::text;
-use crate::etcd::{Direct, Draft};
+use crate::etcd::{Direct, Draft, foreign_jobs};
 use crate::view::View;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_config::{TikvApi, TikvListener};
-use troupe_jobs::{Records, Registry};
+use troupe_jobs::{ForeignJob, Records, Registry};
 use troupe_types::pd::PdReply;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::{Code, NodeId};
@@ -95,6 +95,16 @@ impl PdRegistry {
 }
 
 impl Registry for PdRegistry {
+    fn foreign_jobs<'a>(
+        &'a self,
+        options: &'a CallOptions,
+    ) -> LocalBoxFuture<'a, Result<Vec<ForeignJob>, ServiceError>> {
+        Box::pin(async move {
+            let found = foreign_jobs(&self.service, self.node, options).await;
+            found.map_err(|status| ServiceError::new(Code::PdUnavailable, status.message()))
+        })
+    }
+
     fn export<'a>(
         &'a self,
         options: &'a CallOptions,

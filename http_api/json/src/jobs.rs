@@ -215,7 +215,8 @@ pub const INEXACT_RAW: &str = "without cluster.raw-history, any raw keys are cop
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobOut {
     pub name: String,
-    /// `backup`, `restore`, `verify`, `feed` or `flashback`.
+    /// `backup`, `restore`, `verify`, `feed` or `flashback`. Other programs run a `changefeed` or a `log-backup`;
+    /// those count no rows, and `created` is where their changes begin.
     pub kind: &'static str,
     /// `running`, `paused`, `failed`, `done` or `deleted`.
     pub state: &'static str,
@@ -223,7 +224,7 @@ pub struct JobOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
     pub ranges: Vec<JobRangeOut>,
-    /// The node that runs it.
+    /// The node that runs it, or 0 if another program does.
     pub node: u64,
     /// The nodes that share its rows, if they are divided. Only `GET /v1/jobs/{name}` has this and the next two.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -281,7 +282,7 @@ impl JobOut {
     }
 }
 
-/// The cluster's jobs, oldest first.
+/// The cluster's jobs, oldest first, and then the work of other programs.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobsOut {
     pub items: Vec<JobOut>,

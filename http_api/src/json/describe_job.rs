@@ -1,6 +1,6 @@
 //! Describes the state and progress of a job.
 use super::Gateway;
-use troupe_jobs::{Destination, Job, JobDetails, Jobs, Position, State, Task};
+use troupe_jobs::{Destination, ForeignJob, Job, JobDetails, Jobs, Position, State, Task};
 use troupe_json::convert::Convert;
 use troupe_json::jobs::{INEXACT_RAW, JobOut, JobRangeOut, PointInTime, shown_key};
 use troupe_types::UnixMillis;
@@ -9,6 +9,49 @@ use troupe_types::pd::homes::Area;
 const NO_MATCH: &str = "no keys were restored: the backup has none in this range at this time; check the prefix, space and keyspace";
 
 const NO_RAW: &str = "without cluster.raw-history, raw keys are not sent";
+
+/// Another program's work is in trouble once it is this far behind. A log backup saves its progress every
+/// few minutes.
+const MAX_FOREIGN_LAG_MS: u64 = 600_000;
+
+fn state_name(state: State) -> &'static str {
+    match state {
+        State::Running => "running",
+        State::Paused => "paused",
+        State::Failed => "failed",
+        State::Done => "done",
+    }
+}
+
+/// Describes the work of another program. That records no error if it has stopped, so its lag stands for one.
+pub(crate) fn foreign(job: ForeignJob, now: UnixMillis) -> JobOut {
+    let lag_ms = now.get().saturating_sub(job.checkpoint.physical_ms());
+    let silence = (job.state == State::Running && lag_ms > MAX_FOREIGN_LAG_MS).then(|| {
+        let (minutes, program) = (lag_ms / 60_000, job.program.name);
+        format!("it is {minutes} minutes behind; check that {program} is running and keeps up")
+    });
+    JobOut {
+        name: job.name,
+        kind: job.program.kind,
+        state: state_name(job.state),
+        location: job.location,
+        ranges: vec![JobRangeOut::from(&job.range)],
+        node: 0,
+        nodes: None,
+        restored: None,
+        skipped: None,
+        created: job.start.into(),
+        batches: 0,
+        rows: 0,
+        bytes: 0,
+        total_bytes: None,
+        next_key: None,
+        resolved: Some(job.checkpoint.into()),
+        lag_ms: (job.state != State::Done).then_some(lag_ms),
+        error: job.error.or(silence),
+        note: Some(job.program.control),
+    }
+}
 
 fn location(task: &Task) -> Option<String> {
     match task {
@@ -53,12 +96,7 @@ impl Convert<(Job, &Jobs, UnixMillis), Gateway> for JobOut {
             .then(|| format!("node {node} has stopped reporting progress; {remedy}"));
         Self {
             kind: job.task.kind(),
-            state: match job.state {
-                State::Running => "running",
-                State::Paused => "paused",
-                State::Failed => "failed",
-                State::Done => "done",
-            },
+            state: state_name(job.state),
             location: location(&job.task),
             ranges: job.ranges.iter().map(JobRangeOut::from).collect(),
             node,

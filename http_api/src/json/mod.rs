@@ -8,7 +8,7 @@
 //! | `describe_job`, `describe_history`, `describe_node` | implementations of [`troupe_json::convert::Convert`] |
 pub mod changes;
 mod describe_history;
-mod describe_job;
+pub(crate) mod describe_job;
 mod describe_node;
 pub mod joining;
 pub mod lines;

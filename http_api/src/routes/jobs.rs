@@ -1,13 +1,15 @@
 //! `/v1/jobs`: follows and controls backups, restores, feeds and flashbacks.
 use super::{HandlerResult, ok};
 use crate::gate::call::Call;
+use crate::json::describe_job::foreign;
 use crate::json::jobs::{JobOut, JobsOut};
 use crate::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
 use actix_web::{HttpRequest, web};
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_jobs::{Action, Job};
 use troupe_types::Code;
 
-const NAME: Param = path("name", ParamType::Like("^[A-Za-z0-9_-]{1,40}$"), "Name of the job.");
+const NAME: Param = path("name", ParamType::Like("^[A-Za-z0-9_.-]+$"), "Name of the job.");
 const ONE_JOB: Operation = Operation {
     path: "/v1/jobs/{name}",
     tag: "jobs",
@@ -29,7 +31,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "jobs_list",
         tag: "jobs",
         summary: "List jobs",
-        about: "Lists backups, restores, feeds and flashbacks. Beyond 128 jobs, the oldest ones that are done are forgotten.",
+        about: "Lists backups, restores, feeds and flashbacks, and the changefeeds and log backups that TiCDC, TiKV-CDC and BR run. Beyond 128 jobs, the oldest ones that are done are forgotten.",
         replies: &[Reply::json::<JobsOut>(200, "The jobs.")],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/jobs",
@@ -95,7 +97,10 @@ fn name_of(request: &HttpRequest) -> &str {
 }
 
 pub(super) fn describe(call: &Call, job: Job) -> JobOut {
-    let mut shown = JobOut::new(job, &call.state.parts.jobs, call.service().cluster_time());
+    dated(call, JobOut::new(job, &call.state.parts.jobs, call.service().cluster_time()))
+}
+
+fn dated(call: &Call, mut shown: JobOut) -> JobOut {
     for point in shown.resolved.iter_mut().chain([&mut shown.created]) {
         point.time = point.time.dated(call.shift());
     }
@@ -103,18 +108,34 @@ pub(super) fn describe(call: &Call, job: Job) -> JobOut {
 }
 
 async fn list(call: Call) -> HandlerResult {
-    let jobs = call.state.parts.jobs.list(&call.options()).await?;
-    ok(&JobsOut { items: jobs.into_iter().map(|job| describe(&call, job)).collect() })
+    let (jobs, options) = (&call.state.parts.jobs, call.options());
+    let (own, others) = tokio::try_join!(jobs.list(&options), jobs.list_foreign(&options))?;
+    let now = call.service().cluster_time();
+    let others = others.into_iter().map(|job| dated(&call, foreign(job, now)));
+    ok(&JobsOut { items: own.into_iter().map(|job| describe(&call, job)).chain(others).collect() })
+}
+
+/// Fails if another program runs the job called `name`.
+async fn check_own(name: &str, call: &Call) -> Result<(), ServiceError> {
+    let Some(job) = call.state.parts.jobs.get_foreign(name, &call.options()).await? else {
+        return Ok(());
+    };
+    let detail = format!("cannot change job {name}: {}", job.program.control);
+    Err(ServiceError::new(Code::JobConflict, detail))
 }
 
 async fn get(request: HttpRequest, call: Call) -> HandlerResult {
     let (jobs, options) = (&call.state.parts.jobs, call.options());
+    if let Some(job) = jobs.get_foreign(name_of(&request), &options).await? {
+        return ok(&dated(&call, foreign(job, call.service().cluster_time())));
+    }
     let job = jobs.get(name_of(&request), &options).await?;
     let details = jobs.details(&job, &options).await?;
     ok(&describe(&call, job).with_details(details))
 }
 
 async fn control(request: HttpRequest, call: Call, action: Action) -> HandlerResult {
+    check_own(name_of(&request), &call).await?;
     ok(&describe(
         &call,
         call.state.parts.jobs.control(name_of(&request), action, &call.options()).await?,
@@ -127,6 +148,7 @@ async fn resume(request: HttpRequest, call: Call) -> HandlerResult {
 }
 
 async fn remove(request: HttpRequest, call: Call) -> HandlerResult {
+    check_own(name_of(&request), &call).await?;
     let job = call.state.parts.jobs.delete(name_of(&request), &call.options()).await?;
     ok(&JobOut { state: "deleted", ..describe(&call, job) })
 }

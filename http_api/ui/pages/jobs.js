@@ -11,7 +11,12 @@ const isFailing = (job) => job.state === "failed" || (job.state === "running" &&
 const state = (job) => (isFailing(job) ? html`<b class="trouble">▲ ${job.state === "failed" ? "Failed" : "Failing"}</b>` : capital(job.state));
 const lag = (job) => (job.lag_ms == null ? null : duration(job.lag_ms));
 
-function progress({ rows, bytes, total_bytes }) {
+/** Another program, such as TiCDC, runs and controls such a job. */
+const isForeign = (job) => job.node === 0;
+
+function progress(job) {
+  const { rows, bytes, total_bytes } = job;
+  if (isForeign(job)) return "–";
   if (!total_bytes) return `${plural(rows, "row")}, ${size(bytes)}`;
   return html`<${Bar} value=${bytes} max=${total_bytes} fill="work" /> ${size(bytes)} of ${size(total_bytes)}`;
 }
@@ -32,15 +37,15 @@ function Actions({ job, onChange }) {
 function Job({ job, onChange }) {
   const { nodes, restored, skipped } = useFetch(`/v1/jobs/${job.name}`, job.state).data ?? {};
   return html`<${Card} kind=${isFailing(job) ? "finding" : ""} title="${capital(job.kind)} ${job.name}" note=${state(job)}
-    footer="Deleting a job stops it. The files and keys that it has written remain.">
+    footer=${!isForeign(job) && "Deleting a job stops it. The files and keys that it has written remain."}>
     <div class="body stack">
       ${job.error && html`<pre class="trouble">${job.error}</pre>`}
       <${Facts} prose facts=${[
         [["restore", "verify"].includes(job.kind) ? "From" : "To", job.location && html`<code>${job.location}</code>`],
         ["Keys", job.ranges.length ? job.ranges.map((it) => html`<div><code>${range(it)}</code></div>`) : null],
-        ["Created", time(job.created.time)],
-        ["Runs on", `node ${job.node}${nodes ? `, with rows shared by ${nodes.map((id) => `node ${id}`).join(", ")}` : ""}`],
-        ["Copied", html`${progress(job)}, in ${plural(job.batches, "batch", "batches")}`],
+        [isForeign(job) ? "Starts at" : "Created", time(job.created.time)],
+        ["Runs on", isForeign(job) ? null : `node ${job.node}${nodes ? `, with rows shared by ${nodes.map((id) => `node ${id}`).join(", ")}` : ""}`],
+        ["Copied", isForeign(job) ? null : html`${progress(job)}, in ${plural(job.batches, "batch", "batches")}`],
         ["Next key", job.next_key && html`<code>${keyName(job.next_key)}</code>`],
         ["Complete up to", job.resolved && time(job.resolved.time)],
         ["Lag", lag(job)],
@@ -48,7 +53,7 @@ function Job({ job, onChange }) {
         ["Left out", skipped?.length ? skipped.map((text) => html`<div>${text}</div>`) : null],
         ["Note", job.note && capital(job.note)],
       ]} />
-      <${Actions} job=${job} onChange=${onChange} />
+      ${!isForeign(job) && html`<${Actions} job=${job} onChange=${onChange} />`}
     </div>
   <//>`;
 }
@@ -83,7 +88,7 @@ export function Jobs({ params }) {
         ["State", state, "nowrap"],
         ["Progress", progress, "nowrap"],
         ["Lag", (job) => lag(job) ?? "–", "number"],
-        ["Node", (job) => job.node, "number"],
+        ["Node", (job) => job.node || "–", "number"],
         ["Created", (job) => time(job.created.time), "nowrap"],
       ]} />
     <//>`;

@@ -38,6 +38,14 @@ pub type Records = BTreeMap<u32, BTreeMap<String, Bytes>>;
 
 /// The port to the definitions that the gateway for TiKV's clients keeps, such as keyspaces.
 pub trait Registry: Send + Sync {
+    /// Returns the work that other programs have recorded there.
+    fn foreign_jobs<'a>(
+        &'a self,
+        _options: &'a CallOptions,
+    ) -> LocalBoxFuture<'a, Result<Vec<crate::ForeignJob>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns the records that a backup should hold.
     fn export<'a>(&'a self, options: &'a CallOptions) -> LocalBoxFuture<'a, Result<Records>>;
 

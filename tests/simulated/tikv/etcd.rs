@@ -118,6 +118,50 @@ fn a_node_that_has_missed_part_of_the_log_loads_everything() {
 }
 
 #[test]
+fn a_large_store_loads_despite_short_deadlines_and_can_be_emptied_at_once() {
+    with_wire(async |wire| {
+        let mut watch = wire.watch_from(3, 0).await;
+        for i in 0..24 {
+            let request = PutRequest { key: format!("big/{i}").into(), ..put(vec![i; 1 << 20]) };
+            wire.etcd::<()>(1, "KV/Put", request).await.unwrap();
+        }
+        let all = RangeRequest { key: "big/".into(), range_end: "big0".into(), ..get(0) };
+        let count = async |node| {
+            let request = RangeRequest { count_only: true, ..all.clone() };
+            wire.etcd::<RangeResponse>(node, "KV/Range", request).await.map(|it| it.count)
+        };
+        // Node 2 has no copy yet, and needs more time for one than its client allows.
+        let (region, _) =
+            wire.locate(&txn_key(troupe_types::key::COORDINATOR_KEYSPACE, b"etcd/")).await;
+        wire.lead(region, N1).await;
+        wire.timeout.set(Some(millis(20)));
+        assert!(count(2).await.is_err());
+        sleep(5 * SECOND).await;
+        let before = tokio::time::Instant::now();
+        wire.timeout.set(None);
+        assert_eq!(count(2).await.unwrap(), 24);
+        assert!(before.elapsed() < millis(20), "the load was given up");
+
+        let delete =
+            DeleteRangeRequest { key: "big/".into(), range_end: "big0".into(), prev_kv: false };
+        let deleted: DeleteRangeResponse = wire.etcd(1, "KV/DeleteRange", delete).await.unwrap();
+        assert_eq!(deleted.deleted, 24);
+        for node in 1..=3 {
+            assert_eq!(count(node).await.unwrap(), 0);
+        }
+        // The deletion is not in the log, so watchers must list again.
+        let last: WatchResponse = watch.next().await.unwrap();
+        let now: RangeResponse = wire.etcd(3, "KV/Range", get(0)).await.unwrap();
+        let revision = now.header.unwrap().revision;
+        assert_eq!((last.canceled, last.compact_revision), (true, revision));
+        let mut watch = wire.watch_from(3, revision).await;
+        wire.etcd::<()>(2, "KV/Put", put("after")).await.unwrap();
+        let event = &watch.next::<WatchResponse>().await.unwrap().events[0];
+        assert_eq!(event.kv.as_ref().unwrap().mod_revision, revision + 1);
+    });
+}
+
+#[test]
 fn compaction_refuses_new_readers_but_cancels_no_watcher() {
     with_wire(async |wire| {
         let mut watch = wire.watch_from(3, 0).await;

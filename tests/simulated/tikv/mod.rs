@@ -1,6 +1,7 @@
 //! TiKV's protocol, message by message, in situations that the real clients in `tests/clients` cannot arrange.
 mod br;
 mod calls;
+mod cdc;
 mod coprocessor;
 mod etcd;
 mod flashback;

@@ -11,12 +11,14 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use troupe_types::changes::{
     Change, ChangeId, ChangePoll, HistoryQuery, HistoryRead, HistoryReply, Listing, StoreChanges,
+    TxnChange,
 };
 use troupe_types::command::SMALL_READ;
 use troupe_types::key::successor;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::gc::Coverage;
 use troupe_types::txn::{ReadView, TxnError};
+use troupe_types::version::Feature;
 use troupe_types::{
     Code, Footprint, Key, KeyRange, Moment, RangeSet, RegionEpoch, SYSTEM_REGION, Timestamp,
 };
@@ -122,6 +124,7 @@ impl History {
                     *rest = remaining_range(whole, &part, rest.take(), false);
                     return Ok(reply);
                 }
+                HistoryReply::TxnChanges(_) => return Ok(reply),
             }
         }
     }
@@ -227,7 +230,7 @@ impl History {
         count: &mut usize,
         with_old: bool,
         options: &CallOptions,
-    ) -> Result<Vec<Change>, ServiceError> {
+    ) -> Result<Vec<TxnChange>, ServiceError> {
         let ids: Vec<&ChangeId> = listing.ids().take(*count).collect();
         let keys: Vec<Key> = ids.iter().map(|id| id.key.clone()).collect();
         let (mut found, mut bytes) = (vec![None; ids.len()], 0);
@@ -255,7 +258,7 @@ impl History {
                 }
             }
         }
-        let changes: Vec<Change> = found.into_iter().map_while(|change| change).collect();
+        let changes: Vec<TxnChange> = found.into_iter().map_while(|change| change).collect();
         *count = if changes.len() < ids.len() {
             changes.len().max(ids.len() / 2)
         } else {
@@ -272,27 +275,23 @@ impl History {
         with_old: bool,
         is_first: bool,
         options: &CallOptions,
-    ) -> Result<Vec<Change>, ServiceError> {
+    ) -> Result<Vec<TxnChange>, ServiceError> {
         let keys = || ids.iter().map(|id| &id.key);
         let Some(((low, high), last)) = keys().min().zip(keys().max()).zip(ids.last()) else {
             return Ok(Vec::new());
         };
         let (range, view) = (KeyRange::new(low.clone(), successor(high)), ReadView::at(last.ts));
-        let mut read = HistoryRead {
-            range,
-            view,
-            query: HistoryQuery::Fetch { ids, with_old },
-            max_bytes: SMALL_READ,
+        let query = match self.client.directory.allows(Feature::ChangeCapture) {
+            true => HistoryQuery::FetchWithTxns { ids, with_old },
+            false => HistoryQuery::Fetch { ids, with_old },
         };
-        loop {
+        let mut read = HistoryRead { range, view, query, max_bytes: SMALL_READ };
+        let changes = loop {
             match self.send(read.clone(), options).await? {
-                Some(HistoryReply::Changes { changes, .. }) if changes.is_empty() => {
-                    return Err(ServiceError::new(
-                        Code::DataNotReady,
-                        "a leader has not applied a listed change yet",
-                    ));
+                Some(HistoryReply::TxnChanges(changes)) => break changes,
+                Some(HistoryReply::Changes { changes, .. }) => {
+                    break changes.into_iter().map(TxnChange::from).collect();
                 }
-                Some(HistoryReply::Changes { changes, .. }) => return Ok(changes),
                 Some(HistoryReply::TooLong(bytes)) if is_first => {
                     self.client.reserve_memory(0, bytes, options).await?;
                     read.max_bytes = bytes;
@@ -300,6 +299,11 @@ impl History {
                 Some(HistoryReply::TooLong(_)) | None => return Ok(Vec::new()),
                 Some(other) => return Err(ServiceError::unexpected(&other)),
             }
+        };
+        if changes.is_empty() {
+            let detail = "a leader has not applied a listed change yet";
+            return Err(ServiceError::new(Code::DataNotReady, detail));
         }
+        Ok(changes)
     }
 }

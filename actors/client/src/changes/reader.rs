@@ -5,7 +5,7 @@ use crate::memory::{MemoryShare, SMALL};
 use crate::{CallOptions, ServiceError};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use troupe_types::changes::{Change, ChangeId, Listing};
+use troupe_types::changes::{Change, ChangeId, Listing, TxnChange};
 use troupe_types::command::SMALL_READ;
 use troupe_types::{KeyRange, RangeSet, Timestamp};
 
@@ -67,6 +67,15 @@ impl ChangeReader {
         upto: Timestamp,
         options: &CallOptions,
     ) -> Result<Vec<Change>, ServiceError> {
+        Ok(self.read_with_txns(upto, options).await?.into_iter().map(|it| it.change).collect())
+    }
+
+    /// Like [`Self::read`], and also says which transaction made each change.
+    pub async fn read_with_txns(
+        &mut self,
+        upto: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnChange>, ServiceError> {
         let window = self.position.clone()..ChangeId::after(upto);
         if window.is_empty() {
             return Ok(Vec::new());
@@ -100,7 +109,7 @@ impl ChangeReader {
         self.position = pass.listing.advance(changes.len());
         self.memory.hold(pass.listing.bytes());
         self.pass.take_if(|pass| pass.listing.bytes() == 0);
-        changes.retain(|change| change.kind().is_some());
+        changes.retain(|it| it.change.kind().is_some());
         Ok(changes)
     }
 }

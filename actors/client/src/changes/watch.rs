@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use troupe_types::access::{Level, Need};
-use troupe_types::changes::{Change, ChangeId};
+use troupe_types::changes::{Change, ChangeId, TxnChange};
 use troupe_types::command::SMALL_READ;
 use troupe_types::{Class, Code, Footprint, KeyRange, Moment, RangeSet, Timestamp};
 
@@ -134,20 +134,28 @@ impl Watch {
     /// `SNAPSHOT_GONE` if the watch has fallen behind the safe point, `PREFIX_FORBIDDEN` if the caller has lost
     /// its permission, or the reason why it has made no progress for a long time.
     pub async fn next(&mut self, options: &CallOptions) -> Result<WatchEvents, ServiceError> {
-        options.caller.check(Need::Range(Level::Read, &self.range))?;
         let has_rows = self.unread_rows.is_some();
-        if std::mem::replace(&mut self.had_rows, has_rows) && !has_rows {
-            // Marks the end of the rows.
-            return Ok(WatchEvents::Changes(Vec::new(), self.resolved()));
-        }
-        // Boxed, because most watches are up to date most of the time.
-        let changes =
-            if self.is_behind() { Box::pin(self.catch_up(options)).await? } else { self.follow()? };
+        let changes = self.next_with_txns(options).await?.into_iter().map(|it| it.change).collect();
         Ok(if has_rows {
             WatchEvents::Rows(changes)
         } else {
             WatchEvents::Changes(changes, self.resolved())
         })
+    }
+
+    /// Like [`Self::next`], and also says which transaction made each change. Initial rows come as changes.
+    pub async fn next_with_txns(
+        &mut self,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnChange>, ServiceError> {
+        options.caller.check(Need::Range(Level::Read, &self.range))?;
+        let has_rows = self.unread_rows.is_some();
+        if std::mem::replace(&mut self.had_rows, has_rows) && !has_rows {
+            // Marks the end of the rows.
+            return Ok(Vec::new());
+        }
+        // Boxed, because most watches are up to date most of the time.
+        if self.is_behind() { Box::pin(self.catch_up(options)).await } else { self.follow() }
     }
 
     /// Returns a timestamp after which a new watch of this range misses nothing, or `None` while a
@@ -167,7 +175,7 @@ impl Watch {
         now.since(*self.stalled_since.get_or_insert(now)) >= MAX_STALL
     }
 
-    fn follow(&mut self) -> Result<Vec<Change>, ServiceError> {
+    fn follow(&mut self) -> Result<Vec<TxnChange>, ServiceError> {
         let hub = &self.service.hub;
         let Some(subscription) = &self.subscription else {
             let mut subscribers = hub.subscribers.lock();
@@ -200,13 +208,13 @@ impl Watch {
         }
         self.reader.skip_to(position);
         // Another watch may have asked for old values.
-        for old in changes.iter_mut().filter(|_| !self.with_old).flat_map(|it| &mut it.old) {
+        for old in changes.iter_mut().filter(|_| !self.with_old).flat_map(|it| &mut it.change.old) {
             old.value = Bytes::new();
         }
         Ok(changes)
     }
 
-    async fn catch_up(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+    async fn catch_up(&mut self, options: &CallOptions) -> Result<Vec<TxnChange>, ServiceError> {
         let held = options.memory.bytes();
         match self.read_in_turn(options).await {
             Ok(changes) => {
@@ -225,7 +233,10 @@ impl Watch {
         }
     }
 
-    async fn read_in_turn(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+    async fn read_in_turn(
+        &mut self,
+        options: &CallOptions,
+    ) -> Result<Vec<TxnChange>, ServiceError> {
         let (hub, client) = (self.service.hub.clone(), self.reader.history.client.clone());
         let turns = if self.stalled_since.is_some() { &hub.retry_turns } else { &hub.turns };
         let turn = client.env.timeout(MAX_TURN_WAIT, turns.acquire()).await;
@@ -243,12 +254,12 @@ impl Watch {
         Ok(changes)
     }
 
-    async fn read(&mut self, options: &CallOptions) -> Result<Vec<Change>, ServiceError> {
+    async fn read(&mut self, options: &CallOptions) -> Result<Vec<TxnChange>, ServiceError> {
         if let Some(range) = &self.unread_rows {
             self.reader.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
             let page = self.service.rows_at(range, self.resolved(), SMALL_READ, options).await?;
             self.unread_rows = page.rest;
-            return Ok(page.changes);
+            return Ok(page.changes.into_iter().map(TxnChange::from).collect());
         }
         let upto = match self.catch_up_to {
             Some(ts) => ts,
@@ -257,6 +268,6 @@ impl Watch {
                 *self.catch_up_to.insert(self.service.timestamp(options).await?)
             }
         };
-        self.reader.read(upto, options).await
+        self.reader.read_with_txns(upto, options).await
     }
 }

@@ -1,5 +1,6 @@
 //! Collects the facts for a survey. Each question fails alone.
 use super::core::{Answer, Facts, GcFacts, JobFacts, NodeFacts, old_lock_limit};
+use crate::json::describe_job::foreign;
 use crate::json::jobs::JobOut;
 use crate::state::HttpParts;
 use futures::future::join_all;
@@ -156,13 +157,20 @@ async fn gc(parts: &HttpParts) -> Answer<GcFacts> {
 
 async fn jobs(parts: &HttpParts) -> Answer<Vec<JobFacts>> {
     let options = options(parts, PATIENCE);
-    let jobs = patiently(parts, async { parts.jobs.list(&options).await.map_err(detail) }).await?;
-    let describe = |job| {
-        let JobOut { name, kind, state, node, error, .. } =
-            JobOut::new(job, &parts.jobs, parts.service.cluster_time());
-        JobFacts { name, kind, state, node: NodeId(node), error }
+    let both = async {
+        tokio::try_join!(parts.jobs.list(&options), parts.jobs.list_foreign(&options))
+            .map_err(detail)
     };
-    Ok(jobs.into_iter().map(describe).collect())
+    let ((own, others), now) = (patiently(parts, both).await?, parts.service.cluster_time());
+    let own = own.into_iter().map(|job| JobOut::new(job, &parts.jobs, now));
+    let facts = |JobOut { name, kind, state, node, error, .. }| JobFacts {
+        name,
+        kind,
+        state,
+        node: NodeId(node),
+        error,
+    };
+    Ok(own.chain(others.into_iter().map(|job| foreign(job, now))).map(facts).collect())
 }
 
 async fn node(parts: &HttpParts, info: NodeInfo) -> NodeFacts {

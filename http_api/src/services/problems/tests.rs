@@ -404,6 +404,32 @@ fn critical_problems_come_first_and_monitors_get_no_errors() {
     assert!(shown(true).contains("secret") && !shown(false).contains("secret"));
 }
 
+#[test]
+fn a_changefeed_that_calls_itself_normal_is_a_problem_once_it_lags() {
+    use troupe_jobs::{ForeignJob, Program, State};
+    let findings = |state, minutes: u64| {
+        let job = ForeignJob {
+            name: "ticdc.copy".to_owned(),
+            program: Program { name: "TiCDC", kind: "changefeed", control: "" },
+            state,
+            location: None,
+            range: troupe_types::key::txn_range(0, b"", b""),
+            start: Timestamp::ZERO,
+            checkpoint: Timestamp::compose(DAY, 0),
+            error: None,
+        };
+        let shown = crate::json::describe_job::foreign(job, UnixMillis(DAY + minutes * 60_000));
+        assert_eq!(shown.lag_ms, Some(minutes * 60_000));
+        let (name, kind, state, node) = (shown.name, shown.kind, shown.state, NodeId(shown.node));
+        let facts = JobFacts { name, kind, state, node, error: shown.error };
+        Survey::of(&Facts { jobs: Ok(vec![facts]), ..healthy() }).findings
+    };
+    assert!(findings(State::Running, 9).is_empty() && findings(State::Paused, 11).is_empty());
+    let [found] = &findings(State::Running, 11)[..] else { panic!("not one finding") };
+    assert_eq!(found.title, "The changefeed “ticdc.copy” is not keeping up");
+    assert!(found.error.as_ref().unwrap().contains("11 minutes behind") && found.node.is_none());
+}
+
 /// Users route alerts by name.
 #[test]
 fn released_alerts_keep_their_names() {

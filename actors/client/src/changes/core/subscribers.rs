@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
-use troupe_types::changes::{Change, ChangeId};
+use troupe_types::changes::{ChangeId, TxnChange};
 use troupe_types::{Footprint, KeyRange, RangeSet};
 
 /// The limit for all queues together. A change counts once, however many watches get it.
@@ -24,14 +24,14 @@ struct Subscriber {
     with_old: bool,
     /// It gets the changes from here on.
     from: ChangeId,
-    queue: VecDeque<Arc<Change>>,
+    queue: VecDeque<Arc<TxnChange>>,
     waker: Option<Waker>,
 }
 
 /// What a watch takes from its queue.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Taken {
-    pub changes: Vec<Change>,
+    pub changes: Vec<TxnChange>,
     /// The watch has now had every change from its subscription up to here.
     pub position: ChangeId,
     pub is_detached: bool,
@@ -142,12 +142,12 @@ impl Subscribers {
     }
 
     /// Queues the next `changes` of the round, which has now reached `position`.
-    pub fn deliver(&mut self, changes: Vec<Change>, position: ChangeId) {
-        for change in changes.into_iter().filter(|it| it.kind().is_some()).map(Arc::new) {
+    pub fn deliver(&mut self, changes: Vec<TxnChange>, position: ChangeId) {
+        for change in changes.into_iter().filter(|it| it.change.kind().is_some()).map(Arc::new) {
             if self.queued_bytes >= MAX_QUEUED_BYTES {
                 self.detach_slowest();
             }
-            for id in self.index.overlapping(&KeyRange::single(&change.id.key)) {
+            for id in self.index.overlapping(&KeyRange::single(&change.change.id.key)) {
                 self.enqueue(id, &change);
             }
             self.queued_bytes +=
@@ -158,8 +158,10 @@ impl Subscribers {
 
     /// Frees half of the memory, starting with the watches that are furthest behind.
     fn detach_slowest(&mut self) {
-        let fronts =
-            self.by_id.iter().filter_map(|(id, it)| Some((it.queue.front()?.id.clone(), *id)));
+        let fronts = self
+            .by_id
+            .iter()
+            .filter_map(|(id, it)| Some((it.queue.front()?.change.id.clone(), *id)));
         for (_, id) in fronts.collect::<BTreeSet<_>>() {
             if self.queued_bytes > MAX_QUEUED_BYTES / 2 {
                 self.detach(id);
@@ -167,8 +169,9 @@ impl Subscribers {
         }
     }
 
-    fn enqueue(&mut self, id: u64, change: &Arc<Change>) {
-        let Some(subscriber) = self.by_id.get_mut(&id).filter(|it| it.from <= change.id) else {
+    fn enqueue(&mut self, id: u64, change: &Arc<TxnChange>) {
+        let Some(subscriber) = self.by_id.get_mut(&id).filter(|it| it.from <= change.change.id)
+        else {
             return;
         };
         if subscriber.queue.len() == MAX_QUEUE_LENGTH {
@@ -210,11 +213,11 @@ impl Subscribers {
 
 impl Subscriber {
     fn position(&self, delivered: &ChangeId) -> ChangeId {
-        self.queue.front().map_or(delivered, |first| &first.id).clone()
+        self.queue.front().map_or(delivered, |first| &first.change.id).clone()
     }
 }
 
-fn dequeue(change: Arc<Change>, queued_bytes: &mut u64) -> Change {
+fn dequeue(change: Arc<TxnChange>, queued_bytes: &mut u64) -> TxnChange {
     *queued_bytes -=
         ENTRY_BYTES + if Arc::strong_count(&change) == 1 { change.footprint() } else { 0 };
     Arc::unwrap_or_clone(change)

@@ -2,7 +2,7 @@
 use super::*;
 use bytes::Bytes;
 use proptest::prelude::*;
-use troupe_types::changes::{Change, ChangeId};
+use troupe_types::changes::{Change, ChangeId, TxnChange};
 use troupe_types::raw_value::RawValue;
 use troupe_types::{KeyRange, RangeSet, Timestamp};
 
@@ -34,9 +34,9 @@ fn after(ts: u64) -> ChangeId {
     ChangeId::after(Timestamp(ts))
 }
 
-fn put(ts: u64, value: &Bytes) -> Change {
+fn put(ts: u64, value: &Bytes) -> TxnChange {
     let new = Some(RawValue { value: value.clone(), expires_at: None });
-    Change { id: ChangeId { ts: Timestamp(ts), key: "k".into() }, new, old: None }
+    Change { id: ChangeId { ts: Timestamp(ts), key: "k".into() }, new, old: None }.into()
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_slow_watch_is_detached_at_its_first_unread_change() {
         }
         assert_eq!(
             hub.take(slow),
-            Taken { changes: Vec::new(), position: put(1, &value).id, is_detached: true }
+            Taken { changes: Vec::new(), position: put(1, &value).change.id, is_detached: true }
         );
     }
 }

@@ -7,8 +7,9 @@ use troupe_types::access::{Level, Need};
 use troupe_types::changes::{Change, ChangeId, HistoryQuery};
 use troupe_types::command::SMALL_READ;
 use troupe_types::raw_value::RawValue;
+use troupe_types::request::RegionTarget;
 use troupe_types::txn::LockInfo;
-use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
+use troupe_types::{Code, Key, KeyRange, RangeSet, Timestamp};
 
 /// A job that has fallen far behind scans its ranges once for this many bytes of ids.
 const JOB_LISTING_BYTES: u64 = 64 << 20;
@@ -77,6 +78,25 @@ impl KvService {
             self.keep_writes_above(now, std::slice::from_ref(&watch.range), options).await?;
         }
         Ok(Watch::new(self, watch, now))
+    }
+
+    /// Returns whether this node leads `target` at its version, given one of its keys. A watch needs no
+    /// leader of its own, but a client that watches each Region does. It sends no message while the lease lasts.
+    pub async fn still_leads(
+        &self,
+        target: RegionTarget,
+        key: &Key,
+        options: &CallOptions,
+    ) -> bool {
+        let local = &self.client.local;
+        let Some((_, region)) = local.region_of(key) else { return false };
+        if (region.id, region.epoch.version) != (target.region, target.epoch.version) {
+            return false;
+        }
+        local.leaseholder(region.id, self.client.now()).is_some()
+            || Box::pin(self.find_leader(&region, options))
+                .await
+                .is_ok_and(|leader| local.has_store(leader.store))
     }
 
     /// Makes sure that writes to `ranges` which begin from now on commit above `ts`. Only in a home with local

@@ -88,7 +88,7 @@ impl StoreHandle {
         let is_in_journal =
             |first| self.apply_shared.journal.lock().is_complete(&read.range, first);
         let turn = match &read.query {
-            HistoryQuery::Fetch { .. } => return Ok(None),
+            HistoryQuery::Fetch { .. } | HistoryQuery::FetchWithTxns { .. } => return Ok(None),
             HistoryQuery::List(window) if is_in_journal(window.start.ts) => return Ok(None),
             HistoryQuery::List(_) if read.range != KeyRange::single(&read.range.start) => {
                 &self.range_list_turn
@@ -108,7 +108,7 @@ impl StoreHandle {
         region: RegionId,
         read: &HistoryRead,
     ) -> Result<Option<LockInfo>, RegionError> {
-        if matches!(read.query, HistoryQuery::Fetch { .. }) {
+        if matches!(read.query, HistoryQuery::Fetch { .. } | HistoryQuery::FetchWithTxns { .. }) {
             return Ok(None);
         }
         self.concurrency.raise(read.view.ts);

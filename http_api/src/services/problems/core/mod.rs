@@ -72,6 +72,7 @@ pub struct JobFacts {
     pub name: String,
     pub kind: &'static str,
     pub state: &'static str,
+    /// 0 if another program runs it.
     pub node: NodeId,
     pub error: Option<String>,
 }

@@ -38,6 +38,9 @@ fn job(JobFacts { name, kind, state, node, error }: &JobFacts) -> Option<Finding
             "It has stopped at an error that retrying does not fix.",
             format!("Remove the cause and run `troupe job resume {name}`, or delete the job."),
         ),
+        "running" if error.is_some() && node.get() == 0 => {
+            (Warning, "is not keeping up", "Its copy is getting older.", String::new())
+        }
         "running" if error.is_some() => (
             Warning,
             "is failing",
@@ -46,11 +49,17 @@ fn job(JobFacts { name, kind, state, node, error }: &JobFacts) -> Option<Finding
         ),
         _ => return None,
     };
+    let node = Some(*node).filter(|it| it.get() != 0);
+    let elsewhere = || {
+        format!(
+            "Remove the cause, or remove the {kind}, which holds back garbage collection. `troupe job get {name}` shows its lag, and the program that controls it."
+        )
+    };
     Some(Finding {
         why: why.to_owned(),
-        next_step,
+        next_step: node.map_or_else(elsewhere, |_| next_step),
         page: Some(format!("jobs?job={name}")),
-        node: Some(*node),
+        node,
         error: error.clone(),
         ..Finding::new(Kind::JobFailing, severity, format!("The {kind} “{name}” {title}"))
     })
