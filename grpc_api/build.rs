@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "brpb.proto",
         "cdcpb.proto",
         "import_sstpb.proto",
+        "logbackuppb.proto",
         "health.proto",
         "meta.proto",
     ];

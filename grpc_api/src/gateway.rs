@@ -226,6 +226,7 @@ async fn route(exchange: &mut Exchange) -> Result<(), Status> {
         ("/import_sstpb.ImportSST", method) => Box::pin(import::serve(method, exchange)).await,
         ("/backup.Backup", "backup") => Box::pin(br::backup(exchange)).await,
         ("/cdcpb.ChangeData", method) => Box::pin(cdc::serve(method, exchange)).await,
+        ("/logbackup.LogBackup", method) => Box::pin(br::log::serve(method, exchange)).await,
         ("/meta_storagepb.MetaStorage", method) => {
             Box::pin(pd::meta_storage::serve(method, exchange)).await
         }

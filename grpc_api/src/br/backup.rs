@@ -5,9 +5,10 @@
 //! elections need no care here. Unlike TiKV, the node resolves locks itself.
 use super::files::Files;
 use super::location::check_upload_options;
+use super::raw::Format;
 use super::storage::Object;
 use super::table::Compression;
-use super::{Result, api_version, cipher, failure, invalid, raw_unsupported, transfer_time};
+use super::{Result, api_version, cipher, failure, invalid, raw_port, transfer_time};
 use crate::call::Call;
 use crate::exchange::Exchange;
 use crate::import::blocking;
@@ -24,8 +25,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tonic::Status;
-use troupe_actors::client::kv_service::{CallOptions, ChangePage, ServiceError};
+use troupe_actors::client::kv_service::{CallOptions, ChangePage, ScanOptions, ServiceError};
 use troupe_actors::transport::tls::secrets;
+use troupe_types::changes::{Change, ChangeId};
+use troupe_types::raw_value::RawValue;
 use troupe_types::{Code, Key, KeyRange, Region, StoreId, Timestamp};
 
 const PAGE_BYTES: u64 = 1 << 20;
@@ -71,7 +74,7 @@ pub(crate) async fn backup(exchange: &mut Exchange) -> std::result::Result<(), S
     let Some(request) = call.shared().br.backups.start(request) else { return Ok(()) };
     let (closed, backend) =
         (exchange.closed(), request.storage_backend.clone().unwrap_or_default());
-    let mut backup = Backup { call, request, backend, stores: Vec::new(), region: None };
+    let mut backup = Backup { call, request, backend, raw: None, stores: Vec::new(), region: None };
     let error = match select(pin!(closed), pin!(backup.run(exchange))).await {
         Either::Right((Err(error), _)) => error,
         _ => return Ok(()),
@@ -89,6 +92,8 @@ struct Backup {
     call: Call,
     request: Arc<BackupRequest>,
     backend: StorageBackend,
+    /// Set in a backup of raw keys.
+    raw: Option<Format>,
     /// This node's.
     stores: Vec<StoreId>,
     /// The last answer of [`Self::locate`]. Thousands of small tables may share a Region.
@@ -98,8 +103,11 @@ struct Backup {
 impl Backup {
     async fn run(&mut self, exchange: &mut Exchange) -> Result<()> {
         let (request, view) = (self.request.clone(), self.call.view());
-        let space =
-            view.keys(Space::Txn).filter(|_| !request.is_raw_kv).ok_or_else(raw_unsupported)?;
+        if request.is_raw_kv {
+            self.raw = Some(Format::to_write(view, request.dst_api_version)?);
+        }
+        let space = view.keys(if request.is_raw_kv { Space::Raw } else { Space::Txn });
+        let space = space.ok_or_else(raw_port)?;
         self.check().await?;
         let (cluster, node) = (pd::cluster(&self.call).await?, self.call.shared().parts.node);
         self.stores =
@@ -120,7 +128,11 @@ impl Backup {
             return Err(invalid("backups that copy a Store's files are not supported"));
         }
         let now = call.service().timestamp(&call.options).await?.get();
-        if !(request.start_version.max(1)..=now).contains(&request.end_version) {
+        if request.is_raw_kv {
+            if !["", "default"].contains(&&*request.cf) {
+                return Err(invalid("raw keys have only the column family `default`"));
+            }
+        } else if !(request.start_version.max(1)..=now).contains(&request.end_version) {
             return Err(invalid("a backup's timestamp must lie between the last backup's and now"));
         }
         check_upload_options(&self.backend)?;
@@ -141,17 +153,21 @@ impl Backup {
         space: &KeyRange,
         exchange: &mut Exchange,
     ) -> Result<()> {
-        let view = self.call.view();
+        let (view, raw) = (self.call.view(), self.raw);
         let mut report = async |start_key: Bytes, end_key: Bytes, mut files: Vec<File>| {
             for file in &mut files {
-                (file.start_key, file.end_key) = (start_key.clone(), end_key.clone());
+                let (start, end) = (start_key.clone(), end_key.clone());
+                (file.start_key, file.end_key) = match raw {
+                    Some(format) => (format.key(start), format.end(end)),
+                    None => (start, end),
+                };
             }
             let response = BackupResponse {
                 error: None,
                 start_key,
                 end_key,
                 files,
-                api_version: api_version(view),
+                api_version: raw.map_or(api_version(view), Format::api_version),
             };
             exchange.send(&response).await.map_err(|status| invalid(status.message()))
         };
@@ -232,7 +248,7 @@ impl Backup {
 
     /// Writes the first files of `range`, and shortens it to the keys that they cover.
     async fn write_first(&mut self, range: &mut KeyRange, name: &str) -> Result<Vec<File>> {
-        let (shared, view) = (self.call.client.shared.clone(), self.call.view());
+        let (shared, view, raw) = (self.call.client.shared.clone(), self.call.view(), self.raw);
         let _turn = shared.br.backups.turns.acquire().await;
         let mut files = Files::new(match self.request.compression_type() {
             CompressionType::Unknown | CompressionType::Lz4 => Compression::Lz4,
@@ -245,6 +261,11 @@ impl Backup {
             let ChangePage { changes, rest } = self.read(&next).await?;
             let add = move || {
                 for change in changes {
+                    if let Some((format, row)) = raw.zip(change.new.as_ref()) {
+                        let key = format.key(view.shown(change.id.key));
+                        files.add_raw(&key, &row.value, format.entry(&key, row)?);
+                        continue;
+                    }
                     if change.new.as_ref().is_some_and(|it| it.expires_at.is_some()) {
                         return Err(invalid(
                             "BR's files cannot hold a time to live; use `troupe backup`",
@@ -271,6 +292,22 @@ impl Backup {
 
     async fn read(&self, range: &KeyRange) -> Result<ChangePage> {
         let (service, options) = (self.call.service(), &self.call.options);
+        if self.raw.is_some() {
+            // As in TiKV, a backup of raw keys is no snapshot.
+            let scan = ScanOptions {
+                limit: u32::MAX,
+                max_bytes: PAGE_BYTES,
+                reverse: false,
+                keys_only: false,
+            };
+            let page = service.raw_scan(range.clone(), scan, options).await?;
+            let changes = page.rows.into_iter().map(|row| Change {
+                id: ChangeId { ts: Timestamp::ZERO, key: row.key },
+                new: Some(RawValue { value: row.value, expires_at: row.expires_at }),
+                old: None,
+            });
+            return Ok(ChangePage { changes: changes.collect(), rest: page.rest });
+        }
         match (Timestamp(self.request.start_version), Timestamp(self.request.end_version)) {
             (Timestamp::ZERO, ts) => service.rows_at(range, ts, PAGE_BYTES, options).await,
             // A restore repeats the statements that have dropped tables.

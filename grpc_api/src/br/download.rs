@@ -2,19 +2,20 @@
 //!
 //! BR asks every replica to download, because TiKV ingests on each. Here the rows travel through Raft, so
 //! only the leader does. If another node leads by the time of ingestion, that fails and BR starts over.
-use super::join::{Input, Join};
+use super::join::{Input, Join, Merge};
+use super::raw::Format;
 use super::record::{Family, entry_key};
 use super::rewrite::{Rewrite, Version};
 use super::storage::Object;
 use super::table::{ReadAt, TableReader, damaged};
-use super::{Result, api_version, cipher, failure, invalid, raw_unsupported, transfer_time};
+use super::{Result, api_version, cipher, failure, invalid, raw_port, transfer_time};
 use crate::call::Call;
 use crate::import::{Content, Rows, StagedFile, Upload, blocking};
 use crate::proto::backup::CipherInfo;
 use crate::proto::import_sstpb::{
     self, DownloadRequest, DownloadRequestType, DownloadResponse, SpeedLimit, SstMeta,
 };
-use crate::proto::kvrpcpb::Ignored;
+use crate::proto::kvrpcpb::{ApiVersion, Ignored};
 use crate::shared::Shared;
 use crate::view::{Space, View};
 use bytes::Bytes;
@@ -35,6 +36,8 @@ const TURNS: usize = 4;
 /// Downloads share a staged file until it has this size. BR stages up to 1,536 small files for a Region
 /// before it ingests any, and does so for many Regions at once.
 const SHARED_BYTES: u64 = 8 << 20;
+/// Stands for the end of all keys in BR's ranges, although raw keys may lie beyond it.
+const NO_END: [u8; 10] = [0xff; 10];
 
 pub(super) struct Downloads {
     turns: Semaphore,
@@ -64,6 +67,8 @@ pub(crate) struct Download {
     view: View,
     rewrite: Rewrite,
     parts: Vec<Part>,
+    /// Set for raw rows, once their ingestion has begun.
+    raw: Option<Format>,
 }
 
 #[derive(Clone)]
@@ -77,19 +82,25 @@ struct Part {
 impl Download {
     /// Describes a table that a client has sent itself.
     pub(crate) fn uploaded(meta: &SstMeta, view: View) -> Result<Self> {
-        view.keys(Space::Txn).ok_or_else(raw_unsupported)?;
+        let no_uploads = || invalid("SST files of raw keys cannot be uploaded; use `RawWrite`");
+        view.keys(Space::Txn).ok_or_else(no_uploads)?;
         let part = Part {
             bytes: 0..u64::MAX,
             family: Family::parse(&meta.cf_name)?,
             first_key: Bytes::new(),
         };
-        Ok(Self { source: None, view, rewrite: Rewrite::default(), parts: vec![part] })
+        Ok(Self { source: None, view, rewrite: Rewrite::default(), parts: vec![part], raw: None })
+    }
+
+    /// Notes the form of raw values, which BR names only when it ingests them.
+    pub(crate) fn set_raw_format(&mut self, meta: &SstMeta) -> Result<()> {
+        Format::to_read(self.view, meta.api_version).map(|it| self.raw = Some(it))
     }
 }
 
 /// Returns the rows of `files` in key order. Reading them blocks on the disk.
 pub(crate) fn rows(files: Vec<(Arc<StagedFile>, Download)>) -> Result<Rows> {
-    let Some(view) = files.first().map(|(_, it)| it.view) else {
+    let Some((view, raw)) = files.first().map(|(_, it)| (it.view, it.raw)) else {
         return Ok(Box::new(std::iter::empty()));
     };
     let inputs = files.into_iter().flat_map(|(file, Download { rewrite, parts, .. })| {
@@ -101,6 +112,19 @@ pub(crate) fn rows(files: Vec<(Arc<StagedFile>, Download)>) -> Result<Rows> {
             first_key,
         })
     });
+    if let Some(format) = raw {
+        let (mut merge, mut last) = (Merge::new(inputs.collect()), None);
+        let mut next = move || {
+            while let Some(((key, _), value)) = merge.pop()? {
+                // A key's newest version comes first.
+                if last.replace(key.clone()).is_none_or(|it| it != key) {
+                    return format.row(view.stored(key), value).map(Some);
+                }
+            }
+            Ok(None)
+        };
+        return Ok(Box::new(std::iter::from_fn(move || next().transpose())));
+    }
     let mut join = Join::new(inputs.collect())?;
     let rows = std::iter::from_fn(move || join.next_row().transpose());
     Ok(Box::new(rows.map(move |row| {
@@ -152,17 +176,24 @@ pub(crate) async fn download(
 /// Returns the first and the last wanted key, or `None` if there is nothing to ingest.
 async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_sstpb::Range>> {
     let (shared, view) = (&call.client.shared, call.view());
-    view.keys(Space::Txn).ok_or_else(raw_unsupported)?;
-    // BR fills in the API version only when it ingests.
-    let meta =
-        SstMeta { api_version: api_version(view), ..request.sst.clone().unwrap_or_default() };
+    let meta = request.sst.clone().unwrap_or_default();
+    // `br restore txn` calls its files raw too, but names no API version. TiKV-BR does.
+    let is_plain = view.main_space() == Space::Raw;
+    let is_raw = request.is_raw_kv && (is_plain || meta.api_version() == ApiVersion::V2);
+    let space = if is_raw { Space::Raw } else { Space::Txn };
+    if view.keys(space).is_none() {
+        return Err(if is_raw { invalid("this port has no raw keys") } else { raw_port() });
+    }
+    let meta = SstMeta { api_version: api_version(view), ..meta };
     let bounds = meta.range.clone().unwrap_or_default();
+    let end = if is_plain && bounds.end == NO_END[..] { Bytes::new() } else { bounds.end.clone() };
     let rewrite = Rewrite {
         rule: request.rewrite_rule.clone().unwrap_or_default(),
-        range: KeyRange::new(bounds.start.clone(), bounds.end.clone()),
+        range: KeyRange::new(bounds.start.clone(), end),
         is_encoded: request.request_type() == DownloadRequestType::Legacy,
+        is_plain,
     };
-    let mut upload = Upload::begin(call, &meta, Space::Txn).await?;
+    let mut upload = Upload::begin(call, &meta, space).await?;
     // After any failure, BR downloads all of a Region's files again under new UUIDs, up to 128 times.
     let source = Some(request.name.clone());
     upload.replace(|it| {
@@ -178,7 +209,11 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
     let unfilled = shared.br.downloads.unfilled.lock().pop().and_then(|it| it.upgrade());
     let mut start = unfilled.map_or(0, |file| upload.continue_in(file));
     let (mut parts, mut ends) = (Vec::new(), Vec::new());
-    for (name, source) in sources(shared, request, &meta).await? {
+    let sources = match is_raw {
+        true => vec![(request.name.clone(), meta.clone())],
+        false => sources(shared, request, &meta).await?,
+    };
+    for (name, source) in sources {
         let (object, family) =
             (Object::open(shared, &backend, &name).await?, Family::parse(&source.cf_name)?);
         copy(shared, &object, &source, &encryption, &mut upload).await?;
@@ -200,11 +235,14 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
     }
     let file = upload.flush().await?;
     // It is kept even without rows, because the other replicas make BR ingest it.
-    upload.keep(Content::Table(Download { source, view, rewrite, parts })).await?;
+    upload.keep(Content::Table(Download { source, view, rewrite, parts, raw: None })).await?;
     if file.bytes() < SHARED_BYTES {
         shared.br.downloads.unfilled.lock().push(Arc::downgrade(&file));
     }
-    let show = |(key, ts): &Version| Bytes::from(entry_key(key, ts.0)).slice(1..);
+    let show = |(key, ts): &Version| match is_plain {
+        true => key.clone(),
+        false => Bytes::from(entry_key(key, ts.0)).slice(1..),
+    };
     let ends = ends.iter().min().zip(ends.iter().max());
     Ok(ends.map(|(first, last)| import_sstpb::Range { start: show(first), end: show(last) }))
 }
@@ -231,7 +269,9 @@ async fn sources(
     let sibling =
         Object::open(shared, &request.storage_backend.clone().unwrap_or_default(), &name).await?;
     match (family, sibling.size(async |time| shared.env().spawner.sleep(time).await).await?) {
-        (Family::Default, None) => Err(raw_unsupported()),
+        (Family::Default, None) => {
+            Err(invalid("raw keys are restored at the port `v1-raw`, or at `v2` with TiKV-BR"))
+        }
         (Family::Default, Some(_)) => Ok(Vec::new()),
         (Family::Write, None) => Ok(vec![named]),
         // The request lacks the other file's IV.

@@ -9,7 +9,7 @@ use bytes::BufMut;
 use crc::{CRC_64_XZ, Crc, Table};
 use std::collections::BTreeMap;
 
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
+pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
 /// Files are built in memory, and uploaded in one request.
 const MAX_FILE_BYTES: usize = 16 << 20;
@@ -57,6 +57,12 @@ impl Files {
         if self.write.keys % INDEX_ROWS == 1 {
             self.index_row();
         }
+    }
+
+    /// Adds a raw row, given its entry.
+    pub(super) fn add_raw(&mut self, key: &[u8], value: &[u8], entry: (Vec<u8>, Vec<u8>)) {
+        self.default.add(entry.0, &entry.1);
+        self.default.count(key, value);
     }
 
     fn index_row(&mut self) {

@@ -19,7 +19,8 @@ pub(super) struct Input {
     pub(super) first_key: Bytes,
 }
 
-struct Merge {
+/// The entries of several files, in order.
+pub(super) struct Merge {
     /// The lowest comes last.
     closed: Vec<Input>,
     /// `None` once a file has ended.
@@ -30,7 +31,7 @@ struct Merge {
 }
 
 impl Merge {
-    fn new(mut closed: Vec<Input>) -> Self {
+    pub(super) fn new(mut closed: Vec<Input>) -> Self {
         closed.sort_by_key(|it| Reverse(it.first_key.clone()));
         Self { closed, open: Vec::new(), heads: BinaryHeap::new(), memory: 0 }
     }
@@ -51,7 +52,7 @@ impl Merge {
         Ok(())
     }
 
-    fn pop(&mut self) -> Result<Option<(Version, Bytes)>> {
+    pub(super) fn pop(&mut self) -> Result<Option<(Version, Bytes)>> {
         while let Some(input) = self.closed.pop_if(|it| {
             self.heads.peek().is_none_or(|Reverse(((key, _), ..))| it.first_key <= *key)
         }) {

@@ -69,8 +69,10 @@ impl Location {
 
     /// Returns the very path at which BR and TiKV have the file `name`, which may start with folders.
     pub(super) fn path_of(&self, name: &str) -> Result<ObjectPath> {
-        if !name.ends_with(".sst") {
-            return Err(invalid("the name of a backup's file must end with .sst"));
+        if ![".sst", ".log", ".meta", ".ts"].iter().any(|it| name.ends_with(it)) {
+            return Err(invalid(
+                "the name of a backup's file must end with .sst, .log, .meta or .ts",
+            ));
         }
         let separator = if self.folder.is_empty() { "" } else { "/" };
         literal_path(&format!("{}{separator}{name}", self.folder))

@@ -11,9 +11,10 @@
 //! | `failure` | the errors that make BR try again or give up |
 //! | `location`, `clients`, `storage` | the locations that a caller may name; their clients; their files |
 //! | `cipher` | encryption |
-//! | `table`, `record` | RocksDB's format of a file, and TiKV's of its entries |
+//! | `table`, `record`, `raw` | RocksDB's format of a file, and TiKV's of its transactional and raw entries |
 //! | `files` | rows become files, with TiKV's checksums and properties |
 //! | `rewrite`, `join` | files become rows, with new keys |
+//! | `log` | log backups, and restores to a point in time |
 mod backup;
 mod cipher;
 mod clients;
@@ -22,6 +23,8 @@ mod failure;
 mod files;
 mod join;
 mod location;
+pub(crate) mod log;
+mod raw;
 mod record;
 mod rewrite;
 mod storage;
@@ -47,14 +50,17 @@ pub(crate) struct BrState {
     backups: backup::Backups,
     downloads: download::Downloads,
     clients: clients::Clients,
+    restores: log::Restores,
 }
 
 fn invalid(detail: impl Into<String>) -> ServiceError {
     ServiceError::new(Code::BadParameter, detail)
 }
 
-fn raw_unsupported() -> ServiceError {
-    invalid("SST files of raw keys are not supported; use `troupe backup`")
+fn raw_port() -> ServiceError {
+    invalid(
+        "this port has only raw keys; use `br backup raw` and `br restore raw`, or another port",
+    )
 }
 
 fn api_version(view: View) -> i32 {

@@ -12,7 +12,7 @@ use prost::encoding::{decode_varint, encode_varint};
 use troupe_types::key::{encode_ordered_to, ordered_len};
 
 pub(super) const TS_BYTES: usize = 8;
-const DATA_PREFIX: u8 = b'z';
+pub(super) const DATA_PREFIX: u8 = b'z';
 const SHORT_VALUE: u8 = b'v';
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,14 +43,24 @@ impl Family {
 pub(super) fn entry_key(key: &[u8], ts: u64) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(1 + ordered_len(key.len()) + TS_BYTES);
     encoded.push(DATA_PREFIX);
-    encode_ordered_to(key, &mut encoded);
-    encoded.put_u64(!ts);
+    put_version(key, ts, &mut encoded);
     encoded
+}
+
+/// Appends an entry's key without its prefix, as log backups have it.
+pub(super) fn put_version(key: &[u8], ts: u64, encoded: &mut Vec<u8>) {
+    encode_ordered_to(key, encoded);
+    encoded.put_u64(!ts);
 }
 
 /// Returns the key, which is still encoded, and the timestamp.
 pub(super) fn split_entry_key(entry: &[u8]) -> Option<(&[u8], u64)> {
-    let (key, ts) = entry.strip_prefix(&[DATA_PREFIX])?.split_last_chunk::<TS_BYTES>()?;
+    split_version(entry.strip_prefix(&[DATA_PREFIX])?)
+}
+
+/// Like [`split_entry_key`], for a key without the prefix.
+pub(super) fn split_version(version: &[u8]) -> Option<(&[u8], u64)> {
+    let (key, ts) = version.split_last_chunk::<TS_BYTES>()?;
     Some((key, !u64::from_be_bytes(*ts)))
 }
 

@@ -1,6 +1,6 @@
 //! Selects the entries of a file that a restore wants, and gives them the prefix of their new table. Pure.
 use super::Result;
-use super::record::split_entry_key;
+use super::record::{DATA_PREFIX, split_entry_key};
 use super::table::{TableReader, damaged};
 use crate::proto::import_sstpb::RewriteRule;
 use bytes::Bytes;
@@ -20,6 +20,8 @@ pub(super) struct Rewrite {
     pub(super) range: KeyRange,
     /// Whether the prefixes and the range refer to keys in their ordered encoding.
     pub(super) is_encoded: bool,
+    /// Whether the file's keys have neither that encoding nor a timestamp, like raw keys in API V1.
+    pub(super) is_plain: bool,
 }
 
 const NOT_A_KEY: &str = "a key is not a transactional key of TiKV";
@@ -33,8 +35,12 @@ impl Rewrite {
     /// Returns the next wanted entry of `table`.
     pub(super) fn next_in(&self, table: &mut TableReader) -> Result<Option<(Version, Bytes)>> {
         while let Some((key, value)) = table.next_entry()? {
-            let (key, ts) = split_entry_key(key).ok_or_else(|| damaged(NOT_A_KEY))?;
-            let key = if self.is_encoded {
+            let plain = || key.strip_prefix(&[DATA_PREFIX]).map(|it| (it, 0));
+            let parts = if self.is_plain { plain() } else { split_entry_key(key) };
+            let (key, ts) = parts.ok_or_else(|| damaged(NOT_A_KEY))?;
+            let key = if self.is_plain {
+                self.replace_prefix(key)
+            } else if self.is_encoded {
                 self.replace_prefix(key).map(|it| decode(&it)).transpose()?
             } else {
                 self.replace_prefix(&decode(key)?)

@@ -125,7 +125,12 @@ fn a_rule_selects_and_renames_keys() {
             ignore_before_timestamp: 4,
             ignore_after_timestamp: 6,
         };
-        let rewrite = Rewrite { rule, range: KeyRange::new(bound("b"), bound("e")), is_encoded };
+        let rewrite = Rewrite {
+            rule,
+            range: KeyRange::new(bound("b"), bound("e")),
+            is_encoded,
+            is_plain: false,
+        };
         let rows = joined(vec![Input { rewrite, ..input(Family::Write, &entries) }]);
         assert_eq!(rows.unwrap(), format!("{prefix}b=6 {prefix}d=4"));
     }
@@ -140,4 +145,31 @@ fn encryption_matches_openssl() {
     assert_eq!(hex::encode(text), "0c538d65095587c749d66bb2104e3ae37298caa565031ead");
     assert!(cipher::new(&info, &[]).is_err());
     assert!(cipher::new(&CipherInfo { cipher_type: 5, ..info }, &[0; 16]).is_err());
+}
+
+#[test]
+fn a_raw_row_has_tikvs_form_in_each_api_version() {
+    use super::raw::Format;
+    use troupe_types::UnixMillis;
+    use troupe_types::raw_value::RawValue;
+
+    let v2_key = b"zk\0\0\0\0\0\0\0\xf8\xff\xff\xff\xff\xff\xff\xff\xfe";
+    let cases: [(_, _, &[u8], &[u8]); 5] = [
+        (Format::V1, None, b"zk", b"v"),
+        (Format::V1Ttl, None, b"zk", b"v\0\0\0\0\0\0\0\0"),
+        (Format::V1Ttl, Some(258), b"zk", b"v\0\0\0\0\0\0\x01\x02"),
+        (Format::V2, None, v2_key, b"v\0"),
+        (Format::V2, Some(258), v2_key, b"v\0\0\0\0\0\0\x01\x02\x01"),
+    ];
+    for (format, seconds, key, value) in cases {
+        let row =
+            RawValue { value: "v".into(), expires_at: seconds.map(|it| UnixMillis(it * 1000)) };
+        assert_eq!(format.entry(b"k", &row).unwrap(), (key.into(), value.into()));
+        let read = format.row("k".into(), value.to_vec().into()).unwrap();
+        assert_eq!((read.value, read.expires_at), (Some(row.value), row.expires_at));
+    }
+    assert_eq!(Format::V2.row("k".into(), "\x02".into()).unwrap().value, None);
+    for value in ["", "v\x01", "v\x04"] {
+        assert!(Format::V2.row("k".into(), value.into()).is_err(), "{value:?}");
+    }
 }

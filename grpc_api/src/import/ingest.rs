@@ -21,6 +21,7 @@ use crate::proto::errorpb;
 use crate::proto::import_sstpb::{IngestResponse, SstMeta};
 use crate::proto::kvrpcpb::{Context, KeyError};
 use crate::tikv::{Access, Failure, RegionCall, invalid, with_api_of};
+use crate::view::Space;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,8 +118,13 @@ async fn ingest(mut call: Call, context: Context, metas: &[SstMeta]) -> Result<(
     };
     let context = with_api_of(call.view(), context);
     let call = RegionCall::enter(call, context, (space, Access::Query)).await?;
-    let files = files.ok_or_else(|| upload_again("a file is not staged on this node"))?;
+    let mut files = files.ok_or_else(|| upload_again("a file is not staged on this node"))?;
     let check = async {
+        for (file, meta) in files.iter_mut().zip(metas) {
+            if let (Content::Table(download), Space::Raw) = (&mut file.content, file.space) {
+                download.set_raw_format(meta)?;
+            }
+        }
         let keyspaces = check_all(&call, &files).await?;
         let fresh = call.client.begin(None)?;
         for keyspace in keyspaces {

@@ -84,6 +84,8 @@ pub(crate) async fn serve(method: &str, exchange: &mut Exchange) -> Result<(), S
         "RawWrite" => receive::rows(exchange, Space::Raw).await,
         "Upload" => receive::table(exchange).await,
         "Download" | "BatchDownload" => exchange.unary(br::download).await,
+        "Apply" => br::log::apply(exchange).await,
+        "ClearFiles" => exchange.unary(br::log::check_complete).await,
         "SetDownloadSpeedLimit" => exchange.unary(br::set_speed_limit).await,
         "Ingest" | "MultiIngest" => ingest::serve(exchange).await,
         "DuplicateDetect" => duplicates::serve(exchange).await,

@@ -43,6 +43,7 @@ paths! { |call, it|
     // A Store's status address.
     GET "/status" => json!({ "version": VERSION });
     GET "/config" => reports::store_config(call);
+    POST "/config" => configure_store(call, it).await?;
     GET "/metrics" => Reply::Text(processes::metrics(call).await?);
 
     GET "v1/ping" => ();
@@ -181,6 +182,14 @@ paths! { |call, it|
 
 fn no_rule() -> Status {
     Status::not_found("the rule or group does not exist")
+}
+
+async fn configure_store(call: &Call, request: &Request) -> Result<(), Status> {
+    let PlainJson(settings) = request.json(call).await?;
+    if crate::br::log::configure(call, &settings).await? {
+        return Ok(());
+    }
+    Err(invalid("Troupe has its own settings; change them with `troupe ctl config set`"))
 }
 
 async fn scan(call: &Call, request: &Request) -> Report {

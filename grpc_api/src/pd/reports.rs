@@ -64,7 +64,7 @@ pub(super) fn store_config(call: &Call) -> Value {
         },
         // BR runs eight downloads for each thread.
         "import": { "num-threads": 1 },
-        "log-backup": { "enable": false },
+        "log-backup": { "enable": api == TikvApi::V1Txn },
     })
 }
 

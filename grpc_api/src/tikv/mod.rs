@@ -60,9 +60,9 @@ pub(crate) enum Access {
 
 /// Each line has a method, its name in a batch if it has one, its request with the field that names
 /// the transaction, and how it is served. A method that has limits of its own also names the function
-/// that admits it.
+/// that admits it, and one whose key space depends on the request the function that chooses it.
 macro_rules! methods {
-    ($($name:literal $($arm:ident)? ($request:ty $(, $start_ts:ident)?) => $space:ident $access:ident $serve:path $(| $admit:path)?,)*) => {
+    ($($name:literal $($arm:ident)? ($request:ty $(, $start_ts:ident)?) => $space:ident $access:ident $serve:path $(| $admit:path)? $(; $space_of:path)?,)*) => {
         const METHODS: &[&str] = &[$($name),*];
 
         $(impl Method for $request {
@@ -79,6 +79,10 @@ macro_rules! methods {
 
             $(fn admit(&self, call: &mut Call) -> Result<Option<Arc<MemoryShare>>, ServiceError> {
                 $admit(call, self)
+            })?
+
+            $(fn space(&self, call: &Call) -> Space {
+                $space_of(call, self)
             })?
         })*
 
@@ -116,7 +120,7 @@ methods! {
     "RawBatchScan" RawBatchScan (RawBatchScanRequest) => Raw Read raw::batch_scan,
     "RawChecksum" (RawChecksumRequest) => Raw Read raw::checksum,
     "RawPut" RawPut (RawPutRequest) => Raw Write raw::put,
-    "RawBatchPut" RawBatchPut (RawBatchPutRequest) => Raw Write raw::batch_put,
+    "RawBatchPut" RawBatchPut (RawBatchPutRequest) => Raw Write raw::batch_put; crate::br::log::space_of_put,
     "RawDelete" RawDelete (RawDeleteRequest) => Raw Write raw::delete,
     "RawBatchDelete" RawBatchDelete (RawBatchDeleteRequest) => Raw Write raw::batch_delete,
     "RawDeleteRange" RawDeleteRange (RawDeleteRangeRequest) => Raw Write raw::delete_range,
@@ -154,6 +158,10 @@ trait Method: Message + Default {
 
     fn subject(&self) -> Subject {
         Self::SUBJECT
+    }
+
+    fn space(&self, _call: &Call) -> Space {
+        Self::KIND.0
     }
 
     /// Returns the request's place within the method's own limits, if it has any.
@@ -210,7 +218,8 @@ async fn run_as<Q: Method, R: Fallible>(
     let _place = request.admit(&mut call).inspect_err(|_| record.refuse())?;
     let context = request.take_context();
     let region = context.region_id;
-    let entered = match RegionCall::enter(call, context, Q::KIND).await {
+    let kind = (request.space(&call), Q::KIND.1);
+    let entered = match RegionCall::enter(call, context, kind).await {
         Ok(call) if call.seems_fenced && Q::KIND.1 != Access::Write => {
             Box::pin(flashback::admit_read(call, read_ts)).await
         }

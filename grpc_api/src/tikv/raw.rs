@@ -183,6 +183,9 @@ pub(super) async fn batch_put(
     call: &RegionCall,
     request: RawBatchPutRequest,
 ) -> Result<RawBatchPutResponse> {
+    if crate::br::log::space_of_put(call, &request) == crate::view::Space::Txn {
+        return crate::br::log::put_schema(call, request).await.map(|()| Default::default());
+    }
     let RawBatchPutRequest { pairs, ttl, ttls, cf, .. } = request;
     if ttls.len() > 1 && ttls.len() != pairs.len() {
         return Err(invalid("give one time to live for all pairs, or one for each"));

@@ -1,4 +1,7 @@
 //! Backups and restores, with the requests that BR makes.
+mod log;
+mod raw;
+
 use super::*;
 use std::collections::BTreeMap;
 use std::path::Path;

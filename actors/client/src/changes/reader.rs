@@ -27,6 +27,7 @@ pub struct ChangeReader {
     pub(super) history: Arc<History>,
     ranges: Vec<KeyRange>,
     with_old: bool,
+    ignores_drops: bool,
     position: ChangeId,
     pass: Option<Pass>,
     /// Holds the listing, which may grow to `max_bytes` if there is room.
@@ -41,7 +42,14 @@ impl ChangeReader {
         (position, with_old): (ChangeId, bool),
         (memory, max_bytes): (Arc<MemoryShare>, u64),
     ) -> Self {
-        Self { history: history.clone(), ranges, with_old, position, pass: None, memory, max_bytes }
+        let (history, ignores_drops) = (history.clone(), false);
+        Self { history, ranges, with_old, ignores_drops, position, pass: None, memory, max_bytes }
+    }
+
+    /// Makes the reader go on after a drop, as if the dropped rows had never existed.
+    #[must_use]
+    pub fn ignoring_drops(self) -> Self {
+        Self { ignores_drops: true, ..self }
     }
 
     /// Returns the position before which every change has been returned.
@@ -101,7 +109,9 @@ impl ChangeReader {
                 return Ok(Vec::new());
             }
         }
-        self.history.check_not_dropped(&self.ranges, self.position.resolved(), options).await?;
+        if !self.ignores_drops {
+            self.history.check_not_dropped(&self.ranges, self.position.resolved(), options).await?;
+        }
         // Only now, because a listing may wait for a long time.
         self.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
         let mut changes =
