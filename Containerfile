@@ -1,4 +1,5 @@
 # Builds an image from source. See docs/operating/install.md.
+# The Helm chart in server/dist/helm relies on its user, its data directory and its shell.
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev python3
 WORKDIR /src
@@ -14,6 +15,6 @@ COPY --from=build /out/share/doc /usr/local/share/doc
 USER 10001:10001
 WORKDIR /var/lib/troupe
 VOLUME /var/lib/troupe
-EXPOSE 20180 20160
+EXPOSE 20180 20160 21200
 ENTRYPOINT ["troupe"]
 CMD ["start"]

@@ -102,6 +102,37 @@ fn a_joining_node_uses_the_clusters_replica_count() {
     first.wait_until_ready();
 }
 
+#[test]
+fn nodes_with_the_same_options_create_one_cluster_and_never_a_second() {
+    let folder = tempfile::tempdir().unwrap();
+    let addresses = [(); 2].map(|()| [reserve_address(), reserve_address()]);
+    let join = format!("{},{}", addresses[0][0], addresses[1][0]);
+    let more = ["--join", &join, "--create-if-new", "--set", "cluster.bootstrap-stores=2"];
+    let start = |at: usize, data| Node::start_at(addresses[at], &folder.path().join(data), &more);
+    let waiting = |node: Node| {
+        let deadline = SystemClock.now().after(TIMEOUT);
+        while !node.logged().contains("waits for its cluster") {
+            assert!(SystemClock.now() < deadline, "the node does not wait");
+            thread::sleep(Duration::from_millis(50));
+        }
+        let probe = reqwest::blocking::get(format!("http://{}/readyz", node.http)).unwrap();
+        assert_eq!(probe.status(), 503);
+        node
+    };
+    let mut nodes = [waiting(start(0, "a")), start(1, "b")];
+    nodes.iter_mut().for_each(Node::wait_until_ready);
+    drop(nodes);
+
+    let emptied = waiting(start(0, "empty"));
+    let _member = start(1, "b");
+    let deadline = SystemClock.now().after(TIMEOUT);
+    while !emptied.logged().contains("retrying") && !emptied.logged().contains("drain 1") {
+        assert!(SystemClock.now() < deadline, "the node does not try to join");
+        thread::sleep(Duration::from_millis(50));
+    }
+    assert!(!emptied.logged().contains("creates the cluster"));
+}
+
 /// Regression: a node that started before its seed ran without the cluster's settings.
 #[test]
 fn a_new_node_waits_for_the_clusters_settings() {

@@ -24,6 +24,9 @@ pub struct StartArgs {
     /// Run a cluster of its own, even if another cluster expects a member at these addresses
     #[arg(long, conflicts_with = "join")]
     pub new_cluster: bool,
+    /// Wait for the cluster in --join; if all nodes there are empty and have this flag, the first creates it
+    #[arg(long, conflicts_with_all = ["new_cluster", "token"])]
+    pub create_if_new: bool,
     /// One-time token from `troupe join-token`; ignored while the node has a valid certificate
     #[arg(long, env = "TROUPE_JOIN_TOKEN", hide_env_values = true)]
     pub token: Option<String>,

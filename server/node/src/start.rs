@@ -32,6 +32,11 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     layers.size_for(Resources::of_this_process().machine());
     let mut boot = BootConfig::load(layers, token)?;
     boot.is_intended = args.new_cluster;
+    boot.may_create = args.create_if_new;
+    if args.create_if_new && boot.config.cluster.join.is_empty() {
+        let problem = "--create-if-new needs --join with the HTTP addresses of all nodes";
+        return Err(CliError::Usage(problem.to_owned()));
+    }
     if args.check_config {
         boot.config.validate()?;
         eprintln!("troupe: the configuration is valid");

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `server.rs`, `server/search.rs` | the steps above; finding nodes that have moved |
 //! | `disks.rs`, `encryption.rs` | data directories, and their keys |
-//! | `identity.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
+//! | `identity.rs`, `founding.rs`, `seeds.rs`, `raw_history.rs` | creating and joining a cluster |
 //! | `enrol.rs`, `access.rs` | getting and renewing the certificate; following changes to users |
 //! | `strays.rs` | refusing to run as a copy, an old image or a second cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
@@ -24,6 +24,7 @@ mod audit;
 mod disks;
 mod encryption;
 mod enrol;
+mod founding;
 mod health;
 mod identity;
 mod late;
@@ -179,7 +180,8 @@ pub fn run(boot: BootConfig) -> ExitCode {
         seeds::wait_for_own_names(&boot).await;
         // Early, so that a node that cannot listen does not use up its token.
         let listeners = listen(&boot.config).map_err(|error| boot.explain(error))?;
-        let boot = boot.unlock()?.enrol_if_needed().await?.fetch_if_missing().await?;
+        let boot = boot.unlock()?.wait_for_cluster(&listeners.http).await?;
+        let boot = boot.enrol_if_needed().await?.fetch_if_missing().await?;
         let config = boot.config.clone();
         let env = environment_with(&config, boot.keys.first().cloned());
         let url = boot.url(config.node.reachable_http());

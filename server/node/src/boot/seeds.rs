@@ -3,7 +3,7 @@ use super::identity::JOIN_TIMEOUT;
 use super::{BootConfig, BootError};
 use futures::future::join_all;
 use reqwest::redirect::Policy;
-use reqwest::{Client, RequestBuilder, Url};
+use reqwest::{Client, RequestBuilder, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io::ErrorKind;
@@ -110,6 +110,9 @@ pub(super) async fn further_addresses(
     boot: &BootConfig,
     known: &[(NodeInfo, Vec<StoreId>)],
 ) -> Vec<String> {
+    if boot.may_create {
+        return Vec::new();
+    }
     if known.len() <= 1 {
         return describe(boot, &boot.config.cluster.join).await.unwrap_or_default().0;
     }
@@ -152,6 +155,21 @@ pub(super) async fn ask(
 ) -> Result<Value, NoAnswer> {
     let tls = boot.tls.as_ref().map(Tls::client_config);
     send(seeds, tls, |client, base| client.get(format!("{base}{path}"))).await
+}
+
+/// Returns the response to `GET path` from each address of `seed`, whatever its status.
+pub(super) async fn ask_each_address(
+    boot: &BootConfig,
+    seed: &str,
+    path: &str,
+) -> Vec<Result<(StatusCode, Value), NoAnswer>> {
+    let tls = boot.tls.as_ref().map(Tls::client_config);
+    let base = base_url(seed, tls.is_some());
+    let ask = async |client: Result<Client, NoAnswer>| {
+        let response = client?.get(format!("{base}{path}")).send().await?;
+        Ok((response.status(), response.json().await?))
+    };
+    join_all(clients(&base, tls.as_ref()).await.into_iter().map(ask)).await
 }
 
 /// Sends the request that `build` makes to each node in turn, until one succeeds.

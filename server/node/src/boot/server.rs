@@ -86,7 +86,7 @@ impl Server {
         let network = Network::start(&env, &config, tls.clone())?;
         let membership = match identity::unless_joining(&config, &disks)? {
             Some(known) => known,
-            None if config.cluster.join.is_empty() => {
+            None if config.cluster.join.is_empty() || boot.may_create => {
                 raw_history::store(&disks, config.cluster.raw_history)?;
                 identity::found(&env, &disks)?
             }

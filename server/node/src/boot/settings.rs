@@ -35,6 +35,8 @@ pub struct BootConfig {
     pub(super) token: Option<JoinToken>,
     /// The node may be a cluster of its own, even if another expects a member at its addresses.
     pub(crate) is_intended: bool,
+    /// The node may create its cluster although it has `cluster.join`; see `founding.rs`.
+    pub(crate) may_create: bool,
 }
 
 impl BootConfig {
@@ -58,6 +60,7 @@ impl BootConfig {
             keys: Vec::new(),
             token,
             is_intended: true,
+            may_create: false,
         })
     }
 
@@ -93,7 +96,7 @@ impl BootConfig {
     /// does not, because the cluster may need it for a quorum.
     pub(super) async fn fetch_if_missing(self) -> Result<Self, BootError> {
         let join = &self.config.cluster.join;
-        if join.is_empty() || settings_file(&self.config).exists() {
+        if join.is_empty() || self.may_create || settings_file(&self.config).exists() {
             return Ok(self);
         }
         let ask = || seeds::ask(&self, join, "/v1/config");
