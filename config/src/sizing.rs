@@ -4,12 +4,15 @@
 //! has both the memory and the cores. The block cache takes what they leave, up to its own share.
 use crate::sections::{Config, LimitsConfig};
 use crate::units::ByteSize;
+use crate::validate::room_for_values;
 
 /// With less memory, the largest request would not fit.
 pub(crate) const MIN_MEMORY: ByteSize = ByteSize::mib(256);
 pub(crate) const MAX_CORES: usize = 4096;
 /// Two of this size, such as a key's old and new value, fit into a message between nodes.
 pub(crate) const MAX_ENTRY: ByteSize = ByteSize::mib(128);
+/// The default of `limits.value` in 0.3.0. A file may set other limits that leave room for no more.
+const RELEASED_VALUE: ByteSize = ByteSize::mib(6);
 /// Buffers have their default size with this much memory.
 const USUAL_MEMORY: ByteSize = ByteSize::mib(2048);
 /// Buffers grow by their default size for each so many MiB and cores.
@@ -154,6 +157,9 @@ impl Config {
     fn make_room_for_values(&mut self, keys: &mut Keys<'_>) {
         let Self { raft, limits, .. } = self;
         if limits.value <= LimitsConfig::default().value {
+            if room_for_values(raft, limits) < limits.value {
+                keys.choose("limits.value", &mut limits.value, RELEASED_VALUE);
+            }
             return;
         }
         // Beside the value, an entry holds its key and a transaction's small rows.

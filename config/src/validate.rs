@@ -286,6 +286,13 @@ fn cluster_and_raft(cluster: &ClusterConfig, raft: &RaftConfig, findings: &mut F
     findings.require(needed <= raft.max_entry_bytes.bytes(), "cluster.bootstrap-regions", problem);
 }
 
+/// Returns the size of the largest value that the other limits let through.
+pub(crate) fn room_for_values(raft: &RaftConfig, limits: &LimitsConfig) -> ByteSize {
+    let entry = raft.max_entry_bytes.bytes().saturating_sub(ENTRY_OVERHEAD);
+    let line = limits.import_line.bytes().saturating_sub(LINE_OVERHEAD) / 2;
+    ByteSize(entry.min(line).saturating_sub(limits.key.bytes())).min(limits.read_bytes)
+}
+
 fn raft_and_limits(raft: &RaftConfig, limits: &LimitsConfig, findings: &mut Findings) {
     let needed =
         limits.value.bytes().saturating_add(limits.key.bytes()).saturating_add(ENTRY_OVERHEAD);
@@ -359,9 +366,8 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let problem = format!(
         "must be at least {least}, that is 2 * (limits.key + limits.value) + 4KiB: an export may need two characters per byte"
     );
-    // Files of 0.1.0 may spell out its default, which fits the default rows in base64.
-    let is_old_default =
-        limits.import_line == ByteSize::mib(9) && least <= LimitsConfig::default().import_line;
+    // Files of 0.1.0 may spell out its default, which fits its rows in base64.
+    let is_old_default = limits.import_line == ByteSize::mib(9) && least <= ByteSize::mib(13);
     findings.require(limits.import_line >= least || is_old_default, "limits.import-line", problem);
     findings.at_least(
         "limits.deadline-default",

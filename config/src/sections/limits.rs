@@ -9,7 +9,7 @@ section! {
         /// Maximum size of a key. Up to 64KiB.
         key: ByteSize = ByteSize::kib(8),
         /// Maximum size of a value. Up to 127MiB. The limits that must be larger rise with it, unless you set them.
-        value: ByteSize = ByteSize::mib(6),
+        value: ByteSize = ByteSize::kib(7936),
         /// Maximum number of keys or items in a batch.
         batch_keys: usize = 1024,
         /// Maximum size of the keys and values in a batch.
@@ -58,7 +58,7 @@ section! {
         body: ByteSize = ByteSize::mib(24),
         /// Maximum size of an import line. At least 2 * (`key` + `value`) + 4KiB, to allow for hex
         /// encoding and escapes.
-        import_line: ByteSize = ByteSize::mib(13),
+        import_line: ByteSize = ByteSize::mib(16),
         /// Default request timeout.
         #[serde(with = "crate::units::duration")]
         deadline_default: Duration = Duration::from_secs(10),

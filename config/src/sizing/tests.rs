@@ -117,13 +117,27 @@ fn a_small_node_keeps_the_budgets_that_its_limits_need() {
 
 #[test]
 fn one_setting_allows_larger_values() {
-    for (memory, value) in [(256, "7MiB"), (GIB, "33000000"), (GIB, "120MiB"), (64 * GIB, "127MiB")]
+    for (memory, value) in [(256, "8MiB"), (GIB, "33000000"), (GIB, "120MiB"), (64 * GIB, "127MiB")]
     {
         sized(2, memory, &format!("limits.value = '{value}'")).validate().unwrap();
     }
     assert!(sized(2, GIB, "limits.value = '128MiB'").validate().is_err());
     let capped = sized(2, GIB, "limits = { value = '120MiB', body = '24MiB' }");
     assert!(capped.validate().unwrap_err().to_string().contains("limits.body"));
+}
+
+#[test]
+fn limits_that_were_written_for_smaller_values_stay_valid() {
+    for file in [
+        "limits.import-line = '13MiB'",
+        "limits.read-bytes = '6MiB'",
+        "raft.max-entry-bytes = '7MiB'",
+    ] {
+        let config = sized(2, GIB, file);
+        config.validate().unwrap();
+        assert_eq!(config.limits.value, ByteSize::mib(6), "{file}");
+    }
+    assert_eq!(sized(2, GIB, "limits.read-bytes = '8MiB'").limits.value, ByteSize::kib(7936));
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn a_bad_request_gets_an_error_in_its_response() {
             || RawPutRequest { context: context.clone(), key: key.clone(), ..Default::default() };
         for (request, expected) in [
             (RawPutRequest { key: raw_key(0, &[b'k'; 8193]), ..good() }, "limits.key"),
-            (RawPutRequest { value: vec![0; 7 << 20].into(), ..good() }, "limits.value"),
+            (RawPutRequest { value: vec![0; 8 << 20].into(), ..good() }, "limits.value"),
             (RawPutRequest { key: "system".into(), ..good() }, "must start with"),
             (RawPutRequest { cf: "lock".into(), ..good() }, "column family"),
             (
@@ -80,7 +80,7 @@ fn a_bad_request_gets_an_error_in_its_response() {
         for (key, primary_lock, bytes, expected) in [
             (long.clone(), long.clone(), 1, "limits.key"),
             (super::key(0), long, 1, "limits.key"),
-            (super::key(0), super::key(0), 7 << 20, "limits.value"),
+            (super::key(0), super::key(0), 8 << 20, "limits.value"),
         ] {
             let mutations = vec![Mutation {
                 key: key.clone(),
@@ -93,7 +93,7 @@ fn a_bad_request_gets_an_error_in_its_response() {
             assert!(response.errors[0].abort.contains(expected), "{:?}", response.errors);
         }
         let then =
-            vec![TxnOp::Put { key: super::key(0), value: vec![0; 7 << 20].into(), ttl_ms: None }];
+            vec![TxnOp::Put { key: super::key(0), value: vec![0; 8 << 20].into(), ttl_ms: None }];
         let refused = wire.once(N1, OneShot { then, ..OneShot::default() }, SECOND).await;
         assert!(
             refused.unwrap_err().detail.contains("limits.value"),

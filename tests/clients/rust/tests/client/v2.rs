@@ -35,13 +35,15 @@ async fn the_json_api_copies_whatever_a_client_can_write() {
         (raw, TransactionClient::new_with_config(endpoints(), config).await.unwrap())
     };
     let (raw, txn) = connect("source").await;
-    // The limits are 8 KiB for a key and 6 MiB for a value. What is refused need not be copied.
+    // The limits are 8 KiB for a key and 7,936 KiB for a value. What is refused need not be copied.
     let long_keys = (8188..=8196).map(|bytes| vec![0xff; bytes]);
     let keys =
         [vec![], vec![0], b"\"\n%/".into(), (0..=255).collect()].into_iter().chain(long_keys);
     let values = [vec![], vec![0], (0..=255).collect(), "\u{fffd}\u{2028}null".into()];
     let mut pairs = Vec::from_iter(keys.zip(values.into_iter().cycle()));
-    pairs.extend([6 << 20, (6 << 20) + 1].map(|bytes| (format!("{bytes}").into(), vec![1; bytes])));
+    pairs.extend(
+        [7936 << 10, (7936 << 10) + 1].map(|bytes| (format!("{bytes}").into(), vec![1; bytes])),
+    );
     for ((key, value), ttl) in pairs.into_iter().zip([0, 3600, u64::MAX].into_iter().cycle()) {
         let _ = raw.put_with_ttl(key.clone(), value.clone(), ttl).await;
         let mut writer = txn.begin_with_options(optimistic()).await.unwrap();
@@ -60,7 +62,7 @@ async fn the_json_api_copies_whatever_a_client_can_write() {
             hours.push(ttl.div_ceil(3600));
         }
         let txn_rows = Vec::from_iter(snapshot(&txn).await.scan(.., 99).await.unwrap());
-        // Four short keys, five long ones and the value of 6 MiB are accepted.
+        // Four short keys, five long ones and the largest value are accepted.
         assert_eq!([raw_rows.len(), txn_rows.len()], [10, 10]);
         contents.push((raw_rows, hours, txn_rows));
     }
