@@ -194,7 +194,7 @@ impl Outlet {
         };
         let mut error = Box::<Error>::default();
         match call.service().locate(target, &call.options).await.map_err(|it| self.failure(it))? {
-            Location::Here(range) => return Ok((target, range)),
+            Location::Here(range) | Location::Fenced(range) => return Ok((target, range)),
             Location::Unknown => return Err(reload(region_id)),
             Location::Elsewhere(leader) => {
                 let leader = leader.map(view::peer);

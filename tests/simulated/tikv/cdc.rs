@@ -4,6 +4,8 @@ use super::*;
 use futures::future::{LocalBoxFuture, join_all};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use troupe_grpc_api::PdRegistry;
 use troupe_grpc_api::proto::cdcpb::change_data_request::{ExtraOp, KvApi, Request};
 use troupe_grpc_api::proto::cdcpb::event::row::OpType;
@@ -11,9 +13,11 @@ use troupe_grpc_api::proto::cdcpb::event::{Event as Kind, LogType, Row};
 use troupe_grpc_api::proto::cdcpb::*;
 use troupe_grpc_api::proto::etcdserverpb::PutRequest;
 use troupe_jobs::State;
+use troupe_tests::sim::net::CallVerdict;
 use troupe_tests::sim::plan::Plan;
 use troupe_types::command::RawChange;
 use troupe_types::key::{encode_ordered, raw_range, txn_range};
+use troupe_types::request::RegionBody;
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{KeyRange, UnixMillis};
 
@@ -267,7 +271,30 @@ fn a_row_has_both_timestamps_and_its_old_value_and_waits_for_its_commit() {
 
         let began = tokio::time::Instant::now();
         stream.rows_until(wire.now().await).await;
-        assert!(began.elapsed() < SECOND, "a quiet Region lags by {:?}", began.elapsed());
+        assert!(began.elapsed() < millis(1500), "a quiet Region lags by {:?}", began.elapsed());
+    });
+}
+
+/// A watch would poll 20 times a second, and scan its range for expired values all the time.
+#[test]
+fn a_quiet_subscription_sends_few_polls_and_no_scans() {
+    with_history(1, async |wire| {
+        let (node, request) = wire.subscription(&txn_range(0, b"", b""), wire.now().await).await;
+        let mut stream = wire.subscribe(node, FEED_V2, &request).await;
+        stream.rows_until(wire.now().await).await;
+        let (polls, other) = (Arc::new(AtomicU32::new(0)), wire.others(node)[0]);
+        let counter = polls.clone();
+        wire.world.net.judge_calls(move |request| {
+            let is_poll = matches!(request.body, RegionBody::PollChanges(_));
+            counter.fetch_add(u32::from(is_poll && request.store.get() == other.get()), Relaxed);
+            CallVerdict::Deliver
+        });
+        let expiring = TxnOp::Put { key: key(0), value: "a".into(), ttl_ms: Some(1000) };
+        wire.commit_ops(vec![expiring]).await;
+        sleep(4 * SECOND).await;
+        let rows = stream.rows_until(wire.now().await).await;
+        let polls = polls.load(Relaxed);
+        assert!((4..20).contains(&polls) && rows.len() == 1, "{polls} polls, {rows:?}");
     });
 }
 

@@ -23,6 +23,9 @@ use troupe_types::{Key, KeyRange, RangeSet, TraceTags};
 /// The pause between rounds. After a slow round it is longer, which limits the load.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// How long a round for patient watches lets its timestamp age. Most commits that were in flight have then
+/// ended, so the round meets few locks.
+const PATIENCE: Duration = Duration::from_millis(300);
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A split or an election usually ends sooner than it would take to ask each Region.
 const POLL_ATTEMPTS: u32 = 3;
@@ -67,8 +70,9 @@ impl Hub {
     }
 
     /// Returns a range that starts at the first watched key from `key` on, and covers all later ones.
+    /// Patient watches do not count.
     pub(crate) fn watched_from(&self, key: &Key) -> Option<KeyRange> {
-        self.subscribers.lock().watched().hull_from(key)
+        self.subscribers.lock().urgent_keys().hull_from(key)
     }
 
     /// Returns the part of `range` after its first Region.
@@ -87,8 +91,12 @@ impl Hub {
         while self.subscribers.lock().is_empty() {
             self.attached.notified().await;
         }
-        let began = self.history.client.now();
+        let mut began = self.history.client.now();
         let Ok(ts) = self.oracle.timestamp(&self.options()).await else { return MAX_PAUSE };
+        if self.subscribers.lock().can_wait() {
+            self.history.client.env.timeout(PATIENCE, self.attached.notified()).await;
+            began = self.history.client.now();
+        }
         let (window, watched) = self.subscribers.lock().begin_round(ChangeId::after(ts));
         let mut listing = match self.poll(&watched, &window).await {
             Some((listing, uncertain)) => self.settle(&uncertain, listing).await,

@@ -1,5 +1,5 @@
 //! One watch. It reads by itself until it is up to date, and then follows the node's hub.
-use super::core::Taken;
+use super::core::{Taken, Wants};
 use super::{ChangeReader, Hub};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl Drop for Subscription {
 pub struct Watch {
     service: KvService,
     range: KeyRange,
-    with_old: bool,
+    wants: Wants,
     /// The initial rows that remain.
     unread_rows: Option<KeyRange>,
     had_rows: bool,
@@ -95,8 +95,16 @@ impl Watch {
             subscription: None,
             stalled_since: None,
             range,
-            with_old,
+            wants: Wants { with_old, is_patient: false },
         }
+    }
+
+    /// Makes the watch far cheaper for a reader that copies data. Changes may then take half a second longer,
+    /// and the node does not search the range for expired values.
+    #[must_use]
+    pub fn patient(mut self) -> Self {
+        self.wants.is_patient = true;
+        self
     }
 
     /// Returns the timestamp up to which all changes have been returned.
@@ -187,7 +195,7 @@ impl Watch {
             }
 
             let (id, from) =
-                subscribers.attach(self.range.clone(), self.with_old, self.reader.position());
+                subscribers.attach(self.range.clone(), self.wants, self.reader.position());
             self.subscription = Some(Subscription { hub: hub.clone(), id });
             self.catch_up_to = Some(from.resolved());
             hub.attached.notify_one();
@@ -208,7 +216,9 @@ impl Watch {
         }
         self.reader.skip_to(position);
         // Another watch may have asked for old values.
-        for old in changes.iter_mut().filter(|_| !self.with_old).flat_map(|it| &mut it.change.old) {
+        for old in
+            changes.iter_mut().filter(|_| !self.wants.with_old).flat_map(|it| &mut it.change.old)
+        {
             old.value = Bytes::new();
         }
         Ok(changes)

@@ -3,7 +3,7 @@ mod ranges;
 mod subscribers;
 
 use ranges::RangeIndex;
-pub(super) use subscribers::{Subscribers, Taken};
+pub(super) use subscribers::{Subscribers, Taken, Wants};
 
 #[cfg(test)]
 mod tests;

@@ -18,10 +18,18 @@ const ENTRY_BYTES: u64 = 16;
 /// A watch takes about this much at a time.
 const TAKE_BYTES: u64 = 32 << 10;
 
+/// What a watch asks of the hub.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Wants {
+    pub with_old: bool,
+    /// See [`Watch::patient`](crate::changes::Watch::patient).
+    pub is_patient: bool,
+}
+
 #[derive(Debug)]
 struct Subscriber {
     range: KeyRange,
-    with_old: bool,
+    wants: Wants,
     /// It gets the changes from here on.
     from: ChangeId,
     queue: VecDeque<Arc<TxnChange>>,
@@ -46,12 +54,15 @@ pub struct Subscribers {
     last_id: u64,
     /// The number of watches that want old values.
     with_old: usize,
+    /// The number of watches that are not patient.
+    urgent: usize,
     queued_bytes: u64,
     /// Starts at the first change that has not been queued, and ends where the latest round does.
     window: Range<ChangeId>,
     /// The watches of the latest round.
     index: RangeIndex,
     watched: Arc<RangeSet>,
+    urgent_keys: RangeSet,
     is_index_stale: bool,
     /// The keys of the latest failure to read.
     failed: RangeSet,
@@ -63,9 +74,14 @@ impl Subscribers {
         self.by_id.is_empty()
     }
 
-    /// Returns the keys of the latest round.
-    pub fn watched(&self) -> &RangeSet {
-        &self.watched
+    /// Returns the keys of the latest round, without those that have only patient watches.
+    pub fn urgent_keys(&self) -> &RangeSet {
+        &self.urgent_keys
+    }
+
+    /// Returns whether the next round may wait: all watches are patient, and the latest round left nothing.
+    pub fn can_wait(&self) -> bool {
+        self.urgent == 0 && self.window.is_empty()
     }
 
     /// Returns whether any watch wants old values.
@@ -78,7 +94,7 @@ impl Subscribers {
     pub fn attach(
         &mut self,
         range: KeyRange,
-        with_old: bool,
+        wants: Wants,
         position: &ChangeId,
     ) -> (u64, ChangeId) {
         let from = position.max(&self.window.end).clone();
@@ -86,12 +102,13 @@ impl Subscribers {
             self.window = from.clone()..from.clone();
         }
         self.last_id += 1;
-        self.with_old += usize::from(with_old);
+        self.with_old += usize::from(wants.with_old);
+        self.urgent += usize::from(!wants.is_patient);
         self.is_index_stale = true;
         self.by_range.insert((range.clone(), self.last_id));
         self.by_id.insert(
             self.last_id,
-            Subscriber { range, with_old, from: from.clone(), queue: VecDeque::new(), waker: None },
+            Subscriber { range, wants, from: from.clone(), queue: VecDeque::new(), waker: None },
         );
         (self.last_id, from)
     }
@@ -106,7 +123,8 @@ impl Subscribers {
         let Some(subscriber) = self.by_id.remove(&id) else { return };
         self.detached.insert(id, subscriber.position(&self.window.start));
         self.by_range.remove(&(subscriber.range, id));
-        self.with_old -= usize::from(subscriber.with_old);
+        self.with_old -= usize::from(subscriber.wants.with_old);
+        self.urgent -= usize::from(!subscriber.wants.is_patient);
         self.is_index_stale = true;
         subscriber
             .queue
@@ -136,6 +154,8 @@ impl Subscribers {
             self.index = RangeIndex::new(self.by_range.iter().cloned());
             self.watched =
                 RangeSet::new(self.by_range.iter().map(|(range, _)| range.clone())).into();
+            let urgent = self.by_id.values().filter(|it| !it.wants.is_patient);
+            self.urgent_keys = RangeSet::new(urgent.map(|it| it.range.clone()));
         }
         self.window.end = end.max(self.window.end.clone());
         (self.window.clone(), self.watched.clone())

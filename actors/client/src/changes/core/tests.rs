@@ -42,9 +42,9 @@ fn put(ts: u64, value: &Bytes) -> TxnChange {
 #[test]
 fn a_watch_that_joins_during_a_round_reads_that_round_itself() {
     let (mut hub, value) = (Subscribers::default(), Bytes::new());
-    hub.attach(KeyRange::new("a", "b"), false, &after(1));
+    hub.attach(KeyRange::new("a", "b"), Wants::default(), &after(1));
     hub.begin_round(after(10));
-    let (late, from) = hub.attach(KeyRange::new("a", "z"), false, &after(2));
+    let (late, from) = hub.attach(KeyRange::new("a", "z"), Wants::default(), &after(2));
     assert_eq!(from, after(10));
     hub.deliver(Vec::new(), after(5));
     assert_eq!(hub.begin_round(after(20)).0, after(5)..after(20));
@@ -60,7 +60,7 @@ fn a_slow_watch_is_detached_at_its_first_unread_change() {
     for (count, value) in [(5000, Bytes::new()), (200, vec![0; 1 << 20].into())] {
         let mut hub = Subscribers::default();
         let [slow, fast] =
-            [(); 2].map(|()| hub.attach(KeyRange::new("a", "z"), false, &after(0)).0);
+            [(); 2].map(|()| hub.attach(KeyRange::new("a", "z"), Wants::default(), &after(0)).0);
         hub.begin_round(after(count));
         for ts in 1..=count {
             hub.deliver(vec![put(ts, &value)], after(ts));
@@ -72,4 +72,22 @@ fn a_slow_watch_is_detached_at_its_first_unread_change() {
             Taken { changes: Vec::new(), position: put(1, &value).change.id, is_detached: true }
         );
     }
+}
+
+#[test]
+fn a_round_waits_only_for_patient_watches_that_are_up_to_date() {
+    let mut hub = Subscribers::default();
+    hub.attach(KeyRange::new("a", "z"), Wants { is_patient: true, ..Wants::default() }, &after(1));
+    hub.begin_round(after(10));
+    hub.deliver(Vec::new(), after(5));
+    assert!(!hub.can_wait());
+    hub.deliver(Vec::new(), after(10));
+    assert!(hub.can_wait());
+
+    let (urgent, _) = hub.attach(KeyRange::new("b", "c"), Wants::default(), &after(10));
+    hub.begin_round(after(10));
+    assert!(!hub.can_wait());
+    assert_eq!(*hub.urgent_keys(), RangeSet::new([KeyRange::new("b", "c")]));
+    hub.remove(urgent);
+    assert!(hub.can_wait());
 }
