@@ -7,7 +7,7 @@ use super::record::{Family, Write, entry_key};
 use super::rewrite::Rewrite;
 use super::table::{Compression, ReadAt, TableReader, TableWriter};
 use super::{Result, cipher};
-use crate::proto::backup::{CipherInfo, cipher_info};
+use crate::proto::backup::{CipherInfo, File, cipher_info};
 use crate::proto::import_sstpb::RewriteRule;
 use troupe_types::KeyRange;
 use troupe_types::key::encode_ordered;
@@ -101,6 +101,30 @@ fn overlapping_files_give_the_newest_change_of_each_key() {
     assert_eq!(joined(vec![second, values(), first()]).unwrap(), "a=long b=deleted c=x d=");
     assert!(joined(vec![values(), first()]).unwrap_err().detail.contains("value of key 62"));
     assert!(joined(vec![values()]).unwrap_err().detail.contains("together"));
+}
+
+#[test]
+fn the_largest_row_is_restored() {
+    const BYTES: usize = 127 << 20;
+    let mut files = Files::new(Compression::None);
+    files.add(b"a", 1, Some(&[7; 256]));
+    files.add(&[b'b'; 64 << 10], 1, Some(&vec![7; BYTES]));
+    let input = |(file, content): (File, Vec<u8>)| Input {
+        size: content.len() as u64,
+        read: reader(content),
+        family: Family::parse(&file.cf).unwrap(),
+        rewrite: Rewrite::default(),
+        first_key: "a".into(),
+    };
+    // An incremental backup may bring a file that overlaps.
+    let other = self::input(
+        Family::Default,
+        &[("a", 2, &"x".repeat(2 << 20)), ("c", 2, &"x".repeat(2 << 20))],
+    );
+    let mut join =
+        Join::new(files.finish().into_iter().map(input).chain([other]).collect()).unwrap();
+    let sizes = std::iter::from_fn(|| join.next_row().unwrap()).map(|it| it.1.unwrap().len());
+    assert_eq!(Vec::from_iter(sizes), [256, BYTES]);
 }
 
 #[test]

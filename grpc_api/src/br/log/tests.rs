@@ -169,6 +169,9 @@ impl Model {
         if !holds {
             return;
         }
+        // The largest value fits in a transaction only once.
+        let has_value = |op: &&TxnOp| matches!(op, TxnOp::Put { value, .. } if value == "new");
+        assert!(txn.then.iter().filter(has_value).count() <= 1);
         self.calls.remove(call);
         self.commits += 1;
         for op in txn.then {
