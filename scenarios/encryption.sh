@@ -82,6 +82,7 @@ shows "${PLANTED[-1]}" data-1/certs/ca.key
 step "a source without a key changes nothing"
 refuses "No such file" --set encryption.master-key-file=absent.key
 refuses "ended with exit status: 1" --set encryption.master-key-command=false
+refuses "a different key each time" --set 'encryption.master-key-command=openssl rand -hex 32'
 
 step "with a key, the node converts its files while it serves"
 start 1 "${SETTINGS[@]}" "${FILE[@]}"

@@ -148,9 +148,22 @@ fn a_data_key_is_replaced_when_it_is_old_and_only_once_the_next_is_saved() {
     assert!(rotate(week).unwrap());
     assert_ne!(encryption.current_key(), first);
     assert!(!rotate(0).unwrap(), "the clock went back");
-    std::fs::remove_file(dir.path().join(KEYS_FILE)).unwrap();
-    assert!(rotate(week).unwrap());
-    assert_eq!(unlock(&dir, "a").unwrap().status().unwrap().data_keys, 3);
+}
+
+#[test]
+fn a_running_node_repairs_its_file_of_keys() {
+    let (encryption, dir) = encrypted_folder();
+    let path = dir.path().join(KEYS_FILE);
+    let outdated = std::fs::read(&path).unwrap();
+    new_data_key(&encryption);
+    let file = encryption.seal(b"content");
+    for content in [None, Some(&b"damaged"[..]), Some(&outdated)] {
+        content
+            .map_or_else(|| std::fs::remove_file(&path), |it| std::fs::write(&path, it))
+            .unwrap();
+        encryption.rotate(&masters("a"), UnixMillis(0), WEEK).unwrap();
+        assert!(unlock(&dir, "a").unwrap().cipher_of(&file).is_ok());
+    }
 }
 
 #[test]
@@ -169,7 +182,8 @@ fn master_keys_come_from_a_file_or_a_command() {
     let failure = |source: KeySource| source.read().err().unwrap().to_string();
     assert!(failure(KeySource::File(path.clone())).contains("No such file"));
     let base64 = format!("{}=", "A".repeat(43));
-    std::fs::write(&path, format!("# new\r\n {} \r\n\n{base64}", "a".repeat(64))).unwrap();
+    std::fs::write(&path, format!("\u{feff}# new\r\n {} \r\n\n\u{feff}{base64}", "a".repeat(64)))
+        .unwrap();
     let command = KeySource::Command(format!("cat '{}'", path.display()));
     for source in [KeySource::File(path.clone()), command] {
         assert_eq!(source.read().unwrap().ids(), masters("a0").ids());

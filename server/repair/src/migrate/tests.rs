@@ -73,11 +73,7 @@ fn attempt(folder: &Path, writes: u32) -> Result<bool, CliError> {
 #[test]
 fn a_migration_can_stop_after_any_write() {
     let (whole, scratch) = (old_directory(), tempfile::tempdir().unwrap());
-    let old = EngineRaftLog::open_shadow(
-        &whole.path().join(RAFT_LOG),
-        &scratch.path().join("log"),
-        &Default::default(),
-    );
+    let old = EngineRaftLog::open_shadow(&whole.path().join(RAFT_LOG), &scratch.path().join("log"));
     let old = logs(&old.unwrap());
     let finish = |folder: &Path| {
         attempt(folder, u32::MAX).unwrap();

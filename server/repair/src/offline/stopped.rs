@@ -82,17 +82,17 @@ impl Stopped {
             damage.push(format!("{effect}: {}", why.trim_end()));
             Ok(())
         };
-        let opened = RocksEngine::open_shadow(&kv, &shadow.join(DATABASE), &options(), &keys);
+        let opened = RocksEngine::open_shadow_with(&kv, &shadow.join(DATABASE), &options(), &keys);
         let (ident, engine) = match opened.and_then(|it| Ok((checked_ident(&it)?, it))) {
             Ok((ident, engine)) => (ident.ok_or_else(|| no_store(folder))?, engine),
             Err(error) => {
                 tolerate(error, "any key may be missing, outdated or back from deletion")?;
                 let engine =
-                    RocksEngine::salvage(&kv, &shadow.join("salvaged-kv"), &options(), &keys)?;
+                    RocksEngine::salvage_with(&kv, &shadow.join("salvaged-kv"), &options(), &keys)?;
                 (salvaged_ident(&engine)?, engine)
             }
         };
-        let log = match EngineRaftLog::open_shadow(&raft, &shadow.join(RAFT_LOG), &keys) {
+        let log = match EngineRaftLog::open_shadow_with(&raft, &shadow.join(RAFT_LOG), &keys) {
             Ok(log) => log,
             Err(error) => {
                 tolerate(error, "the latest writes may be missing")?;

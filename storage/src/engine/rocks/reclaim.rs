@@ -95,8 +95,8 @@ impl RocksEngine {
         Ok(has_compacted && self.has_tombstones()?)
     }
 
-    /// Compacts the table file at `path`, so that its rows end up in new files. Returns `false`
-    /// without doing so if it is not one of the engine's tables, or if the disk is short of space.
+    /// Compacts the table file at `path`, so that its rows end up in new files. Ignores any other
+    /// file. Returns `false` if the disk is short of space.
     ///
     /// # Errors
     /// Fails if the engine cannot list its files.
@@ -113,7 +113,7 @@ impl RocksEngine {
             }
             return Ok(fits);
         }
-        Ok(false)
+        Ok(true)
     }
 
     fn is_compacting(&self) -> Result<bool, StorageError> {

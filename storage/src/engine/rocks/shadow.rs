@@ -13,6 +13,15 @@ impl RocksEngine {
         origin: &Path,
         scratch: &Path,
         options: &RocksOptions,
+    ) -> Result<Self, StorageError> {
+        Self::open_shadow_with(origin, scratch, options, &Encryption::default())
+    }
+
+    /// Like [`RocksEngine::open_shadow`], for a database that may be encrypted.
+    pub fn open_shadow_with(
+        origin: &Path,
+        scratch: &Path,
+        options: &RocksOptions,
         encryption: &Encryption,
     ) -> Result<Self, StorageError> {
         let current = origin.join("CURRENT");
@@ -25,6 +34,15 @@ impl RocksEngine {
     /// Like [`RocksEngine::open_shadow`], but rebuilds the database from its readable table files.
     /// Rows that a lost file had replaced or deleted come back.
     pub fn salvage(
+        origin: &Path,
+        scratch: &Path,
+        options: &RocksOptions,
+    ) -> Result<Self, StorageError> {
+        Self::salvage_with(origin, scratch, options, &Encryption::default())
+    }
+
+    /// Like [`RocksEngine::salvage`], for a database that may be encrypted.
+    pub fn salvage_with(
         origin: &Path,
         scratch: &Path,
         options: &RocksOptions,

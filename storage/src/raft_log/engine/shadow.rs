@@ -16,7 +16,12 @@ use troupe_types::{LogIndex, RAFT_INIT_INDEX, RAFT_INIT_TERM, RegionId};
 impl EngineRaftLog {
     /// Opens the log at the absolute path `origin` through the new directory `scratch`, which gets
     /// copies of the files that raft-engine writes to, and links to the others.
-    pub fn open_shadow(
+    pub fn open_shadow(origin: &Path, scratch: &Path) -> Result<Self, StorageError> {
+        Self::open_shadow_with(origin, scratch, &Encryption::default())
+    }
+
+    /// Like [`EngineRaftLog::open_shadow`], for a log that may be encrypted.
+    pub fn open_shadow_with(
         origin: &Path,
         scratch: &Path,
         encryption: &Encryption,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_http_api::{Sample, SampleKind};
-use troupe_storage::encryption::{Encryption, KeyError, KeySource, KeyStatus, Usage};
+use troupe_storage::encryption::{Encryption, KeySource, KeyStatus, MasterKeys, Usage};
 use troupe_storage::engine::rocks::RocksEngine;
 use troupe_types::StoreId;
 
@@ -59,15 +59,16 @@ struct Work {
 impl Keeper {
     /// Starts the thread if encryption is on. `stores` are those in `disks`.
     pub(in super::super) fn start(boot: &BootConfig, disks: &[Disk], stores: &[StoreId]) -> Self {
-        let ((stopper, stop), (report, latest)) = (channel(), watch::channel(Vec::new()));
         let directory = |(disk, &store): (&Disk, _)| {
             let (folder, encryption) = (disk.disks.folder.clone(), disk.disks.engine.encryption());
-            let state =
-                State { store, keys: encryption.status()?, usage: Usage::default(), failure: None };
+            // Before the node serves, because a Store without a state counts as plain.
+            let (keys, usage) = (encryption.status()?, encryption.usage(&folder));
+            let state = State { store, keys, usage, failure: None };
             Some(Directory { folder, encryption, engine: disk.engine.clone(), state })
         };
+        let directories: Vec<_> = disks.iter().zip(stores).filter_map(directory).collect();
+        let ((stopper, stop), (report, latest)) = (channel(), watch::channel(states(&directories)));
         if let Some(source) = keys::source(&boot.config.encryption) {
-            let directories = disks.iter().zip(stores).filter_map(directory).collect();
             let (lifetime, pause) =
                 (boot.config.encryption.data_key_lifetime, boot.poll_interval());
             let work = Work { source, lifetime, pause, directories, stop, report };
@@ -77,35 +78,40 @@ impl Keeper {
     }
 }
 
+fn states(directories: &[Directory]) -> Vec<State> {
+    directories.iter().map(|directory| directory.state.clone()).collect()
+}
+
 impl Work {
     fn run(mut self) {
         for round in 0.. {
             let is_rare = round % RARELY == 0;
             if is_rare || matches!(self.source, KeySource::File(_)) {
-                let masters = self.source.read();
-                for directory in &mut self.directories {
-                    let (keys, now) = (&directory.encryption, SystemClock.unix());
-                    let rotated = masters.as_ref().map(|it| keys.rotate(it, now, self.lifetime));
-                    directory
-                        .note(rotated.as_ref().map_or_else(|it| Some(*it), |it| it.as_ref().err()));
-                }
+                let masters = self.source.read().map_err(|error| error.to_string());
+                self.directories.iter_mut().for_each(|it| it.rotate(&masters, self.lifetime));
             }
             self.directories.iter_mut().for_each(|directory| directory.survey(is_rare));
-            self.report.send_replace(self.directories.iter().map(|it| it.state.clone()).collect());
-            if !self.directories.iter().all(|it| self.convert(it)) || !self.wait(self.pause) {
+            self.report.send_replace(states(&self.directories));
+            self.directories.iter().for_each(|directory| self.convert(directory));
+            if !self.wait(self.pause) {
                 return;
             }
         }
     }
 
-    /// Rewrites some plain files. Returns `false` if the node has stopped.
-    fn convert(&self, directory: &Directory) -> bool {
+    /// Rewrites plain files until the round's time is up, the disk is short of space or the node stops.
+    fn convert(&self, directory: &Directory) {
         let end = SystemClock.now().after(self.pause * WORK_IN_PAUSES);
-        let files = directory.state.usage.plain_files.iter();
-        files.take_while(|_| SystemClock.now() < end).all(|file| {
-            directory.rewrite(file);
-            self.wait(Duration::ZERO)
-        })
+        for file in &directory.state.usage.plain_files {
+            if SystemClock.now() >= end || !self.wait(Duration::ZERO) {
+                return;
+            }
+            match directory.rewrite(file) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(why) => tracing::warn!(why, file = %file.display(), "cannot encrypt a file"),
+            }
+        }
     }
 
     /// Returns `false` if the node has stopped.
@@ -115,8 +121,12 @@ impl Work {
 }
 
 impl Directory {
-    fn note(&mut self, failure: Option<&KeyError>) {
-        let (store, failure) = (self.state.store, failure.map(ToString::to_string));
+    fn rotate(&mut self, masters: &Result<MasterKeys, String>, lifetime: Duration) {
+        let (store, now) = (self.state.store, SystemClock.unix());
+        let failure = match masters {
+            Ok(keys) => self.encryption.rotate(keys, now, lifetime).err().map(|it| it.to_string()),
+            Err(why) => Some(why.clone()),
+        };
         if let Some(why) = failure.as_ref().filter(|_| failure != self.state.failure) {
             tracing::error!(%store, why, "cannot check or rotate the keys; the next start may fail");
         }
@@ -139,17 +149,15 @@ impl Directory {
         }
     }
 
-    /// A plain snapshot needs nothing: it is soon installed or removed.
-    fn rewrite(&self, file: &Path) {
-        let result = if file.starts_with(self.folder.join("recordings")) {
-            self.encryption.encrypt_file(file).map_err(|error| error.to_string())
-        } else if let Some(engine) = self.engine.upgrade().filter(|_| file.exists()) {
-            engine.rewrite_table(file).map(drop).map_err(|error| error.to_string())
-        } else {
-            Ok(())
-        };
-        if let Err(why) = result {
-            tracing::warn!(why, file = %file.display(), "cannot encrypt a file");
+    /// Returns `false` if the disk is short of space. A plain snapshot needs nothing: it is soon
+    /// installed or removed.
+    fn rewrite(&self, file: &Path) -> Result<bool, String> {
+        match self.engine.upgrade().filter(|_| file.exists()) {
+            None => Ok(true),
+            Some(_) if file.starts_with(self.folder.join("recordings")) => {
+                self.encryption.encrypt_file(file).map(|()| true).map_err(|it| it.to_string())
+            }
+            Some(engine) => engine.rewrite_table(file).map_err(|it| it.to_string()),
         }
     }
 }

@@ -97,8 +97,8 @@ fn shadows_and_salvaged_engines_read_the_same_as_without_encryption() {
     let (encryption, dir) = encrypted_folder();
     let read = |dir: &Path, keys: &Encryption| {
         plant(&open_in(dir, keys), 0);
-        let shadow = RocksEngine::open_shadow(&dir.join("kv"), &dir.join("a"), &small(), keys);
-        let salvaged = RocksEngine::salvage(&dir.join("kv"), &dir.join("b"), &small(), keys);
+        let shadow = RocksEngine::open_shadow_with(&dir.join("kv"), &dir.join("a"), &small(), keys);
+        let salvaged = RocksEngine::salvage_with(&dir.join("kv"), &dir.join("b"), &small(), keys);
         [shadow, salvaged].map(|engine| rows(&engine.unwrap()))
     };
     let found = read(dir.path(), &encryption);

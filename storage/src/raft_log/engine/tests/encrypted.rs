@@ -151,7 +151,7 @@ fn shadows_and_salvaged_logs_are_encrypted_too() {
     let (scratch, Log { encryption, dir, .. }) = (tempfile::tempdir().unwrap(), &place);
     let [kv, shadow, salvaged] = ["kv", "shadow", "raft"].map(|name| scratch.path().join(name));
     let engine = RocksEngine::open_encrypted(&kv, &RocksOptions::default(), encryption).unwrap();
-    let shadow = EngineRaftLog::open_shadow(dir.path(), &shadow, encryption).unwrap();
+    let shadow = EngineRaftLog::open_shadow_with(dir.path(), &shadow, encryption).unwrap();
     for log in [shadow, EngineRaftLog::salvage(dir.path(), &salvaged, &engine).unwrap()] {
         assert_eq!(read(&log, 6, 106).unwrap(), entries(6..=105, 5));
     }

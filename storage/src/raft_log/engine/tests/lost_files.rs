@@ -91,12 +91,7 @@ fn writing_to_a_shadow_leaves_the_original_alone() {
     let ((_log, dir), scratch) = (long_log(), tempfile::tempdir().unwrap());
     let content = || Vec::from_iter(files(&dir).iter().map(|it| std::fs::read(it).unwrap()));
     let before = content();
-    let shadow = EngineRaftLog::open_shadow(
-        dir.path(),
-        &scratch.path().join("raft"),
-        &Encryption::default(),
-    )
-    .unwrap();
+    let shadow = EngineRaftLog::open_shadow(dir.path(), &scratch.path().join("raft")).unwrap();
     assert_eq!(read(&shadow, 6, 206).unwrap(), entries(6..=205, 5));
     contract::cut(&shadow, 200).unwrap();
     rewrite(&shadow);
