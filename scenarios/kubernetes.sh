@@ -2,10 +2,10 @@
 # title: The Helm chart fits Kubernetes' schemas; its pods start in parallel, and one restarts without failing a write
 # nodes: 1
 # regions: 1
-# timeout: 8m
+# timeout: 20m
 # parallel: yes
 #
-# The runner's cluster is not used.
+# The runner's cluster is not used. The timeout leaves room for building Helm.
 source "$(dirname "$0")/kubernetes/lib.sh"
 "$PYTHON" "$KUBERNETES/rendering.py"
 run_with_pods start

@@ -3,25 +3,30 @@
 KUBERNETES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=scenarios/openapi/lib.sh
 source "$KUBERNETES/../openapi/lib.sh"
-HELM_VERSION=4.2.0
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/troupe
+
+# Debian has no package of Helm. conda-forge's takes seconds to install, and a build takes minutes.
+install_helm() {
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --channel conda-forge --prefix "$1" kubernetes-helm=4.2.0
+    else
+        step "building Helm, once"
+        CGO_ENABLED=0 GOBIN=$1/bin go install helm.sh/helm/v4/cmd/helm@v4.2.1
+    fi
+}
 
 # Both scenarios may begin at once.
 mkdir -p "$cache"
 exec 9>"$cache/kubernetes.lock"
 flock 9
-if [ -z "${HELM:-}" ] && command -v micromamba >/dev/null; then
-    folder=$cache/helm-$HELM_VERSION
+if ! HELM=$(command -v helm); then
+    folder=$cache/helm-4.2
     if [ ! -e "$folder/complete" ]; then
         rm -rf "$folder"
-        micromamba create --yes --quiet --channel conda-forge --prefix "$folder" "kubernetes-helm=$HELM_VERSION"
+        install_helm "$folder" || fail "cannot install Helm; install helm, micromamba, or Go 1.26 or later"
         touch "$folder/complete"
     fi
     HELM=$folder/bin/helm
-fi
-if ! HELM=$(command -v "${HELM:-helm}"); then
-    step "WARNING: the chart was NOT tested, because neither helm nor micromamba is installed"
-    exit 0
 fi
 PYTHON=$(virtual_environment "$KUBERNETES/requirements.txt")/bin/python
 exec 9>&-

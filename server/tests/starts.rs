@@ -29,6 +29,14 @@ fn reserve_address() -> SocketAddr {
     ManuallyDrop::new(socket).local_addr().unwrap()
 }
 
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = SystemClock.now().after(TIMEOUT);
+    while !holds() {
+        assert!(SystemClock.now() < deadline, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
 impl Node {
     fn start(data: &Path, more: &[&str]) -> Self {
         Self::start_at([reserve_address(), reserve_address()], data, more)
@@ -51,6 +59,11 @@ impl Node {
 
     fn logged(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
+    }
+
+    fn wait_until_logged(&self, any_of: &[&str]) {
+        let is_logged = || any_of.iter().any(|it| self.logged().contains(it));
+        wait_until(&format!("the node logs one of {any_of:?}"), is_logged);
     }
 
     fn wait_until_ready(&mut self) {
@@ -109,28 +122,47 @@ fn nodes_with_the_same_options_create_one_cluster_and_never_a_second() {
     let join = format!("{},{}", addresses[0][0], addresses[1][0]);
     let more = ["--join", &join, "--create-if-new", "--set", "cluster.bootstrap-stores=2"];
     let start = |at: usize, data| Node::start_at(addresses[at], &folder.path().join(data), &more);
-    let waiting = |node: Node| {
-        let deadline = SystemClock.now().after(TIMEOUT);
-        while !node.logged().contains("waits for its cluster") {
-            assert!(SystemClock.now() < deadline, "the node does not wait");
-            thread::sleep(Duration::from_millis(50));
-        }
-        let probe = reqwest::blocking::get(format!("http://{}/readyz", node.http)).unwrap();
-        assert_eq!(probe.status(), 503);
-        node
-    };
-    let mut nodes = [waiting(start(0, "a")), start(1, "b")];
+    let first = start(0, "a");
+    first.wait_until_logged(&["waits for its cluster"]);
+    assert_eq!(
+        reqwest::blocking::get(format!("http://{}/readyz", first.http)).unwrap().status(),
+        503
+    );
+    let mut nodes = [first, start(1, "b")];
     nodes.iter_mut().for_each(Node::wait_until_ready);
+    let list_of_nodes = folder.path().join("b/nodes.json");
+    wait_until("the list of nodes is saved", || list_of_nodes.exists());
     drop(nodes);
 
-    let emptied = waiting(start(0, "empty"));
+    // 0.1.0 did not mark a member's directory.
+    let identity = folder.path().join("b/identity");
+    let unmarked = std::fs::read_to_string(&identity).unwrap().replace(" member", "");
+    std::fs::write(identity, unmarked).unwrap();
+    let emptied = start(0, "empty");
+    emptied.wait_until_logged(&["waits for its cluster"]);
     let _member = start(1, "b");
-    let deadline = SystemClock.now().after(TIMEOUT);
-    while !emptied.logged().contains("retrying") && !emptied.logged().contains("drain 1") {
-        assert!(SystemClock.now() < deadline, "the node does not try to join");
-        thread::sleep(Duration::from_millis(50));
-    }
+    emptied.wait_until_logged(&["so this one joins", "creates the cluster"]);
     assert!(!emptied.logged().contains("creates the cluster"));
+}
+
+#[test]
+fn empty_nodes_create_no_cluster_while_a_member_outside_their_list_calls_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let addresses = [(); 2].map(|()| [reserve_address(), reserve_address()]);
+    let mut first = Node::start_at(addresses[0], &folder.path().join("a"), &[]);
+    let mut member = Node::start(&folder.path().join("b"), &["--join", &first.http.to_string()]);
+    first.wait_until_ready();
+    member.wait_until_ready();
+    drop(first);
+
+    let join = format!("{},{}", addresses[0][0], addresses[1][0]);
+    let more = ["--join", &join, "--create-if-new"];
+    let emptied = Node::start_at(addresses[0], &folder.path().join("empty"), &more);
+    emptied.wait_until_logged(&["waits for its cluster"]);
+    let _new = Node::start_at(addresses[1], &folder.path().join("new"), &more);
+    emptied.wait_until_logged(&["expects its node 1", "listening"]);
+    assert!(!folder.path().join("empty/identity").exists(), "it has created a cluster");
+    assert_eq!(emptied.end().0, Some(1));
 }
 
 /// Regression: a node that started before its seed ran without the cluster's settings.

@@ -9,7 +9,7 @@ use super::reports::Report;
 use super::request::{Request, invalid};
 use super::rest::Reply;
 use super::{
-    VERSION, affinity, evictions, gc, labels, members, operators, placement, processes,
+    VERSION, affinity, evictions, gc, labels, members, operators, placement, processes, refusals,
     region_checks, region_reports, reports, rule_groups, schedulers, settings, stores,
 };
 use crate::call::Call;
@@ -189,7 +189,7 @@ async fn configure_store(call: &Call, request: &Request) -> Result<(), Status> {
     if crate::br::log::configure(call, &settings).await? {
         return Ok(());
     }
-    Err(invalid("Troupe has its own settings; change them with `troupe ctl config set`"))
+    Err(invalid(refusals::OWN_SETTINGS))
 }
 
 async fn scan(call: &Call, request: &Request) -> Report {

@@ -3,12 +3,11 @@ use super::request::{invalid, missing};
 use super::rest::segments_of;
 use tonic::Status;
 
-const OWN_SETTINGS: &str = "Troupe has its own settings; see `troupe ctl config show`, and change them with `troupe ctl config set`";
+pub(super) const OWN_SETTINGS: &str = "Troupe has its own settings; see `troupe ctl config show`, and change them with `troupe ctl config set`";
 const TRAFFIC: &str = "Troupe counts a Region's read and written bytes together; use `region topread query`, `region topwrite query` or `troupe ctl hot`";
 
 /// Each pattern also covers the paths below it, for all methods. The first match counts.
 const PATHS: &[(&str, &str)] = &[
-    ("/config", OWN_SETTINGS),
     ("v1/admin/unsafe", "use `troupe recover`; see docs/operating/accidents.md"),
     (
         "v1/config/cluster-version",

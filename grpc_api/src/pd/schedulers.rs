@@ -175,11 +175,7 @@ pub(super) async fn pause(call: &Call, name: &str, Pause { delay }: Pause) -> Re
             "remove it instead, or run `troupe ctl scheduler pause evict-leaders`, which also leaves slow Stores their leaders",
         ));
     }
-    let named = named(call, name).await?;
-    if named.iter().all(|it| it.switch == Switch::Off) {
-        return Err(Status::not_found(format!("{name} is off; add it first")));
-    }
-    for view in named {
+    for view in named(call, name).await? {
         pause_for(call, view.scheduler, Duration::from_secs(delay.into())).await?;
     }
     Ok(())

@@ -113,7 +113,10 @@ impl BootConfig {
             let others = self.config.cluster.join.iter().filter(|seed| **seed != me.http);
             let asked = others.map(async |seed| (seed.as_str(), self.ask_if_new(seed).await));
             match decide(me, &join_all(asked).await) {
-                Decision::Join => return false,
+                Decision::Join => {
+                    tracing::info!("a node in --join has a cluster, so this one joins");
+                    return false;
+                }
                 Decision::Create => {
                     tracing::info!("all nodes in --join are new, so this one creates the cluster");
                     return true;

@@ -205,7 +205,7 @@ fn a_deleted_store_becomes_a_tombstone_and_is_then_removed() {
 }
 
 #[test]
-fn a_store_that_a_new_leader_has_not_heard_from_is_no_tombstone() {
+fn a_store_that_a_new_leader_has_not_heard_from_is_a_tombstone_only_once_it_is_empty() {
     with_four_nodes(async |wire| {
         let pd = wire.pd_report("leader").await["member_id"].take();
         let (_, stores) = wire.region_and_stores().await;
@@ -219,6 +219,10 @@ fn a_store_that_a_new_leader_has_not_heard_from_is_no_tombstone() {
         let report = wire.pd_report(&format!("store/{store}")).await;
         assert_eq!(report["store"]["state_name"], "Offline", "{report}");
         wire.until_reported("regions/check/down-peer", |it| it["count"] != 0).await;
+        wire.ctl("POST", "schedulers", json!({ "name": "misplaced-replicas" })).await;
+        wire.until_reported("stores?state=2", |it| it["count"] == 1).await;
+        wire.ctl("DELETE", "stores/remove-tombstone", Value::Null).await;
+        wire.ctl_refused("GET", &format!("store/{store}"), Value::Null, "there is no Store").await;
     });
 }
 
@@ -297,7 +301,8 @@ fn a_scheduler_is_paused_removed_and_added() {
         assert!(paused[2]["name"] == name && paused[2]["resume_at"].is_string(), "{paused}");
         wire.ctl("DELETE", &path, Value::Null).await;
         assert_eq!(status().await, "disabled");
-        wire.ctl_refused("POST", &path, json!({ "delay": 0 }), "is off").await;
+        wire.ctl("POST", &path, json!({ "delay": 0 })).await;
+        assert_eq!(status().await, "disabled", "the end of a pause adds no scheduler");
         wire.ctl("POST", "schedulers", json!({ "name": name })).await;
         assert_eq!(status().await, "normal");
     });
