@@ -8,7 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 /// The limit for the open files of one column family. Files of a backup do not overlap, so one is open at a time.
-const MAX_OPEN_BYTES: usize = 128 << 20;
+/// It leaves room for the largest block.
+const MAX_OPEN_BYTES: usize = 256 << 20;
 
 pub(super) struct Input {
     pub(super) read: ReadAt,

@@ -4,8 +4,8 @@
 //! rows at new timestamps, so a restore keeps *notes*, in the transaction that writes the row:
 //!
 //! ```text
-//! `h` key            ─►  the newest commit so far, and its start if its value has yet to arrive
-//! `v` key start_ts   ─►  a long value
+//! `h` key            ─►  the newest commit so far
+//! `v` key start_ts   ─►  a long value that a later record may name
 //! `w` key            ─►  nothing; lists the keys that wait for a value
 //! ```
 //! Take a row that is put at 10 with a long value, and again at 20. If the commit at 20 arrives first,
@@ -93,6 +93,29 @@ pub(super) fn condense(entries: &mut Vec<Entry>) {
     });
 }
 
+/// The newest commit of a key so far.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Head {
+    commit_ts: u64,
+    /// Names its long value. 0 if it has none.
+    start_ts: u64,
+    /// Whether that value has yet to arrive.
+    is_waiting: bool,
+}
+
+impl Head {
+    fn encode(self) -> Bytes {
+        let mut note = [self.commit_ts, self.start_ts].map(u64::to_be_bytes).concat();
+        note.push(self.is_waiting.into());
+        note.into()
+    }
+
+    fn decode(mut note: &[u8]) -> Self {
+        let mut ts = || note.try_get_u64().unwrap_or(0);
+        Self { commit_ts: ts(), start_ts: ts(), is_waiting: note == [1] }
+    }
+}
+
 /// The keys of one keyspace's rows and notes.
 #[derive(Clone, Copy)]
 pub(super) struct Notes(pub(super) View);
@@ -118,7 +141,11 @@ impl Notes {
     /// Returns the note with the value that `entry` refers to.
     pub(super) fn needed(self, entry: &Entry) -> Option<Key> {
         let Content::Reference(start_ts) = entry.content else { return None };
-        Some(self.key(&[b"v", &entry.key, &start_ts.to_be_bytes()]))
+        Some(self.value(entry, start_ts))
+    }
+
+    fn value(self, entry: &Entry, start_ts: u64) -> Key {
+        self.key(&[b"v", &entry.key, &start_ts.to_be_bytes()])
     }
 
     /// Adds `entry` to `txn`, which then fails if its `head` or its `needed` value has changed. Pure.
@@ -130,8 +157,7 @@ impl Notes {
         txn: &mut OneShot,
     ) {
         let put = |key, value| TxnOp::Put { key, value, ttl_ms: None };
-        let mut fields = head.map_or(&[][..], |it| &it.value[..]);
-        let (newest, awaited) = (fields.try_get_u64().unwrap_or(0), fields.try_get_u64().ok());
+        let known = head.map_or(Head::default(), |it| Head::decode(&it.value));
         let unchanged = TxnCompare {
             key: self.head(entry),
             condition: Condition::Version(
@@ -140,36 +166,38 @@ impl Notes {
             ),
         };
         let (row, waiting) = (self.0.stored(entry.key.clone()), self.key(&[b"w", &entry.key]));
-        let (commit_ts, value) = match (&entry.content, needed) {
+        let commit = |start_ts, is_waiting| Head { commit_ts: entry.ts, start_ts, is_waiting };
+        let (next, change) = match (&entry.content, needed) {
+            // It gets no note, because the largest value fits in a transaction only once.
+            (Content::Value(value), _) if entry.ts == known.start_ts => {
+                (Head { is_waiting: false, ..known }, put(row, value.clone()))
+            }
             (Content::Value(value), _) => {
-                txn.then.push(put(
-                    self.key(&[b"v", &entry.key, &entry.ts.to_be_bytes()]),
-                    value.clone(),
-                ));
-                if awaited != Some(entry.ts) {
-                    return txn.conditions.push(unchanged);
-                }
-                (newest, Some(value.clone()))
+                txn.then.push(put(self.value(entry, entry.ts), value.clone()));
+                return txn.conditions.push(unchanged);
             }
             // An equal commit wins, because BR gives all versions of the schema one timestamp.
-            _ if entry.ts < newest => return,
-            (Content::Whole(value), _) => (entry.ts, value.clone()),
-            (Content::Reference(_), Some(found)) => (entry.ts, Some(found.value.clone())),
+            _ if entry.ts < known.commit_ts => return,
+            (Content::Whole(Some(value)), _) => (commit(0, false), put(row, value.clone())),
+            (Content::Whole(None), _) => (commit(0, false), TxnOp::Delete { key: row }),
+            // A repeat must not wait for a value that has gone straight to the row.
+            (Content::Reference(start_ts), _) if commit(*start_ts, known.is_waiting) == known => {
+                return;
+            }
+            (Content::Reference(start_ts), Some(found)) => {
+                (commit(*start_ts, false), put(row, found.value.clone()))
+            }
             (Content::Reference(start_ts), None) => {
-                let head = [entry.ts, *start_ts].map(u64::to_be_bytes).concat();
-                txn.then.extend([put(self.head(entry), head.into()), put(waiting, Bytes::new())]);
-                let is_missing = |key| TxnCompare { key, condition: Condition::Exists(false) };
-                txn.conditions.extend(self.needed(entry).map(is_missing));
-                return txn.conditions.push(unchanged);
+                let key = self.value(entry, *start_ts);
+                txn.conditions.push(TxnCompare { key, condition: Condition::Exists(false) });
+                (commit(*start_ts, true), put(waiting.clone(), Bytes::new()))
             }
         };
         txn.conditions.push(unchanged);
-        txn.then.push(put(self.head(entry), commit_ts.to_be_bytes().to_vec().into()));
-        txn.then.extend(awaited.map(|_| TxnOp::Delete { key: waiting }));
-        txn.then.push(match value {
-            Some(value) => put(row, value),
-            None => TxnOp::Delete { key: row },
-        });
+        txn.then.extend([put(self.head(entry), next.encode()), change]);
+        if known.is_waiting && !next.is_waiting {
+            txn.then.push(TxnOp::Delete { key: waiting });
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use bytes::BufMut;
 use prost::encoding::{decode_varint, encode_varint};
 use std::ops::Range;
 
-/// A block has some kilobytes, or one large value.
-const MAX_BLOCK_BYTES: u64 = 64 << 20;
+/// A block has some kilobytes, and may end with a value of up to 127 MiB.
+const MAX_BLOCK_BYTES: u64 = 128 << 20;
 const MAX_KEY_BYTES: usize = 128 << 10;
 /// The kind of compression, and the checksum.
 pub(super) const TRAILER_BYTES: usize = 5;
