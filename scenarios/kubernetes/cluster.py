@@ -94,8 +94,10 @@ class Pod:
         folder = Path(f"{self.name}.{self.serial}.{volume['name']}")
         folder.mkdir()
         folder.chmod(0o777)
-        for item in volume.get("secret", {}).get("items", []):
-            write(folder / item["path"], Path("secrets", volume["secret"]["secretName"], item["key"]).read_text())
+        if secret := volume.get("secret"):
+            stored = Path("secrets", secret["secretName"])
+            for item in secret.get("items") or [{"key": it.name, "path": it.name} for it in stored.iterdir()]:
+                write(folder / item["path"], (stored / item["key"]).read_text())
         return folder
 
     def environment(self, container: Json) -> dict[str, str]:

@@ -6,6 +6,7 @@ import random
 import shutil
 import socket
 import ssl
+import subprocess
 import sys
 import threading
 import time
@@ -114,11 +115,26 @@ def start(cluster: Cluster) -> None:
 
 
 def restart(cluster: Cluster) -> None:
-    step("a new setting restarts the pods in turn, while DNS keeps their old addresses for 15 to 30 s")
+    step("with a master key from a Secret, the volumes hold neither a value nor the authority's key")
+    Path("secrets/master").mkdir(parents=True)
+    Path("secrets/master/key").write_text(os.urandom(32).hex())
+    config = CONFIG + '[encryption]\nmaster-key-file = "/etc/master/key"\n'
+    cluster.values |= {
+        "config": config,
+        "volumes": [{"name": "master", "secret": {"secretName": "master"}}],
+        "volumeMounts": [{"name": "master", "mountPath": "/etc/master"}],
+    }
     install(cluster)
+    assert cluster.pods[0].troupe("kv put a confidential") and cluster.pods[1].troupe("join-token")
+    # The first line of a key is much the same in all keys.
+    secrets = ["-e", "confidential", "-e", (SECRET / "ca.key").read_text().splitlines()[2]]
+    found = subprocess.run(["grep", "-rlsF", *secrets, *map(cluster.volume, cluster.pods)], capture_output=True, check=False)
+    assert not found.stdout, found.stdout
+
+    step("a new setting restarts the pods in turn, while DNS keeps their old addresses for 15 to 30 s")
     cluster.dns_delay = 15
     with writing(cluster):
-        cluster.apply(config=CONFIG + "[limits]\nbatch-keys = 77\n")
+        cluster.apply(config=config + "[limits]\nbatch-keys = 77\n")
         cluster.roll()
     assert cluster.pods[0].troupe("ctl config show limits.batch-keys")["items"][0]["value"] == 77
 

@@ -144,6 +144,9 @@ spec:
             - {name: data, mountPath: /var/lib/troupe}
             - {name: config, mountPath: /etc/troupe}
             - {name: tmp, mountPath: /tmp}
+            {{- if $tls }}
+            - {name: authority, mountPath: /etc/troupe-authority}
+            {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
