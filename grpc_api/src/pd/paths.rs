@@ -6,7 +6,7 @@ use super::bundles::Bundle;
 use super::keyspaces::{self, Which};
 use super::regions::Lookup;
 use super::reports::Report;
-use super::request::{Request, invalid};
+use super::request::{Request, invalid, is_from_pd_ctl};
 use super::rest::Reply;
 use super::{
     VERSION, affinity, evictions, gc, labels, members, operators, placement, processes, refusals,
@@ -123,7 +123,7 @@ paths! { |call, it|
 
     GET "v1/config" => settings::all(call).await?;
     POST "v1/config?ttlSecond" => settings::change(call, it.json(call).await?, it.one("ttlSecond")?).await?;
-    GET "v1/config/schedule" => settings::schedule_section(call).await?;
+    GET "v1/config/schedule" => settings::schedule_section(call, is_from_pd_ctl(&it.head.headers)).await?;
     POST "v1/config/schedule?ttlSecond" => settings::change(call, it.json(call).await?, it.one("ttlSecond")?).await?;
     GET "v1/config/replicate" => settings::all(call).await?["replication"].take();
     POST "v1/config/replicate" => settings::change(call, it.json(call).await?, None).await?;

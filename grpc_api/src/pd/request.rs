@@ -35,6 +35,10 @@ fn unescape(text: &str) -> Bytes {
     percent_decode_str(&text.replace('+', " ")).collect()
 }
 
+pub(super) fn is_from_pd_ctl(headers: &http::HeaderMap) -> bool {
+    headers.get("x-caller-id").is_some_and(|it| it == "pd-ctl")
+}
+
 impl Request {
     pub(super) fn segments(&self) -> Vec<&str> {
         self.head.uri.path().split('/').skip(1).collect()

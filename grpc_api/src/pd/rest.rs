@@ -1,7 +1,7 @@
 //! Serves PD's and TiKV's HTTP APIs, which are for administrators: admits a request, and finds its path.
 use super::paths::{PATHS, Path};
 use super::refusals;
-use super::request::{Request, invalid};
+use super::request::{Request, invalid, is_from_pd_ctl};
 use crate::call::{Call, Client};
 use http_body_util::Full;
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ pub(crate) async fn serve_http(
         call.client.check_admin()?;
         check_origin(&call, &request)?;
         // pd-ctl prints most responses as they are.
-        let is_for_people = request.headers().get("x-caller-id").is_some_and(|it| it == "pd-ctl");
+        let is_for_people = is_from_pd_ctl(request.headers());
         let (kind, body) = match answer(&call, request).await? {
             Reply::Json(value) if is_for_people => (JSON, format!("{value:#}\n")),
             Reply::Json(value) => (JSON, format!("{value}\n")),

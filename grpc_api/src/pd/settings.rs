@@ -20,7 +20,7 @@ use troupe_types::plain_json::PlainJson;
 /// The number of automatic merges that PD runs at a time.
 const MERGES: u32 = 16;
 const MERGE_LIMIT: &str = "schedule.merge-schedule-limit";
-/// BR raises these for a limited time if it finds them in `config/schedule`, and PD cannot do that.
+/// BR raises these for a limited time if it finds them in `config/schedule`, and Troupe cannot do that.
 const HIDDEN_FROM_BR: [&str; 3] =
     ["leader-schedule-limit", "region-schedule-limit", "max-snapshot-count"];
 
@@ -140,9 +140,9 @@ pub(super) async fn all(call: &Call) -> Report {
     Ok(all)
 }
 
-pub(super) async fn schedule_section(call: &Call) -> Report {
+pub(super) async fn schedule_section(call: &Call, shows_all: bool) -> Report {
     let mut section = all(call).await?["schedule"].take();
-    if let Some(section) = section.as_object_mut() {
+    if let Some(section) = section.as_object_mut().filter(|_| !shows_all) {
         section.retain(|name, _| !HIDDEN_FROM_BR.contains(&name.as_str()));
     }
     Ok(section)

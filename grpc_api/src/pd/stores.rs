@@ -68,6 +68,7 @@ fn describe(call: &Call, store: &metapb::Store, view: &StoreView, score: &StoreS
     let weight = |it: u32| f64::from(it) / f64::from(DEFAULT_WEIGHT);
     let status = json!({
         "capacity": size(view.stats.capacity_bytes), "available": size(view.stats.available_bytes),
+        "used_size": size(score.bytes),
         "leader_count": view.stats.leaders, "leader_weight": weight(score.tuning.leader_weight),
         "leader_score": score.leader_score as f64 / 100.0,
         "region_count": view.stats.regions, "region_weight": weight(score.tuning.region_weight),

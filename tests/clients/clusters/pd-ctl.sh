@@ -75,7 +75,7 @@ step "settings"
 shows "config show" '.replication["max-replicas"] == 3'
 shows "config show all" '.log.level and .schedule["max-snapshot-count"] == 2'
 shows "config show replication" '.["max-replicas"] == 3'
-shows "config show schedule" '.["low-space-ratio"] == 0.8'
+shows "config show schedule" '.["low-space-ratio"] == 0.8 and .["leader-schedule-limit"] > 0'
 shows "config show cluster-version" 'startswith("8.")'
 shows "config show replication-mode" '.["replication-mode"] == "majority"'
 sets max-store-down-time 2h0m0s schedule.replace-down-after '"2h"'
@@ -91,6 +91,8 @@ does "config set merge-schedule-limit 0"
 ours schedulers '.items[] | select(.name == "merge-regions") | .state == "off"'
 does "store limit all 120"
 ours "config show schedule.snapshot-interval" '.items[0].value == "500ms"'
+does "log warn"
+ours "config show log.level" '.items[0].value == "warn"'
 shows "store limit" '.["1"]["add-peer"] == 120'
 refuses "config set max-merge-region-size 20" regions.split-size
 refuses "config set merge-schedule-limit 8" "0 or 16"
@@ -100,6 +102,9 @@ refuses "config set patrol-region-interval 10ms" "troupe ctl config set"
 refuses "config set cluster-version 8.1.0" "troupe ctl cluster"
 refuses "config set replication-mode dr-auto-sync" "troupe ctl home"
 refuses "config set label-property reject-leader zone a" evict-leader-scheduler
+refuses "config show service-middleware" "troupe auth role set"
+refuses "resource-manager config controller show" "ALTER RESOURCE GROUP"
+refuses "plugin load x" "troupe ctl rule set"
 refuses "config show server" "troupe ctl config show"
 refuses "config placement-rules disable" "troupe ctl rule"
 refuses "store limit 1 5" --snapshot-limit
@@ -165,6 +170,7 @@ operate "add-peer $region $follower" '.peers | length == 4'
 is_shown "region check extra-peer" ".regions | map(.id) == [$region]"
 pd "operator add remove-peer $region $spare"
 prints "operator check $region" status:SUCCESS
+shows "operator show" '. == []'
 shows "region topconfver 1" ".regions[0].id == $region"
 shows "operator history 0" "map(select(contains(\"kind:admin\") and contains(\"region:$region,\"))) | length >= 6"
 does "operator add merge-region $last $region"
@@ -214,6 +220,14 @@ prints "service-gc-safepoint delete audit" OK
 ours gc 'tostring | contains("audit") | not'
 refuses "unsafe remove-failed-stores 4" "troupe recover"
 
+step "keyspaces"
+shows "keyspace create shop" '.name == "shop"'
+shows "keyspace update-config shop --update team=a" '.config.team == "a"'
+shows "keyspace update-state shop DISABLED" '.state == "DISABLED"'
+shows "keyspace show name shop" '.config.team == "a" and .state == "DISABLED"'
+shows "keyspace list" 'any(.keyspaces[]; .name == "shop")'
+refuses "keyspace-group" "troupe ctl cluster"
+
 step "Stores"
 shows store "($STORES) == [1, 2, 3, 4] and all(.stores[]; .store.state_name == \"Up\" and .status.uptime)"
 ctl stores
@@ -223,6 +237,7 @@ does "store label 2 disk=ssd"
 ours stores '.items[1].labels.disk == "ssd"'
 shows label 'index({key: "disk", value: "ssd"})'
 shows "label store disk ssd" "($STORES) == [2]"
+prints "label isolation" "label-count:map["
 does "store label 2 disk --delete"
 ours stores '.items[1].labels.disk == null'
 does "store weight 2 2 0.5"

@@ -42,6 +42,12 @@ impl Wire {
         assert!((400..500).contains(&status) && has_advice, "{method} {path}: {status} {reply}");
     }
 
+    async fn as_pd_ctl(&self, path: &str) -> Bytes {
+        let request = http::Request::get(path).header("x-caller-id", "pd-ctl").body(Body::empty());
+        let response = self.gateway(N1).call(request.unwrap(), Arc::default()).await;
+        response.collect().await.unwrap().to_bytes()
+    }
+
     async fn until_reported(&self, path: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         for _ in 0..240 {
             let (status, report) = self.pd_http("GET", &format!("v1/{path}"), b"").await;
@@ -136,10 +142,12 @@ fn the_parameters_of_tidb_and_its_tools_are_accepted() {
         assert_eq!(wire.pd_http("DELETE", &format!("{path}/b?force=true"), b"").await.0, 200);
         let (_, found) = wire.pd_http("GET", &format!("{path}?ids=a&ids=b"), b"").await;
         assert_eq!(Vec::from_iter(found["affinity_groups"].as_object().unwrap().keys()), ["a"]);
+        let for_pd_ctl = wire.as_pd_ctl("/pd/api/v1/config/schedule").await;
+        let for_pd_ctl: Value = serde_json::from_slice(&for_pd_ctl).unwrap();
         // BR overrides each of these for a limited time if it is listed, and fails if it cannot.
         let listed = wire.pd_report("config/schedule").await;
         for name in ["leader-schedule-limit", "region-schedule-limit", "max-snapshot-count"] {
-            assert!(listed.get(name).is_none(), "{name}");
+            assert!(listed.get(name).is_none() && for_pd_ctl[name].is_number(), "{name}");
         }
         wire.ctl("POST", "config/schedule?ttlSecond=300", json!({ "merge-schedule-limit": 0 }))
             .await;
@@ -573,15 +581,7 @@ fn stores_have_start_times_and_a_quota_of_cores() {
         sleep(6 * SECOND).await;
         assert!(times().await[1].abs_diff(restarted) <= 1);
 
-        let request = http::Request::get("/metrics").body(Body::empty()).unwrap();
-        let text = wire
-            .gateway(N1)
-            .call(request, Arc::default())
-            .await
-            .collect()
-            .await
-            .unwrap()
-            .to_bytes();
+        let text = wire.as_pd_ctl("/metrics").await;
         assert!(str::from_utf8(&text).unwrap().contains("\ntikv_server_cpu_cores_quota 2.5\n"));
     });
 }
