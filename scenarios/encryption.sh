@@ -8,7 +8,7 @@
 # The runner's cluster is not used.
 # shellcheck source=scenarios/strays/lib.sh
 source "$(dirname "$0")/strays/lib.sh"
-choose_addresses https 3
+choose_addresses https 4
 hook=$(free_port)
 python3 "$(dirname "$0")/echoing_server.py" "$hook" &
 server=$!
@@ -70,6 +70,8 @@ start 1 "${SETTINGS[@]}"
 wait_ready 60 1
 plant before
 stores_are 'map(.state) == ["off"]'
+fails_with "another process is using it" start --data data-1 --http "${HTTP[4]}" --grpc "${GRPC[4]}" "${FILE[@]}"
+[ ! -e data-1/encryption-keys ] || fail "a second process has created keys"
 stop TERM 1
 for text in plantkey plantedvalue plantedtoken "${PLANTED[-1]}"; do
     shows "$text" data-1/kv/*.sst
@@ -144,4 +146,23 @@ troupe join-token
 stop TERM 1
 is_hidden data-1 node-{1,2}.log
 kill "$server"
+
+for archive in "$(dirname "$0")"/releases/*.tar.gz; do
+    step "the data of $(basename "$archive" .tar.gz) is converted"
+    rm -rf release data-4 && mkdir release
+    tar -C release --no-same-owner -xzf "$archive"
+    mv release/data data-4
+    "$TROUPE_BIN" --certs release/certs cert node 127.0.0.1 --out data-4/certs
+    "$TROUPE_BIN" --certs release/certs cert client admin --out release/certs
+    use_certs release/certs
+    use_node 4
+    PLANTED=(lasting)
+    [ -n "$(exposed data-4/kv data-4/raft)" ] || fail "the plain directory shows nothing"
+    start 4
+    wait_ready 60 4
+    wait_until 60 "node 4 is encrypted" stores_are 'map(.state) == ["encrypted"]'
+    reads paid 5
+    stop KILL 4
+    is_hidden data-4
+done
 step "done"

@@ -47,6 +47,8 @@ pub enum KeyError {
     WrongMasterKey { folder: PathBuf, needed: String, given: String },
     #[error("{} is missing or damaged, so the encrypted files beside it cannot be read", .0.display())]
     Lost(PathBuf),
+    #[error("cannot encrypt {}: another process is using it; stop that one first", .0.display())]
+    InUse(PathBuf),
     #[error("cannot use {}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
 }
@@ -78,13 +80,14 @@ impl Encryption {
     }
 
     /// Durably creates the first data key of `folder`, for which [`Self::unlock`] has found none.
-    /// No other process may be using the directory.
+    /// Fails if another process is using the directory.
     pub fn create(folder: &Path, masters: &MasterKeys, now: UnixMillis) -> Result<Self, KeyError> {
         Keyring::create(folder, masters, now).map(|keyring| Self(Some(Arc::new(keyring))))
     }
 
     /// Starts a new data key if the current one is older than `lifetime`, or if the first of
-    /// `masters` is new; that one then protects all data keys. Returns whether it did.
+    /// `masters` is new; that one then protects all data keys, so [confirm](KeySource::confirm) it
+    /// first. It also starts one to repair the file of keys. Returns whether it did.
     ///
     /// # Errors
     /// Fails, and changes nothing, unless `masters` includes the present master key.

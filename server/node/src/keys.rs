@@ -26,7 +26,7 @@ pub fn unlock(folder: &Path) -> Result<Encryption, CliError> {
     let masters = source(&layers.load()?.config.encryption).map(|it| it.read()).transpose();
     masters.and_then(|masters| Encryption::unlock(folder, masters.as_ref())).map_err(|error| {
         let advice = match error {
-            KeyError::Lost(_) | KeyError::Io { .. } => {
+            KeyError::Lost(_) | KeyError::InUse(_) | KeyError::Io { .. } => {
                 return CliError::Corrupt(format!("{error}. {SEE_MANUAL}"));
             }
             KeyError::NoMasterKey(_) => {

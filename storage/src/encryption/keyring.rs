@@ -11,6 +11,9 @@ use super::master::{MasterId, MasterKey, MasterKeys};
 use super::{KeyError, replace_file, sync_parent};
 use parking_lot::{Mutex, RwLock};
 use ring::aead::{Aad, NONCE_LEN, Nonce};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
+use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -80,8 +83,8 @@ impl Keys {
 pub(super) struct Keyring {
     folder: PathBuf,
     keys: RwLock<Keys>,
-    /// Held during a rotation. True after a failed one, which may have replaced the file.
-    is_in_doubt: Mutex<bool>,
+    /// The durable content of the file that holds `keys`. Locked during a rotation.
+    saved: Mutex<Vec<u8>>,
 }
 
 impl Keyring {
@@ -91,7 +94,7 @@ impl Keyring {
         masters: Option<&MasterKeys>,
     ) -> Result<Option<Self>, KeyError> {
         let path = folder.join(KEYS_FILE);
-        let mut file = match std::fs::read(&path) {
+        let saved = match std::fs::read(&path) {
             Ok(file) => file,
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
@@ -100,7 +103,7 @@ impl Keyring {
             }
             Err(source) => return Err(KeyError::Io { path, source }),
         };
-        let lost = || KeyError::Lost(path.clone());
+        let (mut file, lost) = (saved.clone(), || KeyError::Lost(path.clone()));
         let (id, nonce, sealed) = split(&mut file).ok_or_else(lost)?;
         let masters = masters.ok_or_else(|| KeyError::NoMasterKey(folder.to_owned()))?;
         let opened =
@@ -110,7 +113,7 @@ impl Keyring {
         // A killed process may have renamed the file without making that durable. A read-only
         // copy cannot be synced, and gets no new files either.
         let _ = sync_parent(&path);
-        Ok(Some(Self::new(folder, Keys { master: id, all })))
+        Ok(Some(Self::new(folder, Keys { master: id, all }, saved)))
     }
 
     pub(super) fn create(
@@ -119,16 +122,18 @@ impl Keyring {
         now: UnixMillis,
     ) -> Result<Self, KeyError> {
         let path = folder.join(KEYS_FILE);
-        if path.exists() {
-            return Err(KeyError::Io { path, source: ErrorKind::AlreadyExists.into() });
+        // Of two processes that start at once, one could replace the keys that the other uses.
+        let _alone = File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
+        if path.exists() || is_engine_open(folder) {
+            return Err(KeyError::InUse(folder.to_owned()));
         }
         let all = vec![DataKey::generate(&[], now)];
-        save(folder, &all, masters.first())?;
-        Ok(Self::new(folder, Keys { master: masters.first().id, all }))
+        let saved = save(folder, &all, masters.first())?;
+        Ok(Self::new(folder, Keys { master: masters.first().id, all }, saved))
     }
 
-    fn new(folder: &Path, keys: Keys) -> Self {
-        Self { folder: folder.to_owned(), keys: RwLock::new(keys), is_in_doubt: Mutex::default() }
+    fn new(folder: &Path, keys: Keys, saved: Vec<u8>) -> Self {
+        Self { folder: folder.to_owned(), keys: RwLock::new(keys), saved: Mutex::new(saved) }
     }
 
     pub(super) fn rotate(
@@ -137,27 +142,25 @@ impl Keyring {
         now: UnixMillis,
         lifetime: Duration,
     ) -> Result<bool, KeyError> {
-        let mut is_in_doubt = self.is_in_doubt.lock();
+        let mut saved = self.saved.lock();
         let Keys { master, mut all } = self.keys.read().clone();
         // A source that has only other keys is more likely a mistake than a rotation.
         find_master(&self.folder, masters, master)?;
         let age = now.get().saturating_sub(all[all.len() - 1].created.get());
         let is_due = master != masters.first().id || Duration::from_millis(age) >= lifetime;
-        // While the node runs, it can still repair the deletion of the file.
-        if !is_due && !*is_in_doubt && self.folder.join(KEYS_FILE).exists() {
+        // While the node runs, it can still repair a file that is missing, damaged or outdated.
+        if !is_due && std::fs::read(self.folder.join(KEYS_FILE)).is_ok_and(|file| file == *saved) {
             return Ok(false);
         }
         // The file may have gained keys that this process has not seen: from a failed rotation,
         // or from the previous process, before this one could lock the database.
-        if let Ok(Some(saved)) = Self::read(&self.folder, Some(masters)) {
-            let mut unseen = saved.keys.into_inner().all;
+        if let Ok(Some(found)) = Self::read(&self.folder, Some(masters)) {
+            let mut unseen = found.keys.into_inner().all;
             unseen.retain(|key| self.find(key.id).is_none());
             all.extend(unseen);
         }
         all.push(DataKey::generate(&all, now));
-        *is_in_doubt = true;
-        save(&self.folder, &all, masters.first())?;
-        *is_in_doubt = false;
+        *saved = save(&self.folder, &all, masters.first())?;
         *self.keys.write() = Keys { master: masters.first().id, all };
         Ok(true)
     }
@@ -175,6 +178,14 @@ impl Keyring {
         let (master_key, rotated_at) = (hex::encode(keys.master), keys.current().created);
         KeyStatus { master_key, data_keys: keys.all.len(), rotated_at }
     }
+}
+
+/// Returns whether another process holds RocksDB's lock. It would release this process's own.
+fn is_engine_open(folder: &Path) -> bool {
+    File::open(folder.join("kv/LOCK")).is_ok_and(|file| {
+        let locked = fcntl_lock(&file, FlockOperation::NonBlockingLockShared);
+        matches!(locked, Err(Errno::AGAIN | Errno::ACCESS))
+    })
 }
 
 fn find_master<'a>(
@@ -200,7 +211,8 @@ fn split(file: &mut [u8]) -> Option<(MasterId, Nonce, &mut [u8])> {
     Some((*id, Nonce::assume_unique_for_key(*nonce), sealed))
 }
 
-fn save(folder: &Path, keys: &[DataKey], master: &MasterKey) -> Result<(), KeyError> {
+/// Returns what it has written.
+fn save(folder: &Path, keys: &[DataKey], master: &MasterKey) -> Result<Vec<u8>, KeyError> {
     let mut sealed: Vec<u8> = keys.iter().flat_map(DataKey::encode).collect();
     let nonce = random::<NONCE_LEN>();
     let unique = Nonce::assume_unique_for_key(nonce);
@@ -210,5 +222,6 @@ fn save(folder: &Path, keys: &[DataKey], master: &MasterKey) -> Result<(), KeyEr
     content.extend(crc32c::crc32c(&content).to_le_bytes());
     let path = folder.join(KEYS_FILE);
     replace_file(&path, |file| file.write_all(&content))
-        .map_err(|source| KeyError::Io { path, source })
+        .map_err(|source| KeyError::Io { path, source })?;
+    Ok(content)
 }

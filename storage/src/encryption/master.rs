@@ -1,5 +1,5 @@
 //! Master keys, and where they come from.
-use super::{KeyError, read_head};
+use super::{KeyError, read_head, sync_parent};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -24,15 +24,37 @@ pub enum KeySource {
 impl KeySource {
     /// Fetches the keys. Blocks for up to 30 seconds while a command runs.
     pub fn read(&self) -> Result<MasterKeys, KeyError> {
-        let (name, text) = match self {
-            Self::File(path) => {
-                let text = File::open(path).and_then(|file| read_head(file, MAX_TEXT_BYTES));
-                (path.display().to_string(), text.map_err(|error| error.to_string()))
-            }
-            Self::Command(command) => ("its command".to_owned(), run(command, COMMAND_TIMEOUT)),
+        let text = match self {
+            Self::File(path) => File::open(path)
+                .and_then(|file| read_head(file, MAX_TEXT_BYTES))
+                .map_err(|error| error.to_string()),
+            Self::Command(command) => run(command, COMMAND_TIMEOUT),
         };
         let keys = text.and_then(|text| MasterKeys::parse(&String::from_utf8_lossy(&text)));
-        keys.map_err(|why| KeyError::Source(format!("{name}: {why}")))
+        keys.map_err(|why| self.failure(&why))
+    }
+
+    /// Checks that the first of `keys` can be fetched again, also after a power failure. Call it
+    /// before a directory starts to depend on that key.
+    pub fn confirm(&self, keys: &MasterKeys) -> Result<(), KeyError> {
+        if let Self::File(path) = self
+            && let Ok(path) = path.canonicalize()
+        {
+            // A read-only or virtual file system refuses this, and has nothing to write.
+            let _ = File::open(&path).and_then(|file| file.sync_all());
+            let _ = sync_parent(&path);
+        }
+        match self.read()?.find(keys.first().id) {
+            Some(_) => Ok(()),
+            None => Err(self.failure("gives a different key each time")),
+        }
+    }
+
+    fn failure(&self, why: &str) -> KeyError {
+        KeyError::Source(match self {
+            Self::File(path) => format!("{}: {why}", path.display()),
+            Self::Command(_) => format!("its command: {why}"),
+        })
     }
 }
 
@@ -86,7 +108,8 @@ impl MasterKeys {
                 key: LessSafeKey::new(key),
             })
         };
-        let lines = text.lines().map(str::trim).zip(1..);
+        // Files that are joined for a rotation may each start with a byte order mark.
+        let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()).zip(1..);
         let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
         let keys = lines.map(parse).collect::<Result<Vec<_>, String>>()?;
         if keys.is_empty() { Err("found no key".to_owned()) } else { Ok(Self(keys)) }

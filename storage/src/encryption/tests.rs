@@ -196,3 +196,25 @@ fn master_keys_come_from_a_file_or_a_command() {
     assert!(of("yes 2>/dev/null").contains("its command"));
     assert!(master::run("sleep 600", Duration::ZERO).unwrap_err().starts_with("did not finish"));
 }
+
+#[test]
+fn a_source_that_invents_its_keys_is_not_confirmed() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key");
+    std::fs::write(&path, format!("{}\n{}", "b".repeat(64), "a".repeat(64))).unwrap();
+    assert!(KeySource::File(path.clone()).confirm(&masters("a")).is_ok());
+    let random = "od -An -N32 -tx1 /dev/urandom | tr -d ' \\n'; echo";
+    let source = KeySource::Command(format!("{random}; cat '{}'", path.display()));
+    let refused = source.confirm(&source.read().unwrap()).unwrap_err();
+    assert!(refused.to_string().ends_with("a different key each time"), "{refused}");
+}
+
+#[test]
+fn only_one_of_several_starts_creates_the_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let create = || Encryption::create(dir.path(), &masters("a"), UnixMillis(0)).ok();
+    let created =
+        std::thread::scope(|scope| [(); 8].map(|()| scope.spawn(create)).map(|it| it.join()));
+    let keys = created.into_iter().filter_map(|it| it.unwrap()?.current_key());
+    assert_eq!(Vec::from_iter(keys), [unlock(&dir, "a").unwrap().current_key().unwrap()]);
+}

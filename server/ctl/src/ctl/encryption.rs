@@ -56,7 +56,7 @@ fn stores(node: &Value, metrics: &str) -> Vec<Value> {
         match (name, labels.get("key").copied()) {
             ("troupe_encryption_bytes", Some("none")) => row["plain_bytes"] = value.into(),
             ("troupe_encryption_bytes", Some(key)) => {
-                row[format!("{key}_key_bytes")] = value.into()
+                row[format!("{key}_key_bytes")] = value.into();
             }
             ("troupe_encryption_failed", _) => row["failed"] = (value > 0).into(),
             ("troupe_encryption_rotated_seconds", _) => {
@@ -68,8 +68,9 @@ fn stores(node: &Value, metrics: &str) -> Vec<Value> {
     }
     for row in rows.values_mut() {
         let state = match row["plain_bytes"].as_u64() {
+            _ if row["failed"] == true => "key_error",
+            None if row["failed"] == false => "checking",
             None => "off",
-            Some(_) if row["failed"] == true => "key_error",
             Some(0) => "encrypted",
             Some(_) => "converting",
         };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_actors::transport::tls::authority;
-use troupe_storage::encryption::{Encryption, is_encrypted};
+use troupe_storage::encryption::{Encryption, KeySource, is_encrypted};
 use troupe_types::pd::access::Authority;
 
 mod keeper;
@@ -20,10 +20,14 @@ impl BootConfig {
             return Ok(self);
         }
         let folders = &self.config.node.data;
-        let masters = keys::source(&self.config.encryption).map(|it| it.read()).transpose()?;
+        let source = keys::source(&self.config.encryption);
+        let masters = source.as_ref().map(KeySource::read).transpose()?;
         let unlock = |folder: &PathBuf| Encryption::unlock(folder, masters.as_ref());
         self.keys = folders.iter().map(unlock).collect::<Result<_, _>>()?;
-        let Some(masters) = masters else { return Ok(self) };
+        let Some((source, masters)) = source.zip(masters) else { return Ok(self) };
+        if !self.keys.iter().all(Encryption::is_on) {
+            source.confirm(&masters)?;
+        }
         for (folder, keys) in folders.iter().zip(&mut self.keys).filter(|(_, it)| !it.is_on()) {
             files::create_folder(folder)
                 .map_err(|source| BootError::Folder { folder: folder.clone(), source })?;
@@ -38,11 +42,11 @@ impl BootConfig {
     /// administrator's, and is left alone.
     fn protect_authority(&self) -> Result<Option<Authority>, BootError> {
         let Some(certs) = self.config.node.certs.as_ref().map(Path::new) else { return Ok(None) };
-        let (path, keys) = (certs.join("ca.key"), &self.keys[0]);
-        match (path.canonicalize(), self.config.node.data[0].canonicalize()) {
-            (Ok(key), Ok(data)) if key.starts_with(&data) => {}
+        let (data, keys) = (&self.config.node.data[0], &self.keys[0]);
+        let path = match (certs.join("ca.key").canonicalize(), data.canonicalize()) {
+            (Ok(key), Ok(data)) if key.starts_with(&data) => key,
             _ => return Ok(None),
-        }
+        };
         if let Err(error) = keys.encrypt_file(&path) {
             tracing::warn!(%error, path = %path.display(), "cannot encrypt the authority's key");
         }

@@ -203,7 +203,9 @@ pub fn run(boot: BootConfig) -> ExitCode {
                 BootError::Folder { .. }
                 | BootError::Unopened { .. }
                 | BootError::Storage(_)
-                | BootError::Keys(KeyError::Lost(_) | KeyError::Io { .. }) => ExitCode::from(74),
+                | BootError::Keys(KeyError::Lost(_) | KeyError::InUse(_) | KeyError::Io { .. }) => {
+                    ExitCode::from(74)
+                }
                 BootError::Keys(_) => ExitCode::from(78),
                 BootError::Network(_)
                 | BootError::Listen { .. }

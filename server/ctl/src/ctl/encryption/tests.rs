@@ -13,10 +13,11 @@ troupe_encryption_rotated_seconds{store="3",master_key="00ff"} 12
 troupe_encryption_failed{store="3"} 0
 troupe_encryption_bytes{store="4",key="none"} 0
 troupe_encryption_failed{store="4"} 1
+troupe_encryption_failed{store="5"} 0
 "#;
     let rows = stores(&json!(9), metrics);
     let states: Vec<_> = rows.iter().map(|row| cell(&row["state"])).collect();
-    assert_eq!(states, ["off", "converting", "encrypted", "key_error"]);
+    assert_eq!(states, ["off", "converting", "encrypted", "key_error", "checking"]);
     let expected = json!({
         "node": 9, "store": 3, "state": "encrypted", "failed": false, "plain_bytes": 0,
         "current_key_bytes": 5_000_000_000_u64, "master_key": "00ff", "rotated_at_ms": 12_000,

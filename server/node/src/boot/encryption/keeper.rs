@@ -12,12 +12,14 @@ use tokio::sync::watch;
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_http_api::{Sample, SampleKind};
-use troupe_storage::encryption::{Encryption, KeySource, KeyStatus, MasterKeys, Usage};
+use troupe_storage::encryption::{Encryption, KeyError, KeySource, KeyStatus, MasterKeys, Usage};
 use troupe_storage::engine::rocks::RocksEngine;
-use troupe_types::StoreId;
+use troupe_types::{Moment, StoreId};
 
 /// A command runs, and a converted directory is surveyed, only in one of this many rounds.
 const RARELY: u64 = 30;
+/// A survey reads every file's header. A converted directory then rests this many times as long.
+const REST_IN_SURVEYS: u32 = 100;
 /// A round rewrites files for at most this many times the pause between rounds.
 const WORK_IN_PAUSES: u32 = 3;
 
@@ -35,7 +37,8 @@ pub(in super::super) struct Report(watch::Receiver<Vec<State>>);
 struct State {
     store: StoreId,
     keys: KeyStatus,
-    usage: Usage,
+    /// Missing until the first survey.
+    usage: Option<Usage>,
     /// Why the last check of the keys failed.
     failure: Option<String>,
 }
@@ -44,6 +47,7 @@ struct Directory {
     folder: PathBuf,
     encryption: Encryption,
     engine: Weak<RocksEngine>,
+    rests_until: Moment,
     state: State,
 }
 
@@ -61,10 +65,9 @@ impl Keeper {
     pub(in super::super) fn start(boot: &BootConfig, disks: &[Disk], stores: &[StoreId]) -> Self {
         let directory = |(disk, &store): (&Disk, _)| {
             let (folder, encryption) = (disk.disks.folder.clone(), disk.disks.engine.encryption());
-            // Before the node serves, because a Store without a state counts as plain.
-            let (keys, usage) = (encryption.status()?, encryption.usage(&folder));
-            let state = State { store, keys, usage, failure: None };
-            Some(Directory { folder, encryption, engine: disk.engine.clone(), state })
+            let state = State { store, keys: encryption.status()?, usage: None, failure: None };
+            let (engine, rests_until) = (disk.engine.clone(), SystemClock.now());
+            Some(Directory { folder, encryption, engine, rests_until, state })
         };
         let directories: Vec<_> = disks.iter().zip(stores).filter_map(directory).collect();
         let ((stopper, stop), (report, latest)) = (channel(), watch::channel(states(&directories)));
@@ -87,7 +90,7 @@ impl Work {
         for round in 0.. {
             let is_rare = round % RARELY == 0;
             if is_rare || matches!(self.source, KeySource::File(_)) {
-                let masters = self.source.read().map_err(|error| error.to_string());
+                let masters = self.fetch().map_err(|error| error.to_string());
                 self.directories.iter_mut().for_each(|it| it.rotate(&masters, self.lifetime));
             }
             self.directories.iter_mut().for_each(|directory| directory.survey(is_rare));
@@ -99,10 +102,19 @@ impl Work {
         }
     }
 
+    /// Returns the master keys. One that is about to replace another has been confirmed.
+    fn fetch(&self) -> Result<MasterKeys, KeyError> {
+        let masters = self.source.read()?;
+        if self.directories.iter().any(|it| it.state.keys.master_key != masters.ids()[0]) {
+            self.source.confirm(&masters)?;
+        }
+        Ok(masters)
+    }
+
     /// Rewrites plain files until the round's time is up, the disk is short of space or the node stops.
     fn convert(&self, directory: &Directory) {
         let end = SystemClock.now().after(self.pause * WORK_IN_PAUSES);
-        for file in &directory.state.usage.plain_files {
+        for file in directory.state.usage.iter().flat_map(|usage| &usage.plain_files) {
             if SystemClock.now() >= end || !self.wait(Duration::ZERO) {
                 return;
             }
@@ -135,13 +147,14 @@ impl Directory {
 
     fn survey(&mut self, is_due: bool) {
         let State { store, keys, usage, .. } = &mut self.state;
-        let (rotated, was_plain) =
-            (self.encryption.status().filter(|it| it != keys), usage.plain_bytes > 0);
-        if is_due || was_plain || rotated.is_some() {
-            *usage = self.encryption.usage(&self.folder);
-        }
-        if was_plain && usage.plain_bytes == 0 {
-            tracing::info!(%store, "all of the Store's data is encrypted");
+        let rotated = self.encryption.status().filter(|it| it != keys);
+        let (plain, start) = (usage.as_ref().map(|it| it.plain_bytes), SystemClock.now());
+        if (is_due && start >= self.rests_until) || plain != Some(0) || rotated.is_some() {
+            let found = usage.insert(self.encryption.usage(&self.folder));
+            self.rests_until = start.after(SystemClock.now().since(start) * REST_IN_SURVEYS);
+            if plain > Some(0) && found.plain_bytes == 0 {
+                tracing::info!(%store, "all of the Store's data is encrypted");
+            }
         }
         if let Some(rotated) = rotated {
             tracing::info!(%store, master_key = rotated.master_key, "rotated the keys");
@@ -179,9 +192,11 @@ impl Report {
             };
             let bytes =
                 ("troupe_encryption_bytes", "Size of the files with users' data, by their key.");
-            add(bytes, Some(("key", "none")), usage.plain_bytes);
-            add(bytes, Some(("key", "earlier")), usage.earlier_key_bytes);
-            add(bytes, Some(("key", "current")), usage.current_key_bytes);
+            if let Some(usage) = usage {
+                add(bytes, Some(("key", "none")), usage.plain_bytes);
+                add(bytes, Some(("key", "earlier")), usage.earlier_key_bytes);
+                add(bytes, Some(("key", "current")), usage.current_key_bytes);
+            }
             let help =
                 "When the Store's data key was created, as Unix time, and its master key's id.";
             let master = Some(("master_key", &*keys.master_key));

@@ -1,6 +1,7 @@
 // A RocksDB file system that encrypts. It only connects RocksDB's wrappers for encrypted files to
 // `../encrypted.rs`, which has the headers and ciphers. RocksDB's own encrypted file system cannot
 // read plain files, which a directory holds while it is converted.
+#include <algorithm>
 #include <memory>
 #include <string>
 
@@ -54,6 +55,43 @@ class Stream : public BlockAccessCipherStream {
     const Callbacks rust_;
     void* const cipher_;
 };
+
+// Reads a file up to `end`, which includes the header.
+class BoundedFile : public EncryptedSequentialFile {
+  public:
+    BoundedFile(std::unique_ptr<FSSequentialFile> file, std::unique_ptr<Stream> stream,
+                size_t header_bytes, uint64_t end)
+        : EncryptedSequentialFile(std::move(file), std::move(stream), header_bytes), end_(end) {}
+
+    IOStatus Read(size_t size, const IOOptions& options, Slice* result, char* scratch,
+                  IODebugContext* debug) override {
+        size = std::min<uint64_t>(size, end_ - std::min(end_, offset_));
+        return EncryptedSequentialFile::Read(size, options, result, scratch, debug);
+    }
+
+  private:
+    const uint64_t end_;
+};
+
+// A power failure can leave zeros after a manifest's last record. RocksDB would skip them, but not
+// the noise that they decrypt to. Moves `end` back to hide all but six: a record's last bytes can
+// be zero by chance, and RocksDB ignores a rest that is shorter than a record's header.
+IOStatus HideZeros(const FSRandomAccessFile& file, uint64_t* end, IODebugContext* debug) {
+    char buffer[4096];
+    for (uint64_t zeros_from = *end; zeros_from > 0;) {
+        const size_t size = std::min<uint64_t>(zeros_from, sizeof buffer);
+        zeros_from -= size;
+        Slice read;
+        IOStatus status = file.Read(zeros_from, size, IOOptions(), &read, buffer, debug);
+        if (!status.ok()) return status;
+        const size_t last = read.ToStringView().find_last_not_of('\0');
+        if (last != std::string_view::npos) {
+            *end = std::min(*end, zeros_from + last + 1 + 6);
+            break;
+        }
+    }
+    return IOStatus::OK();
+}
 
 // Temporary files become CURRENT, IDENTITY and OPTIONS, and the write-ahead log gets no rows.
 bool StaysPlain(const std::string& name) {
@@ -111,9 +149,12 @@ class EncryptingFileSystem : public FileSystemWrapper {
         IOStatus status = target()->NewSequentialFile(name, options, file, debug);
         if (status.ok()) status = Open(name, options, &head, &stream, debug);
         if (!status.ok() || !stream) return status;
-        status = (*file)->Skip(rust_.header_bytes);
-        *file = std::make_unique<EncryptedSequentialFile>(std::move(*file), std::move(stream),
-                                                          rust_.header_bytes);
+        uint64_t end = 0;
+        status = target()->GetFileSize(name, options.io_options, &end, debug);
+        if (status.ok()) status = HideZeros(*head, &end, debug);
+        if (status.ok()) status = (*file)->Skip(rust_.header_bytes);
+        *file = std::make_unique<BoundedFile>(std::move(*file), std::move(stream),
+                                              rust_.header_bytes, end);
         return status;
     }
 

@@ -80,6 +80,19 @@ fn staged_and_exported_files_are_encrypted() {
     assert!(rows(&engine) == before);
 }
 
+#[test]
+fn zeros_that_a_power_failure_leaves_in_the_manifest_are_ignored() {
+    let (encryption, dir) = encrypted_folder();
+    plant(&open_in(dir.path(), &encryption), 0);
+    let (kv, before) = (dir.path().join("kv"), rows(&open_in(dir.path(), &encryption)));
+    for zeros in [1, 6, 7, 4096, 100_000] {
+        let name = std::fs::read_to_string(kv.join("CURRENT")).unwrap();
+        let manifest = std::fs::File::options().write(true).open(kv.join(name.trim())).unwrap();
+        manifest.set_len(manifest.metadata().unwrap().len() + zeros).unwrap();
+        assert!(rows(&open_in(dir.path(), &encryption)) == before, "{zeros} zeros");
+    }
+}
+
 /// This is also how a build without encryption opens it.
 #[test]
 fn an_engine_without_its_keys_says_that_it_is_encrypted() {

@@ -24,7 +24,7 @@ impl Log {
         loop {
             match EngineRaftLog::open_with(dir.path(), options, encryption, watch.clone()) {
                 Err(error) if error.to_string().contains("Failed to lock") => {
-                    std::thread::yield_now()
+                    std::thread::yield_now();
                 }
                 opened => return opened,
             }
