@@ -4,6 +4,7 @@
 `copy` replicates into a second TiDB, which uses its embedded store. It kills nodes, moves and splits Regions,
 changes the schema and stalls TiCDC during the load, and then compares all tables.
 `cost` alternates between runs with and without TiCDC, and compares the nodes' CPU time per new order.
+`idle` compares their CPU time without load, with and without TiCDC, when a table has many Regions.
 
 TiCDC must be at least as new as TiDB.
 """
@@ -21,9 +22,9 @@ from changes import head, row
 from log_backup import Site, say
 from sql import HOST, Cluster, Meter, accepts, get_json, output_of, program
 
-PARTS = ["copy", "cost"]
 CATCH_UP_SECONDS = 1800
 STALL_SECONDS = 30
+SPLITS_AT_ONCE = 500
 CHANGES = [
     "SPLIT TABLE tpcc.stock BETWEEN (1, 1) AND (1, 100000) REGIONS 4; CREATE INDEX by_carrier ON tpcc.orders (o_carrier_id)",
     "CREATE TABLE tpcc.parts (id INT PRIMARY KEY, price INT) PARTITION BY HASH (id) PARTITIONS 8; INSERT INTO tpcc.parts SELECT i_id, i_price FROM tpcc.item LIMIT 20000",
@@ -138,10 +139,32 @@ def cost(site: Site) -> None:
         row("on" if is_captured else "off", f"{statistics.median(rates):.1f}", f"{statistics.median(times):.1f} [{min(times):.1f}..{max(times):.1f}]")
 
 
+def idle(site: Site) -> None:
+    def percent_of_core() -> str:
+        # New Regions take a while to spread and fall asleep.
+        time.sleep(site.options.warm_up)
+        meters = [Meter(site.cluster.processes[it]) for it in site.nodes()]
+        time.sleep(site.options.seconds)
+        return f"{sum(it.cpu() for it in meters) / site.options.seconds:.1%}"
+
+    site.cluster.sql("CREATE DATABASE idle; CREATE TABLE idle.parts (id INT PRIMARY KEY); ALTER TABLE idle.parts ATTRIBUTES 'merge_option=deny'")
+    for first in range(0, site.options.regions, SPLITS_AT_ONCE):
+        points = (f"({it})" for it in range(first, min(first + SPLITS_AT_ONCE, site.options.regions)))
+        site.cluster.sql(f"SET tidb_wait_split_region_finish = OFF; SPLIT TABLE idle.parts BY {', '.join(points)}")
+    head("TiCDC", f"nodes' CPU with {len(site.cluster.sql('SHOW TABLE idle.parts REGIONS').splitlines()):,} idle Regions, of one core")
+    row("off", percent_of_core())
+    with Capture(site, "blackhole://") as capture:
+        row("on", percent_of_core())
+        capture.report_quiet_lag()
+
+
+PARTS = {"copy": check_copy, "cost": cost, "idle": idle}
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("dir", type=Path, help="where to put the data")
-    parser.add_argument("--only", choices=PARTS, help="run one part")
+    parser.add_argument("--only", choices=PARTS, action="append", help="run this part; may be repeated")
     for name in ["troupe", "tidb", "ticdc", "go-tpc"]:
         parser.add_argument(f"--{name}", type=program, required=True, help="the program")
     counts = {
@@ -150,6 +173,7 @@ def parse_options() -> argparse.Namespace:
         "warm-up": (20, "seconds of load before the first"),
         "threads": (4, "clients of TPC-C"),
         "warehouses": (1, "size of TPC-C"),
+        "regions": (3000, "number of idle Regions"),
         "downtime": (20, "seconds for which a killed node stays down"),
         "memory": (1024, "MiB for each node"),
     }
@@ -170,10 +194,8 @@ def main() -> None:
     options.dir.mkdir(parents=True, exist_ok=True)
     with Cluster(options.dir) as cluster:
         site = Site(cluster, options, cluster.folder / "backups")
-        if options.only != "cost":
-            check_copy(site)
-        if options.only != "copy":
-            cost(site)
+        for name in options.only or PARTS:
+            PARTS[name](site)
 
 
 if __name__ == "__main__":

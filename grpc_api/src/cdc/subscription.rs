@@ -177,6 +177,8 @@ impl Outlet {
             with_rows: false,
         };
         let watch = call.service().watch(watch, &call.options).await.map_err(failure)?;
+        // TiDB drops a table's rows long after the table. PD's record of many drops also covers live tables.
+        let watch = watch.patient().ignoring_drops();
         let options = CallOptions { memory: self.client.charge(0), ..call.options.clone() };
         Ok(Subscription { watch, target, first_key, view: call.view(), options })
     }

@@ -322,6 +322,25 @@ fn a_client_that_stalls_holds_little_memory_and_misses_nothing() {
 }
 
 #[test]
+fn a_drop_in_its_range_does_not_stop_a_subscription() {
+    with_history(1, async |wire| {
+        let (node, request) = wire.subscription(&txn_range(0, b"", b""), wire.now().await).await;
+        let mut stream = wire.subscribe(node, FEED_V2, &request).await;
+        stream.rows_until(wire.now().await).await;
+        wire.commit_ops(vec![put(&key(0), "a"), put(&key(1), "dropped"), put(&key(2), "b")]).await;
+        let options = wire.options(N1, 30 * SECOND);
+        let dropped = wire.service(N1).drop_range(KeyRange::single(&key(1)), &options).await;
+        assert!(dropped.failed.is_empty());
+        let last = wire.commit_ops(vec![put(&key(1), "c")]).await;
+        assert_eq!(stream.rows_until(last).await.pop().unwrap().value, "c");
+
+        // The journals still list the dropped row.
+        let rows = wire.subscribe(node, FEED_V2, &request).await.rows_until(last).await;
+        assert_eq!(Vec::from_iter(rows.into_iter().map(|it| it.value)), ["a", "b", "c"]);
+    });
+}
+
+#[test]
 fn raw_keys_come_with_their_expiry() {
     with_history(1, async |wire| {
         let (key, expiry) = (raw_key(0, b""), wire.unix(N1).get() / 1000 + 3600);

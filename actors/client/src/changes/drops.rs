@@ -3,8 +3,11 @@
 //! PD records a drop before any row vanishes, so a reader asks *after* it has read.
 use super::History;
 use crate::{CallOptions, ServiceError};
+use troupe_types::changes::{ChangeId, HistoryQuery, HistoryRead, HistoryReply};
+use troupe_types::command::SMALL_READ;
 use troupe_types::pd::drops::{DropReply, DropRequest, droppable};
 use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::txn::ReadView;
 use troupe_types::version::{ClusterVersion, Feature};
 use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
 
@@ -53,6 +56,24 @@ impl History {
             DropReply::Ranges(dropped) => Ok(ranges.intersect(&RangeSet::new(dropped))),
             other => Err(ServiceError::unexpected(&other)),
         }
+    }
+
+    /// Returns whether a drop has erased the change `id`. The Stores' journals go on listing such changes.
+    pub(super) async fn is_erased(
+        &self,
+        id: &ChangeId,
+        options: &CallOptions,
+    ) -> Result<bool, ServiceError> {
+        let range = KeyRange::single(&id.key);
+        if self.dropped_after(&RangeSet::new([range.clone()]), id.ts, options).await?.is_empty() {
+            return Ok(false);
+        }
+        // A mark may be wider than its drop. Once the leader has listed the key, it has applied the change.
+        self.list(&range, id.clone()..ChangeId::after(id.ts), options).await?;
+        let query = HistoryQuery::Fetch { ids: vec![id.clone()], with_old: false };
+        let read = HistoryRead { range, view: ReadView::at(id.ts), query, max_bytes: SMALL_READ };
+        let reply = self.send(read, options).await?;
+        Ok(matches!(reply, Some(HistoryReply::Changes { changes, .. }) if changes.is_empty()))
     }
 
     /// Fails with `SNAPSHOT_GONE` if some of `range` has been given up since `ts`. Readers of changes that

@@ -64,7 +64,7 @@ impl History {
     }
 
     /// Returns `None` if the range is not in one Region.
-    async fn send(
+    pub(super) async fn send(
         &self,
         read: HistoryRead,
         options: &CallOptions,
@@ -300,7 +300,7 @@ impl History {
                 Some(other) => return Err(ServiceError::unexpected(&other)),
             }
         };
-        if changes.is_empty() {
+        if changes.is_empty() && is_first {
             let detail = "a leader has not applied a listed change yet";
             return Err(ServiceError::new(Code::DataNotReady, detail));
         }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use troupe_types::changes::{Change, ChangeId, Listing, TxnChange};
 use troupe_types::command::SMALL_READ;
-use troupe_types::{KeyRange, RangeSet, Timestamp};
+use troupe_types::{Code, KeyRange, RangeSet, Timestamp};
 
 /// A pass polls the Stores once it has made this many requests to Regions, and again each time that doubles.
 const READS_BEFORE_POLL: u32 = 4;
@@ -114,9 +114,19 @@ impl ChangeReader {
         }
         // Only now, because a listing may wait for a long time.
         self.history.client.reserve_memory(0, SMALL_READ / 2, options).await?;
-        let mut changes =
-            self.history.fetch(&pass.listing, &mut pass.page_ids, self.with_old, options).await?;
-        self.position = pass.listing.advance(changes.len());
+        let fetched =
+            self.history.fetch(&pass.listing, &mut pass.page_ids, self.with_old, options).await;
+        let (count, mut changes) = match fetched {
+            Ok(changes) => (changes.len(), changes),
+            Err(error) => {
+                let may_skip = self.ignores_drops && error.code == Code::DataNotReady;
+                match pass.listing.ids().next().filter(|_| may_skip) {
+                    Some(id) if self.history.is_erased(id, options).await? => (1, Vec::new()),
+                    _ => return Err(error),
+                }
+            }
+        };
+        self.position = pass.listing.advance(count);
         self.memory.hold(pass.listing.bytes());
         self.pass.take_if(|pass| pass.listing.bytes() == 0);
         changes.retain(|it| it.change.kind().is_some());

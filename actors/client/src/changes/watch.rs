@@ -107,6 +107,12 @@ impl Watch {
         self
     }
 
+    /// See [`ChangeReader::ignoring_drops`].
+    #[must_use]
+    pub fn ignoring_drops(self) -> Self {
+        Self { reader: self.reader.ignoring_drops(), ..self }
+    }
+
     /// Returns the timestamp up to which all changes have been returned.
     #[must_use]
     pub fn resolved(&self) -> Timestamp {
