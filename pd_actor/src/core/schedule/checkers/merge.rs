@@ -119,7 +119,7 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, regions: &[RegionId
         if slots == 0 {
             draft.postpone(
                 target.region.id,
-                &format!("{MergeLimits::AT_A_TIME} merges are under way"),
+                &format!("{} merges are under way", MergeLimits::AT_A_TIME),
             );
         } else if let Err(error) = view.check_merge(&target, &source) {
             draft.explain(|| error.to_string());
