@@ -301,7 +301,9 @@ pub(super) async fn update_keyspace_service(
     call.administer()?;
     let (scope, name) =
         (Scope::new(call, request.keyspace_id), String::from_utf8_lossy(&request.service_id));
-    if request.ttl <= 0 {
+    // TiKV-CDC says this once its last changefeed is gone.
+    let holds_nothing = request.safe_point >= u64::MAX - 1 && name != DRIVER;
+    if request.ttl <= 0 || holds_nothing {
         ask(call, PdRequest::RemoveGcBarrier { service: scope.service(&name) }).await?;
     } else if name == DRIVER {
         drive_and_save(call, scope, request.safe_point).await?;

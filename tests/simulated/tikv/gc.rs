@@ -336,3 +336,13 @@ fn a_scan_from_before_a_drop_fails_once_it_reaches_the_dropped_keys() {
         }
     });
 }
+
+#[test]
+fn a_service_at_the_end_of_time_holds_nothing_back() {
+    with_wire(async |wire| {
+        wire.hold("tikvcdc", wire.now().await, 86_400).await;
+        assert!(!wire.collects_by_itself().await);
+        wire.hold("tikvcdc", u64::MAX - 1, 86_400).await;
+        assert!(wire.collects_by_itself().await);
+    });
+}
