@@ -85,7 +85,7 @@ impl Wire {
         (region["id"].as_u64().unwrap(), stores)
     }
 
-    async fn cluster_settings(&self) -> Value {
+    async fn stored_settings(&self) -> Value {
         let deadline = self.options(N1, 5 * SECOND).deadline;
         let reply = self.service(N1).pd(ScheduleRequest::Settings.into(), deadline).await;
         let Ok(PdReply::Schedule(ScheduleReply::Settings(settings))) = reply else { panic!() };
@@ -431,7 +431,7 @@ fn regions_are_split_ranked_and_merged() {
 fn settings_change_together_or_not_at_all() {
     in_cluster(Plan { balances: true, ..plan(1) }, |cluster| async move {
         let wire = Wire::new(&cluster, TikvApi::V2);
-        let before = wire.cluster_settings().await;
+        let before = wire.stored_settings().await;
         let shown = wire.pd_report("config").await;
         for section in ["schedule", "replication"] {
             wire.ctl("POST", "config", shown[section].clone()).await;
@@ -454,7 +454,7 @@ fn settings_change_together_or_not_at_all() {
         )
         .await;
         assert_eq!(
-            (wire.cluster_settings().await, wire.pd_report("config").await),
+            (wire.stored_settings().await, wire.pd_report("config").await),
             (before, shown)
         );
 
@@ -479,7 +479,7 @@ fn settings_change_together_or_not_at_all() {
         ] {
             wire.ctl("POST", "config", json!({ name: value })).await;
             assert_eq!(wire.pd_report("config").await[section][name], value);
-            assert_eq!(wire.cluster_settings().await[key], stored);
+            assert_eq!(wire.stored_settings().await[key], stored);
         }
         for (limit, status) in [(0, "disabled"), (8, "normal")] {
             wire.ctl("POST", "config", json!({ "schedule.leader-schedule-limit": limit })).await;
@@ -488,7 +488,7 @@ fn settings_change_together_or_not_at_all() {
             wire.until_reported(path, |it| it["status"] == status).await;
         }
         wire.ctl("POST", "stores/limit", json!({ "rate": 15, "type": "add-peer" })).await;
-        assert_eq!(wire.cluster_settings().await["schedule.snapshot-interval"], "4s");
+        assert_eq!(wire.stored_settings().await["schedule.snapshot-interval"], "4s");
         assert_eq!(wire.pd_report("stores/limit").await["2"]["add-peer"], 15.0);
         wire.ctl_refused(
             "POST",
