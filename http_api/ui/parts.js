@@ -35,6 +35,9 @@ export const Problem = ({ problem }) =>
 export const Pending = ({ of }) =>
   html`<div class="body">${of.problem ? html`<${Problem} problem=${of.problem} />` : html`<div class="loading" aria-busy="true" />`}</div>`;
 
+/** Shows the parts of a text that stand between backticks as code. */
+export const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+
 export const Facts = ({ facts, prose }) => html`<dl class="facts ${prose && "prose"}">
   ${facts.filter((fact) => fact?.[1] != null).map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}
 </dl>`;

@@ -2,7 +2,7 @@
 import { useState } from "../vendor/hooks.js";
 import { capital, count, duration, keyName, plural, range, ranked, size, time } from "../format.js";
 import { useFetch, usePoll } from "../live.js";
-import { Action, Bar, Card, Facts, Heading, Pending, Problem, Table, html } from "../parts.js";
+import { Action, Bar, Card, Facts, Heading, Pending, Problem, Table, html, withCode } from "../parts.js";
 import { change, link } from "../route.js";
 
 const POLL_MS = 2000;
@@ -51,7 +51,7 @@ function Job({ job, onChange }) {
         ["Lag", lag(job)],
         ["Restored", restored && Object.entries(restored).map(([kind, number]) => `${kind}: ${count(number)}`).join(", ")],
         ["Left out", skipped?.length ? skipped.map((text) => html`<div>${text}</div>`) : null],
-        ["Note", job.note && capital(job.note)],
+        ["Note", job.note && withCode(capital(job.note))],
       ]} />
       ${!isForeign(job) && html`<${Actions} job=${job} onChange=${onChange} />`}
     </div>

@@ -1,6 +1,6 @@
 // The cluster's problems, each with its next step and a link to its cause. The node decides what is one.
 import { capital, plural } from "../format.js";
-import { Card, html } from "../parts.js";
+import { Card, html, withCode } from "../parts.js";
 
 const SHOWN = 20;
 /** What the link to each page says. */
@@ -8,9 +8,6 @@ const LINKS = {
   actors: "See the actors", geo: "See the geography", jobs: "See the job", logs: "See the log", region: "See the Region",
   regions: "See the Regions", traces: "See slow requests", transactions: "See who holds it",
 };
-
-/** Sets the commands in a next step in code. */
-const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
 function Item({ problem: { kind, severity, title, why, error, next_step, page } }) {
   const [hash, name] = page?.match(/#\/([a-z]+).*/) ?? [];

@@ -2,12 +2,10 @@
 import { useState } from "../vendor/hooks.js";
 import { plural, time } from "../format.js";
 import { send, useFetch } from "../live.js";
-import { Card, Choice, Curl, Dialog, Field, Heading, Problem, Table, html } from "../parts.js";
+import { Card, Choice, Curl, Dialog, Field, Heading, Problem, Table, html, withCode } from "../parts.js";
 import { change } from "../route.js";
 
 const text = (value) => (value == null ? "" : Array.isArray(value) ? value.join(",") : typeof value === "object" ? JSON.stringify(value) : String(value));
-
-const prose = (about) => about.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
 function Editor({ setting, revision, onClose }) {
   const [value, setValue] = useState(setting.cluster_value ?? text(setting.value));
@@ -20,7 +18,7 @@ function Editor({ setting, revision, onClose }) {
     else onClose();
   };
   return html`<${Dialog} title=${setting.key} onClose=${onClose}><form class="stack tight" onSubmit=${submit}>
-    <p class="soft">${prose(setting.about)} A change takes effect ${setting.scope === "online" ? "within seconds" : "when a node restarts"}. ${setting.key.startsWith("cluster.") ? "" : "An empty value lets each node use its own."}</p>
+    <p class="soft">${withCode(setting.about)} A change takes effect ${setting.scope === "online" ? "within seconds" : "when a node restarts"}. ${setting.key.startsWith("cluster.") ? "" : "An empty value lets each node use its own."}</p>
     <input aria-label="Value" value=${value} onInput=${(event) => setValue(event.target.value)} />
     <${Curl} request=${request} />
     <${Problem} problem=${problem} />
@@ -43,7 +41,7 @@ export function Settings({ params: { find = "", show } }) {
       <${Field} label="Find a setting" value=${find} onEnter=${(find) => change({ find, show: "all" })} />
     <//>
     <${Card}><${Table} source=${settings} rows=${rows} empty="No setting matches." columns=${[
-      ["Setting", (it) => html`<code>${it.key}</code><div class="soft small">${prose(it.about)}</div>`],
+      ["Setting", (it) => html`<code>${it.key}</code><div class="soft small">${withCode(it.about)}</div>`],
       ["Value", (it) => html`<code class="value">${text(it.value) || "–"}</code>
         ${(it.needs_restart || it.ignored) && html`<div class="trouble small">▲ ${it.ignored ?? "needs a restart"}</div>`}`],
       ["Source", (it) => html`<span title=${it.source}>${it.source.split("/").at(-1)}</span>`, "nowrap"],
