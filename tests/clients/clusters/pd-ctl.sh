@@ -2,7 +2,6 @@
 # title: A real pd-ctl shows and changes the cluster, and is told what to use in place of the other commands
 # nodes: 4
 # regions: 1
-# options: --fixed-regions
 # timeout: 15m
 source "$(dirname "$0")/../../../scenarios/lib.sh"
 
@@ -91,8 +90,8 @@ does "config set merge-schedule-limit 0"
 ours schedulers '.items[] | select(.name == "merge-regions") | .state == "off"'
 does "store limit all 120"
 ours "config show schedule.snapshot-interval" '.items[0].value == "500ms"'
-does "log warn"
-ours "config show log.level" '.items[0].value == "warn"'
+does "log info"
+ours "config show log.level" '.items[0].value == "info"'
 shows "store limit" '.["1"]["add-peer"] == 120'
 refuses "config set max-merge-region-size 20" regions.split-size
 refuses "config set merge-schedule-limit 8" "0 or 16"
@@ -131,7 +130,7 @@ does "scheduler config evict-leader-scheduler add-store $other"
 shows "scheduler config evict-leader-scheduler" ".[\"store-id-ranges\"] | keys == ([\"$evicted\", \"$other\"] | sort)"
 does "scheduler config evict-leader-scheduler delete-store $other"
 does "scheduler remove evict-leader-scheduler-$evicted"
-ours stores 'all(.items[]; .leader_weight == 1)'
+ours stores 'all(.items[]; .schedule.leader_weight == 1)'
 refuses "scheduler add grant-leader-scheduler 1" "troupe ctl rule set"
 refuses "scheduler add shuffle-leader-scheduler" "troupe ctl schedulers"
 refuses "scheduler add evict-slow-store-scheduler" "troupe ctl scheduler show"
@@ -214,7 +213,7 @@ shows "config placement-rules rule-bundle get shop" '.rules | length == 1'
 prints "config placement-rules rule-bundle delete shop" OK
 ours "rule list" 'all(.items[]; .name | endswith("shop/four") | not)'
 refuses "config placement-rules show --region $region" "troupe ctl rule check"
-ctl gc barrier set audit --at now
+ctl gc barrier set audit --at -1s
 shows service-gc-safepoint 'any(.service_gc_safe_points[]; .service_id == "audit")'
 prints "service-gc-safepoint delete audit" OK
 ours gc 'tostring | contains("audit") | not'
@@ -241,7 +240,7 @@ prints "label isolation" "label-count:map["
 does "store label 2 disk --delete"
 ours stores '.items[1].labels.disk == null'
 does "store weight 2 2 0.5"
-ours stores '.items[1] | .leader_weight == 2 and .region_weight == 0.5'
+ours stores '.items[1].schedule | .leader_weight == 2 and .region_weight == 0.5'
 
 step "a Store dies, and is deleted"
 wait_until 90 "all replicas are placed" is_placed
