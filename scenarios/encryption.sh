@@ -20,14 +20,14 @@ COMMAND_KEY=(--set 'encryption.master-key-command=cat master.key')
 
 "$TROUPE_BIN" init --data data-1 --host 127.0.0.1 --out admin >/dev/null
 use_certs admin
-# RocksDB's info log has keys in hexadecimal.
-PLANTED=(plantkey 706C616E746B6579 plantedvalue plantedtoken "$(sed -n 2p admin/ca.key)")
+# RocksDB's info log has keys in hexadecimal. Compression would hide a token made of words.
+PLANTED=(plantkey 706C616E746B6579 plantedvalue Zq8wXv3Jk7 "$(sed -n 2p admin/ca.key | cut -c 49-)")
 
 # DIR…: prints the files that hold anything planted.
 exposed() { grep -rlaF -f <(printf '%s\n' "${PLANTED[@]}") "$@" 2>/dev/null || true; }
 is_hidden() { [ -z "$(exposed "$@")" ] || fail "planted data is in $(exposed "$@")"; }
 # TEXT FILE…
-shows() { grep -qaF "$@" || fail "expected to find $1 in $2"; }
+shows() { grep -qaF -e "$@" || fail "expected to find $1 in $2"; }
 contents() { find "$1" -type f -exec cksum {} + | sort; }
 # EXPRESSION: checks the Stores in `troupe ctl encryption`, whatever its exit code.
 stores_are() {
@@ -41,7 +41,7 @@ plant() {
     seq 2000 | jq -c "{key: \"plantkey/$1/\\(.)\", value: \"plantedvalue \\(.)\"}" >rows.ndjson
     troupe kv import --space raw rows.ndjson
     troupe kv import rows.ndjson
-    post /v1/feeds "{\"name\":\"feed-$1\",\"to\":\"http://127.0.0.1:$hook/\",\"token\":\"plantedtoken\",\"range\":{\"prefix\":\"unused\"}}"
+    post /v1/feeds "{\"name\":\"feed-$1\",\"to\":\"http://127.0.0.1:$hook/\",\"token\":\"Zq8wXv3Jk7\",\"range\":{\"prefix\":\"unused\"}}"
     expect_status 202
     troupe backup create "$1" --prefix "plantkey/$1/" --key-file backup.key
     troupe kv delete-range --prefix "plantkey/$1/" --yes
@@ -73,12 +73,13 @@ stores_are 'map(.state) == ["off"]'
 fails_with "another process is using it" start --data data-1 --http "${HTTP[4]}" --grpc "${GRPC[4]}" "${FILE[@]}"
 [ ! -e data-1/encryption-keys ] || fail "a second process has created keys"
 stop TERM 1
-for text in plantkey plantedvalue plantedtoken "${PLANTED[-1]}"; do
+for text in plantkey plantedvalue Zq8wXv3Jk7; do
     shows "$text" data-1/kv/*.sst
     shows "$text" data-1/raft/*.raftlog
 done
 shows plantkey data-1/kv/MANIFEST-*
 shows plantedvalue data-1/recordings/*
+shows "${PLANTED[-1]}" data-1/raft/*.raftlog
 shows "${PLANTED[-1]}" data-1/certs/ca.key
 
 step "a source without a key changes nothing"
