@@ -38,10 +38,10 @@ impl Direct {
     ) -> Result<T, Status> {
         let mut state = State::default();
         loop {
-            let news = self.0.read(state.next_change().number).await?;
-            if news.has_gap {
-                state = self.0.load(news.now).await?;
-            }
+            let Some(news) = self.0.read(state.next_change().number).await? else {
+                state = self.0.load().await?;
+                continue;
+            };
             news.log.iter().for_each(|change| state.apply(change));
             let mut draft = Draft::new(&state, news.now, ResponseHeader::default());
             let result = work(&mut draft)?;

@@ -12,7 +12,7 @@
 //! a ticket, and while there are tickets, only the oldest commits. Safety does not depend on them.
 use super::Draft;
 use super::batch::Batch;
-use super::rows::{News, Rows, TICKET_TTL_MS, Ticket};
+use super::rows::{Rows, TICKET_TTL_MS, Ticket};
 use super::state::{State, capacity};
 use super::store::MetaCopy;
 use super::wake::announce;
@@ -168,11 +168,10 @@ impl Rounds<'_> {
                 loaded.map_err(|_| unavailable())??;
             }
             let (began, next) = (env.now(), copy.state.read().next_change().number);
-            let news = self.rows(copy).read(next).await?;
-            if news.has_gap {
-                turn.load = Some(self.start_load(copy.clone(), news));
+            let Some(news) = self.rows(copy).read(next).await? else {
+                turn.load = Some(self.start_load(copy.clone()));
                 continue;
-            }
+            };
             copy.apply(None, news.log);
             return Ok(Round {
                 began,
@@ -186,13 +185,13 @@ impl Rounds<'_> {
     }
 
     /// Loads the whole state. That outlives its callers, or those with short deadlines would never get a large one.
-    fn start_load(&self, copy: Arc<MetaCopy>, news: News) -> Load {
+    fn start_load(&self, copy: Arc<MetaCopy>) -> Load {
         let ((sender, receiver), mut rows) = (oneshot::channel(), self.rows(&copy));
         let env = self.shared.env();
         rows.options.deadline = env.now().after(self.shared.parts.config.limits.deadline_max);
         env.spawner.spawn_local(Box::pin(async move {
-            let loaded = rows.load(news.now).await;
-            let _ = sender.send(loaded.map(|state| _ = copy.apply(Some(state), news.log)));
+            let loaded = rows.load().await;
+            let _ = sender.send(loaded.map(|state| _ = copy.apply(Some(state), Vec::new())));
         }));
         receiver.shared()
     }

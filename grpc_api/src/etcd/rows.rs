@@ -35,8 +35,6 @@ pub(super) struct Ticket {
 pub(super) struct News {
     /// The fresh timestamp at which it was read.
     pub(super) now: Timestamp,
-    /// Whether the copy has missed changes that the log does not have. It must then be [loaded](Rows::load).
-    pub(super) has_gap: bool,
     pub(super) log: Vec<Change>,
     /// Oldest first.
     pub(super) queue: Vec<Ticket>,
@@ -72,17 +70,21 @@ impl Rows {
         self.key("log_queue", &self.node.get().to_be_bytes())
     }
 
-    /// Reads what a copy lacks, if its next change has the number `next`.
-    pub(super) async fn read(&self, next: u64) -> Result<News, Status> {
+    /// Reads what a copy lacks, if its next change has the number `next`. Returns `None` if the log does not
+    /// have that change. The copy must then be [loaded](Self::load).
+    pub(super) async fn read(&self, next: u64) -> Result<Option<News>, Status> {
         let (start, tickets) = (self.key("log", &next.to_be_bytes()), self.key("log_queue", b""));
         // A scan that takes its own timestamp needs only one trip to a far leader.
-        let range = KeyRange::new(start, prefix_end(&tickets));
+        let range = KeyRange::new(start.clone(), prefix_end(&tickets));
         let first = self.service.txn_scan(range, PAGE, None, &self.options).await?;
         let (now, mut rows) = (first.read_ts, first.rows);
+        if rows.first().is_some_and(|it| it.key != start && it.key < tickets) {
+            return Ok(None);
+        }
         if let Some(rest) = first.rest {
             rows.extend(self.scan(rest, now).await?);
         }
-        let mut news = News { now, has_gap: false, log: Vec::new(), queue: Vec::new() };
+        let mut news = News { now, log: Vec::new(), queue: Vec::new() };
         for row in rows {
             if row.key < tickets {
                 news.log.push(decode(&row)?);
@@ -92,17 +94,19 @@ impl Rows {
             }
         }
         news.queue.sort();
-        news.has_gap = news.log.first().is_some_and(|first| first.number != next);
-        Ok(news)
+        Ok(Some(news))
     }
 
-    /// Returns the keys and leases at `ts`, without the log.
-    pub(super) async fn load(&self, ts: Timestamp) -> Result<State, Status> {
-        let mut state = State::default();
+    /// Returns the whole current state.
+    pub(super) async fn load(&self) -> Result<State, Status> {
+        let (ts, mut state) = (self.service.timestamp(&self.options).await?, State::default());
         self.records(b"", ts).await?.into_iter().for_each(|record| state.insert(record));
         for row in self.scan(KeyRange::prefix(&self.key("lease", b"")), ts).await? {
             let lease: Lease = decode(&row)?;
             state.leases.insert(lease.id, lease);
+        }
+        for row in self.scan(KeyRange::prefix(&self.key("log", b"")), ts).await? {
+            state.apply(&decode(&row)?);
         }
         Ok(state)
     }

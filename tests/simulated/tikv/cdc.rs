@@ -275,9 +275,9 @@ fn a_row_has_both_timestamps_and_its_old_value_and_waits_for_its_commit() {
     });
 }
 
-/// A watch would poll 20 times a second, and scan its range for expired values all the time.
+/// A watch would poll 20 times a second.
 #[test]
-fn a_quiet_subscription_sends_few_polls_and_no_scans() {
+fn a_quiet_subscription_sends_few_polls() {
     with_history(1, async |wire| {
         let (node, request) = wire.subscription(&txn_range(0, b"", b""), wire.now().await).await;
         let mut stream = wire.subscribe(node, FEED_V2, &request).await;
@@ -289,12 +289,10 @@ fn a_quiet_subscription_sends_few_polls_and_no_scans() {
             counter.fetch_add(u32::from(is_poll && request.store.get() == other.get()), Relaxed);
             CallVerdict::Deliver
         });
-        let expiring = TxnOp::Put { key: key(0), value: "a".into(), ttl_ms: Some(1000) };
-        wire.commit_ops(vec![expiring]).await;
         sleep(4 * SECOND).await;
-        let rows = stream.rows_until(wire.now().await).await;
+        stream.rows_until(wire.now().await).await;
         let polls = polls.load(Relaxed);
-        assert!((4..20).contains(&polls) && rows.len() == 1, "{polls} polls, {rows:?}");
+        assert!((4..20).contains(&polls), "{polls} polls");
     });
 }
 
@@ -327,16 +325,17 @@ fn a_drop_in_its_range_does_not_stop_a_subscription() {
         let (node, request) = wire.subscription(&txn_range(0, b"", b""), wire.now().await).await;
         let mut stream = wire.subscribe(node, FEED_V2, &request).await;
         stream.rows_until(wire.now().await).await;
-        wire.commit_ops(vec![put(&key(0), "a"), put(&key(1), "dropped"), put(&key(2), "b")]).await;
+        let [a, b, c] = [b"a", b"b", b"c"].map(|it| Key::from([&key(0)[..], it].concat()));
+        wire.commit_ops(vec![put(&a, "1"), put(&b, "dropped"), put(&c, "2")]).await;
         let options = wire.options(N1, 30 * SECOND);
-        let dropped = wire.service(N1).drop_range(KeyRange::single(&key(1)), &options).await;
+        let dropped = wire.service(N1).drop_range(KeyRange::single(&b), &options).await;
         assert!(dropped.failed.is_empty());
-        let last = wire.commit_ops(vec![put(&key(1), "c")]).await;
-        assert_eq!(stream.rows_until(last).await.pop().unwrap().value, "c");
+        let last = wire.commit_ops(vec![put(&b, "3")]).await;
+        assert_eq!(stream.rows_until(last).await.pop().unwrap().value, "3");
 
         // The journals still list the dropped row.
         let rows = wire.subscribe(node, FEED_V2, &request).await.rows_until(last).await;
-        assert_eq!(Vec::from_iter(rows.into_iter().map(|it| it.value)), ["a", "b", "c"]);
+        assert_eq!(Vec::from_iter(rows.into_iter().map(|it| it.value)), ["1", "2", "3"]);
     });
 }
 

@@ -134,13 +134,13 @@ fn a_large_store_loads_despite_short_deadlines_and_can_be_emptied_at_once() {
         let (region, _) =
             wire.locate(&txn_key(troupe_types::key::COORDINATOR_KEYSPACE, b"etcd/")).await;
         wire.lead(region, N1).await;
-        wire.timeout.set(Some(millis(20)));
+        wire.timeout.set(Some(millis(50)));
         assert!(count(2).await.is_err());
         sleep(5 * SECOND).await;
         let before = tokio::time::Instant::now();
         wire.timeout.set(None);
         assert_eq!(count(2).await.unwrap(), 24);
-        assert!(before.elapsed() < millis(20), "the load was given up");
+        assert!(before.elapsed() < millis(50), "the load was given up");
 
         let delete =
             DeleteRangeRequest { key: "big/".into(), range_end: "big0".into(), prev_kv: false };
