@@ -20,8 +20,10 @@ COMMAND_KEY=(--set 'encryption.master-key-command=cat master.key')
 
 "$TROUPE_BIN" init --data data-1 --host 127.0.0.1 --out admin >/dev/null
 use_certs admin
-# RocksDB's info log has keys in hexadecimal. Compression would hide a token made of words.
-PLANTED=(plantkey 706C616E746B6579 plantedvalue Zq8wXv3Jk7 "$(sed -n 2p admin/ca.key | cut -c 49-)")
+# Compression would hide common words, and may take bytes from the ends of any text.
+SECRET=Hq5mBv9Lc2 FEED_TOKEN=Zq8wXv3Jk7
+# RocksDB's info log has keys in hexadecimal.
+PLANTED=(plantkey 706C616E746B6579 "$SECRET" "$FEED_TOKEN" "$(sed -n 2p admin/ca.key | cut -c 49-)")
 
 # DIR…: prints the files that hold anything planted.
 exposed() { grep -rlaF -f <(printf '%s\n' "${PLANTED[@]}") "$@" 2>/dev/null || true; }
@@ -37,16 +39,16 @@ stores_are() {
 # NAME: writes keys in every way, saves them in a backup and a recording, and gives a job a secret.
 plant() {
     local actor
-    writes "plantkey/$1" plantedvalue
-    seq 2000 | jq -c "{key: \"plantkey/$1/\\(.)\", value: \"plantedvalue \\(.)\"}" >rows.ndjson
+    writes "plantkey/$1" "$SECRET"
+    seq 2000 | jq -c "{key: \"plantkey/$1/\\(.)\", value: \"$SECRET \\(.)\"}" >rows.ndjson
     troupe kv import --space raw rows.ndjson
     troupe kv import rows.ndjson
-    post /v1/feeds "{\"name\":\"feed-$1\",\"to\":\"http://127.0.0.1:$hook/\",\"token\":\"Zq8wXv3Jk7\",\"range\":{\"prefix\":\"unused\"}}"
+    post /v1/feeds "{\"name\":\"feed-$1\",\"to\":\"http://127.0.0.1:$hook/\",\"token\":\"ab${FEED_TOKEN}cde\",\"range\":{\"prefix\":\"unused\"}}"
     expect_status 202
     troupe backup create "$1" --prefix "plantkey/$1/" --key-file backup.key
     troupe kv delete-range --prefix "plantkey/$1/" --yes
     troupe restore "$1" --prefix "plantkey/$1/" --key-file backup.key
-    troupe kv put --space raw plantkey plantedvalue
+    troupe kv put --space raw plantkey "$SECRET"
     get '/v1/actors?kind=region_peer'
     for actor in $(jq '.items[].id' <<<"$BODY"); do troupe debug record "$actor"; done
 }
@@ -73,12 +75,12 @@ stores_are 'map(.state) == ["off"]'
 fails_with "another process is using it" start --data data-1 --http "${HTTP[4]}" --grpc "${GRPC[4]}" "${FILE[@]}"
 [ ! -e data-1/encryption-keys ] || fail "a second process has created keys"
 stop TERM 1
-for text in plantkey plantedvalue Zq8wXv3Jk7; do
+for text in plantkey "$SECRET" "$FEED_TOKEN"; do
     shows "$text" data-1/kv/*.sst
     shows "$text" data-1/raft/*.raftlog
 done
 shows plantkey data-1/kv/MANIFEST-*
-shows plantedvalue data-1/recordings/*
+shows "$SECRET" data-1/recordings/*
 shows "${PLANTED[-1]}" data-1/raft/*.raftlog
 shows "${PLANTED[-1]}" data-1/certs/ca.key
 
@@ -90,7 +92,7 @@ refuses "a different key each time" --set 'encryption.master-key-command=openssl
 step "with a key, the node converts its files while it serves"
 start 1 "${SETTINGS[@]}" "${FILE[@]}"
 wait_ready 60 1
-reads plantkey/before plantedvalue
+reads plantkey/before "$SECRET"
 wait_until 60 "node 1 is encrypted" stores_are 'map(.state) == ["encrypted"]'
 is_hidden data-1
 
@@ -113,7 +115,7 @@ fails_with "cannot check or rotate" --url "$BASE" ctl encryption
 cat new.key old.key >master.key
 wait_until 90 "both nodes have rotated" stores_are ".[:2] | all(.state == \"encrypted\" and .master_key == \"$(id_of new.key)\" and .earlier_key_bytes > 0)"
 cp new.key master.key
-writes plantkey/last plantedvalue
+writes plantkey/last "$SECRET"
 stop KILL 1 2 3
 is_hidden data-1 data-2
 
@@ -133,7 +135,7 @@ export TROUPE_CONFIG=troupe.toml
 for n in 1 2; do troupe data verify --data "data-$n"; done
 troupe data inspect --data data-2
 "$TROUPE_BIN" data export --data data-1 --space raw --to export.ndjson
-[ "$(grep -c plantedvalue export.ndjson)" = 4001 ] || fail "the export lacks rows"
+[ "$(grep -c "$SECRET" export.ndjson)" = 4001 ] || fail "the export lacks rows"
 for file in data-1/recordings/*.rec; do "$TROUPE_BIN" debug replay "$file" --show-data >>replayed; done
 shows plantkey replayed
 "$TROUPE_BIN" --certs data-1/certs cert client ann --out ann
@@ -141,7 +143,7 @@ shows plantkey replayed
 troupe recover --data data-1 --yes
 start 1 "${SETTINGS[@]}"
 wait_ready 60 1
-reads plantkey/after/7 "plantedvalue 7"
+reads plantkey/after/7 "$SECRET 7"
 [ "$(checksum)" = "$rows" ] || fail "raw rows are missing"
 troupe join-token
 stop TERM 1
@@ -153,6 +155,8 @@ for archive in "$(dirname "$0")"/releases/*.tar.gz; do
     rm -rf release data-4 && mkdir release
     tar -C release --no-same-owner -xzf "$archive"
     mv release/data data-4
+    # Backups without a key of their own stay plain.
+    rm -r data-4/files
     "$TROUPE_BIN" --certs release/certs cert node 127.0.0.1 --out data-4/certs
     "$TROUPE_BIN" --certs release/certs cert client admin --out release/certs
     use_certs release/certs
