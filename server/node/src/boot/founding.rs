@@ -11,6 +11,7 @@
 //!
 //! A second cluster can therefore arise only once every node in the list has lost its data.
 use super::{BootConfig, BootError, seeds};
+use crate::files::directory_file;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -92,7 +93,9 @@ impl BootConfig {
         self,
         http: &std::net::TcpListener,
     ) -> Result<Self, BootError> {
-        let is_undecided = self.may_create && !self.may_be_member();
+        // 0.1.0 did not mark a member's directory, but only a member has a list of nodes.
+        let knows_nodes = self.config.node.data.iter().any(|it| directory_file(it).exists());
+        let is_undecided = self.may_create && !self.may_be_member() && !knows_nodes;
         let Some(creator) = self.config.cluster.join.first().filter(|_| is_undecided).cloned()
         else {
             return Ok(Self { may_create: false, ..self });

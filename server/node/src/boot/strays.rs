@@ -27,7 +27,8 @@ pub(super) async fn check_not_expected(
     grpc: &TcpListener,
 ) -> Result<(), BootError> {
     let config = &boot.config;
-    if boot.is_intended || !config.cluster.join.is_empty() || boot.may_be_member() {
+    let joins = !config.cluster.join.is_empty() && !boot.may_create;
+    if boot.is_intended || joins || boot.may_be_member() {
         return Ok(());
     }
     let guard = Guard::open(GuardParts {
