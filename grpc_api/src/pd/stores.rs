@@ -35,9 +35,14 @@ pub(super) fn is_reporting(call: &Call, store: &StoreView) -> bool {
     store.silent_ms.is_some_and(|ms| ms < limit_ms)
 }
 
-/// A Store that has not reported to this leader of PD only seems empty.
-fn is_tombstone(StoreView { info, stats, .. }: &StoreView) -> bool {
-    info.state == StoreState::Leaving && stats.regions == 0 && *stats != StoreStats::default()
+fn has_gone_silent(call: &Call, store: &StoreView) -> bool {
+    store.silent_ms.is_some() && !is_reporting(call, store)
+}
+
+/// While a new leader of PD still waits for a Store's first report, that Store only seems empty.
+fn is_tombstone(call: &Call, store: &StoreView) -> bool {
+    let is_counted = store.stats != StoreStats::default() || has_gone_silent(call, store);
+    store.info.state == StoreState::Leaving && store.stats.regions == 0 && is_counted
 }
 
 pub(super) fn no_store(id: u64) -> Status {
@@ -54,10 +59,17 @@ pub(super) async fn scores(call: &Call) -> Result<Vec<StoreScore>, Status> {
 fn describe(call: &Call, store: &metapb::Store, view: &StoreView, score: &StoreScore) -> Value {
     let labels =
         Vec::from_iter(store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })));
-    let state = if is_tombstone(view) { metapb::StoreState::Tombstone } else { store.state() };
+    let state =
+        if is_tombstone(call, view) { metapb::StoreState::Tombstone } else { store.state() };
     let state_name = match view.info.state {
         StoreState::Up if score.is_down => "Down",
-        StoreState::Up if view.silent_ms.is_some() && !is_reporting(call, view) => "Disconnected",
+        StoreState::Up if has_gone_silent(call, view) => "Disconnected",
+        // It died before this leader of PD began.
+        StoreState::Up
+            if view.silent_ms.is_none() && call.service().has_hung_up(view.info.node) =>
+        {
+            "Disconnected"
+        }
         _ => state.as_str_name(),
     };
     let heard_ms =
@@ -156,7 +168,8 @@ pub(super) async fn set_state(call: &Call, id: u64, state: &str) -> Result<(), S
 
 pub(super) async fn remove_tombstones(call: &Call) -> Result<(), Status> {
     call.administer()?;
-    for tombstone in members::cluster(call).await?.stores.into_iter().filter(is_tombstone) {
+    let stores = members::cluster(call).await?.stores;
+    for tombstone in stores.iter().filter(|it| is_tombstone(call, it)) {
         call.pd(PdRequest::RemoveStore { store: tombstone.info.id }).await?;
     }
     Ok(())

@@ -342,7 +342,7 @@ impl Serving {
             bootstrapped: cluster.bootstrapped,
             replicas: cluster.replicas,
             nodes,
-            stores: stores.map(|store| self.store_reports.view(store, now)).collect(),
+            stores: stores.map(|store| self.view_of(store, now)).collect(),
             regions: self.routes.len() as u64,
             // Three voters survive a failure. A dead node could keep the cluster from ever having more.
             pd_replicas: cluster.pd_replicas.min(u32::try_from(pd_voters).unwrap_or(3)).min(3),

@@ -120,6 +120,22 @@ impl Serving {
         at.since(self.store_reports.since(store).unwrap_or(self.began)) > self.options.silent_after
     }
 
+    /// Describes `store`. If it is leaving, and died before this leader began, the routes give its counts.
+    pub(super) fn view_of(&self, store: &StoreInfo, now: Moment) -> StoreView {
+        let mut view = self.store_reports.view(store, now);
+        if store.state == StoreState::Leaving
+            && self.store_reports.stats(store.id).is_none()
+            && self.is_missing(store.id, now)
+            && self.knows_all_routes()
+        {
+            let tally = self.routes.tally(store.id);
+            (view.stats.regions, view.stats.leaders) =
+                (tally.replicas.unsigned_abs(), tally.leaders.unsigned_abs());
+            view.silent_ms.get_or_insert(troupe_types::to_millis(now.since(self.began)));
+        }
+        view
+    }
+
     /// A dead Store cannot report that its replicas have moved, which is what its administrator waits for.
     pub(super) fn recount_missing_stores(&mut self, now: Moment) {
         for (store, report) in &mut self.store_reports.0 {
