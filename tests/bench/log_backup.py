@@ -99,7 +99,7 @@ class Site:
         for found in (it for it in regions if str(it["id"]) == region and it.get("leader")):
             for target in stores - {it["store"] for it in found["peers"]}:
                 command = [self.options.troupe, f"--url=http://{sql.HOST}:{self.http_port()}", "ctl", "region", "move-peer", region]
-                command += [f"--from={found['leader']['store']}", f"--to={target}", "--wait"]
+                command += [f"--from={found['leader']['store']}", f"--to={target}", "--wait=2m"]
                 # The Region may be moving or splitting already.
                 return int(subprocess.run(command, capture_output=True, check=False).returncode == 0)
         return 0
