@@ -342,8 +342,8 @@ fn a_task_that_cannot_go_on_pauses_and_says_why() {
 #[test]
 fn an_outage_of_the_storage_shows_and_passes() {
     with_br(TikvApi::V1Txn, async |wire| {
-        std::fs::create_dir_all(folder(wire).join("v1")).unwrap();
-        let obstacle = folder(wire).join("v1/backupmeta");
+        // A file further down would count as a refusal.
+        let obstacle = wire.config.jobs_directory();
         std::fs::write(&obstacle, "").unwrap();
         let info = task(wire).await;
         wire.store(&[record(1, 0)], 1, None).await;
