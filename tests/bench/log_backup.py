@@ -99,7 +99,7 @@ class Site:
         for found in (it for it in regions if str(it["id"]) == region and it.get("leader")):
             for target in stores - {it["store"] for it in found["peers"]}:
                 command = [self.options.troupe, f"--url=http://{sql.HOST}:{self.http_port()}", "ctl", "region", "move-peer", region]
-                command += [f"--from={found['leader']['store']}", f"--to={target}", "--wait=2m"]
+                command += [f"--from={found['leader']['store']}", f"--to={target}", "--wait=1m"]
                 # The Region may be moving or splitting already.
                 return int(subprocess.run(command, capture_output=True, check=False).returncode == 0)
         return 0
@@ -145,7 +145,7 @@ def disturb(site: Site) -> int:
         "SPLIT TABLE tpcc.stock BETWEEN (1, 1) AND (1, 100000) REGIONS 4; CREATE INDEX by_carrier ON tpcc.orders (o_carrier_id)",
         f"CREATE TABLE tpcc.imported (id INT PRIMARY KEY, body TEXT); IMPORT INTO tpcc.imported FROM '{rows}' WITH disable_precheck",
         "CREATE TABLE tpcc.emptied LIKE tpcc.district; INSERT INTO tpcc.emptied SELECT * FROM tpcc.district; TRUNCATE tpcc.emptied",
-        "SPLIT TABLE tpcc.order_line BY (1, 3), (1, 6); UPDATE tpcc.imported SET body = REPEAT('x', 300) WHERE id % 7 = 0",
+        "SPLIT TABLE tpcc.order_line BY (1, 3, 0, 0), (1, 6, 0, 0); UPDATE tpcc.imported SET body = REPEAT('x', 300) WHERE id % 7 = 0",
     ]
     moves = 0
     # One of the nodes writes the log, and one leads PD.
