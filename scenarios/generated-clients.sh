@@ -16,9 +16,10 @@ PYTHONPATH=$PWD python3 "$HERE/put.py" "$BASE"
 PYTHONPATH=$PWD python3 "$HERE/basics.py" "$BASE"
 
 step "generate TypeScript types, check a program against them, and run it"
+# openapi-typescript needs TypeScript 5.
 cp "$HERE"/{package.json,basics.ts} .
 npm install --loglevel error --ignore-scripts --no-audit --no-fund
 node_modules/.bin/openapi-typescript openapi.json --output schema.d.ts
-node_modules/.bin/tsc --strict --skipLibCheck --target es2022 --module nodenext basics.ts
-node basics.js "$BASE"
+node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target esnext --module nodenext basics.ts
+node basics.ts "$BASE"
 step "done"

@@ -56,7 +56,7 @@ def give_to(path: Path, group: int) -> bool:
 
 
 class Pod:
-    def __init__(self, cluster: "Cluster", number: int) -> None:
+    def __init__(self, cluster: Cluster, number: int) -> None:
         self.cluster, self.number = cluster, number
         self.name = f"{cluster.statefulset['metadata']['name']}-{number}"
         self.template = cluster.statefulset["spec"]["template"]
@@ -207,7 +207,7 @@ class Cluster:
         os.umask(0o022)
         for folder in "root", "dns":
             Path(folder).mkdir()
-        run(*"ip link add name hub address 02:00:00:00:00:01 up type bridge".split())
+        run("ip", "link", "add", "name", "hub", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         run(*f"ip address add {self.address(1)}{self.subnet} dev hub".split())
         for task in self.keep_resolving, self.keep_routing:
             threading.Thread(target=task, daemon=True).start()

@@ -11,7 +11,7 @@ install_helm() {
         micromamba create --yes --quiet --channel conda-forge --prefix "$1" kubernetes-helm=4.2.0
     else
         step "building Helm, once"
-        CGO_ENABLED=0 GOBIN=$1/bin go install helm.sh/helm/v4/cmd/helm@v4.2.1
+        CGO_ENABLED=0 GOBIN=$1/bin go install helm.sh/helm/v4/cmd/helm@v4.3.3
     fi
 }
 
@@ -20,10 +20,10 @@ mkdir -p "$cache"
 exec 9>"$cache/kubernetes.lock"
 flock 9
 if ! HELM=$(command -v helm); then
-    folder=$cache/helm-4.2
+    folder=$cache/helm-4
     if [ ! -e "$folder/complete" ]; then
         rm -rf "$folder"
-        install_helm "$folder" || fail "cannot install Helm; install helm, micromamba, or Go 1.26 or later"
+        install_helm "$folder" || fail "cannot install Helm; install helm, micromamba, or Go"
         touch "$folder/complete"
     fi
     HELM=$folder/bin/helm

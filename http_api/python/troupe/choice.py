@@ -57,12 +57,12 @@ class _Candidate:
     quarantine: float = FIRST_QUARANTINE
     probation_ends_at: float = -math.inf
 
-    def is_farther_than(self, other: "_Candidate") -> bool:
+    def is_farther_than(self, other: _Candidate) -> bool:
         if self.distance is None or other.distance is None:
             return False
         return self.distance - self.jitter - other.distance > NEAR
 
-    def differs_from(self, other: "_Candidate") -> bool:
+    def differs_from(self, other: _Candidate) -> bool:
         return self.is_farther_than(other) or other.is_farther_than(self)
 
     def refresh(self, now: float) -> None:

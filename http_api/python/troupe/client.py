@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 from urllib.parse import quote
 
 from .encoding import Data, Json, duration, given, patch_step, to_bytes, with_bytes
@@ -17,8 +17,6 @@ from .retries import Sender, log
 from .rows import Folder, Row, Scan, found, pages, rows_of, version_of
 from .transaction import Transaction, run, settle
 from .watch import Watch
-
-T = TypeVar("T")
 
 INDEX_POLL = 0.5
 
@@ -105,7 +103,7 @@ class Client:
         reply = self._sender.keyed("/v1/txn?enc=b64", body, idempotency_key)
         return TxnResult(reply["succeeded"], version_of(reply), with_bytes(reply["results"]))
 
-    def transact(
+    def transact[T](
         self,
         work: Callable[[Transaction], T],
         *,

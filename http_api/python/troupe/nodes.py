@@ -132,7 +132,7 @@ class Nodes:
             # A reply that breaks off within its headers also reads as empty, but has no length.
             return {} if response.length == 0 else _parse(response.read())
 
-    def stream(self, path: str, timeout: float) -> Generator[Json, None, None]:
+    def stream(self, path: str, timeout: float) -> Generator[Json]:
         """Yields the lines of an endless reply, and `{}` for an empty line.
 
         Ends by raising, like `send`. Returns only if the stream should be opened again on a nearer node.

@@ -9,14 +9,11 @@ import inspect
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
 
 from .encoding import Data, Json, duration, given, patch_step, with_bytes
 from .errors import Error, OutcomeUnknown, Refused, TimedOut
 from .retries import Backoff, Sender, is_transient
 from .rows import Row, Scan, found, rows_of
-
-T = TypeVar("T")
 
 # The transaction has ended without committing.
 ENDED_CODES = {"TXN_EXPIRED", "TXN_NOT_FOUND", "TXN_ROLLED_BACK"}
@@ -128,7 +125,7 @@ def settle(sender: Sender, txn: str) -> bool:
     return False
 
 
-def run(sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
+def run[T](sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
     """Calls `work` in new transactions until one commits, and returns the result of that call."""
     backoff = Backoff(sender.timeout)
     while True:

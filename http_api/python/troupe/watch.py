@@ -31,7 +31,7 @@ class Watch(Iterator[Event]):
         self._query = query | {"kenc": "hex", "enc": "b64", "progress": "1s"}
         self._after = after
         self._rows = rows
-        self._lines: Generator[Json, None, None] | None = None
+        self._lines: Generator[Json] | None = None
         self._is_stopped = False
 
     @property

@@ -22,12 +22,13 @@ run_go() {
 
 run_python() {
     local -A tests=([v1-raw]=Raw [v1-txn]=Txn)
-    PYTHONPATH=$CLIENT_BUILD/python python3 "$here/python/test_client.py" -v ${ONLY:-${tests[$TIKV_API]}}
+    PYTHONPATH=$CLIENT_BUILD/python "$CLIENT_PYTHON" "$here/python/test_client.py" -v ${ONLY:-${tests[$TIKV_API]}}
 }
 
 junit() {
     java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.logFile=client.log \
-        -cp "$CLIENT_BUILD/java:$(<"$CLIENT_BUILD/java/classpath")" org.junit.runner.JUnitCore "$@"
+        -cp "$CLIENT_BUILD/java/test-classes:$(<"$CLIENT_BUILD/java/classpath")" \
+        org.junit.platform.console.ConsoleLauncher execute --disable-banner --fail-if-no-tests "${@/#/--select-class=}"
 }
 
 run_java() {

@@ -1,9 +1,9 @@
-import static org.junit.Assert.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.FileOutputStream;
 import java.util.ArrayList;
 import java.util.List;
-import org.junit.After;
+import org.junit.jupiter.api.AfterEach;
 import org.tikv.common.TiConfiguration;
 import org.tikv.common.TiSession;
 import org.tikv.kvproto.Kvrpcpb.KvPair;
@@ -24,7 +24,7 @@ public abstract class ClientTest {
     session = TiSession.create(config);
   }
 
-  @After
+  @AfterEach
   public void close() throws Exception {
     session.close();
   }
@@ -52,7 +52,7 @@ public abstract class ClientTest {
 
   private static String finish(Process process) throws Exception {
     var output = new String(process.getInputStream().readAllBytes());
-    assertEquals(output, 0, process.waitFor());
+    assertEquals(0, process.waitFor(), output);
     return output;
   }
 

@@ -1,11 +1,12 @@
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.tikv.common.TiConfiguration;
 import org.tikv.common.exception.RawCASConflictException;
 import org.tikv.raw.RawKVClient;
@@ -39,7 +40,8 @@ public class RawTest extends ClientTest {
     assertEquals(List.of("r/4=4"), rows(client.scan(b("r/"), b("r0"), 9)));
   }
 
-  @Test(timeout = 30_000)
+  @Test
+  @Timeout(30)
   public void valuesExpire() throws Exception {
     client.batchPut(Map.of(b("ttl/a"), b("v"), b("ttl/b"), b("v")), 100);
     assertEquals(90, client.getKeyTTL(b("ttl/a")).orElseThrow(), 10);

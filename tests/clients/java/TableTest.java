@@ -1,4 +1,4 @@
-import static org.junit.Assert.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.tikv.common.expression.ComparisonBinaryExpression.equal;
 import static org.tikv.common.expression.ComparisonBinaryExpression.greaterThan;
 
@@ -9,9 +9,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.stream.LongStream;
-import org.junit.AfterClass;
-import org.junit.BeforeClass;
-import org.junit.Test;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
 import org.tikv.common.BytePairWrapper;
 import org.tikv.common.ByteWrapper;
 import org.tikv.common.TiConfiguration;
@@ -109,7 +109,7 @@ public class TableTest {
     }
   }
 
-  @BeforeClass
+  @BeforeAll
   public static void loadTables() throws Exception {
     for (var server : Map.of("Troupe", "TROUPE_PD", "TiKV", "TIKV_PD").entrySet()) {
       var address = System.getenv().getOrDefault(server.getValue(), "");
@@ -128,7 +128,7 @@ public class TableTest {
     }
   }
 
-  @AfterClass
+  @AfterAll
   public static void close() throws Exception {
     for (var session : SERVERS.values()) {
       session.close();
@@ -180,7 +180,7 @@ public class TableTest {
     for (int run = 0; run < TIMED_RUNS; run++) {
       SERVERS.forEach((name, session) -> {
         long start = System.nanoTime();
-        assertEquals(name, expected, totalsByCity(session));
+        assertEquals(expected, totalsByCity(session), name);
         times.computeIfAbsent(name, it -> new ArrayList<>()).add((System.nanoTime() - start) / 1000000);
       });
     }

@@ -1,10 +1,10 @@
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertThrows;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.Arrays;
 import java.util.List;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 import org.tikv.common.BytePairWrapper;
 import org.tikv.common.ByteWrapper;
 import org.tikv.common.TiConfiguration;
@@ -98,7 +98,7 @@ public class TxnTest extends ClientTest {
   void audit(int acknowledged) {
     long version = now();
     int found = Integer.parseInt("0" + get("bank/0", version));
-    assertTrue(found + " after " + acknowledged, found == acknowledged || found == acknowledged + 1);
+    assertTrue(found == acknowledged || found == acknowledged + 1, found + " after " + acknowledged);
     assertEquals("" + found, get("bank/4", version));
   }
 

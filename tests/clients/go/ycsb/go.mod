@@ -1,9 +1,9 @@
 module troupe/tests/clients/ycsb
 
-go 1.25
+go 1.27
 
 require (
-	github.com/magiconair/properties v1.8.0
+	github.com/magiconair/properties v1.19.0
 	github.com/pingcap/go-ycsb v1.0.3
 )
 
