@@ -160,6 +160,10 @@ pub struct RegionOut {
     pub load: LoadOut,
     /// Its part in a merge; null if it is not merging.
     pub merge: Option<MergeOut>,
+    /// Start timestamp of TiDB's `FLASHBACK CLUSTER`, while that keeps other writers out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub flashback_ts: Option<Decimal>,
 }
 
 impl RegionOut {
@@ -179,6 +183,7 @@ impl RegionOut {
             approximate_keys: route.approximate_keys,
             load: route.load.into(),
             merge: MergeOut::new(route.region.merge),
+            flashback_ts: route.region.merge.fence().map(|ts| Decimal(ts.get())),
         }
     }
 }

@@ -1,16 +1,27 @@
 //! Tests for splits, merges, their history, pinned boundaries and keep-together rules.
 use super::fake::{app, gateway, request, send};
 use crate::json::bytes::Enc;
+use crate::json::cluster::RegionOut;
 use crate::json::ranges::RangeOut;
 use serde_json::{Value, json};
 use troupe_config::Config;
 use troupe_types::key::{COORDINATOR_KEYSPACE, raw_key, txn_key};
 use troupe_types::pd::{MergeCause, OperatorRequest, RangeEvent, RangeEventKind};
 use troupe_types::range_change::SplitCause;
-use troupe_types::{KeyRange, RegionId, UnixMillis};
+use troupe_types::{KeyRange, Merge, Region, RegionId, Timestamp, UnixMillis};
 
 fn with_body(method: &str, path: &str, body: &Value) -> actix_web::test::TestRequest {
     request(method, path).set_payload(body.to_string())
+}
+
+#[test]
+fn a_region_shows_the_flashback_that_holds_it() {
+    let mut region = super::fake::regions().remove(0);
+    let shown =
+        |region: &Region| json!(RegionOut::new(&super::fake::route(region.clone()), Enc::Auto));
+    assert!(shown(&region).get("flashback_ts").is_none());
+    region.merge = Merge::Fenced(Timestamp(7));
+    assert_eq!(shown(&region)["flashback_ts"], "7");
 }
 
 #[test]

@@ -303,6 +303,15 @@ fn only_distinct_members_of_one_cluster_are_survivors() {
 }
 
 #[test]
+fn a_rebuilt_range_keeps_the_fence_of_a_flashback() {
+    const FENCED: Merge = Merge::Fenced(Timestamp(7));
+    let report = History::random(1).report(StoreId(1), |it, _| it.region.merge = FENCED);
+    let mut parts = plan(vec![report]).unwrap().parts;
+    parts.retain(|it| it.source.is_some());
+    assert!(!parts.is_empty() && parts.iter().all(|it| it.region.merge == FENCED), "{parts:?}");
+}
+
+#[test]
 fn time_continues_above_the_data_whatever_the_clock_says() {
     const DAY: u64 = 86_400_000;
     const NEWEST: Timestamp = Timestamp::compose(2 * DAY, 1);

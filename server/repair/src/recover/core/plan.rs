@@ -228,8 +228,11 @@ fn add_regions(plan: &mut Plan, spans: &[Span<'_>], reports: &[Report]) {
         let peers = stores.iter().zip(plan.next_id + 1..);
         let peers = peers.map(|(store, id)| Peer::voter(PeerId(id), *store)).collect();
         plan.next_id += 1 + stores.len() as u64;
+        // Without its fence, a flashback would skip this range and still report success.
+        let fence = span.winner.and_then(|(_, it)| it.region.merge.fence());
+        let merge = fence.map_or(Merge::None, Merge::Fenced);
         plan.parts.push(Part {
-            region: Region { id, range: span.range.clone(), epoch, peers, merge: Merge::None },
+            region: Region { id, range: span.range.clone(), epoch, peers, merge },
             source: span.winner.map(|(_, it)| Source {
                 region: it.region.id,
                 applied: it.applied,
