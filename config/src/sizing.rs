@@ -155,12 +155,12 @@ impl Config {
 
     /// Raises every limit that a value must pass, so that `limits.value` alone allows larger ones.
     fn make_room_for_values(&mut self, keys: &mut Keys<'_>) {
-        let Self { raft, limits, .. } = self;
-        if limits.value <= LimitsConfig::default().value {
-            if room_for_values(raft, limits) < limits.value {
-                keys.choose("limits.value", &mut limits.value, RELEASED_VALUE);
-            }
+        let Self { raft, limits, actors, .. } = self;
+        if limits.value <= room_for_values(raft, limits) {
             return;
+        }
+        if limits.value <= LimitsConfig::default().value {
+            return keys.choose("limits.value", &mut limits.value, RELEASED_VALUE);
         }
         // Beside the value, an entry holds its key and a transaction's small rows.
         let entry = (mib(limits.value) + 2).min(mib(MAX_ENTRY));
@@ -169,6 +169,7 @@ impl Config {
             ("raft.max-uncommitted-bytes", &mut raft.max_uncommitted_bytes, 2 * entry),
             ("raft.log-keep-bytes", &mut raft.log_keep_bytes, 2 * entry),
             ("raft.log-memory", &mut raft.log_memory, 2 * entry),
+            ("actors.mailbox-bytes", &mut actors.mailbox_bytes, 2 * entry),
             ("limits.batch-bytes", &mut limits.batch_bytes, entry),
             ("limits.read-bytes", &mut limits.read_bytes, entry),
             ("limits.txn-bytes", &mut limits.txn_bytes, entry),

@@ -141,6 +141,15 @@ fn limits_that_were_written_for_smaller_values_stay_valid() {
 }
 
 #[test]
+fn limits_that_were_raised_by_hand_stay_as_they_are() {
+    let file = "limits = { value = '30MiB', import-line = '61MiB', body = '32MiB' }
+                raft.max-entry-bytes = '31MiB'";
+    let config = sized(2, GIB, file);
+    config.validate().unwrap();
+    assert_eq!(config.limits.txn_bytes, ByteSize::mib(16));
+}
+
+#[test]
 fn absurd_values_are_refused_without_overflow() {
     let huge = "'18446744073709551615'";
     let file = format!("storage.write-buffer = {huge}\nlimits.read-bytes = {huge}");

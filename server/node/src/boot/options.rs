@@ -185,11 +185,15 @@ fn snapshots(config: &Config) -> SnapshotOptions {
 }
 
 pub(super) fn transport(config: &Config) -> TransportOptions {
-    TransportOptions {
+    let mut options = TransportOptions {
         snapshot_bytes_per_s: config.snapshot.rate_per_second.bytes(),
         snapshot_chunk_bytes: config.snapshot.chunk.as_usize(),
         ..TransportOptions::default()
-    }
+    };
+    // The largest entry must get to its followers beside other traffic.
+    let entries = 4 * config.raft.max_entry_bytes.as_usize();
+    options.link.outbox_bytes = options.link.outbox_bytes.max(entries);
+    options
 }
 
 pub(super) fn server(config: &Config) -> ServerOptions {
