@@ -77,7 +77,7 @@ fn compile_file_system(sources: &Path) -> Result<(), Box<dyn Error>> {
     const FILE: &str = "src/engine/rocks/encrypted/file_system.cc";
     println!("cargo:rerun-if-changed={FILE}");
     let mut build = cc::Build::new();
-    build.cpp(true).debug(false).warnings(false).file(FILE).flags(FLAGS);
+    build.cpp(true).debug(false).warnings(false).file(FILE).flags(FLAGS).flag("-std=c++23");
     Ok(build.include(sources.join("rocksdb/include")).try_compile("troupe_file_system")?)
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn encode_as(
 ) -> Bytes {
     let header = [MAGIC, &[version, u8::from(key.is_some())][..], &number.to_be_bytes()].concat();
     let nonce: [u8; NONCE_LEN] = secrets::random();
-    let mut body = lz4_flex::compress_prepend_size(&codec::encode(content));
+    let mut body = lz4_flex::block::compress_prepend_size(&codec::encode(content));
     if let Some(key) = key {
         let sealed = cipher(key).seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
@@ -86,7 +86,8 @@ pub(crate) fn decode<T: DeserializeOwned>(
     };
     let sized =
         lz4_flex::block::uncompressed_size(body).ok().filter(|(size, _)| *size <= MAX_FILE_BYTES);
-    let plain =
-        sized.and_then(|(size, body)| lz4_flex::decompress(body, size).ok()).ok_or(DAMAGED)?;
+    let plain = sized
+        .and_then(|(size, body)| lz4_flex::block::decompress(body, size).ok())
+        .ok_or(DAMAGED)?;
     codec::decode_sliced(&plain.into()).map_err(|_| DAMAGED)
 }

@@ -39,9 +39,11 @@ fn client(ca: Option<&str>) -> reqwest::Result<Client> {
             .flat_map(|it| Certificate::from_der(it))
             .collect(),
     };
-    let builder =
-        roots.into_iter().fold(Client::builder(), reqwest::ClientBuilder::add_root_certificate);
-    builder
+    // reqwest takes its algorithms from the process. This fails only if they are already chosen.
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange; see ADR 18")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    Client::builder()
+        .tls_certs_only(roots)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)

@@ -72,7 +72,7 @@ impl TsoOracle {
             let last = last_of(next.max(clock), count);
             (last < limit).then_some(last + 1)
         };
-        let before = self.next.fetch_update(Ordering::SeqCst, Ordering::SeqCst, reserve);
+        let before = self.next.try_update(Ordering::SeqCst, Ordering::SeqCst, reserve);
         let before = before.map_err(|_| TakeError::Exhausted)?;
         Ok(Timestamp(last_of(before.max(clock), count)))
     }

@@ -28,7 +28,6 @@ use troupe_node::{certs, sys};
 use troupe_repair::clone;
 
 /// Parses the command line and runs the command.
-#[must_use]
 pub fn main() -> ExitCode {
     profile::keep_freed_memory();
     let matches = aliases::command().get_matches();

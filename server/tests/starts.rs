@@ -67,7 +67,7 @@ impl Node {
     }
 
     fn wait_until_ready(&mut self) {
-        let client = reqwest::blocking::Client::builder().timeout(TIMEOUT).build().unwrap();
+        let client = client();
         let url = format!("http://{}/readyz?verbose", self.http);
         let deadline = SystemClock.now().after(TIMEOUT);
         loop {
@@ -101,6 +101,11 @@ impl Drop for Node {
     }
 }
 
+fn client() -> reqwest::blocking::Client {
+    let builder = reqwest::blocking::ClientBuilder::from(troupe::http::http_client(None).unwrap());
+    builder.timeout(TIMEOUT).build().unwrap()
+}
+
 /// Regression: the second node waited for the three PD replicas in its own configuration, although
 /// the cluster had been created with one.
 #[test]
@@ -124,10 +129,7 @@ fn nodes_with_the_same_options_create_one_cluster_and_never_a_second() {
     let start = |at: usize, data| Node::start_at(addresses[at], &folder.path().join(data), &more);
     let first = start(0, "a");
     first.wait_until_logged(&["waits for its cluster"]);
-    assert_eq!(
-        reqwest::blocking::get(format!("http://{}/readyz", first.http)).unwrap().status(),
-        503
-    );
+    assert_eq!(client().get(format!("http://{}/readyz", first.http)).send().unwrap().status(), 503);
     let mut nodes = [first, start(1, "b")];
     nodes.iter_mut().for_each(Node::wait_until_ready);
     let list_of_nodes = folder.path().join("b/nodes.json");
@@ -173,7 +175,7 @@ fn a_new_node_waits_for_the_clusters_settings() {
     let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
     let mut first = Node::start_at(addresses, &data, &one);
     first.wait_until_ready();
-    let client = reqwest::blocking::Client::new();
+    let client = client();
     let set = client.put(format!("http://{}/v1/config", first.http));
     let settings = serde_json::json!({ "settings": { "limits.batch-keys": "77" } });
     set.json(&settings).send().unwrap().error_for_status().unwrap();

@@ -66,7 +66,7 @@ pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
     let inverted = u64::from_be_bytes(ts.try_into().ok()?);
     let is_encoded = key.first() == Some(&TXN_PREFIX)
         && key.len() % GROUP == 0
-        && key.chunks_exact(GROUP).rev().enumerate().all(|(i, group)| {
+        && key.as_chunks::<GROUP>().0.iter().rev().enumerate().all(|(i, group)| {
             let is_last = group[GROUP - 1] != u8::MAX;
             is_last == (i == 0)
         });
@@ -75,7 +75,8 @@ pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
 
 /// Moves a boundary that lies among the versions of a key to the start of that key.
 pub(crate) fn without_version(bound: &[u8]) -> &[u8] {
-    let last_group = bound.chunks_exact(GROUP).position(|group| group[GROUP - 1] != u8::MAX);
+    let last_group =
+        bound.as_chunks::<GROUP>().0.iter().position(|group| group[GROUP - 1] != u8::MAX);
     match last_group {
         Some(last) if bound[0] == TXN_PREFIX => &bound[..(last + 1) * GROUP],
         Some(_) | None => bound,

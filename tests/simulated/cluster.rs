@@ -317,7 +317,7 @@ impl Cluster {
 
 /// Writes increasing values of [`KEY`] to the current leader, and reports them to `watch`.
 pub async fn count_up(cluster: Rc<Cluster>, watch: Rc<Watch>, region: RegionId, pause: Duration) {
-    for value in 1.. {
+    for value in 1..u64::MAX {
         if let Some(leader) = cluster.newest_leader(region)
             && cluster.write_at(leader, region, (KEY, value)).await.is_ok()
         {

@@ -6,11 +6,14 @@ pub(crate) mod slices;
 
 pub use slices::decode_sliced;
 
-use postcard::ser_flavors::Flavor;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::cell::Cell;
+use std::convert::Infallible;
 
 const FORMAT: u8 = 2;
+
+type Flaw = DeserializerError<UnexpectedEnd, Infallible>;
 
 /// A decoding error. The input is corrupt or was written by another build.
 #[derive(Debug, thiserror::Error)]
@@ -27,32 +30,8 @@ pub enum CodecError {
         /// Name of the expected type.
         what: &'static str,
         #[source]
-        source: postcard::Error,
+        source: Flaw,
     },
-}
-
-/// An output buffer that appends whole slices. Postcard's own appends byte by byte, which takes
-/// seconds for a large value in an unoptimised build.
-struct Output(Vec<u8>);
-
-impl Flavor for Output {
-    type Output = Vec<u8>;
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
-        Ok(self.0)
-    }
 }
 
 /// Encodes `value`, prefixed with the format byte.
@@ -61,15 +40,14 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Measuring first is cheaper than growing the buffer.
     let mut buffer = Vec::with_capacity(encoded_bytes(value));
     buffer.push(FORMAT);
-    let encoded = postcard::serialize_with_flavor(value, Output(buffer));
+    let encoded = postcard::serialize_with_flavor(value, buffer);
     encoded.expect("invariant: serialising a plain value to a Vec cannot fail")
 }
 
 /// Returns the length that [`encode`] would produce, without copying any data.
 #[must_use]
 pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
-    let bytes = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
-    1 + bytes.expect("invariant: any plain value has a size")
+    1 + postcard::serialized_size(value).expect("invariant: any plain value has a size")
 }
 
 /// Decodes the output of [`encode`]. Never panics, whatever the input.
@@ -89,7 +67,7 @@ pub fn decode_first<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [
 /// Appends `value` to `buffer`, without a format byte. Fails on a path that is not UTF-8, and then
 /// leaves the buffer empty.
 pub fn append<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Option<()> {
-    *buffer = postcard::serialize_with_flavor(value, Output(std::mem::take(buffer))).ok()?;
+    *buffer = postcard::serialize_with_flavor(value, std::mem::take(buffer)).ok()?;
     Some(())
 }
 
@@ -115,7 +93,7 @@ pub(crate) fn not_nested<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
     value
 }
 
-fn malformed<T>(source: postcard::Error) -> CodecError {
+fn malformed<T>(source: Flaw) -> CodecError {
     CodecError::Malformed { what: std::any::type_name::<T>(), source }
 }
 

@@ -207,12 +207,11 @@ pub fn encode_ordered(key: &[u8]) -> Key {
 
 /// Like [`encode_ordered`], but appends to `encoded`.
 pub fn encode_ordered_to(key: &[u8], encoded: &mut Vec<u8>) {
-    let mut groups = key.chunks_exact(GROUP);
-    for group in &mut groups {
+    let (groups, last) = key.as_chunks::<GROUP>();
+    for group in groups {
         encoded.extend_from_slice(group);
         encoded.push(u8::MAX);
     }
-    let last = groups.remainder();
     encoded.extend_from_slice(last);
     encoded.resize(encoded.len() + GROUP - last.len(), 0);
     encoded.push(u8::MAX - (GROUP - last.len()) as u8);
@@ -234,7 +233,7 @@ pub fn decode_ordered(bytes: &[u8]) -> Option<(Key, usize)> {
 
 /// Like [`decode_ordered`], but appends to `key`.
 pub fn decode_ordered_to(bytes: &[u8], key: &mut Vec<u8>) -> Option<usize> {
-    for (i, group) in bytes.chunks_exact(GROUP + 1).enumerate() {
+    for (i, group) in bytes.as_chunks::<{ GROUP + 1 }>().0.iter().enumerate() {
         // Copying a constant length is much faster.
         key.extend_from_slice(&group[..GROUP]);
         let zeros = usize::from(u8::MAX - group[GROUP]);

@@ -60,6 +60,6 @@ impl Meter {
 
     fn change(&self, change: impl Fn(u64) -> u64) {
         let _ =
-            self.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(change(it)));
+            self.paid_at.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(change(it)));
     }
 }

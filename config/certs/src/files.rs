@@ -30,6 +30,13 @@ pub fn client_config(folder: &Path) -> Result<ClientConfig, TlsError> {
     Ok(outgoing(files.authorities.roots()?, Some(files.certified_key()?)))
 }
 
+/// Returns settings that trust no server. reqwest needs some even for plain HTTP, and by itself would
+/// demand the system's authorities and a process-wide choice of algorithms.
+#[must_use]
+pub fn without_roots() -> ClientConfig {
+    outgoing(Arc::new(RootCertStore::empty()), None)
+}
+
 /// Returns the name of the certificate and key in `folder` that a client uses.
 #[must_use]
 pub fn owner_in(folder: &Path) -> Option<&'static str> {

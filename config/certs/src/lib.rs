@@ -5,4 +5,4 @@ mod errors;
 mod files;
 
 pub use errors::{TlsError, defect, explain, is_rejection};
-pub use files::{CRYPTO, Files, client_config, outgoing, owner_in};
+pub use files::{CRYPTO, Files, client_config, outgoing, owner_in, without_roots};

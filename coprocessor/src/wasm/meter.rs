@@ -11,6 +11,7 @@
 //!
 //! Wasmtime validates the result, so memory safety does not depend on this file.
 use super::sandbox::MAX_MEMORY_BYTES;
+use std::ops::Range;
 use wasmtime::wasmparser::{
     FuncValidator, FuncValidatorAllocations, FunctionBody, Operator, Parser, Payload, ValidPayload,
     Validator, ValidatorResources,
@@ -99,7 +100,7 @@ pub(super) fn instrument(binary: &[u8]) -> Result<Vec<u8>> {
             _ => {
                 if let Some((id, range)) = payload.as_section() {
                     module.push(id);
-                    push_sized(&mut module, &binary[range]);
+                    push_sized(&mut module, part(binary, range));
                 }
             }
         }
@@ -130,11 +131,17 @@ fn check_section(payload: &Payload<'_>) -> Result<()> {
         Payload::GlobalSection(globals) => at_most(globals.count(), 256, "globals"),
         Payload::ExportSection(exports) => at_most(exports.count(), 64, "exports"),
         Payload::ElementSection(segments) => {
-            at_most(segments.range().len(), 1024, "bytes of element segments")
+            let Range { start, end } = segments.range();
+            at_most(end - start, 1024, "bytes of element segments")
         }
         Payload::DataSection(segments) => at_most(segments.count(), 64, "data segments"),
         _ => Ok(()),
     }
+}
+
+/// Returns the bytes between two positions that the parser has reported.
+fn part(binary: &[u8], range: Range<u64>) -> &[u8] {
+    &binary[range.start as usize..range.end as usize]
 }
 
 fn instrument_body(
@@ -151,7 +158,7 @@ fn instrument_body(
     // Declare one more local, as the counter of `countdown`.
     let (declarations, mut operators) = (body.get_locals_reader()?, body.get_operators_reader()?);
     let mut code = leb128(declarations.get_count() as usize + 1);
-    code.extend(&binary[declarations.original_position()..operators.original_position()]);
+    code.extend(part(binary, declarations.original_position()..operators.original_position()));
     code.extend([1, TYPE_I32]);
     code.extend(std::iter::repeat_n(NOP, locals / usize::from(LOCALS_PER_NOP)));
 
@@ -164,7 +171,7 @@ fn instrument_body(
         if matches!(operator, Operator::MemoryFill { .. } | Operator::MemoryCopy { .. }) {
             code.extend(countdown(&leb128(locals)));
         }
-        code.extend(&binary[start..operators.original_position()]);
+        code.extend(part(binary, start..operators.original_position()));
         if matches!(operator, Operator::Call { .. } | Operator::CallIndirect { .. }) {
             code.extend([LOOP, NO_RESULT, END]);
         }

@@ -128,7 +128,7 @@ impl Module {
 
     /// Returns whether the module has recently trapped or run out of fuel, and counts one job towards that penalty.
     pub fn serve_penalty(&self) -> bool {
-        self.penalty_jobs.fetch_update(Relaxed, Relaxed, |jobs| jobs.checked_sub(1)).is_ok()
+        self.penalty_jobs.try_update(Relaxed, Relaxed, |jobs| jobs.checked_sub(1)).is_ok()
     }
 
     pub(crate) fn penalise(&self) {

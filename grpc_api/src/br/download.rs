@@ -235,7 +235,9 @@ async fn stage(call: &Call, request: &DownloadRequest) -> Result<Option<import_s
     }
     let file = upload.flush().await?;
     // It is kept even without rows, because the other replicas make BR ingest it.
-    upload.keep(Content::Table(Download { source, view, rewrite, parts, raw: None })).await?;
+    upload
+        .keep(Content::Table(Download { source, view, rewrite, parts, raw: None }.into()))
+        .await?;
     if file.bytes() < SHARED_BYTES {
         shared.br.downloads.unfilled.lock().push(Arc::downgrade(&file));
     }

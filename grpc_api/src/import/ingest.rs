@@ -151,7 +151,7 @@ fn open(call: &Call, files: &[Staged]) -> Result<Vec<(Rows, Precedence)>> {
             Content::Batches(view) => {
                 runs.push((batches::rows(file, view, space, now), Precedence::ByTimestamp))
             }
-            Content::Table(download) => tables.push((file, download)),
+            Content::Table(download) => tables.push((file, *download)),
         }
     }
     if !tables.is_empty() {

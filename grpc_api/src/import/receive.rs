@@ -83,7 +83,7 @@ pub(super) async fn table(exchange: &mut Exchange) -> Result<(), Status> {
     let first = exchange.request::<UploadRequest>().await?.0.chunk;
     let Some(upload_request::Chunk::Meta(meta)) = first else { return Err(out_of_order()) };
     let (mut upload, view, _) = begin(exchange, &meta, Space::Txn).await?;
-    let content = Content::Table(Download::uploaded(&meta, view)?);
+    let content = Content::Table(Download::uploaded(&meta, view)?.into());
     let (mut length, mut crc) = (0, flate2::Crc::new());
     while let Some((UploadRequest { chunk }, _memory)) = next(exchange).await? {
         let Some(upload_request::Chunk::Data(data)) = chunk else { return Err(out_of_order()) };

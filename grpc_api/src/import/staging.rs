@@ -49,7 +49,7 @@ pub(crate) enum Content {
     /// The batches of `Write` or `RawWrite`, with keys as this view shows them.
     Batches(View),
     /// One of TiKV's SST files.
-    Table(Download),
+    Table(Box<Download>),
 }
 
 /// A complete file.

@@ -44,12 +44,13 @@ struct Machine {
 }
 
 impl Machine {
-    fn read() -> Self {
-        let mut system = System::new();
+    fn read() -> Result<Self, Status> {
+        let failed = |error| Status::unavailable(format!("cannot examine the machine: {error}"));
+        let mut system = System::new().map_err(failed)?;
         system.refresh_cpu_all();
         system.refresh_memory();
-        let networks = Networks::new_with_refreshed_list();
-        Self { system, networks, disks: Disks::new_with_refreshed_list() }
+        let networks = Networks::new_with_refreshed_list().map_err(failed)?;
+        Ok(Self { system, networks, disks: Disks::new_with_refreshed_list().map_err(failed)? })
     }
 
     fn hardware(&self) -> Vec<ServerInfoItem> {
@@ -73,7 +74,7 @@ impl Machine {
         for (name, network) in &self.networks {
             let addresses = Vec::from_iter(network.ip_networks().iter().map(ToString::to_string));
             let about = [("mac", network.mac_address().to_string()), ("ip", addresses.join(","))];
-            items.push(item("net", name, about));
+            items.push(item("net", &name.to_string_lossy(), about));
         }
         items
     }
@@ -83,7 +84,7 @@ impl Machine {
         self.system.refresh_cpu_usage();
         self.networks.refresh(true);
         self.disks.refresh(true);
-        let (system, queue) = (&self.system, System::load_average());
+        let (system, queue) = (&self.system, System::load_average().unwrap_or_default());
         let queue = [("load1", queue.one), ("load5", queue.five), ("load15", queue.fifteen)];
         let idle = 1.0 - f64::from(system.global_cpu_usage()) / 100.0;
         let mut items = vec![
@@ -102,7 +103,7 @@ impl Machine {
                 ("rx-errors/s", it.errors_on_received()),
                 ("tx-errors/s", it.errors_on_transmitted()),
             ];
-            items.push(item("net", name, counts.map(rate)));
+            items.push(item("net", &name.to_string_lossy(), counts.map(rate)));
         }
         for disk in &self.disks {
             let [read, written] = [disk.usage().read_bytes, disk.usage().written_bytes];
@@ -138,13 +139,13 @@ pub(super) async fn server_info(
     let wants = |kind| [kind, ServerInfoType::All].contains(&request.tp());
     let (env, mut items) = (call.shared().env(), Vec::new());
     if wants(ServerInfoType::HardwareInfo) {
-        items.extend(offload(call, || Machine::read().hardware()).await?);
+        items.extend(offload(call, || Machine::read().map(|it| it.hardware())).await??);
     }
     if wants(ServerInfoType::SystemInfo) {
         items.extend(offload(call, kernel_settings).await?);
     }
     if wants(ServerInfoType::LoadInfo) {
-        let (machine, began) = (offload(call, Machine::read).await?, env.now());
+        let (machine, began) = (offload(call, Machine::read).await??, env.now());
         env.spawner.sleep(SAMPLE).await;
         let elapsed = env.now().since(began);
         items.extend(offload(call, move || machine.load(elapsed)).await?);

@@ -103,7 +103,6 @@ struct Warning {
 impl Client {
     /// Streams the result of a query, from one snapshot. `T` is a tuple with one element for each column, such as
     /// `(u64,)` for a count, or a `Vec<serde_json::Value>`. A struct is filled by position too, not by name.
-    #[must_use]
     pub fn query<T: DeserializeOwned + Send + 'static>(&self, mut query: Query) -> Items<T> {
         let (client, first, own_size) = (self.clone(), query.0.cursor.take(), query.0.page_size);
         let is_sorted = query.0.order_by.is_some() || query.0.group_by.is_some();

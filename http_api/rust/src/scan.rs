@@ -71,7 +71,6 @@ impl Scan {
 
 impl Client {
     /// Streams rows from one snapshot. If a node fails, the scan continues on another.
-    #[must_use]
     pub fn scan(&self, scan: Scan) -> Items<Row> {
         #[derive(Deserialize)]
         struct Page {
@@ -95,7 +94,6 @@ impl Client {
 
 impl Transaction {
     /// Streams rows from the transaction's snapshot, with its own writes.
-    #[must_use]
     pub fn scan(&self, scan: Scan) -> Items<Row> {
         let (txn, wanted) = (self.clone(), scan.clone());
         scan.limited(paged(move |cursor| {

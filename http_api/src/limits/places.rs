@@ -56,7 +56,7 @@ impl Slots {
         let limit = limit.min(self.max);
         let grown = |taken: usize| (taken < limit).then_some(taken + 1);
         self.taken
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, grown)
             .map(|_| Slot(self.clone()))
             .map_err(|_| limit)
     }

@@ -224,7 +224,7 @@ fn broken(stopped: &Stopped, request: u64, rows: u64) -> Bytes {
     // Append the counters after the error: `{"error":{…}` + `,"rows":…,"line":…,"exact":…}`.
     text.truncate(text.len() - b"}\n".len());
     let counters = format!(r#","rows":{rows},"line":{line},"exact":{}}}"#, stopped.is_input);
-    text.extend(counters.bytes().chain([b'\n']));
+    text.extend(counters.bytes().chain(*b"\n"));
     text.into()
 }
 

@@ -330,7 +330,7 @@ impl RegionService for Shared {
                 let result = sessions.serve(*session, far).await?;
                 let lose = |left: u64| left.checked_sub(1);
                 let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
-                if fake.lost_replies.fetch_update(set, fetch, lose).is_ok() {
+                if fake.lost_replies.try_update(set, fetch, lose).is_ok() {
                     return Err(RegionError::OutcomeUnknown { why: UnknownReason::ConnectionLost });
                 }
                 Ok(RegionReply::Session(Box::new(result)))

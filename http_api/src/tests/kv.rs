@@ -50,7 +50,7 @@ async fn a_long_history_comes_in_pages() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let mut written = Vec::new();
-    for letter in [b'a', b'b', b'c'] {
+    for letter in *b"abc" {
         let put = send!(app, request("PUT", KEY).set_payload(vec![letter; 5 << 20]));
         written.insert(0, put.json()["version"].clone());
     }

@@ -67,7 +67,7 @@ impl Jobs {
     pub(crate) async fn keep_admitting(&self, job: &Job, fence: Fence) -> Infallible {
         let writes_folder = matches!(job.task, Task::Backup { .. }) && !job.task.may_move();
         if !writes_folder || job.part_of().is_some() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         let (mut folder, mut admitted) = (None, Vec::new());
         loop {

@@ -107,7 +107,6 @@ impl CliError {
     }
 
     /// Prints the error to stderr, prefixed with `program`, and returns the exit code.
-    #[must_use]
     pub fn report(&self, program: &str) -> ExitCode {
         if !matches!(self, Self::NoReader) {
             // The exit code must not depend on whether stderr can be written.

@@ -57,7 +57,7 @@ pub(crate) fn encode(first: &Segment) -> Vec<u8> {
 /// Returns the segments in `header` with their checksums, up to the first slot that is not intact.
 pub(crate) fn decode(header: &[u8]) -> impl Iterator<Item = (Segment, u32)> {
     let slots = header.strip_prefix(&MARK[..]).unwrap_or_default();
-    slots.chunks_exact(SLOT_BYTES).scan(0, |previous, slot| {
+    slots.as_chunks::<SLOT_BYTES>().0.iter().scan(0, |previous, slot| {
         let segment = Segment {
             key: u32::from_le_bytes(*slot.first_chunk()?),
             nonce: *slot[4..].first_chunk()?,

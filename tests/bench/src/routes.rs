@@ -289,7 +289,7 @@ async fn run_operator(
 pub async fn of_etcd(servers: &Servers) -> Result<String, CliError> {
     for address in &servers.addresses {
         let answer =
-            reqwest::get(format!("http://{address}/metrics")).await.map_err(unreachable)?;
+            crate::http::get(format!("http://{address}/metrics")).await.map_err(unreachable)?;
         let metrics = answer.text().await.map_err(unreachable)?;
         if counter(&metrics, "etcd_server_is_leader") == Some(1) {
             return Ok(address.clone());

@@ -126,7 +126,7 @@ async fn put(case: Case, servers: &Servers) -> Result<Cell, CliError> {
 
 async fn watch(address: &str) -> reqwest::Result<()> {
     let url = format!("http://{address}/v1/stream?topics={TOPICS}");
-    let mut stream = reqwest::get(url).await?.error_for_status()?;
+    let mut stream = crate::http::get(url).await?.error_for_status()?;
     while stream.chunk().await?.is_some() {}
     Ok(())
 }

@@ -459,7 +459,7 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>, options: RunOpt
     let checks = options.checks_logs();
     // The default timers are ten times as long as those of the other runs.
     let interval = millis(if options.live.is_some() { 100 } else { 10 });
-    for round in 0_u64.. {
+    for round in 0..u64::MAX {
         if options.checks_replays && round.is_multiple_of(10) {
             watch.borrow_mut().replayed_steps += check_replays(world);
         }

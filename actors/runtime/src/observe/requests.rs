@@ -45,7 +45,7 @@ struct Pace(AtomicU64);
 impl Pace {
     fn allows(&self, now: Moment, interval: Duration) -> bool {
         let next = |due| (due <= now.0).then(|| now.after(interval).0);
-        self.0.fetch_update(Relaxed, Relaxed, next).is_ok()
+        self.0.try_update(Relaxed, Relaxed, next).is_ok()
     }
 }
 

@@ -47,7 +47,9 @@ pub(crate) fn take<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
         INT | UINT | REAL | DURATION => 8,
         VAR_INT | VAR_UINT => var_int(&mut rest).map(|_| 0)?,
         BYTES => var_int(&mut rest)?.try_into().ok()?,
-        ORDERED_BYTES => 9 * (1 + rest.chunks_exact(9).position(|group| group[8] != 0xff)?),
+        ORDERED_BYTES => {
+            9 * (1 + rest.as_chunks::<9>().0.iter().position(|group| group[8] != 0xff)?)
+        }
         DECIMAL => Decimal::stored_bytes(rest)?,
         JSON => json::stored_bytes(rest)?,
         VECTOR => Vector::stored_bytes(rest)?,

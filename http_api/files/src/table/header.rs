@@ -12,7 +12,7 @@ use crate::notes::Notes;
 use crate::options::Settings;
 use crate::text::line_ends;
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many rows that are not blank.
 const TITLE_ROWS: usize = 50;
 pub(super) const SAMPLE_ROWS: usize = 1000;

@@ -25,10 +25,10 @@ fn ip_of(host: &str) -> Option<IpAddr> {
 
 /// Prepares an HTTP client, with TLS if there is a directory of `certs`.
 pub fn http_client(certs: Option<&Path>) -> Result<reqwest::ClientBuilder, TlsError> {
+    let tls = certs.map(troupe_certs::client_config).transpose()?;
+    let tls = tls.unwrap_or_else(troupe_certs::without_roots);
     // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
-    let builder = reqwest::Client::builder().no_proxy();
-    let Some(folder) = certs else { return Ok(builder) };
-    Ok(builder.use_preconfigured_tls(troupe_certs::client_config(folder)?))
+    Ok(reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls))
 }
 
 /// Refuses to send data, or a token, in the clear when the user expects otherwise.

@@ -34,7 +34,7 @@ pub fn to_mermaid(trace: &Trace, all: bool) -> String {
 
 fn region(party: &Party) -> Option<&str> {
     let (_, name) = party.place.name.split_once('/')?;
-    Some(name).filter(|_| party.place.kind == "region_peer")
+    (party.place.kind == "region_peer").then_some(name)
 }
 
 /// A column of the diagram.

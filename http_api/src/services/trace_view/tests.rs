@@ -18,7 +18,7 @@ const FOLLOWER: Participant = (2, "region_peer", "store-2/region-7");
 const LINK: Participant = (1, "peer_link", "link-2");
 
 fn party((node, kind, name): Participant) -> Party {
-    let node = Some(NodeId(node)).filter(|_| node > 0);
+    let node = (node > 0).then_some(NodeId(node));
     Party { node, place: Place { kind: kind.into(), name: name.into() } }
 }
 

@@ -80,13 +80,11 @@ pub(crate) enum DemoError {
 }
 
 /// Runs the demo until it receives a stop signal.
-#[must_use]
 pub fn run(options: DemoOptions) -> ExitCode {
     exit_code(start(&options, false))
 }
 
 /// Like [`run`], but spreads the nodes over three regions with delays between them.
-#[must_use]
 pub fn run_in_regions(options: DemoOptions) -> ExitCode {
     exit_code(start(&options, true))
 }

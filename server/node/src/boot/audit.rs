@@ -107,9 +107,9 @@ fn append(folder: &Path, events: &[AuditEvent]) -> io::Result<()> {
     }
     let mut file = File::options().create(true).read(true).append(true).open(current)?;
     // A crash or a full disk may have left half a line.
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
-    let mut text = if last == [b'\n'] { Vec::new() } else { vec![b'\n'] };
+    let mut text = if last == *b"\n" { Vec::new() } else { vec![b'\n'] };
     for event in events {
         serde_json::to_writer(&mut text, event)?;
         text.push(b'\n');

@@ -168,7 +168,6 @@ pub enum BootError {
 }
 
 /// Runs a node until it receives a stop signal. Logging must be set up.
-#[must_use]
 pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
     open_files::raise_limit(1);

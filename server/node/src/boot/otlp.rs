@@ -50,6 +50,7 @@ impl Collector {
 
     fn send_all(self, traces: mpsc::Receiver<String>) -> reqwest::Result<()> {
         let client = reqwest::blocking::Client::builder()
+            .tls_backend_preconfigured(troupe_certs::without_roots())
             .timeout(self.timeout)
             .default_headers(self.headers)
             .build()?;

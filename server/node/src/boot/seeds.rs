@@ -207,8 +207,8 @@ async fn clients(base: &str, tls: Option<&ClientConfig>) -> Vec<Result<Client, N
     let builder = || {
         let builder = Client::builder().timeout(TIMEOUT).no_proxy().redirect(Policy::none());
         match tls {
-            Some(tls) => builder.use_preconfigured_tls(tls.clone()).https_only(true),
-            None => builder,
+            Some(tls) => builder.tls_backend_preconfigured(tls.clone()).https_only(true),
+            None => builder.tls_backend_preconfigured(troupe_certs::without_roots()),
         }
     };
     let Some(name) = Url::parse(base).ok().and_then(|url| url.domain().map(str::to_owned)) else {

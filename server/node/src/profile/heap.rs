@@ -127,7 +127,7 @@ fn replace(address: usize, (old, new): (usize, usize)) -> Option<usize> {
     let first = spread(address as u64, SLOTS / GROUP) * GROUP;
     let change = |it| (it == old).then_some(new);
     (first..first + GROUP)
-        .find(|slot| ADDRESSES[*slot].fetch_update(Relaxed, Relaxed, change).is_ok())
+        .find(|slot| ADDRESSES[*slot].try_update(Relaxed, Relaxed, change).is_ok())
 }
 
 #[cold]

@@ -24,7 +24,7 @@ impl Descriptor {
     pub(super) fn new(opened: InnerHandle) -> Self {
         let max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / SHARE;
         let one_more = |kept| (kept < max).then_some(kept + 1);
-        match KEPT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+        match KEPT.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Self::Kept(Arc::new(opened)),
             Err(_) => Self::OnDemand(parking_lot::Mutex::default()),
         }

@@ -124,3 +124,10 @@ async fn exchange(stream: &mut Stream, request: &[u8], buffer: &mut BytesMut) ->
         return Ok(status);
     }
 }
+
+/// Sends one request outside the measured load.
+pub async fn get(url: String) -> reqwest::Result<reqwest::Response> {
+    let client =
+        troupe::http::http_client(None).expect("invariant: there are no certificates to read");
+    client.build()?.get(url).send().await
+}

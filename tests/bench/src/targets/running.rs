@@ -24,7 +24,7 @@ pub(super) async fn find(start: &Start<'_>) -> Result<Servers, CliError> {
         outcome_unknown: false,
     };
     let url = format!("http://{}/v1/cluster", address(&start.args.url));
-    let answer = reqwest::get(url).await.map_err(unreachable)?;
+    let answer = crate::http::get(url).await.map_err(unreachable)?;
     let answer = answer.error_for_status().map_err(unreachable)?;
     let cluster: Cluster = answer.json().await.map_err(unreachable)?;
     Ok(Servers {

@@ -342,7 +342,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the node exits or does not respond in time.
     pub async fn until(&mut self, number: usize, path: &str) -> Result<Duration, String> {
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(2)).build().unwrap();
+        let client = crate::http_client().timeout(Duration::from_secs(2)).build().unwrap();
         let url = format!("{}{path}", self.url(number));
         let started = Instant::now();
         while !client.get(&url).send().await.is_ok_and(|answer| answer.status().is_success()) {

@@ -34,7 +34,7 @@ pub fn write(folder: &Path, turn: usize) -> PathBuf {
 
 /// Changes the master key for as long as it is polled.
 pub async fn keep_rotating(folder: PathBuf) {
-    for turn in 1.. {
+    for turn in 1..usize::MAX {
         tokio::time::sleep(ROTATION_INTERVAL).await;
         write(&folder, turn);
     }

@@ -24,7 +24,7 @@ impl Nodes {
     /// Creates a client for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>) -> Self {
-        let client = Client::builder().connect_timeout(Duration::from_secs(1)).build().unwrap();
+        let client = crate::http_client().connect_timeout(Duration::from_secs(1)).build().unwrap();
         Self { urls, client, codes: Mutex::default() }
     }
 

@@ -50,7 +50,6 @@ fn kind(name: &str) -> Result<Kind, String> {
 }
 
 /// Runs the crash test. Exits with 0 if it passes, 1 on a violation, and 2 if inconclusive.
-#[must_use]
 pub fn main() -> ExitCode {
     let options = Options::parse();
     let made_up = || SeededRngs::from_system().rng("seed").between(1, 1_000_000);

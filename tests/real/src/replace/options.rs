@@ -43,7 +43,6 @@ pub struct Options {
 }
 
 /// Runs the replacement test. Exits with 0 if it passes and 1 on a violation.
-#[must_use]
 pub fn main() -> ExitCode {
     let options = Options::parse();
     let folder = tempfile::Builder::new().prefix("replace-").tempdir().expect("a folder").keep();

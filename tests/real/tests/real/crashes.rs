@@ -37,7 +37,8 @@ async fn three_nodes(folder: &Path) -> (Cluster, std::sync::Arc<Load>) {
 /// Returns the index of a node that leads a data Region.
 async fn a_leader(cluster: &Cluster) -> usize {
     let url = format!("{}/v1/regions", cluster.url(0));
-    let text = reqwest::get(url).await.expect("a response").text().await.expect("a body");
+    let http = troupe_real::http_client().build().expect("a client");
+    let text = http.get(url).send().await.expect("a response").text().await.expect("a body");
     let regions: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let items = regions["items"].as_array().expect("Regions");
     let leaders = items.iter().filter(|region| region["id"] != 1);

@@ -75,7 +75,9 @@ impl Drop for Node {
 }
 
 fn client() -> reqwest::blocking::Client {
-    let client = reqwest::blocking::Client::builder().timeout(Duration::from_secs(5)).build();
+    let client = reqwest::blocking::ClientBuilder::from(troupe_real::http_client())
+        .timeout(Duration::from_secs(5))
+        .build();
     client.expect("a client")
 }
 

@@ -98,7 +98,7 @@ impl Client {
 async fn fill(folder: &Path) -> (Cluster, Client, u32) {
     let plan = Plan::new(starter(folder, ["400m", "250M", "1MiB"]), folder.to_owned(), 1, 1);
     let cluster = Cluster::found(plan).await;
-    let http = reqwest::Client::builder().timeout(DEADLINE).build().expect("a client");
+    let http = troupe_real::http_client().timeout(DEADLINE).build().expect("a client");
     let client = Client { http, keys: format!("{}/v1/raw/keys", cluster.url(0)) };
     let mut stored = 0;
     loop {
@@ -160,7 +160,7 @@ async fn fill_and_delete(folder: &Path) {
 async fn replace_while_the_leader_lacks_room(folder: &Path) {
     let plan = Plan::new(starter(folder, ["600m", "50M", "8MiB"]), folder.to_owned(), 4, 1);
     let mut cluster = Cluster::found(plan).await;
-    let http = reqwest::Client::builder().timeout(DEADLINE).build().expect("a client");
+    let http = troupe_real::http_client().timeout(DEADLINE).build().expect("a client");
     let client = Client { http, keys: format!("{}/v1/raw/keys", cluster.url(0)) };
     for n in 0..600 {
         let (status, body) = client.put(n).await;

@@ -33,7 +33,8 @@ fn plan(folder: &Path, nodes: usize, start: &str) -> Plan {
 /// Repeats a request to node 1 until its status and body contain `expected`.
 async fn until(cluster: &mut Cluster, request: &str, body: &[u8], expected: &str) {
     let (method, path) = request.split_once(' ').expect("a method and a path");
-    let (client, deadline) = (reqwest::Client::new(), Instant::now() + DEADLINE);
+    let (client, deadline) =
+        (troupe_real::http_client().build().expect("a client"), Instant::now() + DEADLINE);
     loop {
         let url = format!("{}{path}", cluster.url(0));
         let sent = client.request(method.parse().expect("a method"), url).body(body.to_vec());

@@ -453,10 +453,7 @@ fn settings_change_together_or_not_at_all() {
             "limited time",
         )
         .await;
-        assert_eq!(
-            (wire.stored_settings().await, wire.pd_report("config").await),
-            (before, shown)
-        );
+        assert_eq!((wire.stored_settings().await, wire.pd_report("config").await), (before, shown));
 
         for (section, name, value, key, stored) in [
             (

@@ -87,7 +87,7 @@ fn a_round_waits_only_for_patient_watches_that_are_up_to_date() {
     let (urgent, _) = hub.attach(KeyRange::new("b", "c"), Wants::default(), &after(10));
     hub.begin_round(after(10));
     assert!(!hub.can_wait());
-    assert_eq!(*hub.urgent_keys(), RangeSet::new([KeyRange::new("b", "c")]));
+    assert_eq!(Vec::from_iter(hub.urgent_keys().iter()), [&KeyRange::new("b", "c")]);
     hub.remove(urgent);
     assert!(hub.can_wait());
 }

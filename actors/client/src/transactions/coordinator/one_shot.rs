@@ -198,7 +198,7 @@ impl Coordinator {
                 && self.client.now() < options.deadline
                 && caller.strong_count() > 0
             {
-                conflict = Some(error).filter(|_| setback != Some(Setback::NeedsPd));
+                conflict = (setback != Some(Setback::NeedsPd)).then_some(error);
             } else {
                 self.clean_up(cleanup);
                 return Err(error);

@@ -38,7 +38,7 @@ impl Search {
     /// Runs for as long as the node does.
     pub(super) async fn run(self) {
         let mut pause = FIRST_PAUSE;
-        for round in 1_u64.. {
+        for round in 1..u64::MAX {
             if round == 1 || !self.registered.load(Ordering::Relaxed) {
                 let known = self.greet(contacts(&self.directory.load()), BTreeSet::new());
                 let (known, seeds) = tokio::join!(known, self.greet_seeds(BTreeSet::new()));
