@@ -47,7 +47,8 @@ def notices(folder):
 
 
 def main():
-    print("Troupe contains the Rust standard library (MIT OR Apache-2.0) and these packages. Where one offers")
+    print("Troupe contains the Rust standard library (MIT OR Apache-2.0), GCC's C++ library")
+    print("(GPL-3.0-or-later WITH GCC-exception-3.1) and these packages. Where one offers")
     print("a choice, Troupe uses a permissive licence: RocksDB under Apache-2.0, and LZ4 under BSD-2-Clause.\n")
     owners = {}
     for package in linked_packages():
